@@ -1,4 +1,4 @@
-//! The walk through the disk: super block, region, (super block again,) one write, pause.
+//! A voter's cycle: read the super block, collect the region, write one block, pause.
 
 use crate::bounds::{
     ASKING_TIME, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, HELPERS_MAX, LONELY_PAUSE_MAX, MUCH_SLOWER,
@@ -20,40 +20,39 @@ use super::stages::{Next, Stage, Turn};
 use super::voter::Voter;
 
 /// The disk operation of this voter that is due or under way. At most one write is outstanding, and
-/// no collect begins before that write has completed (rule R2). Each of these states has one
-/// successor.
+/// no collect begins before that write has completed (rule R2).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Step {
-    /// Nothing, until then.
+    /// Waits until this time.
     Pause(Instant),
     /// A write failed or timed out: it counts as outstanding until W has passed (R2).
     Hold(Instant),
-    /// Has the super block to read, before a collect or after it.
+    /// A read of the super block is due, before a collect or after it.
     SuperDue { after: bool },
-    /// Reads it.
+    /// Reads the super block.
     Super { after: bool },
     /// Reads the region.
     Collect,
-    /// Reads bad blocks of the region again, then.
+    /// Reads the invalid blocks of the region again at this time.
     Reread(Instant),
-    /// Has a block of the region to write.
+    /// A write to this block of the region is due.
     WriteDue(usize),
-    /// Writes it.
+    /// Writes a block of the region.
     Write(IoId),
-    /// Has the doorbell to ring.
+    /// A write to the doorbell is due.
     RingDue,
-    /// Rings it.
+    /// Writes the doorbell.
     Ring(IoId),
-    /// Has the doorbell to look at.
+    /// A read of the doorbell is due.
     BellDue,
-    /// Looks at it.
+    /// Reads the doorbell.
     Bell(IoId),
     /// Updates the super block (R8 or R9).
     SuperWrite,
 }
 
 impl Election {
-    /// Begins what is due as soon as nothing is outstanding.
+    /// Ends a pause early.
     pub(super) fn wake(&mut self, now: Instant) {
         if let Step::Pause(at) = &mut self.step {
             *at = now.min(*at);
@@ -69,7 +68,6 @@ impl Election {
         core::mem::replace(&mut self.stage, Stage::Off)
     }
 
-    /// Goes on as a stage has decided.
     fn go_on(&mut self, now: Instant, (stage, next): Turn) {
         self.stage = stage;
         self.take_step(now, next);
@@ -108,8 +106,7 @@ impl Election {
         if matches!(self.stage, Stage::Off) && wanted {
             self.stage = Stage::enter(now, voter);
         }
-        // A voter without a ballot to take back leaves also when the device cannot be read, or when
-        // the log does not fit.
+        // With no ballot to void, leave even if the device is unreadable or the log is full.
         let stuck = voter.disk_failing || self.log_full;
         if stuck && !wanted && self.stage.ballot().is_none() && !voter.published.void_due {
             self.stage = Stage::Off;
@@ -122,8 +119,8 @@ impl Election {
             }
             Stage::Stop(stop) => stop.next_try(now, &mut self.voter),
             stage if self.voter.reads_only_the_region(now, &stage) => (stage, Next::Collect),
-            // The seal has shown all predecessors. So the claim needs no other collect. Under a lease the
-            // right to claim counts from the newest one, so that one must not have failed.
+            // The seal has shown all predecessors, so the claim needs no further collect. Under a
+            // lease the right counts from the newest collect, which must have completed.
             Stage::Silence(silence)
                 if wanted && silence.is_over(&self.voter) && self.voter.seen.seal.has_completed() =>
             {
@@ -185,7 +182,7 @@ impl Election {
                 let (first, count) = self.collect.request(id, transfer)?;
                 Some(read(id, self.voter.seen.region_block(first)?, count as u32))
             }
-            // Frozen since its collect: others may have taken this voter for gone (A5).
+            // This voter was frozen since its collect, and may have lost its place (A5).
             Step::WriteDue(_) if now.since(self.voter.seen.collect_began) >= COLLECT_AGE_MAX => {
                 self.voter.seen.may_write = false;
                 self.pause(now, Duration::ZERO);
@@ -219,7 +216,7 @@ impl Election {
         request
     }
 
-    /// Every write outside the region is issued under the right to act, checked at this very moment.
+    /// Issues the next write to the super block, if this mount has the right to act now.
     fn request_super_write(&mut self, now: Instant, buffer: &mut [u8]) -> Option<DiskRequest> {
         let voter = &mut self.voter;
         if !voter.update.as_ref()?.is_due() {
@@ -227,7 +224,7 @@ impl Election {
         }
         let stops = matches!(self.stage, Stage::Stop(_)) && safety::left_out(Rule::StopWithinRight);
         if !voter.lease_holds(now) && !stops {
-            // A later look may bring the right back; the update then begins again from a fresh reading.
+            // If a later look renews the right, the update begins again from a fresh reading.
             voter.update = None;
             self.pause(now, Duration::ZERO);
             return None;
@@ -246,7 +243,7 @@ impl Election {
         request
     }
 
-    /// A disk request of this machine ended. `reader` is that of the mount.
+    /// Takes the outcome of a disk request. `reader` belongs to the mount.
     pub fn handle_disk(
         &mut self,
         now: Instant,
@@ -259,7 +256,7 @@ impl Election {
             Step::Super { after } => {
                 let checksum = self.voter.config.checksum;
                 let voter = &mut self.voter;
-                // R1: a copy of the super block tells of its server as a block of the region does.
+                // R1: each copy of the super block holds the log entry of its server.
                 let mut merge = |entry: &PackedEntry| {
                     if safety::holds(Rule::SilenceNamed) {
                         voter.merge(entry);
@@ -323,7 +320,7 @@ impl Election {
         self.go_on(now, turn);
     }
 
-    /// The super block stands in both copies as it was written.
+    /// The update of the super block has completed.
     fn super_written(&mut self, now: Instant) {
         if let Some(update) = self.voter.update.take() {
             self.voter.seen.show(update.view());
@@ -345,7 +342,7 @@ impl Election {
         let full = voter.settle_log(self.stage.ballot_in_log()).is_err();
         let again = core::mem::replace(&mut self.log_full, full);
         if full {
-            // Nothing may be written on the strength of this collect.
+            // No write may rest on this collect.
             voter.seen.seal.fail();
             if again {
                 voter.tell(Event::Fault(Fault::LogFull));
@@ -363,7 +360,6 @@ impl Election {
         self.voter.seen.peers.settle();
     }
 
-    /// The block to write next.
     fn choose_block(&mut self) -> usize {
         let random = self.voter.random();
         let spreads_void = self.voter.has_void_to_overwrite();
@@ -413,8 +409,8 @@ impl Election {
         }
     }
 
-    /// When a write that failed just now is over. W counts from now, not from when the write was handed out: a process can
-    /// be frozen in between.
+    /// The time after which a write that has just failed cannot land. W counts from now, because
+    /// the process may have been frozen between the request and the write.
     fn over_at(&self, now: Instant) -> Instant {
         let outstanding = if safety::holds(Rule::OneWrite) {
             self.voter.config.write_time_max
@@ -431,15 +427,15 @@ impl Election {
         self.leader_failed(now);
     }
 
-    /// The same update may go to the other copy at once. Nothing else is written to the super block before this write is
-    /// over. Meanwhile the region shows that this mount lives.
+    /// The same update may go to the other copy at once. Any other update waits until the failed
+    /// write cannot land.
     fn super_write_failed(&mut self, now: Instant, Refused { copy, error }: Refused) {
         self.disk_fault(SUPER_COPIES[copy], true, error);
         self.voter.update = None;
         let is_first = now >= self.voter.supers_quiet_at;
         self.voter.refused_copy = is_first.then_some(copy);
         self.voter.supers_quiet_at = self.over_at(now);
-        // Others elect a new leader if this one is not seen to write.
+        // Keep writing to the region, or the others elect a new leader.
         self.pause(now, Duration::ZERO);
         if matches!(self.stage, Stage::Claim(_)) && safety::left_out(Rule::NoVoidAfterClaim) {
             self.stage = self
@@ -482,8 +478,8 @@ impl Election {
         }
     }
 
-    /// The device fails under the leader, if this mount leads: its server closes everything at once, and this ballot stays
-    /// live until the device is back or somebody fences it.
+    /// Stops a leader whose device fails. Its server closes all connections at once. The ballot
+    /// stays live until the device works again or a successor silences it.
     fn leader_failed(&mut self, now: Instant) {
         if matches!(self.stage, Stage::Lead(_)) {
             self.voter.disk_failing = true;
@@ -517,7 +513,7 @@ impl Election {
 }
 
 impl Voter {
-    /// Whether a ballot that was given up still stands in blocks, as the last collect found.
+    /// Whether the last collect found this mount's void ballot in a block. Counts one write.
     fn has_void_to_overwrite(&mut self) -> bool {
         let Some((ballot, writes)) = self.published.void_spreads else {
             return false;
@@ -531,15 +527,15 @@ impl Voter {
         some
     }
 
-    /// Whether a ballot is being sealed that spreads faster with the writes of this voter. Of many voters each would only keep
-    /// the others from the disk.
+    /// Whether this voter helps to seal another's ballot. Many helpers would overload the disk.
     fn helps_to_seal(&self, now: Instant) -> bool {
         let rival = self.seen.rival();
         rival.is_some_and(|rival| !self.seen.is_sealed_elsewhere(rival)) && self.are_few(now)
     }
 
-    /// Whether the next cycle leaves the super block out, which is read after the seal anyway (R6). One of 64 cycles reads it,
-    /// and the one after a failure: `silent_up_to` may cover the ballot of a voter that was frozen, and the others overwrite it.
+    /// Whether the next cycle skips the super block, which is read after the seal anyway (R6). One
+    /// cycle in 64 still reads it, and so does the cycle after a failure. Only there does a
+    /// candidate learn that `silent_up_to` covers its ballot, so that its seal cannot succeed.
     fn reads_only_the_region(&self, now: Instant, stage: &Stage) -> bool {
         let seals = match stage {
             Stage::Candidate(_) | Stage::Seal(_) => true,
@@ -551,9 +547,8 @@ impl Voter {
         seals && !due && self.seen.seal.has_completed()
     }
 
-    /// The cycle of another voter that seals its ballot and is much slower than this one. A seal
-    /// needs blocks that stay the same between two collects of the sealing voter. A voter that
-    /// writes more often than the other one reads would prevent the seal.
+    /// The cycle time of a much slower voter that is sealing its ballot. A seal needs blocks that
+    /// stay the same between two collects, so frequent writes would prevent it.
     fn slow_sealer(&self, now: Instant) -> Option<Duration> {
         let lately = Instant(now.0.saturating_sub(ASKING_TIME.0));
         let seals = |peer: &&Peer| peer.takes_part(lately) && peer.taking_over().is_some() && !peer.sealed();
@@ -561,12 +556,12 @@ impl Voter {
         (slowest > self.pace.cycle().times(MUCH_SLOWER)).then_some(slowest)
     }
 
-    /// Whether so few take part that none keeps another from the disk.
+    /// Whether the active voters are too few to overload the disk.
     fn are_few(&self, now: Instant) -> bool {
         self.seen.peers.active(self.recently(now)).count() <= HELPERS_MAX
     }
 
-    /// Pause between two cycles: none while one is elected or sealed, longer for a voter that nobody else keeps company.
+    /// The pause between two cycles. It is zero during an election, and long for a lone voter.
     fn pause(&mut self, now: Instant, stage: &Stage) -> Duration {
         let short = CYCLE_PAUSE + CYCLE_PAUSE.drawn(self.random());
         if let (None, Some(cycle)) = (stage.ballot(), self.slow_sealer(now)) {
@@ -583,7 +578,8 @@ impl Voter {
             Stage::Ask(ask) if ask.is_in_haste(now, self) && self.are_few(now) => Duration::ZERO,
             Stage::Ask(ask) if ask.votes <= 1 => lonely(ask.since).min(ask.until_dead(now, self)),
             Stage::Ask(ask) => short.min(ask.until_dead(now, self)),
-            // A voter that only votes may do so for long, and alone. One that still has a ballot to void makes haste.
+            // A lone follower may wait for a long time. A departing voter hurries to void its
+            // ballot.
             Stage::Follow(timer) if self.told.wanted && !self.is_in_company(now) => lonely(timer.since),
             _ => short,
         }

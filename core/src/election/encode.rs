@@ -25,8 +25,8 @@ impl Election {
     fn head(&self) -> QuorumHead {
         let (kind, vote_for, round) = self.speech();
         let (voter, stage) = (&self.voter, &self.stage);
-        // A candidate that withdraws does not hold others off, though its ballot is live until its
-        // fences are answered.
+        // A candidate that is giving up clears this flag, so that others do not wait for it. Its
+        // ballot stays live until its fences are answered.
         let won = stage.has_won();
         QuorumHead {
             writer: voter.config.rid,
@@ -50,10 +50,10 @@ impl Election {
         }
     }
 
-    /// Kind, subject and round of what the stage has to say.
+    /// The kind of the next vote, whom it is for, and its round.
     fn speech(&self) -> (VoteKind, Option<Rid>, u32) {
         let (me, published) = (self.voter.config.rid, &self.voter.published);
-        // A vote for itself is a candidate's only: never adopted back, never refreshed afterwards.
+        // A voter's vote for itself ends with its candidacy.
         let vote = published.voted.filter(|&rid| rid != me);
         match &self.stage {
             Stage::Candidate(_) => (VoteKind::Vote, Some(me), published.round),
@@ -67,7 +67,6 @@ impl Election {
         }
     }
 
-    /// Encodes a ring of the doorbell.
     pub(super) fn encode_ring(&mut self, block: &mut [u8]) -> Option<BlockNo> {
         let state = self.voter.seen.state()?;
         let (at, volume) = (state.geometry.doorbell, state.volume);

@@ -1,11 +1,12 @@
 //! The election of one voter, as a state machine without I/O. `core/DESIGN.md` has its rules: R1 to
 //! R10, and those for progress.
 //!
-//! - `cycle`: the walk through the disk: super block, region, (super block again,) one write, pause.
-//! - `region_reader`: reading the region, block by block, until every block is judged.
-//! - `stages`: where a voter stands, from taking no part to leading and stopping. Each stage decides what comes next.
-//! - `seen`: what was read from the device; `voter`: that, what the mount said, and what this voter has said.
-//! - `encode`: what is written.
+//! - `cycle`: the order of reads, writes and pauses.
+//! - `region_reader`: reads the region, and tells valid blocks from invalid ones.
+//! - `stages`: the stages of a voter, from taking no part to leading and stopping.
+//! - `seen`: what was read from the device.
+//! - `voter`: the state that all stages share.
+//! - `encode`: the blocks that a voter writes.
 //! - `right_to_act`: whether a leader may act, and until when.
 //! - [`rules`]: the decisions that safety rests on, without I/O.
 
@@ -34,14 +35,14 @@ use region_reader::Collect;
 use stages::Stage;
 use voter::Voter;
 
-/// Facts about the server that runs under this mount's ballot, and about the mount's connection.
+/// Facts about the server that runs under this mount's ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct LeaderFacts {
     /// The server's address is published.
     pub serving: bool,
-    /// Voters heard since [`Election::bell_since`], this mount counted.
+    /// Voters heard since [`Election::bell_since`], including this mount.
     pub voters: u16,
-    /// Voters that reach this server, also those that were not seen to write.
+    /// Voters that reach this server, including those that were not seen to write.
     pub in_reach: u16,
     /// A remote client has greeted since the election.
     pub remote_seen: bool,
@@ -50,7 +51,7 @@ pub struct LeaderFacts {
 /// How this mount lost its server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Lost {
-    /// Whom it was connected to when the connection broke.
+    /// The server that was lost.
     pub server: Ballot,
     /// When the server was heard last.
     pub heard: Instant,
@@ -60,8 +61,9 @@ pub struct Lost {
 
 /// The election of one voter.
 ///
-/// Order of calls: inputs as they come; [`poll`](Self::poll) when time has passed or an input came; then the
-/// `poll_*` outputs until each gives nothing. [`elected`](Self::elected) says whether the server should run.
+/// Pass inputs as they come. Call [`poll`](Self::poll) after an input, and when time has passed.
+/// Then call each `poll_*` method until it returns `None`. [`elected`](Self::elected) says whether
+/// the server should run.
 #[derive(Clone, Debug)]
 pub struct Election {
     voter: Voter,
@@ -76,7 +78,7 @@ pub struct Election {
 
 impl Election {
     /// The election of a voter that does not take part yet. `seed` decides every random choice.
-    // Built where it is wanted, not moved there: a stack of firmware has no room for it twice.
+    // Inlined to build the value in place: a firmware stack has no room for a second copy.
     #[inline(always)]
     pub fn new(config: &Config, voter: VoterConfig, seed: u64) -> Self {
         Self {
@@ -91,7 +93,8 @@ impl Election {
         }
     }
 
-    /// Whether this voter should take part: it cannot reach a server (and how it lost the one it had), or can.
+    /// Sets whether this voter should take part, as it does while it reaches no server. `lost` says
+    /// how it lost its last server.
     pub fn set_wanted(&mut self, now: Instant, wanted: bool, lost: Option<Lost>) {
         let told = &mut self.voter.told;
         if (told.wanted, told.lost) != (wanted, lost) {
@@ -100,7 +103,7 @@ impl Election {
         }
     }
 
-    /// Whether a server has admitted this mount as a voter: it then needs no entry wait before its next region write (A5).
+    /// Sets whether a server has admitted this voter. An admitted voter needs no entry wait (A5).
     pub const fn set_admitted(&mut self, admitted: bool) {
         self.voter.told.admitted = admitted;
     }
@@ -121,7 +124,7 @@ impl Election {
         }
     }
 
-    /// The server has nothing outstanding any more, or has (`false`) been started.
+    /// Sets whether the server is off and has no write outstanding.
     pub fn set_server_off(&mut self, now: Instant, off: bool) {
         if off {
             self.wake(now);
@@ -129,7 +132,7 @@ impl Election {
         self.voter.told.server_off = off;
     }
 
-    /// The ballot under which the server should run, with the super block as it stands in both copies.
+    /// The ballot under which the server should run, with the super block as last read or written.
     pub const fn elected(&self) -> Option<(Ballot, &SuperView)> {
         match (&self.stage, self.voter.seen.view()) {
             (Stage::Lead(lead), Some((view, _))) => Some((lead.ballot, view)),
@@ -142,7 +145,7 @@ impl Election {
         self.voter.seen.silent_up_to().covers(ballot)
     }
 
-    /// When the last writes of fenced predecessors have landed, or never will (A4).
+    /// The time after which no write of a fenced predecessor can land (A4).
     pub const fn settles_at(&self) -> Instant {
         self.voter.victims_quiet_at
     }
@@ -152,7 +155,7 @@ impl Election {
         self.stage.ballot()
     }
 
-    /// Predecessors whose fence was confirmed before this mount led: no write of theirs reaches the device any more.
+    /// The predecessors whose fence was confirmed before this mount led.
     pub fn fenced_predecessors(&self) -> impl Iterator<Item = Rid> {
         let fenced = self
             .voter
@@ -167,14 +170,14 @@ impl Election {
         self.voter.seen.wrote_since(rid, since)
     }
 
-    /// This mount ends: no candidacy any more, and no leading.
+    /// Ends any candidacy or leadership, because this mount leaves.
     pub fn leave(&mut self, now: Instant) {
         self.voter.told.leaves = true;
         self.set_wanted(now, false, None);
         self.resign(now);
     }
 
-    /// Stop leading, cleanly: this mount leaves, or its server cannot start. Does nothing without a ballot that leads.
+    /// Begins a clean stop if this mount leads.
     pub fn resign(&mut self, now: Instant) {
         if matches!(self.stage, Stage::Lead(_)) {
             self.stop_leading(now);
@@ -188,13 +191,13 @@ impl Election {
         }
     }
 
-    /// This mount won, and cannot serve: it leaves the next candidacies to others, longer each time in a row, and votes
-    /// for them.
+    /// Makes this mount only vote for a while, because it won and could not serve. The time grows
+    /// with each failure in a row.
     pub fn leave_to_others(&mut self, now: Instant) {
         self.voter.only_votes.begin(now);
     }
 
-    /// This mount's server can never serve this volume: it only votes.
+    /// Makes this mount only vote from now on, because its server can never serve this volume.
     pub const fn only_vote(&mut self) {
         self.voter.only_votes.for_good();
     }
@@ -204,7 +207,8 @@ impl Election {
         self.voter.disk_failing
     }
 
-    /// Since when the doorbell rings, while it does: the server pings its voters then, and counts who answers.
+    /// When the doorbell began to ring; `None` while it is quiet. During the ringing the server
+    /// pings its voters and counts their answers.
     pub const fn bell_since(&self) -> Option<Instant> {
         match &self.stage {
             Stage::Lead(lead) => lead.bell_since,
@@ -212,12 +216,13 @@ impl Election {
         }
     }
 
-    /// Whether this mount led, and can neither stop cleanly nor be void: it has to end, and mount anew with a fresh rid.
+    /// Whether this mount can neither stop cleanly nor void its ballot. The host must then mount
+    /// anew with a fresh rid.
     pub const fn is_abandoned(&self) -> bool {
         matches!(self.stage, Stage::Abandoned(_))
     }
 
-    /// Whether nothing of this voter needs the device: it may be left.
+    /// Whether this voter takes no part and has no I/O outstanding.
     pub const fn is_off(&self) -> bool {
         matches!(
             (&self.stage, self.step),
@@ -225,12 +230,12 @@ impl Election {
         )
     }
 
-    /// The newest super block seen, and how many were.
+    /// The newest super block, and a counter that grows with each reading or update.
     pub const fn view(&self) -> Option<(&SuperView, u32)> {
         self.voter.seen.view()
     }
 
-    /// Votes in sight (this mount counted) and votes needed, while it asks for them.
+    /// During a pre-vote: the votes for this voter, including its own, and the votes needed.
     pub fn votes_while_asking(&self) -> Option<(u16, u16)> {
         match &self.stage {
             Stage::Ask(ask) if ask.votes > 0 => Some((ask.votes, self.voter.seen.quorum_count())),
@@ -257,12 +262,12 @@ impl Election {
         self.stage.next_fence(now, &mut self.voter)
     }
 
-    /// The next thing to tell.
+    /// The next event to report.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.voter.next_event()
     }
 
-    /// When [`poll`](Self::poll) has something to do at the latest.
+    /// The latest time for the next call of [`poll`](Self::poll).
     pub fn next_deadline(&self) -> Option<Instant> {
         match self.step {
             Step::Pause(at) | Step::Hold(at) | Step::Reread(at) if at != Instant::NEVER => Some(at),

@@ -1,4 +1,4 @@
-//! One collect: every block of the region is read until it is judged (rule R10).
+//! One collect: reads every block of the region, and reads invalid blocks again (rule R10).
 
 use crate::bounds::{BLOCK_BYTES, LEFT_OUT_MAX, REGION_BLOCKS, REREADS};
 use crate::election::rules::seal::Blocks;
@@ -13,7 +13,7 @@ use super::voter::Voter;
 /// First pause before blocks that stay invalid are read again. Doubles each time.
 const REREAD_PAUSE: Duration = Duration::from_millis(2);
 
-/// So often that pause doubles: to 64 ms. Damage is certain only after W, which is much longer.
+/// How often that pause doubles. It ends at 64 ms, far below the W after which damage is certain.
 const REREAD_PAUSE_DOUBLES_MAX: u8 = 5;
 
 /// Stands for the bytes of a block that the device says it cannot read.
@@ -26,14 +26,14 @@ pub(super) struct Collect {
     bad: Blocks,
     /// Blocks that were invalid when the collect began.
     before: Blocks,
-    /// Blocks that the device could not read last time. Each is read alone, so that it spoils no run
-    /// of others.
+    /// Blocks that the device could not read last time. Each is read alone, so that it cannot fail
+    /// the read of other blocks.
     alone: Blocks,
     round: u8,
-    /// One of so many blocks that come next cannot be read.
+    /// The number of next blocks among which one is unreadable.
     suspects: u8,
     issued: Option<(IoId, usize, usize)>,
-    /// Damaged blocks that the platform was told of, so that it is told of each once.
+    /// Damaged blocks that were reported. Each is reported once.
     told: Blocks,
 }
 
@@ -42,9 +42,9 @@ pub(super) struct Collect {
 pub(super) enum Progress {
     /// More reads.
     Read,
-    /// Reads again after this pause: too many blocks are invalid, and not for long enough to be damage.
+    /// Reads again after this pause. Too many blocks are invalid and do not count as damaged yet.
     Pause(Duration),
-    /// Nothing: it completed.
+    /// The collect is complete.
     Complete,
 }
 
@@ -72,7 +72,7 @@ impl Collect {
         };
     }
 
-    /// Blocks that were invalid in two collects one after the other.
+    /// Blocks that were invalid in two consecutive collects.
     pub(super) const fn lasting(&self) -> Blocks {
         self.bad.and(self.before)
     }
@@ -104,7 +104,7 @@ impl Collect {
         Some((first, count))
     }
 
-    /// A block of this run cannot be read: the run is read again in halves, until that block stands alone.
+    /// Reads a failed run again in halves, to find its unreadable block.
     fn halve(&mut self, first: usize, count: usize) {
         (first..first + count).for_each(|index| self.due.set(index, true));
         self.suspects = count as u8;
@@ -116,7 +116,7 @@ impl Collect {
             return Progress::Read;
         }
         let unsure = self.bad.and(damaged.complement());
-        // A block that was invalid in the collect before is not a write that was caught half way.
+        // A block that was already invalid in the previous collect needs no immediate reread.
         let fresh = unsure.and(self.before.complement());
         let enough = self.round > REREADS || fresh.count() == 0;
         if unsure.count() == 0 || (enough && unsure.count() <= LEFT_OUT_MAX) {
@@ -132,7 +132,7 @@ impl Collect {
 }
 
 impl Collect {
-    /// Takes a completion of a region read; `None` if it is not one.
+    /// Takes the outcome of a region read. Returns `None` if `id` belongs to another request.
     pub(super) fn handle(
         &mut self,
         now: Instant,
@@ -161,8 +161,10 @@ impl Collect {
         Some(Ok(self.next(voter.seen.seal.damage())))
     }
 
-    /// `newest`: the log that was merged last, and whether it carries the ballot that is looked for. After an election most
-    /// blocks have the same one, and merging it again changes nothing.
+    /// Decodes a block and merges its log.
+    ///
+    /// `newest` holds the log that was merged last, and whether it carries the target ballot. After
+    /// an election most blocks have the same log, which is then merged only once.
     fn judge_block<'a>(
         &mut self,
         now: Instant,
@@ -226,7 +228,7 @@ impl Collect {
 }
 
 impl Voter {
-    /// Merges a block's log (R1); returns whether it carries the ballot that is looked for.
+    /// Merges a block's log (R1); returns whether it carries the target ballot.
     fn merge_all(&mut self, entries: RegionEntries<'_>) -> bool {
         let target = self.seen.seal.target();
         let mut carries = false;

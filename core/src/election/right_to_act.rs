@@ -9,11 +9,12 @@ use crate::platform::time::Instant;
 use crate::safety::{self, Rule};
 
 impl Election {
-    /// The ballot under which this mount may act as leader at this moment (see the read lease in `core/DESIGN.md`).
+    /// The ballot under which this mount may act as leader at this moment (see the read lease in
+    /// `core/DESIGN.md`).
     pub fn right(&self, now: Instant) -> Option<Ballot> {
         let acts = match &self.stage {
             Stage::Lead(_) => true,
-            // Once its server is off, all that is left of leading is to say so.
+            // Once the server is off, only the clean stop is left to write.
             Stage::Stop(_) => !self.voter.told.server_off,
             _ => false,
         };
@@ -22,7 +23,7 @@ impl Election {
             .filter(|_| acts && self.voter.lease_holds(now))
     }
 
-    /// Until when the last look gives the right to act; for ever without a lease.
+    /// When the right to act ends. Without a lease it never ends.
     pub const fn right_until(&self) -> Instant {
         match self.voter.settings.lease {
             Some(_) => self.voter.right_until,
@@ -37,7 +38,8 @@ impl Voter {
         self.settings.lease.is_none() || now < self.right_until || safety::left_out(Rule::WithinRight)
     }
 
-    /// Ends a look. If it gives the right to act, that lasts one lease from the beginning of the collect.
+    /// Ends a look. If it gives the right to act, the right lasts one lease from the beginning of
+    /// the collect.
     pub(super) fn extend_right(&mut self, gives_right: bool) {
         if let Some(lease) = self.settings.lease.filter(|_| gives_right) {
             self.right_until = self.right_until.max(self.seen.collect_began + lease);

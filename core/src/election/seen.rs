@@ -1,4 +1,5 @@
-//! What a voter has read from the device: the super block, the merged log, the other voters, the blocks of the region.
+//! What a voter has read from the device: the super block, the merged log, the other voters, the
+//! blocks of the region.
 
 use super::rules::log::{Log, LogFull};
 use super::rules::seal::SealCheck;
@@ -8,7 +9,6 @@ use crate::format::{LogEntry, PackedEntry, SuperBlock, VoteKind};
 use crate::platform::time::Instant;
 use crate::superblock::SuperView;
 
-/// See the module.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     view: Option<SuperView>,
@@ -23,7 +23,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    // Built where it is wanted, as the voter is.
+    // Inlined to build the value in place, like `Voter::new`.
     #[inline(always)]
     pub(super) const fn new() -> Self {
         Self {
@@ -39,19 +39,19 @@ impl Seen {
 
     /// Forgets the region.
     pub(super) fn forget_region(&mut self) {
-        // In place: on a stack of firmware there is no room for another of each.
+        // Cleared in place: a firmware stack has no room for a second copy.
         self.log.clear();
         self.peers.clear();
         self.seal.forget();
     }
 
-    /// The super block was read, or written by this mount.
+    /// Records a super block that this mount has read or written.
     pub(super) fn show(&mut self, view: SuperView) {
         self.view = Some(view);
         self.views = self.views.wrapping_add(1);
     }
 
-    /// The super block as it was last read or written, and how often it was.
+    /// The newest super block, and a counter that grows with each reading or update.
     pub(super) const fn view(&self) -> Option<(&SuperView, u32)> {
         match &self.view {
             Some(view) => Some((view, self.views)),
@@ -59,7 +59,7 @@ impl Seen {
         }
     }
 
-    /// The same: it describes the volume.
+    /// The content of the newest super block.
     pub(super) const fn state(&self) -> Option<&SuperBlock> {
         match &self.view {
             Some(view) => Some(&view.state),
@@ -95,7 +95,7 @@ impl Seen {
         self.log.add(entry, silent_up_to, &void_term);
     }
 
-    /// Adds the entry of the own ballot.
+    /// Adds the entry of this mount's ballot.
     pub(super) fn add_own(&mut self, entry: &PackedEntry) {
         let silent_up_to = self.silent_up_to();
         self.log.add(entry, silent_up_to, &|_| Term(0));
@@ -120,7 +120,7 @@ impl Seen {
             .is_some_and(|peer| peer.own() == Some(ballot) && peer.sealed())
     }
 
-    /// A leader-to-be that was seen to write in this collect: it seals, silences or starts.
+    /// The highest ballot of a voter that is taking over, and was seen to write in this collect.
     pub(super) fn rival(&self) -> Option<Ballot> {
         let silent_up_to = self.silent_up_to();
         let active = self.peers.active(self.collect_began);
@@ -136,8 +136,11 @@ impl Seen {
         active.find(|peer| peer.kind == VoteKind::Ask)
     }
 
-    /// Whom a follower in this term would vote for: an asker that was seen to write in this collect, unless a candidate was.
-    /// A slow asker needs more time to see the answer, and has it while nobody else asks.
+    /// The asker that a follower supports, and its round. `None` if a candidate of `term` is
+    /// active.
+    ///
+    /// An asker that was seen to write in this collect comes first. Otherwise a slow asker keeps
+    /// the support, because it needs more time to see it.
     pub(super) fn asker_to_support(&self, term: Term) -> Option<(Rid, u32)> {
         let mut asker = None;
         for peer in self.peers.taking_part(self.collect_began) {
@@ -166,7 +169,7 @@ impl Seen {
     }
 }
 
-/// Up to which term each rid declared its ballots void, this mount included.
+/// The term up to which each rid has declared its ballots void, this mount included.
 fn voids(peers: &Peers, (me, own): (Rid, Term)) -> impl Fn(Rid) -> Term + '_ {
     move |rid| if rid == me { own } else { peers.void_term(rid) }
 }

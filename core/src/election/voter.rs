@@ -1,4 +1,4 @@
-//! What a voter knows, was told and has said, whatever its stage.
+//! The state of a voter that all stages share.
 
 use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro128PlusPlus;
@@ -21,24 +21,25 @@ use crate::platform::event::{Event, GaveUp};
 use crate::platform::time::{Duration, Instant};
 use crate::superblock::SuperWriter;
 
-/// Events that one input can give rise to.
+/// The most events that one input can cause.
 pub(super) const EVENTS_MAX: usize = 12;
 
-/// Room that silencing leaves in the queue for other events: what it cannot tell of waits for the next cycle.
+/// Places in the queue that silencing leaves for other events. Further victims wait for the next
+/// cycle.
 const EVENTS_SPARE: usize = 4;
 
 /// What the mount has told its election.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Told {
-    /// This voter is to take part.
+    /// This voter should take part.
     pub(super) wanted: bool,
-    /// Not wanted because its mount ends.
+    /// The mount is leaving.
     pub(super) leaves: bool,
-    /// A server has admitted it as a voter.
+    /// A server has admitted this voter.
     pub(super) admitted: bool,
     pub(super) lost: Option<Lost>,
     pub(super) facts: LeaderFacts,
-    /// Nothing of the server that ran under the own ballot is outstanding.
+    /// This mount's server is off, and has no write outstanding.
     pub(super) server_off: bool,
 }
 
@@ -46,13 +47,13 @@ pub(super) struct Told {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Published {
     pub(super) term: Term,
-    /// Whom it voted for in `term`. Never recast.
+    /// The vote in `term`. It never changes within a term.
     pub(super) voted: Option<Rid>,
-    /// Terms up to this one were on disk when it came: it abstains in them.
+    /// The highest term on the device when this voter came. It votes only in later terms.
     pub(super) abstain: Option<Term>,
     /// All its ballots up to this term are void.
     pub(super) void_term: Term,
-    /// `void_term` does not stand in any block yet.
+    /// `void_term` has not been written yet.
     pub(super) void_due: bool,
     /// A ballot that was given up and still stands in logs, and how many more writes may be spent
     /// on it. The blocks that carry the ballot are overwritten. Otherwise a voter could find the
@@ -65,25 +66,26 @@ pub(super) struct Published {
     pub(super) round: u32,
 }
 
-/// What this mount remembers of leading in vain: it made room for another leader, and deposes nobody who has as many voters.
+/// The memory of a leader that yielded or was deposed. This mount deposes no leader that has at
+/// least as many voters as it had.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Yielded {
-    /// Voters that it heard when it last led, itself counted, until that is forgotten.
+    /// The voters that this mount heard when it last led, including itself; `None` once forgotten.
     had: Option<u16>,
-    /// How often in a row that happened, each time soon after it was forgotten.
+    /// How often in a row this mount yielded again soon after it forgot `had`.
     again: u8,
-    /// The voter that asked this leader to make room, if nobody had ever reached this leader.
+    /// The asker to which this leader yielded because no remote client had reached it.
     pub(super) to: Option<Rid>,
-    /// When it made room.
+    /// When this mount yielded.
     at: Instant,
 }
 
-/// How long this voter leaves candidacies to others: it won, and could not serve.
+/// How long a voter that won and could not serve leaves candidacies to others.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct OnlyVotes {
     in_a_row: u8,
     until: Instant,
-    /// Until when the others have their turn, if there are any.
+    /// When the turns of the other voters end.
     turns_until: Instant,
     /// When this voter last became a candidate.
     stood_at: Instant,
@@ -101,32 +103,32 @@ pub(super) struct Voter {
     pub(super) published: Published,
     pub(super) yielded: Yielded,
     pub(super) only_votes: OnlyVotes,
-    /// The predecessors of the own ballot, and how far each is silenced. The stage `Silence` fills this;
-    /// the claim, and the server of this mount, read it.
+    /// The predecessors of this mount's ballot, and how far each is silenced. The stage `Silence`
+    /// fills this; the claim, and the server of this mount, read it.
     pub(super) victims: Victims,
-    /// The leader that was taken for dead when it did not answer, and when that was. The stage `Ask`
-    /// sets this; `Silence` then fences that leader at once.
+    /// The leader that was taken for dead when it did not answer, and when that was. The stage
+    /// `Ask` sets this; `Silence` then fences that leader at once.
     pub(super) dead: Option<(Ballot, Instant)>,
-    /// Until when the last look gives the right to act; only under a lease.
+    /// When the right to act ends. Used only under a lease.
     pub(super) right_until: Instant,
-    /// The update of the super block that is due or under way. The stages `Claim` and `Stop` begin it;
-    /// the cycle carries it out.
+    /// The update of the super block that is due or under way. The stages `Claim` and `Stop` begin
+    /// it; the cycle carries it out.
     pub(super) update: Option<SuperWriter>,
-    /// The copy of the super block that took no write. The next update rests on the other one.
+    /// The copy of the super block to which a write failed. The next update rests on the other one.
     pub(super) refused_copy: Option<usize>,
-    /// When a write to it that failed has landed, or never will (A3).
+    /// The time after which no failed write to the super block can land (A3).
     pub(super) supers_quiet_at: Instant,
     /// When the newest reading of the super block began.
     pub(super) super_began: Instant,
-    /// When the last writes of fenced predecessors have landed, or never will (A4), and so have those that this host made while
-    /// its disk failed.
+    /// The time after which no write of a fenced predecessor can land (A4). It also covers the
+    /// writes that this host made while its disk failed.
     pub(super) victims_quiet_at: Instant,
     pub(super) disk_failing: bool,
     events: heapless::Deque<Event, EVENTS_MAX>,
 }
 
 impl Voter {
-    // Built where it is wanted, not moved there: a stack of firmware has no room for it twice.
+    // Inlined to build the value in place: a firmware stack has no room for a second copy.
     #[inline(always)]
     pub(super) fn new(config: Basics, settings: VoterConfig, seed: u64) -> Self {
         let mut rng = Xoshiro128PlusPlus::seed_from_u64(seed);
@@ -185,10 +187,10 @@ impl Voter {
     #[inline(never)]
     pub(super) fn tell(&mut self, event: Event) {
         if self.events.is_full() {
-            // The newest news matter most; the platform drains the queue after every input.
+            // The newest events matter most. The platform drains the queue after every input.
             self.events.pop_front();
         }
-        // Cannot fail: one was taken out if it was full.
+        // Cannot fail: a full queue has just lost an event.
         let _ = self.events.push_back(event);
     }
 
@@ -217,20 +219,20 @@ impl Voter {
         self.seen.merge(entry, (me, void_term));
     }
 
-    /// Ends the merge of a collect, with the own ballot if it has one in the log. An error says that the log does not fit.
+    /// Ends the merge of a collect, and adds `own` to the log.
     pub(super) fn settle_log(&mut self, own: Option<Ballot>) -> Result<(), super::rules::log::LogFull> {
         let own = own.map(|own| self.entry(own));
         let (me, void_term) = (self.config.rid, self.published.void_term);
         self.seen.settle(own.as_ref(), (me, void_term))
     }
 
-    /// Since when a write counts as recent.
+    /// The earliest time that counts as recent.
     pub(super) fn recently(&self, now: Instant) -> Instant {
         let recent = ASKING_TIME.max(self.pace.cycle().times(8));
         Instant(now.0.saturating_sub(recent.0))
     }
 
-    /// Whether a write to the super block that failed may have landed after the newest reading.
+    /// Whether a failed write to the super block could still land when the newest reading began.
     pub(super) fn awaits_super_write(&self) -> bool {
         self.super_began < self.supers_quiet_at
     }
@@ -255,7 +257,7 @@ impl Voter {
         Stage::Follow(self.timer(now, TimerKind::Plain))
     }
 
-    /// The follow stage with the long timer of one that was beaten or has just stopped.
+    /// The follow stage with the long timer of a voter that was beaten or has just stopped.
     pub(super) fn stand_back(&mut self, now: Instant) -> Stage {
         Stage::Follow(self.timer(now, TimerKind::StandsBack))
     }
@@ -266,7 +268,7 @@ impl Voter {
             self.only_votes.begin(now);
             let others = self.seen.peers.active(self.recently(now)).count();
             let took = now.since(self.only_votes.stood_at);
-            // The next candidate first finds the predecessor dead as well.
+            // The next candidate also needs time to find that the predecessor is dead.
             let turn = STALLED_MIN + took.min(self.settings.fence_time_max.times(2));
             self.only_votes.let_others_try(now, others, turn);
         }
@@ -286,11 +288,11 @@ impl Voter {
     }
 
     pub(super) fn drop_own_from_log(&mut self) {
-        // Nothing is added, so that it cannot be too full.
+        // Nothing is added, so the log cannot overflow.
         let _ = self.settle_log(None);
     }
 
-    /// The stage of a leader that stops: for a successor, or for a reason of its own.
+    /// Begins the stop of a leader. `by` is the successor that deposed it, if any.
     pub(super) fn stop_leading(&mut self, now: Instant, ballot: Ballot, by: Option<Ballot>) -> Stage {
         if let Some(by) = by {
             self.tell(Event::Superseded { ballot, by });
@@ -300,33 +302,34 @@ impl Voter {
 }
 
 impl Yielded {
-    /// Whether nobody was with this mount when it last led.
+    /// Whether this mount heard no other voter when it last led.
     pub(super) const fn was_alone(&self) -> bool {
         matches!(self.had, Some(1))
     }
 
-    /// Of so many voters in sight, how many it is likely to have as leader.
+    /// How many of these `votes` this mount expects to keep as leader.
     pub(super) fn likely(&self, votes: u16) -> u16 {
         self.had.unwrap_or(u16::MAX).min(votes)
     }
 
-    /// Whether those that it made room for may not have noticed yet.
+    /// Whether this mount led alone, and yielded so recently that others may not have noticed.
     pub(super) fn is_fresh(&self, now: Instant) -> bool {
         self.was_alone() && now.since(self.at) < UNREACHABLE_TIME
     }
 
-    /// This mount is connected to another host's server, or a remote client to its own: it is not cut off.
+    /// Forgets `had`, because this mount has a connection with another host.
     pub(super) const fn reached_others(&mut self) {
         self.had = None;
     }
 
-    /// Whether it may make room again because it has no quorum: once in a while, as there may be no better leader.
+    /// Whether this leader may yield again for lack of a quorum. It does so rarely, because there
+    /// may be no better leader.
     pub(super) fn may_make_room(&self, now: Instant) -> bool {
         self.at == Instant(0) || now.since(self.at) >= self.memory()
     }
 
-    /// Remembers how many voters it had while it led, as it makes room for another. Longer if it has only just forgotten that:
-    /// where the network is down leaders would take turns for ever.
+    /// Remembers how many voters this leader had when it yields. The memory lasts longer if it
+    /// yields again soon. Otherwise leaders would keep taking turns while the network is down.
     pub(super) fn remember(&mut self, now: Instant, had: u16) {
         let (since, memory) = (now.since(self.at), self.memory());
         self.again = if since >= memory.times(4) || self.at == Instant(0) {
@@ -337,7 +340,7 @@ impl Yielded {
         (self.had, self.at) = (Some(had), now);
     }
 
-    /// Forgets after a while how many voters it had: others may be reached by now.
+    /// Forgets `had` after a while, because the network may work again.
     pub(super) fn forget_in_time(&mut self, now: Instant) {
         if self.had.is_some() && now.since(self.at) >= self.memory() {
             (self.had, self.to) = (None, None);
@@ -350,12 +353,12 @@ impl Yielded {
 }
 
 impl OnlyVotes {
-    /// Whether it may ask for votes.
+    /// Whether this voter may ask for votes.
     pub(super) fn is_over(&self, now: Instant) -> bool {
         now >= self.until
     }
 
-    /// Whether it leaves this turn to another voter. It asks meanwhile, so that a leader knows of it.
+    /// Whether another voter has its turn. This voter still asks, so that a leader knows of it.
     pub(super) fn is_turn_of_others(&self, now: Instant) -> bool {
         now < self.turns_until
     }
@@ -370,7 +373,8 @@ impl OnlyVotes {
         self.turns_until = now + turn.times(others as u64);
     }
 
-    /// It could not serve: longer each time in a row. Whatever kept it from serving will most likely do so again.
+    /// Begins a pause after this voter failed to serve. The pause doubles with each failure in a
+    /// row, because the cause is likely to remain.
     pub(super) fn begin(&mut self, now: Instant) {
         let long_ago = now.since(self.until) >= ONLY_VOTES_MAX;
         self.in_a_row = if long_ago {
@@ -382,7 +386,7 @@ impl OnlyVotes {
         self.until = now + pause.min(ONLY_VOTES_MAX);
     }
 
-    /// It can never serve this volume.
+    /// Begins a pause that never ends.
     pub(super) const fn for_good(&mut self) {
         self.until = Instant::NEVER;
     }

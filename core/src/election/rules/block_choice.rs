@@ -2,10 +2,11 @@
 
 use super::seal::Blocks;
 
-/// A block to write: at random among those that do not carry the highest live ballot known, or any block if all carry it.
-/// For N of Q blocks that seals in about N cycles alone, fewer in company. Every other time a damaged one comes first: not
-/// always, because one that no write makes valid would then be the only one that is ever written. Those that `refused` a
-/// write are left out.
+/// Chooses a random block that is not among the `carriers`, or any block if all are. A lone voter
+/// thus seals in about N cycles. Blocks that `refused` a write are left out.
+///
+/// Half of the choices prefer a `damaged` block. If all did, a block that no write can repair would
+/// get every write.
 pub fn choose(carriers: Blocks, damaged: Blocks, refused: Blocks, random: u32) -> usize {
     let repairs = random >> 31 == 0;
     let candidates = [

@@ -4,20 +4,22 @@ use crate::bounds::{LOG_ENTRIES_MAX, VOTERS_MAX};
 use crate::format::ids::{Ballot, Mark, Rid, Term};
 use crate::format::{LogEntry, PackedEntry};
 
-/// The merged log had more live entries than a block has room for. Nothing was dropped to make them fit.
+/// The merged log had more live entries than a block has room for. Nothing was dropped to make them
+/// fit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct LogFull;
 
-/// Up to which term each rid declared its ballots void.
+/// Returns the term up to which a rid has declared its ballots void.
 pub type Voids<'a> = &'a dyn Fn(Rid) -> Term;
 
-/// Leaders that were elected and are not known to be gone: one entry per rid, its highest, sorted by rid.
+/// The elected leaders that are not known to be gone. The log holds the highest ballot of each rid,
+/// sorted by rid.
 ///
 /// Each collect merges into the log of the collect before it. So a voter's log loses an entry only
 /// to `silent_up_to` or a void. Rule R1 asks for the union of one collect only; more is safe.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Log {
-    // As they stand in a block: this is what a voter has most of in its memory, and they come from there and go there.
+    // Packed as in a block, which saves memory and conversions.
     entries: heapless::Vec<PackedEntry, LOG_ENTRIES_MAX>,
     overflowed: bool,
 }
@@ -31,7 +33,7 @@ impl Log {
         }
     }
 
-    /// Forgets all of it.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.entries.clear();
         self.overflowed = false;
@@ -42,7 +44,7 @@ impl Log {
         &self.entries
     }
 
-    /// Their ballots.
+    /// The ballots of the entries.
     pub fn ballots(&self) -> impl Iterator<Item = Ballot> {
         self.entries.iter().map(PackedEntry::ballot)
     }
@@ -68,7 +70,7 @@ impl Log {
         self.find(ballot).is_some_and(|entry| entry.fence_confirmed)
     }
 
-    /// The fence of this ballot was confirmed: everybody may know.
+    /// Records that the fence of this ballot was confirmed.
     pub fn confirm_fence(&mut self, ballot: Ballot) {
         if let Ok(at) = self.place(ballot.rid)
             && self.entries[at].ballot() == ballot
@@ -77,22 +79,23 @@ impl Log {
         }
     }
 
-    /// Whether a rid may begin a candidacy. A rid without an entry needs a free entry for each of
-    /// the `active` voters, itself counted. There are at most P of them. A rule that always asked
-    /// for P free entries would let twenty failed elections lock out even a single voter, who could
-    /// fence them all.
+    /// Whether a rid may begin a candidacy. A rid without an entry needs a free entry for each
+    /// `active` voter, including itself, up to P.
+    ///
+    /// If P free entries were always required, some twenty failed elections would lock out even a
+    /// lone voter that could fence them all.
     pub fn has_room_for(&self, rid: Rid, active: usize) -> bool {
         self.entries.len() + active.clamp(1, VOTERS_MAX) <= LOG_ENTRIES_MAX || self.place(rid).is_ok()
     }
 
-    /// Whether so many leaders died before they served that a winner has them fenced before it adds
-    /// its own entry.
+    /// Whether the log is so full that a winner fences its predecessors before it adds its own
+    /// entry.
     pub fn is_crowded(&self) -> bool {
         self.entries.len() >= LOG_ENTRIES_MAX / 4
     }
 
-    /// Adds an entry unless `silent_up_to` covers it or its rid declared it void. Of one rid the higher
-    /// ballot stays. A confirmed fence counts from whichever block it comes.
+    /// Adds an entry unless `silent_up_to` covers it or its rid declared it void. The higher ballot
+    /// of a rid stays. A fence counts as confirmed if any block says so.
     ///
     /// A void covers every ballot of the rid up to its term. So it is enough to keep the highest
     /// ballot now, and to drop it in [`settle`](Self::settle) when the voids of this collect are
@@ -113,7 +116,7 @@ impl Log {
                     self.drop_gone(silent_up_to, void_term);
                 }
                 self.overflowed |= self.entries.push(*entry).is_err();
-                // Down to its place, one by one: that is less code than moving all the others at once.
+                // Sort the entry in by swaps, which takes less code than an insertion.
                 let mut at = self.entries.len().saturating_sub(1);
                 while at > 0 && self.entries[at - 1].ballot().rid > self.entries[at].ballot().rid {
                     self.entries.swap(at - 1, at);
@@ -123,11 +126,12 @@ impl Log {
         }
     }
 
-    /// Ends a collect: drops what `silent_up_to` covers or what is void, and adds the own live ballot.
+    /// Ends a collect: drops what `silent_up_to` covers or what is void, and adds the own live
+    /// ballot.
     ///
     /// # Errors
-    /// [`LogFull`] if an entry did not fit. The caller writes nothing on the strength of that collect; the log is
-    /// empty then, so that the next one starts from the device alone.
+    /// [`LogFull`] if an entry did not fit. No write may rest on that collect. The log is cleared,
+    /// so the next collect starts from the device alone.
     pub fn settle(
         &mut self,
         silent_up_to: Mark,
@@ -156,7 +160,7 @@ impl Log {
     }
 }
 
-/// Whether neither `silent_up_to` covers a ballot nor its rid declared it void.
+/// Whether a ballot is above `silent_up_to` and not void.
 fn is_live(ballot: Ballot, silent_up_to: Mark, void_term: Voids<'_>) -> bool {
     !silent_up_to.covers(ballot) && void_term(ballot.rid) < ballot.term
 }

@@ -1,4 +1,4 @@
-//! The election's pure decisions: no I/O, no time but what is passed in, each tested alone.
+//! The election's pure decisions. They do no I/O and read no clock.
 
 pub mod block_choice;
 pub mod log;

@@ -1,11 +1,12 @@
-//! The pre-vote: may an asker become a candidate (election rules "Pre-vote" and "The living are not deposed by fewer").
+//! Decides whether an *asker*, a voter in its pre-vote, may become a candidate. See "Ask first" and
+//! "Few do not depose many" in `core/DESIGN.md`.
 
 use crate::format::Answer;
 
 /// What an asker has seen of the leader that the super block names.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum LeaderSeen {
-    /// None is named that has not stopped.
+    /// The super block names no live leader.
     None,
     /// The leader has answered since the bell was rung.
     Answers(Answer),
@@ -22,12 +23,14 @@ pub enum Verdict {
     Stand,
     /// Goes on asking.
     GoOnAsking,
-    /// An answering leader has as many voters or more: leaves it alone for a while.
+    /// Waits for a while, because the leader answers and the asker has too few voters.
     Outvoted,
 }
 
-/// Judges a pre-vote. `votes` counts the asker. As leader it is `likely` to have that many voters: no more than it had when it
-/// last led, if it remembers that. To depose a living leader for one that has no more helps nobody.
+/// Judges a pre-vote. `votes` includes the asker's own vote.
+///
+/// `likely` is the number of voters that the asker expects to have as leader. It deposes a living
+/// leader only if this number is higher than the leader's.
 pub const fn judge(votes: u16, likely: u16, quorum_count: u16, leader: LeaderSeen) -> Verdict {
     match leader {
         LeaderSeen::MayAnswer => Verdict::GoOnAsking,
@@ -65,7 +68,7 @@ mod tests {
             (2, 2, 2, answers(1), Stand),
             (2, 2, 2, answers(2), Outvoted),
             (2, 2, 3, answers(1), Outvoted),
-            // Nobody was with the asker either when it led.
+            // The asker was alone too when it last led.
             (2, 1, 2, answers(1), Outvoted),
         ] {
             assert_eq!(

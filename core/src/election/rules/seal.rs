@@ -1,4 +1,5 @@
-//! What two consecutive collects saw of each block, and whether a ballot is sealed (rules R4 and R10).
+//! What two consecutive collects saw of each block, and whether a ballot is sealed (rules R4 and
+//! R10).
 
 use crate::bounds::{REGION_BLOCKS, SEAL_BLOCKS, TORN_MAX};
 use crate::format::ids::{Ballot, Rid, WriteNr};
@@ -9,13 +10,13 @@ use crate::platform::time::{Duration, Instant};
 pub struct Blocks(u64);
 
 impl Blocks {
-    /// None of them.
+    /// The empty set.
     pub const NONE: Self = Self(0);
-    /// All of them.
+    /// The whole region.
     pub const ALL: Self = Self(u64::MAX >> (64 - REGION_BLOCKS));
 
     /// Whether block `index` is in the set.
-    // Out of line, like the next, where shifts of 64 bits take a dozen instructions.
+    // Not inlined on small targets, where a 64-bit shift takes a dozen instructions.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub const fn has(self, index: usize) -> bool {
         self.0 & (1 << index) != 0
@@ -62,13 +63,13 @@ impl Blocks {
     }
 }
 
-/// How a block looked when it was last read. In sixteen bytes each, because there are many: what they mean is in two
-/// sets beside them.
+/// The state of each block when it was last read. To save memory, `of` has no tags: the two sets
+/// say what its pairs mean.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Looks {
-    /// Blocks that somebody wrote: writer and number of the write.
+    /// Blocks whose pair is the writer and the write number.
     written: Blocks,
-    /// Blocks that were invalid: a fingerprint of their bytes, and since when they have that one.
+    /// Invalid blocks. Their pair is a fingerprint of the bytes, and when it was first seen.
     bad: Blocks,
     of: [(u64, u64); REGION_BLOCKS],
 }
@@ -98,7 +99,7 @@ impl Looks {
         self.of[index] = (writer.value(), write_nr.0);
     }
 
-    /// Takes note of an invalid block; returns since when it has these bytes.
+    /// Records an invalid block. Returns when these bytes were first seen in it.
     fn spoil(&mut self, index: usize, fingerprint: u32, now: Instant) -> Instant {
         let fingerprint = u64::from(fingerprint);
         if self.bad.has(index) && self.of[index].0 == fingerprint {
@@ -111,7 +112,7 @@ impl Looks {
     }
 }
 
-/// Looks over the region in collects, and tells a seal.
+/// Compares consecutive collects to find out whether a ballot, the *target*, is sealed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SealCheck {
     seen: Looks,
@@ -121,15 +122,15 @@ pub struct SealCheck {
     unchanged: Blocks,
     damaged: Blocks,
     refused: Blocks,
-    /// The last collect completed, so that the one under way is consecutive to it.
+    /// The previous collect completed, and had the same target.
     follows: bool,
     completed: bool,
-    /// Own writes since the last completed collect began: block and number. More than one breaks the chain.
+    /// The newest write of this mount: block, writer and write number.
     own: Option<(usize, Rid, WriteNr)>,
 }
 
 impl SealCheck {
-    /// Knows nothing.
+    /// A check that has seen no collect.
     pub const fn new() -> Self {
         Self {
             seen: Looks::new(),
@@ -145,7 +146,7 @@ impl SealCheck {
         }
     }
 
-    /// Knows nothing any more.
+    /// Forgets all collects.
     pub fn forget(&mut self) {
         self.seen.of.fill((0, 0));
         (self.seen.written, self.seen.bad) = (Blocks::NONE, Blocks::NONE);
@@ -154,7 +155,7 @@ impl SealCheck {
         self.fail();
     }
 
-    /// A collect begins that looks for blocks which carry `target`.
+    /// Begins a collect that looks for blocks which carry `target`.
     pub fn begin(&mut self, target: Option<Ballot>) {
         self.follows = self.completed && self.target == target;
         self.carried = if self.follows { self.carries } else { Blocks::NONE };
@@ -183,7 +184,8 @@ impl SealCheck {
         self.seen.write(index, writer, write_nr);
     }
 
-    /// Block `index` is invalid; returns whether it is damage: the same bytes for longer than `write_time_max`.
+    /// Records that block `index` is invalid. Returns whether it is damaged, that is, unchanged for
+    /// longer than `write_time_max`.
     pub fn invalid(
         &mut self,
         index: usize,
@@ -205,7 +207,6 @@ impl SealCheck {
     /// The collect completed.
     pub const fn complete(&mut self) {
         self.completed = true;
-        // Writes from before this collect are no longer "in between".
     }
 
     /// Whether the newest collect completed, and no write of this mount has failed since.
@@ -213,13 +214,14 @@ impl SealCheck {
         self.completed
     }
 
-    /// The collect failed: what it saw is no basis for a seal.
+    /// A collect or a write failed, so a seal needs two new collects.
     pub const fn fail(&mut self) {
         self.completed = false;
         self.own = None;
     }
 
-    /// The newest write of this mount failed. If only few did, the blocks are at fault, and the next ones go elsewhere.
+    /// Records that the newest write failed, so that later writes avoid its block. If more than T
+    /// blocks failed, the cause is elsewhere, and all blocks are used again.
     pub const fn refuse(&mut self) {
         if let Some((index, ..)) = self.own {
             self.refused.set(index, true);
@@ -234,9 +236,10 @@ impl SealCheck {
         self.own = Some((index, writer, write_nr));
     }
 
-    /// The blocks that count for the seal of the target. These are the blocks that carried it in
-    /// both collects and did not change between them, and the block that this mount wrote in
-    /// between, if that write still stands there.
+    /// The blocks that count for the seal of the target:
+    ///
+    /// - each block that carried the target in both collects and did not change between them;
+    /// - the block of this mount's newest write, if it still holds that write.
     pub fn sealing(&self) -> Blocks {
         if !self.completed || !self.follows {
             return Blocks::NONE;
@@ -256,7 +259,7 @@ impl SealCheck {
         self.is_sealed_by(SEAL_BLOCKS)
     }
 
-    /// The same for any N: the state-space search explores regions of few blocks.
+    /// Like [`is_sealed`](Self::is_sealed) with N = `blocks`, for the small regions of the model.
     pub fn is_sealed_by(&self, blocks: usize) -> bool {
         self.target.is_some() && self.sealing().count() >= blocks
     }
@@ -266,7 +269,7 @@ impl SealCheck {
         self.carries
     }
 
-    /// Blocks that took no write of this mount.
+    /// Blocks to which a write of this mount failed.
     pub const fn refused(&self) -> Blocks {
         self.refused
     }
@@ -301,7 +304,8 @@ mod tests {
         }
     }
 
-    /// One completed collect in which block `i` was written by `writer(i)` and carries the target if it has one.
+    /// One completed collect in which block `i` was written by `writer(i)` and carries the target
+    /// if it has one.
     fn collect(seal: &mut SealCheck, writer: impl Fn(usize) -> Option<(u64, u64)>) {
         seal.begin(Some(ballot()));
         for index in 0..REGION_BLOCKS {
@@ -369,7 +373,7 @@ mod tests {
         assert_eq!((seal.target(), seal.refused().count()), (None, 0));
         collect(&mut seal, first(SEAL_BLOCKS));
         assert!(!seal.is_sealed());
-        // Nor is what was seen of another ballot, though the blocks are the same.
+        // A collect for another ballot does not count either, though the blocks are the same.
         seal.begin(Some(Ballot {
             term: Term(4),
             rid: rid(ME),

@@ -10,8 +10,8 @@ use crate::platform::time::Duration;
 use crate::safety::{self, Rule};
 use crate::superblock::{Copies, SuperView};
 
-/// R5: the higher ballot for which `own` is given up for good, if a merged log shows one. That its fence was confirmed
-/// makes no difference: its claim may still land.
+/// R5: the higher ballot in the log for which `own` must be given up. A ballot whose fence was
+/// confirmed counts too, because its claim may still land.
 pub fn aborts_for(log: &Log, own: Ballot) -> Option<Ballot> {
     let highest = if safety::holds(Rule::AbortForFenced) {
         log.ballots().max()
@@ -21,12 +21,13 @@ pub fn aborts_for(log: &Log, own: Ballot) -> Option<Ballot> {
     highest.filter(|&highest| highest > own && safety::holds(Rule::Abort))
 }
 
-/// R6 and R8: whether the super block has moved past `own`, so that it may never serve (any more).
+/// R6 and R8: whether `silent_up_to` covers `own`, which then must not serve.
 pub const fn is_overtaken(view: &SuperView, own: Ballot) -> bool {
     view.state.silent_up_to.covers(own)
 }
 
-/// R7: every lower ballot that the sealing collect merged. Each must be silent before `own` is claimed.
+/// R7: every lower ballot that the sealing collect merged. Each must be silent before `own` is
+/// claimed.
 pub fn victims(log: &Log, own: Ballot) -> impl Iterator<Item = &PackedEntry> {
     let lower = move |entry: &&PackedEntry| entry.ballot() < own && entry.ballot().rid != own.rid;
     let only = if safety::holds(Rule::SilenceAll) {
@@ -44,10 +45,10 @@ pub fn victims(log: &Log, own: Ballot) -> impl Iterator<Item = &PackedEntry> {
         .filter(move |entry| only.is_none_or(|only| entry.ballot() == only))
 }
 
-/// R7: how a predecessor is known to be silent without a new fence. Its rid declared the ballot
-/// void (up to `void_term`), `silent_up_to` covers it, its entry says that its fence was confirmed, or
-/// the time since the sealing collect (`waited`) exceeds the lease that its entry promises
-/// (`quiet_ms`).
+/// R7: why a predecessor is silent without a new fence, if it is.
+///
+/// `quiet_ms` is the quiet time that its entry promises, or 0 without a lease. `waited` is the time
+/// since the seal.
 pub fn is_silent(
     victim: Ballot,
     quiet_ms: u32,
@@ -70,21 +71,21 @@ pub fn is_silent(
     }
 }
 
-/// How long a lease of `quiet_ms` is waited out by clocks that may each be wrong by `clock_error_ppm`.
+/// How long to wait for `quiet_ms` if both clocks may be wrong by `clock_error_ppm`.
 pub const fn quiet_time(quiet_ms: u32, clock_error_ppm: u32) -> Duration {
     let (quiet, error) = (Duration::from_millis(quiet_ms as u64), 2 * clock_error_ppm as u64);
     Duration(quiet.0 + quiet.divided(1_000).divided(1_000).0 * error + error)
 }
 
-/// R8: the server that the super block names, if `own` may not claim yet because that one is not among those that it
-/// silenced.
+/// R8: whether the super block names another live server that was not silenced. If so, `own` may
+/// not claim yet.
 pub fn is_named_beside(view: &SuperView, own: Ballot, mut silenced: impl Iterator<Item = Ballot>) -> bool {
     let named = view.live_server().filter(|named| named.rid != own.rid);
     named.is_some_and(|named| !silenced.any(|victim| victim.rid == named.rid))
         && safety::holds(Rule::SilenceNamed)
 }
 
-/// R8: what the claim makes of the super block: everything below the ballot is silent, and the ballot is server.
+/// R8: names `own` as server, and marks all lower ballots as silent.
 pub const fn claim(state: &mut SuperBlock, own: Ballot) {
     state.alone = false;
     state.silent_up_to = Mark::below(own);
@@ -95,7 +96,7 @@ pub const fn claim(state: &mut SuperBlock, own: Ballot) {
 /// R9: the result of a reading of the super block for a leader that stops.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Stopping {
-    /// Nothing is left to write; `clean` says whether the ballot's own clean stop stands there.
+    /// Nothing is left to write.
     Over {
         /// This leader's own clean stop stands in both copies.
         clean: bool,
@@ -106,7 +107,7 @@ pub enum Stopping {
     Named,
 }
 
-/// R9: how a leader that stops goes on.
+/// R9: decides the next step of a leader that stops.
 pub fn stopping(view: &SuperView, own: Ballot) -> Stopping {
     let named = view.state.server == Some(own);
     if is_overtaken(view, own) && (!named || view.is_complete()) {
@@ -118,13 +119,14 @@ pub fn stopping(view: &SuperView, own: Ballot) -> Stopping {
     }
 }
 
-/// R9: what the clean stop makes of the super block.
+/// R9: marks `own` as silent, and removes the server's address.
 pub fn stop(state: &mut SuperBlock, own: Ballot) {
     state.silent_up_to = state.silent_up_to.max(Mark::at(own));
     state.server_addr = None;
 }
 
-/// R3: readings of both copies in a row that do not name a ballot whose claim failed, this one counted.
+/// R3: counts a reading that does not name a ballot whose claim failed. The count restarts unless
+/// both copies are equal.
 pub const fn unnamed_readings(copies: Copies, before: u8) -> u8 {
     match copies {
         Copies::Equal => before.saturating_add(1),
@@ -132,8 +134,8 @@ pub const fn unnamed_readings(copies: Copies, before: u8) -> u8 {
     }
 }
 
-/// R3: whether a ballot may be declared void. Its claim was never issued. Or the claim failed, W
-/// has passed, and enough readings in a row of both copies do not name the ballot.
+/// R3: whether a ballot may be declared void. That is allowed before its claim is issued. After a
+/// failed claim and W, it takes enough consecutive readings that do not name the ballot.
 pub fn may_void(claimed: bool, unnamed: u8) -> bool {
     !claimed || unnamed >= READINGS_TO_VOID || safety::left_out(Rule::NoVoidAfterClaim)
 }

@@ -1,17 +1,17 @@
-//! Timers follow the disk: time-outs scale with what its operations were measured to take.
+//! Time-outs that scale with the measured speed of the disk.
 
 use crate::bounds::{
     ANSWER_INTERVAL_MIN, DEAD_CYCLES, ELECTION_TIMEOUT_CYCLES, ELECTION_TIMEOUT_MIN, SEAL_BLOCKS,
 };
 use crate::platform::time::{Duration, Instant};
 
-/// Time that one bucket of longest I/Os spans: what "recent" means.
+/// The longest I/O is kept for each period of this length. The last two periods are "recent".
 const BUCKET: Duration = Duration::from_secs(10);
 
 /// Measured times of this mount's cycles and I/Os.
 ///
-/// No measured time counts for more than W. A clock jumps when a machine was suspended, and a
-/// time-out that was drawn from such a jump could last for hours.
+/// No I/O counts for more than W. A clock jumps when a machine was suspended, and a time-out that
+/// was drawn from such a jump could last for hours.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Pace {
     write_time_max: Duration,
@@ -34,7 +34,7 @@ impl Pace {
         }
     }
 
-    /// A cycle took this long, pauses not counted. Rises at once and falls slowly.
+    /// Records the time of a cycle, without pauses. The estimate rises at once and falls slowly.
     pub fn cycle_took(&mut self, span: Duration) {
         let span = span.min(self.write_time_max.times(IOS_PER_CYCLE));
         self.cycle = span.max(Duration(self.cycle.0 / 8 * 7));
@@ -66,19 +66,20 @@ impl Pace {
         self.longest[0].max(self.longest[1])
     }
 
-    /// The slower of two cycles. What others publish is believed as far as this mount could have measured it.
+    /// The slower of this mount's cycle and a published one. Both have the same upper limit.
     fn slower(&self, published: Duration) -> Duration {
         self.cycle
             .max(published.min(self.write_time_max.times(IOS_PER_CYCLE)))
     }
 
-    /// An election time-out, drawn with `random`. `slowest` is the longest cycle that other voters publish.
+    /// An election time-out, drawn with `random`. `slowest` is the longest cycle that other voters
+    /// publish.
     pub fn election_timeout(&self, slowest: Duration, random: u32) -> Duration {
         let base = ELECTION_TIMEOUT_MIN.max(self.slower(slowest).times(ELECTION_TIMEOUT_CYCLES));
         base + base.drawn(random)
     }
 
-    /// How long a candidate that was beaten leaves the field: at least twice the expected time of a seal.
+    /// How long a beaten candidate waits: at least twice the expected time of a seal.
     pub fn stand_back(&self, slowest: Duration, random: u32) -> Duration {
         let seal = self.slower(slowest).times(SEAL_BLOCKS as u64);
         self.election_timeout(slowest, random) + seal.times(2) + seal.drawn(random)
@@ -89,15 +90,15 @@ impl Pace {
         ANSWER_INTERVAL_MIN.max(self.longest_io().times(4))
     }
 
-    /// A published interval, as far as a leader on this device could have published it.
+    /// Limits a published interval to what a correct leader can publish.
     fn believed(&self, interval: Option<Duration>) -> Duration {
         interval
             .unwrap_or(Duration::ZERO)
             .min(ANSWER_INTERVAL_MIN.max(self.write_time_max.times(4)))
     }
 
-    /// How long a leader may leave the doorbell unanswered before it is taken for dead: `least` on a fast disk.
-    /// `cycle` and `interval` are what it published, if anything.
+    /// How long a leader may leave the doorbell unanswered before it is taken for dead. On a fast
+    /// disk this is about `least`. `cycle` and `interval` are the times that the leader published.
     pub fn dead_after(&self, least: Duration, cycle: Duration, interval: Option<Duration>) -> Duration {
         let leaders = self.cycle.max(self.believed(Some(cycle)));
         (least + (self.cycle + leaders).times(DEAD_CYCLES))

@@ -1,33 +1,33 @@
-//! What the other voters say in the region: votes, pre-votes, answers, voids.
+//! Tracks what the other voters write in the region, and counts their votes and pre-votes.
 
 use crate::bounds::PEERS_MAX;
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
 use crate::format::{Answer, QuorumHead, VoteKind};
 use crate::platform::time::{Duration, Instant};
 
-/// The newest block of one rid, by write number (terms of one rid only grow with it). There is one of these for each
-/// writer of the region: it is laid out to be small.
+/// The newest block of one voter, by write number. The layout is compact, because a `Peer` is kept
+/// for each writer of the region.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Peer {
     /// The voter.
     pub rid: Rid,
     /// Number of the write.
     pub write_nr: WriteNr,
-    /// The term it is in.
+    /// The voter's term.
     pub term: Term,
-    /// Whom it votes for, or would.
+    /// The voter that gets its vote or pre-vote.
     pub vote_for: Option<Rid>,
     /// All ballots of the voter up to this term are void.
     pub void_term: Term,
     /// The term of its live ballot; 0 without one.
     own_term: Term,
-    /// When it was last seen to write, if it ever was.
+    /// When the voter was last seen to write. Valid only with `SEEN_WRITING`.
     advanced: Instant,
     /// Number of its pre-vote.
     pub round: u32,
     cycle_us: u32,
     answer_interval_us: u32,
-    /// Voters of its answer to the doorbell; 0 without an answer.
+    /// The number of voters in its answer to the doorbell; 0 without an answer.
     answer_voters: u16,
     /// The kind of its newest write.
     pub kind: VoteKind,
@@ -37,17 +37,18 @@ pub struct Peer {
 const WON: u8 = 1;
 const SEALED: u8 = 2;
 const UNREACHABLE: u8 = 4;
-/// A collect that has completed showed it: what is newer was written since.
+/// A completed collect showed this voter, so any newer block was written since then.
 const KNOWN: u8 = 8;
-/// `advanced` holds a moment.
+/// `advanced` is valid.
 const SEEN_WRITING: u8 = 16;
 
 const _: () = assert!(size_of::<Peer>() == 72, "firmware has room for that, 32 times");
 
-/// Two cycles of the slowest disk with which a voter can be elected. A voter may publish anything.
+/// Two cycles of the slowest disk with which a voter can be elected. This limits the times that
+/// voters publish.
 const CYCLES_MAX: Duration = Duration::from_secs(20);
 
-/// Microseconds in 32 bits: 71 minutes, longer than anything that is measured here.
+/// Converts to 32 bits of microseconds. They hold 71 minutes, more than any time measured here.
 fn short(span: Duration) -> u32 {
     u32::try_from(span.0).unwrap_or(u32::MAX)
 }
@@ -91,7 +92,7 @@ impl Peer {
         self.is(SEALED)
     }
 
-    /// Nobody was with it when it last led.
+    /// The voter heard no other voter when it last led.
     pub const fn unreachable(&self) -> bool {
         self.is(UNREACHABLE)
     }
@@ -123,23 +124,24 @@ impl Peer {
         self.is(SEEN_WRITING).then_some(self.advanced)
     }
 
-    /// Whether it was seen to write at `since` or later.
+    /// Whether the voter was seen to write at `since` or later.
     pub fn is_active(&self, since: Instant) -> bool {
         self.advanced().is_some_and(|advanced| advanced >= since)
     }
 
-    /// The same, but a voter with a slow disk has two of its cycles for its next write.
+    /// Like [`is_active`](Self::is_active), but allows the voter two of its cycles for the next
+    /// write.
     pub fn takes_part(&self, since: Instant) -> bool {
         let cycles = self.cycle().times(2).min(CYCLES_MAX);
         self.advanced().is_some_and(|advanced| advanced + cycles >= since)
     }
 
-    /// Whether it is a candidate of the term it is in.
+    /// Whether the voter is a candidate in its term.
     pub fn is_candidate(&self) -> bool {
         self.kind == VoteKind::Vote && self.vote_for == Some(self.rid)
     }
 
-    /// The ballot that it won the votes for and has not served under yet, as far as its block says.
+    /// The voter's ballot, if it has won the votes and its block has no answer to the doorbell.
     pub fn taking_over(&self) -> Option<Ballot> {
         self.own().filter(|_| self.won() && self.answer_voters == 0)
     }
@@ -152,7 +154,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Knows nobody.
+    /// An empty list.
     pub const fn new() -> Self {
         Self {
             peers: heapless::Vec::new(),
@@ -164,7 +166,7 @@ impl Peers {
         self.peers.clear();
     }
 
-    /// Takes note of a block. Where there is no room, those that were never seen to write make room first.
+    /// Records a block. A full list first drops the voters that were never seen to write.
     pub fn note(&mut self, now: Instant, head: &QuorumHead) {
         let mut peer = Peer::new(head);
         let Some(before) = self.peers.iter_mut().find(|peer| peer.rid == head.writer) else {
@@ -173,7 +175,8 @@ impl Peers {
         if before.write_nr >= head.write_nr {
             return;
         }
-        // Older blocks of one writer stand beside its newest: two numbers in one collect do not say that it lives.
+        // The region also holds older blocks of this writer. So two write numbers in its first
+        // collect do not show that it lives.
         peer.flags |= before.flags & (KNOWN | SEEN_WRITING);
         peer.advanced = before.advanced;
         if before.is(KNOWN) {
@@ -189,7 +192,7 @@ impl Peers {
         {
             self.peers.swap_remove(at);
         }
-        // Cannot fail: one was removed if it was full.
+        // Cannot fail: a full list has just lost an entry.
         let _ = self.peers.push(peer);
     }
 
@@ -200,7 +203,7 @@ impl Peers {
         }
     }
 
-    /// Everybody known.
+    /// All known voters.
     pub fn iter(&self) -> impl Iterator<Item = &Peer> {
         self.peers.iter()
     }
@@ -210,22 +213,22 @@ impl Peers {
         self.peers.iter().find(|peer| peer.rid == rid)
     }
 
-    /// Up to which term this rid declared its ballots void.
+    /// The term up to which this rid has declared its ballots void.
     pub fn void_term(&self, rid: Rid) -> Term {
         self.find(rid).map_or(Term(0), |peer| peer.void_term)
     }
 
-    /// Those seen to write at `since` or later.
+    /// The voters that were seen to write at `since` or later.
     pub fn active(&self, since: Instant) -> impl Iterator<Item = &Peer> {
         self.peers.iter().filter(move |peer| peer.is_active(since))
     }
 
-    /// Those seen to write since then, or still busy with their next write.
+    /// The active voters, and the slow voters whose next write may still come.
     pub fn taking_part(&self, since: Instant) -> impl Iterator<Item = &Peer> {
         self.peers.iter().filter(move |peer| peer.takes_part(since))
     }
 
-    /// The slowest cycle that one of these publishes.
+    /// The slowest published cycle of the voters that take part.
     pub fn slowest_cycle(&self, since: Instant) -> Duration {
         self.taking_part(since)
             .map(Peer::cycle)
@@ -233,7 +236,7 @@ impl Peers {
             .unwrap_or(Duration::ZERO)
     }
 
-    /// Votes for `candidate` in `term`, its own not counted. A vote counts in its own term only.
+    /// Counts the votes of others for `candidate` in `term`. A vote counts in its own term only.
     pub fn votes(&self, term: Term, candidate: Rid) -> u16 {
         let votes = self.peers.iter().filter(|peer| {
             peer.rid != candidate
@@ -245,8 +248,8 @@ impl Peers {
     }
 
     /// Counts the voters, `asker` excluded, that would vote for `asker` in its `round`. These are
-    /// the voters that say so, and the voters that have asked since then. A voter that asks reaches
-    /// no server, and votes for the first candidate of a new term.
+    /// the voters that say so, and the voters that have asked at `since` or later. A voter that
+    /// asks reaches no server, and votes for the first candidate of a new term.
     pub fn supporters(&self, asker: Rid, round: u32, since: Instant) -> u16 {
         let supporters = self.peers.iter().filter(|peer| {
             peer.rid != asker
@@ -259,7 +262,7 @@ impl Peers {
         supporters.count() as u16
     }
 
-    /// The candidate of the highest term above `term`, and of these the highest rid: whose term is adopted.
+    /// The candidate with the highest ballot in a term above `term`. A follower adopts its term.
     pub fn newest_candidate(&self, term: Term) -> Option<&Peer> {
         self.peers
             .iter()
@@ -267,7 +270,7 @@ impl Peers {
             .max_by_key(|peer| (peer.term, peer.rid))
     }
 
-    /// The highest term anybody is in or was a candidate of.
+    /// The highest term that any voter names.
     pub fn highest_term(&self) -> Term {
         let terms = self
             .peers

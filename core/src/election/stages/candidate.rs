@@ -9,7 +9,6 @@ use crate::format::ids::Ballot;
 use crate::platform::event::{Event, Fault, GaveUp};
 use crate::platform::time::Instant;
 
-/// A candidate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Candidate {
     pub(super) ballot: Ballot,
@@ -17,8 +16,8 @@ pub(in crate::election) struct Candidate {
 }
 
 impl Candidate {
-    /// Becomes a candidate of a new term, and votes for itself. `None` while the log has no room, or if the terms are used up,
-    /// which takes an absurd term below the bound.
+    /// Becomes a candidate of a new term, and votes for itself. Returns `None` if the log has no
+    /// room, or if the term would exceed `TERM_MAX`.
     pub(super) fn begin(now: Instant, voter: &mut Voter) -> Option<Self> {
         let rid = voter.config.rid;
         let active = 1 + voter.seen.peers.active(voter.recently(now)).count();
@@ -58,7 +57,7 @@ impl Candidate {
 }
 
 impl Voter {
-    /// The ballot enters the log, and spreads from there (R4).
+    /// Adds the ballot to the log, so that each later write carries it (R4).
     pub(super) fn begin_seal(&mut self, ballot: Ballot) -> Stage {
         let entry = PackedEntry::from(&self.entry(ballot));
         self.seen.add_own(&entry);

@@ -8,11 +8,10 @@ use crate::format::ids::Ballot;
 use crate::platform::time::Instant;
 use crate::superblock::Reading;
 
-/// Claiming the super block.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Claim {
     pub(in crate::election) ballot: Ballot,
-    /// The write went out: the point of no return.
+    /// The write was issued, so the ballot cannot simply be declared void (R3).
     pub(in crate::election) issued: bool,
 }
 
@@ -24,12 +23,13 @@ impl Claim {
         }
     }
 
-    /// The super block was read just now, and does not cover the own ballot.
+    /// Decides on a fresh reading of the super block whose `silent_up_to` is below this ballot.
     pub(super) fn go_on(self, now: Instant, reading: Reading, voter: &mut Voter) -> Turn {
         let ballot = self.ballot;
         voter.extend_right(succession::look_gives_right(&voter.seen.log, &reading, ballot));
         let waits = match voter.refused_copy {
-            // The claim will stand in one copy alone. A late write of a fenced predecessor would destroy it.
+            // The claim will stand in one copy alone. A late write of a fenced predecessor would
+            // destroy it.
             Some(_) if self.issued => now < voter.victims_quiet_at,
             // A copy that refused a write of an earlier ballot is tried again.
             Some(_) => false,
@@ -44,7 +44,8 @@ impl Claim {
             if self.issued {
                 return (voter.stop_leading(now, ballot, None), Next::AT_ONCE);
             }
-            // The region did not tell of it. Its entry is in the log now: the next look finds one more to silence.
+            // The region did not list the named server. Its entry is in the log now, so it is
+            // silenced after the next seal.
             return (Stage::Seal(ballot), Next::Vote);
         }
         if waits {

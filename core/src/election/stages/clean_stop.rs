@@ -10,7 +10,7 @@ use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
 use crate::superblock::Reading;
 
-/// A stop that is not done after this many quiet times (lease and W) never will be.
+/// A leader abandons its stop after this many times the sum of lease and W.
 const STOPS_PER_QUIET_TIME: u64 = 3;
 
 /// A leader that stops.
@@ -18,9 +18,9 @@ const STOPS_PER_QUIET_TIME: u64 = 3;
 pub(in crate::election) struct Stop {
     pub(in crate::election) ballot: Ballot,
     since: Instant,
-    /// Readings of both copies in a row that do not name the ballot.
+    /// Consecutive readings of both copies that do not name the ballot.
     unnamed: u8,
-    /// The server is off, and nothing that was read before that is used: its last writes came after.
+    /// The server is off, and all readings from now on begin after its last write.
     fresh: bool,
 }
 
@@ -34,9 +34,9 @@ impl Stop {
         }
     }
 
-    /// Waits until the server has nothing outstanding, and until no write of a fenced predecessor can land. The next leader
-    /// takes a clean stop for the end of all earlier writes. Then reads the super block. Under a lease that ran out, the
-    /// stop needs a look first.
+    /// Reads the super block once the server is off and no write of a fenced predecessor can land.
+    /// The wait is needed because the next leader takes a clean stop for the end of all earlier
+    /// writes.
     pub(in crate::election) fn next_try(mut self, now: Instant, voter: &mut Voter) -> Turn {
         if safety::left_out(Rule::OneBallot) && voter.disk_failing {
             return (voter.stopped(now, self.ballot, false), Next::AT_ONCE);
@@ -50,7 +50,7 @@ impl Stop {
             return (Stage::Stop(self), Next::ReadSuper);
         }
         let next = if now.since(self.since) >= RETRY_PAUSE {
-            // Something still acts as leader here. The region shows it, so that nobody takes this mount for dead.
+            // Keep writing to the region, so that no voter takes this mount for dead.
             Next::Collect
         } else {
             Next::Pause(RETRY_PAUSE)
@@ -72,14 +72,15 @@ impl Stop {
         voter: &mut Voter,
     ) -> Turn {
         let ballot = self.ballot;
-        // If the super block names this ballot, perhaps half way through this very stop, nobody has moved past it. Under a
-        // lease, the right to write the stop must last until then.
+        // A look renews the right while the super block names this ballot. This holds even if one
+        // copy has the clean stop already, because the second write needs the right too.
         let leads =
             reading.state.server == Some(ballot) && succession::aborts_for(&voter.seen.log, ballot).is_none();
         voter.extend_right(after && leads);
-        // The clean stop (R9) is the last write, after all writes of the server. It must rest on a reading that began after
-        // them. And if a write of the stop failed and lands later, the stop is complete, and nobody fences this mount. So no
-        // other write may be decided on before that. The region shows meanwhile that this mount lives.
+        // The clean stop must be the last write (R9), so its reading must begin after all earlier
+        // writes are over. That includes a failed write of the stop itself: if it lands late, the
+        // stop is complete, and nobody fences this mount. Meanwhile, writes to the region show that
+        // this mount lives.
         if !self.fresh || voter.awaits_super_write() {
             return (Stage::Stop(self), if after { Next::Vote } else { Next::Collect });
         }
@@ -87,7 +88,7 @@ impl Stop {
             Stopping::Over { clean } => return (voter.stopped(now, ballot, clean), Next::AT_ONCE),
             Stopping::Unnamed => return self.not_named(now, &reading, voter),
             // This ballot counts as fenced, though its mount lives. A successor that believed the
-            // fence may be writing this block.
+            // fence may be writing the super block.
             Stopping::Named if voter.seen.log.fence_confirmed(ballot) => return voter.abandon(ballot),
             Stopping::Named => {}
         }
@@ -107,10 +108,9 @@ impl Stop {
         (Stage::Stop(self), Next::Update)
     }
 
-    /// Waits, or gives this mount up after a while. The stop cannot be completed because of a
-    /// higher live ballot that nobody serves under, or because a copy of the super block is
-    /// damaged. A new mount with a fresh rid can then take part, and silence this ballot like any
-    /// other.
+    /// Waits for a stop that is blocked, and abandons the ballot after a while. The cause is a
+    /// higher ballot that does not serve, or a damaged copy of the super block. A new mount with a
+    /// fresh rid can then silence this ballot like any other.
     fn wait_or_abandon(self, now: Instant, voter: &mut Voter) -> Turn {
         let lease = voter.settings.lease.unwrap_or(Duration::ZERO);
         let quiet_time = lease + voter.config.write_time_max;
@@ -133,13 +133,13 @@ impl Stop {
 }
 
 impl Voter {
-    /// The ballot stays as it is, and this mount ends.
+    /// Ends this mount without a clean stop. The ballot stays in the log.
     fn abandon(&mut self, ballot: Ballot) -> Turn {
         self.tell(Event::StoppedServing { ballot, clean: false });
         (Stage::Abandoned(ballot), Next::Sleep)
     }
 
-    /// The ballot is history.
+    /// Reports the end of the leadership, and returns the next stage.
     pub(in crate::election) fn stopped(&mut self, now: Instant, ballot: Ballot, clean: bool) -> Stage {
         self.disk_failing = false;
         self.drop_own_from_log();

@@ -13,21 +13,21 @@ use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
 use crate::superblock::Reading;
 
-/// Silencing the predecessors: after the seal, or before it while the log is crowded.
+/// The stage that silences the predecessors. It follows the seal. If the log is crowded, it also
+/// runs before the seal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Silence {
     pub(super) ballot: Ballot,
-    /// The own ballot is sealed.
     pub(super) sealed: bool,
-    /// When the sealing collect ended: a promised lease is waited out from here.
+    /// When this stage began. The wait for a predecessor's lease counts from here.
     since: Instant,
-    /// When this is given up.
+    /// When the candidate gives up, if a predecessor without a lease is still not silent.
     until: Instant,
     /// When the bell was last rung for a predecessor that is asked to stop.
     rang: Option<Instant>,
 }
 
-/// Giving a ballot up while fences are under way.
+/// The stage in which a candidate waits for the answers to its fences, and then gives up.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Withdraw {
     pub(super) ballot: Ballot,
@@ -42,32 +42,31 @@ pub(in crate::election) struct Victim {
     /// The quiet time that the entry promises. The rest of the entry stays in the log.
     quiet_ms: u32,
     state: VictimState,
-    /// Until when it is given time to stop by itself, or before when it is not fenced (again).
+    /// Earliest time of the next fence attempt.
     due: Instant,
 }
 
-/// Every predecessor of the own ballot, from its seal until the next one.
+/// The predecessors of this mount's ballot. They are kept until the next `Silence` begins.
 pub(in crate::election) type Victims = heapless::Vec<Victim, LOG_ENTRIES_MAX>;
 
 /// How far a predecessor is silenced.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum VictimState {
-    /// Is given time to stop by itself.
+    /// The victim has time to stop by itself.
     Asked,
-    /// Is to be fenced.
+    /// The victim must be fenced.
     FenceDue { attempt: u16 },
-    /// The platform was told to fence it.
+    /// The platform was told to fence the victim.
     Fencing { attempt: u16 },
     /// This mount waits until the victim's lease has run out.
     Waiting,
-    /// The fence was confirmed: no write of the victim reaches the device any more.
+    /// The fence was confirmed: the victim issues no more writes.
     Fenced,
-    /// Silent for good, without that.
+    /// The victim is silent without a fence.
     Silent,
 }
 
 impl Victim {
-    /// Whether nothing more is to be done about it.
     const fn is_silent(&self) -> bool {
         matches!(self.state, VictimState::Fenced | VictimState::Silent)
     }
@@ -77,12 +76,11 @@ impl Victim {
         matches!(self.state, VictimState::FenceDue { attempt } if attempt > FENCE_TRIES)
     }
 
-    /// Whether it is fenced as soon as the platform asks, or silent already.
+    /// Whether the victim is silent, or only waits for its fence to be requested.
     pub(super) const fn is_fence_due(&self) -> bool {
         self.is_silent() || matches!(self.state, VictimState::FenceDue { .. })
     }
 
-    /// Whether its fence was confirmed.
     pub(in crate::election) fn fence_confirmed(&self) -> bool {
         self.state == VictimState::Fenced
     }
@@ -101,7 +99,7 @@ impl Silence {
                 state: VictimState::Asked,
                 due: now + asked,
             };
-            // Cannot fail: the log has no more entries than there are places.
+            // Cannot fail: this list is as large as the log.
             let _ = voter.victims.push(victim);
         }
         if sealed {
@@ -111,7 +109,7 @@ impl Silence {
             ballot,
             sealed,
             since: now,
-            // A leader that steps down is spared for up to W.
+            // A leader that steps down gets up to W more before it is fenced.
             until: now + longest + voter.config.write_time_max + voter.settings.fence_time_max,
             rang: None,
         }
@@ -151,7 +149,7 @@ impl Silence {
 
     fn all_are_silent(self, now: Instant, voter: &mut Voter) -> Turn {
         if !self.sealed {
-            // R7 follows after the seal, as always: it finds in the log that these fences were confirmed.
+            // R7 runs again after the seal, and finds these confirmed fences in the log.
             return (voter.begin_seal(self.ballot), Next::Vote);
         }
         let claim = Claim::begin(self.ballot);
@@ -174,7 +172,7 @@ impl Silence {
 }
 
 impl Withdraw {
-    /// Gives up when the fences that were fired are answered.
+    /// Gives up once all requested fences are answered.
     pub(super) fn go_on(self, now: Instant, voter: &mut Voter) -> Stage {
         let fencing = |victim: &Victim| matches!(victim.state, VictimState::Fencing { .. });
         if voter.victims.iter().any(fencing) {
@@ -264,7 +262,7 @@ impl Stage {
 }
 
 impl Voter {
-    /// One victim: void, stopped, out of its lease, or due to be fenced (R7).
+    /// Checks whether a victim has become silent, or must be fenced now (R7).
     fn advance_victim(
         &mut self,
         now: Instant,
@@ -277,7 +275,7 @@ impl Voter {
         }
         let ballot = victim.ballot;
         if victim.state == VictimState::Asked {
-            // A clock that jumped may have passed for a slow disk when the time was set.
+            // `due` may be too late, if a jump of the clock was taken for a slow disk.
             victim.due = victim.due.min(sealed_at + self.ask_time(ballot).times(2));
         }
         let silent = succession::is_silent(
@@ -316,7 +314,7 @@ impl Voter {
         Ok(())
     }
 
-    /// How long a predecessor is asked to be silent by itself.
+    /// How much time a predecessor gets to stop by itself.
     fn ask_time(&self, ballot: Ballot) -> Duration {
         if self.is_dead(ballot) {
             Duration::ZERO
@@ -328,8 +326,7 @@ impl Voter {
         }
     }
 
-    /// Whether it left the doorbell unanswered and has not been seen to write since: one that was only late is asked like
-    /// any other that lives.
+    /// Whether this leader was taken for dead, and has not been seen to write since.
     fn is_dead(&self, ballot: Ballot) -> bool {
         let peer = self.seen.peers.find(ballot.rid);
         let peer = peer.filter(|peer| peer.own() == Some(ballot));
@@ -338,12 +335,14 @@ impl Voter {
             .is_some_and(|(dead, since)| dead == ballot && !writes(since))
     }
 
-    /// Whether the owner of a ballot is seen to end it by itself, and is spared meanwhile. A leader may have to wait for the
-    /// last write of its own predecessor, up to W, or until its lease is over. A candidate that gives up waits for fences
-    /// that it fired, and is spared for half the time that a fence may take.
+    /// Whether the victim is ending its ballot by itself, so that its fence can wait.
+    ///
+    /// - A leader may be waiting for the last write of its own predecessor. It gets W or its quiet
+    ///   time more, whichever is longer.
+    /// - A candidate that gives up is waiting for its own fences. It gets half of `fence_time_max`.
     fn withdraws(&self, now: Instant, sealed_at: Instant, victim: &Victim) -> bool {
         let ballot = victim.ballot;
-        // Also if one copy of the super block has its clean stop already.
+        // This holds even if one copy of the super block has the victim's clean stop already.
         let leads = self
             .seen
             .state()

@@ -1,4 +1,4 @@
-//! Taking part without a ballot: the entry wait, and following until the election timer has run out.
+//! The stages without a ballot: the entry wait, and following until the election timer runs out.
 
 use super::prevote::Ask;
 use super::{Next, Stage, Turn};
@@ -8,14 +8,15 @@ use crate::format::ids::{Ballot, Term};
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::Instant;
 
-/// A mount that no server has admitted looks twice, with a random wait between, before its first write.
+/// The entry wait. A voter that no server has admitted makes two collects before its first write,
+/// with a random wait between them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Entry {
-    /// When it looks again; `None` before its first look.
+    /// When the second collect is due; `None` before the first.
     wait_until: Option<Instant>,
 }
 
-/// An election timer: how long it runs is judged anew each time, because the pace of the disk changes under it.
+/// An election timer. Its length is computed at each check, because the speed of the disk changes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Timer {
     pub(in crate::election) since: Instant,
@@ -27,11 +28,11 @@ pub(in crate::election) struct Timer {
 /// The purpose of an election timer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) enum TimerKind {
-    /// The first one since this mount lost its server.
+    /// The first timer since this mount lost its server.
     Fresh,
-    /// Any later one.
+    /// Any later timer.
     Plain,
-    /// The long timer of one that was beaten or has just stopped.
+    /// The long timer of a voter that was beaten or has just stopped.
     StandsBack,
 }
 
@@ -71,8 +72,8 @@ impl Stage {
         }
     }
 
-    /// Leaves the election, once everything that was given up is declared void. If no write ever succeeded, there is nothing to
-    /// take back, and others may wait for this mount to leave.
+    /// Leaves the election once this voter's void ballots are published. A voter that never wrote
+    /// successfully has nothing to void. It leaves at once, because others may wait for that.
     fn take_leave(self, voter: &mut Voter) -> Turn {
         let word_is_due = voter.published.void_due || voter.published.void_spreads.is_some();
         if word_is_due && voter.published.wrote && !matches!(self, Self::Entry(_)) {
@@ -113,9 +114,9 @@ impl Entry {
 }
 
 impl Voter {
-    /// Whether an election timer has run out. It is judged by the present length of a cycle, so
-    /// that one slow cycle, or a clock that jumped, does not hold up a later election. A voter
-    /// stands back only while another voter is active.
+    /// Whether an election timer has run out. Its length follows the present cycle time, so one
+    /// slow cycle or a jump of the clock does not delay a later election. The long timer applies
+    /// only while another voter takes part.
     pub(super) fn is_over(&self, now: Instant, timer: Timer) -> bool {
         let recently = self.recently(now);
         let slowest = self.seen.peers.slowest_cycle(recently);
@@ -131,8 +132,8 @@ impl Voter {
         self.only_votes.is_over(now) && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
     }
 
-    /// Whether there is no reason to wait before asking: the server's process has died, and no election was lost since.
-    /// That all voters ask at the same moment does no harm: see [`Ask`].
+    /// Whether this voter may ask without waiting: the server's process has died, and this is the
+    /// first timer since. All voters may ask at once, because [`Ask`] lets one of them go first.
     fn may_ask_at_once(&self, now: Instant, timer: Timer) -> bool {
         let died = match self.seen.live_server() {
             Some(server) => self.has_died(server),
@@ -148,7 +149,7 @@ impl Voter {
             .is_some_and(|lost| lost.died && lost.server == leader)
     }
 
-    /// Above P voters the highest rids abstain.
+    /// Votes, unless P voters with lower rids are active.
     pub(super) fn vote_as_follower(&mut self, now: Instant) -> Next {
         let active = self.seen.peers.active(self.recently(now));
         let before = active.filter(|peer| peer.rid < self.config.rid).count();
@@ -166,7 +167,8 @@ impl Voter {
         self.published.term.max(self.seen.highest_term())
     }
 
-    /// Adopts the term of a candidate's vote for itself, and votes for a living candidate of the own term, once.
+    /// Adopts the newest candidate's term, and votes for an active candidate once in each term.
+    /// Returns whether this call cast the vote.
     fn adopt_term_and_vote(&mut self) -> bool {
         let (peers, published) = (&self.seen.peers, &mut self.published);
         if let Some(candidate) = peers.newest_candidate(published.term) {

@@ -1,4 +1,5 @@
-//! Leading: looks at the device, answers the doorbell, and makes room for another leader where that helps.
+//! The leader looks at the device, answers the doorbell, and yields if another leader would be
+//! better.
 
 use super::{Next, Stage, Turn};
 use crate::bounds::{
@@ -15,35 +16,34 @@ use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
 use crate::superblock::Reading;
 
-/// Looks in the time of one lease: two may fail before the right runs out.
+/// With three looks in each lease, a failed look can be repeated before the right runs out.
 const LOOKS_PER_LEASE: u16 = 3;
 
-/// A leader.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Lead {
     pub(in crate::election) ballot: Ballot,
-    /// Since when; once its server serves, since that moment.
+    /// When this stage began. It is set again when the server begins to serve.
     since: Instant,
-    /// From when on all of its voters have had the time to connect.
+    /// The time by which all voters can have connected.
     counts_from: Instant,
     /// The last ring seen: asker and number.
     bell: Option<(Rid, u64)>,
-    /// Since when it rings, while it does.
+    /// When the doorbell began to ring; `None` while it is quiet.
     pub(in crate::election) bell_since: Option<Instant>,
-    /// Until when it counts as ringing.
+    /// The doorbell counts as ringing until this time.
     ringing_until: Instant,
     /// When the bell was last looked at.
     bell_looked: Instant,
     /// When the last cycle began.
     looked: Instant,
-    /// When the seal is to be made whole again.
+    /// When the seal must be renewed.
     scrub_at: Instant,
     /// Reads that failed in a row.
     reads_failed: u32,
-    /// The doorbell is no block of this volume: somebody may have formatted the device anew. Only a look at the super
-    /// block tells.
+    /// The doorbell does not belong to this volume: somebody may have formatted the device anew.
+    /// Only a look at the super block tells.
     doubts_volume: bool,
-    /// The right to act of this leader has run out, as it has told.
+    /// The right to act has run out, and this was reported.
     lapsed: bool,
 }
 
@@ -69,11 +69,12 @@ impl Lead {
     /// The server of this leader begins to serve.
     pub(in crate::election) fn begin_to_serve(&mut self, now: Instant, voter: &Voter) {
         self.since = now;
-        // Each of those who come in has its record written first. A disk that stalls later changes nothing.
+        // Each arriving voter waits for the write of its record. The time is fixed now, so a later
+        // stall of the disk does not extend it.
         self.counts_from = now + COMING_TIME + voter.pace.answer_interval();
     }
 
-    /// Tells once when the right to act runs out under its server, until a look has given it back.
+    /// Reports once each time that the right to act runs out while the server serves.
     pub(in crate::election) fn tell_lapse(&mut self, now: Instant, voter: &mut Voter) {
         let lapsed = voter.told.facts.serving && !voter.lease_holds(now);
         if lapsed && !self.lapsed {
@@ -94,7 +95,8 @@ impl Lead {
         }
     }
 
-    /// Whether this leader writes to the region: while it starts, answers the bell, or makes its seal whole.
+    /// Whether this leader writes to the region: while it starts, answers the bell, or renews its
+    /// seal.
     fn shows_itself(&self, now: Instant, voter: &Voter) -> bool {
         let starting = !voter.told.facts.serving && now.since(self.since) < voter.settings.fence_time_max;
         starting || now < self.ringing_until || self.scrub_at <= now
@@ -103,7 +105,8 @@ impl Lead {
     /// The pause until this leader looks again.
     fn pause(&self, now: Instant, voter: &Voter) -> Next {
         let unhurried = if now < self.ringing_until {
-            // A disk that stalled makes the interval long. Askers know that only from the answer.
+            // After a stall of the disk the interval is long. Limit the pause, because askers learn
+            // the interval only from the answer.
             let interval = Duration(voter.pace.answer_interval().0 / 4).min(BELL_INTERVAL);
             let due = self.answer_due().filter(|&due| now < due);
             due.map_or(interval, |due| interval.min(due.since(now)))
@@ -145,9 +148,9 @@ impl Lead {
 
     /// Whether this leader stops because others ask for it. There are three reasons:
     ///
-    /// - A quorum asks, and has more voters than this leader hears.
-    /// - This leader hears no quorum. Together with those who ask there is one.
-    /// - Nobody has reached this server, because its `server_addr` is wrong.
+    /// - A quorum has elected another leader, with more voters than this leader hears.
+    /// - This leader hears no quorum, but its voters and the askers together are one.
+    /// - No remote client has reached this server, so its `server_addr` may be wrong.
     fn yields(&self, now: Instant, voter: &mut Voter) -> bool {
         voter.yielded.forget_in_time(now);
         let facts = voter.told.facts;
@@ -181,7 +184,8 @@ impl Lead {
         true
     }
 
-    /// Whether another leader may reach a quorum, and this one does not. Each of the others gets a turn.
+    /// Whether this leader yields because it has no quorum, while another leader might have one.
+    /// Each other voter then gets a turn.
     fn lacks_a_quorum(&self, now: Instant, voter: &mut Voter) -> bool {
         let Some(answer) = self.answer(voter) else {
             return false;
@@ -199,8 +203,7 @@ impl Lead {
         true
     }
 
-    /// Ends a look under a lease. The look gives the right to act if the collect showed no higher
-    /// live ballot, and if the super block that was read after it has not moved past this ballot.
+    /// Ends a look under a lease, and renews the right if [`succession::look_gives_right`].
     pub(super) fn look_ended(mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
         voter.extend_right(succession::look_gives_right(
             &voter.seen.log,
@@ -213,7 +216,8 @@ impl Lead {
 
     /// Writes to the region if that is due; else only looks at the doorbell.
     fn write(&mut self, now: Instant, voter: &Voter) -> Next {
-        // More than a collect may leave out: reading them takes so long that a lease runs out meanwhile.
+        // Repair the region if more than K blocks are damaged. Collects are so slow then that a
+        // lease may run out.
         let damaged = voter.seen.seal.damage().count() > LEFT_OUT_MAX;
         if self.scrub_at <= now && voter.seen.seal.is_sealed() && !damaged {
             self.scrub_at = now + SCRUB_INTERVAL;
@@ -244,14 +248,15 @@ impl Lead {
         self.reads_failed = 0;
         self.bell_looked = now;
         self.doubts_volume = matches!(bell, Err(BlockError::Magic { .. } | BlockError::Volume { .. }));
-        // A damaged bell means nothing: the askers ring again.
+        // Ignore a damaged doorbell: the askers ring again.
         let ring = bell.ok().and_then(|bell| Some((bell.rid?, bell.ring)));
         let ring = ring.filter(|&(rid, _)| rid != voter.config.rid);
         if ring.is_some() && ring != self.bell {
             self.bell = ring;
             self.bell_since.get_or_insert(now);
             self.ringing_until = now + RINGING_TIME;
-            // Shows at once that it lives; how many voters it has follows when they had time to answer.
+            // Show at once that this leader lives. The number of voters follows when they have had
+            // time to answer.
             return Next::AT_ONCE;
         }
         if self.ringing_until <= now {
@@ -260,7 +265,7 @@ impl Lead {
         self.pause(now, voter)
     }
 
-    /// When all voters that this leader has had the time to be counted, while the doorbell rings.
+    /// When the voters have had enough time to be counted; `None` while the doorbell is quiet.
     fn answer_due(&self) -> Option<Instant> {
         Some((self.bell_since? + PONG_TIME).max(self.counts_from))
     }
@@ -275,7 +280,7 @@ impl Lead {
         })
     }
 
-    /// A read failed; returns whether that is once too often.
+    /// Counts a failed read. Returns whether the leader must stop.
     pub(in crate::election) const fn read_failed(&mut self) -> bool {
         self.reads_failed += 1;
         self.reads_failed >= LEADER_READS_FAILED_MAX
@@ -283,8 +288,8 @@ impl Lead {
 }
 
 impl Voter {
-    /// A higher ballot for which this leader stops: one that is sealed, or, under a lease, any when less than half
-    /// of the right is left.
+    /// The higher ballot for which this leader stops. That ballot must be sealed and not fenced.
+    /// Under a lease, any higher ballot counts once less than half of the right is left.
     fn successor(&self, now: Instant, own: Ballot) -> Option<Ballot> {
         let higher = succession::aborts_for(&self.seen.log, own)?;
         let half_over = |lease: Duration| self.right_until.since(now).0 < lease.0 / 2;

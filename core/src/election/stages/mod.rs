@@ -1,15 +1,16 @@
 //! The stages of a voter, from taking no part to leading and stopping.
 //!
-//! Each stage holds its own data. It decides on what was read from the device, and returns the next stage and the next step of
-//! the cycle.
+//! Each stage holds its own data. It decides on what was read from the device, and returns the next
+//! stage and the next step of the cycle.
 //!
 //! - `follow`: takes part without a ballot.
-//! - `prevote`: asks whether a quorum would vote for it, and whether the leader is dead.
-//! - `candidate`: counts the votes, and seals the ballot.
-//! - `fence_predecessors`: makes sure that no predecessor writes any more, by fences or otherwise (R7).
-//! - `claim`: names itself in the super block.
-//! - `lead`: looks at the device, answers the doorbell, makes room for others.
-//! - `clean_stop`: stops cleanly.
+//! - `prevote`: asks whether a quorum would elect this voter, and whether the leader is dead.
+//! - `candidate`: counts the votes, and begins the seal.
+//! - `fence_predecessors`: makes sure that no predecessor writes any more, by fences or otherwise
+//!   (R7).
+//! - `claim`: names the ballot as server in the super block.
+//! - `lead`: looks at the device, answers the doorbell, yields to others.
+//! - `clean_stop`: writes the clean stop (R9).
 
 pub(super) mod candidate;
 pub(super) mod claim;
@@ -35,34 +36,34 @@ use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
 use crate::superblock::Reading;
 
-/// Where a voter stands. From `Candidate` on it has a ballot of its own.
+/// The stage of a voter. From `Candidate` on it has a ballot of its own.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Stage {
     /// Takes no part and does no I/O.
     Off,
-    /// Not admitted by any server yet: looks twice before its first write (A5).
+    /// Waits before its first write, because no server has admitted it yet (A5).
     Entry(Entry),
     /// Takes part, and waits for its election timer.
     Follow(Timer),
     /// Asks whether a quorum would vote for it.
     Ask(Ask),
-    /// Outvoted by a leader that answers: leaves it alone for a while.
+    /// Waits for a while, because the leader answers and this voter has too few votes.
     BackOff(BackOff),
     /// Raised the term and voted for itself.
     Candidate(Candidate),
-    /// Won the votes. The ballot is in the log, and spreads.
+    /// Has won the votes, and writes blocks until its ballot is sealed (R4).
     Seal(Ballot),
     /// Silences every lower ballot (R7).
     Silence(Silence),
     /// All predecessors are silent: reads the super block again and names itself there (R8).
     Claim(Claim),
-    /// Gives its ballot up as soon as the fences it fired were answered (R3).
+    /// Gives up its ballot once its fences are answered (R3).
     Withdraw(Withdraw),
     /// Leads.
     Lead(Lead),
-    /// Leads no longer, and wants to say so in the super block (R9).
+    /// Has stopped leading, and must still write the clean stop (R9).
     Stop(Stop),
-    /// Led, and can neither stop cleanly nor declare its ballot void: takes no part any more.
+    /// Can neither stop cleanly nor declare its ballot void, and takes no further part.
     Abandoned(Ballot),
 }
 
@@ -71,7 +72,7 @@ pub(super) enum Stage {
 pub(super) enum Next {
     /// Pauses, then begins anew.
     Pause(Duration),
-    /// Does nothing until it is wanted.
+    /// Does nothing until the mount wakes the election.
     Sleep,
     /// Reads the super block, then the region.
     ReadSuper,
@@ -111,7 +112,7 @@ impl Stage {
         }
     }
 
-    /// The same, once it stands in the log: from the first write of its seal.
+    /// This mount's ballot, once its seal has begun.
     pub(super) fn ballot_in_log(&self) -> Option<Ballot> {
         let in_log = match self {
             Self::Candidate(_) => false,
@@ -122,7 +123,7 @@ impl Stage {
         self.ballot().filter(|_| in_log)
     }
 
-    /// Whether the claim of the ballot was issued (R8): the point of no return.
+    /// Whether the claim of the ballot was issued (R8).
     pub(super) const fn is_claimed(&self) -> bool {
         match self {
             Self::Claim(claim) => claim.issued,
@@ -131,7 +132,7 @@ impl Stage {
         }
     }
 
-    /// Whether the ballot has won the votes, and neither leads nor is given up yet, or leads.
+    /// Whether the ballot has won the votes, and is taking over or leading.
     pub(super) const fn has_won(&self) -> bool {
         matches!(
             self,
@@ -155,10 +156,11 @@ impl Stage {
     /// Decides for a ballot that does not lead yet.
     fn stand(self, now: Instant, own: Ballot, voter: &mut Voter) -> Turn {
         let higher = succession::aborts_for(&voter.seen.log, own);
-        // A mount that was fenced but still runs: no successor will silence it again, so it ends its ballot by itself.
+        // This mount may have been fenced and still run. No successor will silence it again, so it
+        // must end its ballot by itself.
         let fenced = voter.seen.log.fence_confirmed(own);
         if self.is_claimed() {
-            // Sealed or not: with a higher live ballot in sight nothing gives this one the right to go on.
+            // Any higher ballot ends this one, even if the higher one is not sealed.
             return match (fenced, higher) {
                 (true, _) => (voter.stop_leading(now, own, None), Next::AT_ONCE),
                 (false, Some(_)) => (voter.stop_leading(now, own, higher), Next::AT_ONCE),
@@ -188,7 +190,7 @@ impl Stage {
         }
     }
 
-    /// Gives up at once, or when the fences that were fired are answered.
+    /// Gives up at once, or when the requested fences are answered.
     pub(super) fn withdraw(self, now: Instant, voter: &mut Voter, why: GaveUp) -> Self {
         assert!(
             succession::may_void(self.is_claimed(), 0),
@@ -208,7 +210,7 @@ impl Stage {
         }
     }
 
-    /// The super block has moved past the own ballot.
+    /// Ends this mount's ballot, because `silent_up_to` covers it.
     pub(super) fn overtaken(self, now: Instant, voter: &mut Voter) -> Self {
         let Some(ballot) = self.ballot().filter(|_| !matches!(self, Self::Stop(_))) else {
             return self;
@@ -216,7 +218,7 @@ impl Stage {
         if !self.is_claimed() {
             return self.withdraw(now, voter, GaveUp::Overtaken);
         }
-        // Nothing is left to void or to stop: a successor has silenced this ballot, by a lease that ran out.
+        // Nothing is left to void or to stop: a successor has silenced this ballot.
         if let Some(by) = voter.seen.state().and_then(|state| state.server) {
             voter.tell(Event::Superseded { ballot, by });
         }
@@ -224,12 +226,14 @@ impl Stage {
         voter.stand_back(now)
     }
 
-    /// Decides on the super block that was read again: after the seal (R6), before the claim (R8), or as the end of a look.
+    /// Decides on the super block that was read again: after the seal (R6), before the claim (R8),
+    /// or as the end of a look.
     pub(super) fn look_again(self, now: Instant, reading: Reading, voter: &mut Voter) -> Turn {
         match self {
             Self::Seal(ballot) => {
                 let (stage, next) = Silence::begin(now, ballot, true, voter).go_on(now, voter);
-                // Many fences take less time than the next write would. An answer ends this pause.
+                // A fence is often faster than the next write, so wait for it. Its answer ends the
+                // pause.
                 let fences =
                     matches!(stage, Self::Silence(_)) && voter.victims.iter().all(Victim::is_fence_due);
                 (
@@ -248,7 +252,7 @@ impl Stage {
         }
     }
 
-    /// Whether the doorbell is to be rung: for a leader that is asked about, or a predecessor that may still stop.
+    /// Whether to ring the doorbell: in a pre-vote, or for a predecessor that may still stop.
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
         match self {
             Self::Ask(ask) => ask.wants_to_ring(now, voter),

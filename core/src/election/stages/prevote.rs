@@ -1,4 +1,5 @@
-//! The pre-vote: would a quorum elect this voter, and is the leader that the super block names dead?
+//! The pre-vote: would a quorum elect this voter, and is the leader that the super block names
+//! dead?
 
 use super::candidate::Candidate;
 use super::{Next, Stage, Turn};
@@ -18,23 +19,23 @@ use crate::platform::time::{Duration, Instant};
 /// A pre-vote.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Ask {
-    /// Since when this leader is asked about (or the absence of one).
+    /// When this pre-vote began, or `leader` last changed.
     pub(in crate::election) since: Instant,
     /// The leader that the super block names.
     pub(in crate::election) leader: Option<Ballot>,
-    /// When the bell was first rung, and last.
+    /// The times of the first and the last ring.
     rang: Option<(Instant, Instant)>,
-    /// Since when the leader is known to have as many voters or more.
+    /// When the verdict became `Outvoted`.
     outvoted: Option<Instant>,
-    /// Since when the pre-vote passes.
+    /// When the pre-vote first passed.
     pub(in crate::election) passed: Option<Instant>,
     /// Pause after being outvoted.
     backoff: Duration,
-    /// Voters in sight, this one counted.
+    /// The voters that would vote for this one, including itself.
     pub(in crate::election) votes: u16,
 }
 
-/// Outvoted by a leader that answers.
+/// The wait of an asker that has too few votes against a leader that answers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct BackOff {
     until: Instant,
@@ -99,8 +100,11 @@ impl Ask {
         }
     }
 
-    /// Of several askers that may all stand, the highest does, unless its disk is much slower. Each of them would vote for itself, and none be elected:
-    /// so the others leave it one election time-out to raise its term. Returns whether to go on asking.
+    /// Whether this asker waits for another one to become a candidate.
+    ///
+    /// If all askers became candidates at once, each would vote for itself, and none would win. So
+    /// the highest rid goes first, unless its disk is much slower. The others wait for one election
+    /// time-out.
     fn lets_another_first(&mut self, now: Instant, voter: &Voter) -> bool {
         if voter.only_votes.is_turn_of_others(now) && voter.is_in_company(now) {
             return true;
@@ -121,8 +125,8 @@ impl Ask {
         higher && now.since(since) < voter.pace.election_timeout(slowest, 0)
     }
 
-    /// Judges the leader that the super block names. It is dead if that is proven, or if it is
-    /// silent after a ring.
+    /// Judges the leader that the super block names. It is dead if that is proven, or if it does
+    /// not answer the doorbell in time.
     fn look_at_leader(&self, now: Instant, voter: &mut Voter) -> LeaderSeen {
         let Some(leader) = self.leader else {
             return LeaderSeen::None;
@@ -135,7 +139,8 @@ impl Ask {
         let lately = self.since.max(Instant(now.0.saturating_sub(patience.0)));
         if let (Some(answer), true) = (answer, voter.seen.wrote_since(leader.rid, lately)) {
             voter.dead = None;
-            // The network may only be slow, or gone for a moment. A leader that lives is given more time than that.
+            // The network may only be slow, or gone for a moment. So a living leader gets
+            // `silence_max` to be heard again.
             let lost_lately = |lost: Lost| now.since(lost.heard) < voter.config.silence_max;
             return if voter.told.lost.is_some_and(lost_lately) {
                 LeaderSeen::MayAnswer
@@ -145,7 +150,7 @@ impl Ask {
         }
         match self.rang {
             Some((first, _)) if now.since(first) > patience => {
-                // A leader that steps down answers no more, but writes: it is given time to stop.
+                // A leader that steps down still writes, but does not answer. It gets time to stop.
                 let writes = voter.seen.wrote_since(leader.rid, voter.recently(now));
                 voter.dead = Some((leader, now)).filter(|_| !writes);
                 LeaderSeen::Dead
@@ -154,7 +159,8 @@ impl Ask {
         }
     }
 
-    /// The time until the leader that is asked about is taken for dead, should it not answer; no limit once it is over.
+    /// The time left until a leader that does not answer counts as dead. Returns the maximum if no
+    /// such wait is running.
     pub(in crate::election) fn until_dead(&self, now: Instant, voter: &Voter) -> Duration {
         let over = self.leader.zip(self.rang).map(|(leader, (first, _))| {
             let (_, patience) = voter.patience(leader);
@@ -166,14 +172,13 @@ impl Ask {
         }
     }
 
-    /// Whether nothing is waited for but votes, which should come soon.
+    /// Whether this asker waits only for votes, which should come soon.
     pub(in crate::election) fn is_in_haste(&self, now: Instant, voter: &Voter) -> bool {
         let died = self.leader.is_some_and(|leader| voter.has_died(leader));
         let since = self.passed.or(died.then_some(self.since));
         since.is_some_and(|since| since >= voter.recently(now))
     }
 
-    /// Whether the doorbell is to be rung.
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
         self.leader.is_some_and(|leader| !voter.has_died(leader))
             && self.rang.is_none_or(|(_, last)| now.since(last) >= RING_PAUSE)
@@ -185,7 +190,7 @@ impl Ask {
 }
 
 impl BackOff {
-    /// Leaves an answering leader alone, but joins others that ask.
+    /// Asks again when the wait is over, or when another voter asks.
     pub(super) fn go_on(self, now: Instant, voter: &mut Voter) -> Turn {
         if voter.seen.live_server() != Some(self.leader) {
             let stage = voter.follow_anew(now);
@@ -210,7 +215,7 @@ impl Voter {
         let answer = peer.and_then(Peer::answer);
         let writes = peer.is_some_and(|peer| peer.advanced().is_some());
         let interval = answer.map(|answer| answer.interval);
-        // A leader that answered before more likely has a disk that stalls than it has died.
+        // If the leader has answered before, a stalled disk is more likely than its death.
         let stalls = writes && answer.is_some();
         let least = if stalls { STALLED_MIN } else { DEAD_AFTER_MIN };
         let cycle = peer.map_or(Duration::ZERO, Peer::cycle);
