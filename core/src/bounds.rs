@@ -1,28 +1,28 @@
-//! The limits of the crate, with the relations between them asserted. Some that
-//! concern a single file stand in that file.
+//! The limits of the crate, and assertions of the relations between them. A limit that only one
+//! file uses is in that file.
 
 use crate::platform::time::Duration;
 
 /// Bytes in a block: the unit of every read, write and checksum.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// Bytes a device writes whole or not at all (assumption A1 tears a block at this grain).
+/// Bytes that a device writes whole or not at all. A block can tear between sectors (A1).
 pub const SECTOR_BYTES: usize = 512;
 
 /// Q: blocks in the quorum region.
 pub const REGION_BLOCKS: usize = 64;
 
-/// P: processes that may take part in an election at once, the candidate counted (assumption A5).
+/// P: processes that may take part in an election at once, including the candidate (assumption A5).
 pub const VOTERS_MAX: usize = 16;
 
-/// Voters' places that a server counts: P for admitted voters, and as many again for leaders that
-/// no server had admitted before they were elected.
+/// Places for voters in a server. P are for admitted voters, and P more for leaders that were
+/// elected before any server admitted them.
 pub const PLACES_MAX: usize = 2 * VOTERS_MAX;
 
-/// T: torn region writes within one scrub period that the seal survives.
+/// T: torn region writes that a seal survives between two renewals.
 pub const TORN_MAX: usize = 6;
 
-/// D: late region writes of dead processes within one scrub period that the seal survives.
+/// D: late region writes of dead processes that a seal survives between two renewals.
 pub const LATE_MAX: usize = 4;
 
 /// K: invalid blocks that one collect may leave out (rule R10).
@@ -37,16 +37,16 @@ pub const LOG_ENTRIES_MAX: usize = 36;
 /// The longest quiet time that a log entry can promise, in milliseconds: 24 days.
 pub const QUIET_MS_MAX: u32 = (1 << 31) - 1;
 
-/// Writers remembered from the region: the active ones, and as many that are gone.
+/// Writers of the region that a voter remembers: P active ones, and P that are gone.
 pub const PEERS_MAX: usize = 2 * VOTERS_MAX;
 
-/// Sequence numbers and barriers above this are absurd: no volume lives to see so many updates.
+/// Sequence numbers and barriers above this are invalid: no volume gets so many updates.
 pub const COUNTER_MAX: u64 = 1 << 62;
 
-/// Terms above this are absurd: ignored and reported, never adopted.
+/// Terms above this are reported and ignored.
 pub const TERM_MAX: u64 = 1 << 56;
 
-/// Bytes of the fencing parameter that a voter publishes for those who may have to fence it.
+/// Bytes of the fencing parameter that a voter publishes for its successors.
 pub const FENCE_PARAM_BYTES: usize = 40;
 
 /// Clients of a volume unless `format` says otherwise.
@@ -55,13 +55,14 @@ pub const CLIENTS_DEFAULT: u32 = 4096;
 /// Clients that a volume can be formatted for.
 pub const CLIENTS_LIMIT: u32 = 1 << 20;
 
-/// Blocks of the largest device: byte offsets fit in the signed 64 bits that operating systems use for them.
+/// Blocks of the largest device: byte offsets fit in the signed 64 bits that operating systems use
+/// for them.
 pub const DEVICE_BLOCKS_LIMIT: u64 = (1 << 63) / BLOCK_BYTES as u64;
 
 /// Longest message on the wire, frame header and authentication included.
 pub const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// Messages that a mount gives out in one turn: a crowd that is answered must not keep it from everything else.
+/// Messages that a mount sends in one turn. The limit leaves time for its other work.
 pub const MESSAGES_PER_TURN: usize = 256;
 
 /// Requests of one session that may be under way at once.
@@ -75,19 +76,18 @@ pub const ANSWER_KEPT_BYTES: usize = 32;
 /// may send it again, and the server executes it when its answer may go out.
 pub const REQUEST_KEPT_BYTES: usize = 48;
 
-/// Frames that are encrypted with the same key; then the connection is made anew, and with it the keys. Of 2^64 that would be
-/// allowed: a number has to be kept for each direction, and a new connection costs a few round trips.
+/// Frames that are encrypted with one key. After that, a new connection makes new keys. The cipher
+/// allows 2^64, but 32-bit counters save memory, and a new connection is cheap.
 pub const FRAMES_PER_KEY_MAX: u32 = u32::MAX;
 
-/// Connections that have not shown yet that they know the volume's key, for which a platform should have connection slots
-/// beyond those of its clients. It may have more, where many come at once, or fewer, where memory is short: the oldest
-/// makes room for the next.
+/// The recommended number of extra connection slots for unauthenticated connections. A platform may
+/// have more or fewer. When all are in use, a new connection replaces the oldest.
 pub const UNAUTHENTICATED_MAX: usize = 16;
 
-/// The most of them that are worth having, however many clients a volume has.
+/// The largest useful number of slots for unauthenticated connections.
 pub const UNAUTHENTICATED_LIMIT: usize = 1024;
 
-/// Round trip between two hosts up to which nobody is taken for gone because of it: across a continent, or a slow tunnel.
+/// The longest round trip that the time-outs allow for: across a continent, or a slow tunnel.
 pub const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 
 /// How long a new connection has to show that it knows the key, before the next connection may
@@ -98,8 +98,8 @@ pub const UNAUTHENTICATED_GRACE: Duration = Duration::from_millis(250);
 /// A connection that has not shown within this time that it knows the key is closed.
 pub const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The longest grace time, used where memory is for many unauthenticated connections. A crowd of
-/// clients on few processors needs longer to answer.
+/// The longest grace time, for servers with many slots for unauthenticated connections. Many
+/// clients on few processors need longer to answer.
 pub const UNAUTHENTICATED_GRACE_MAX: Duration = Duration::from_secs(1);
 
 /// An authenticated connection is closed if it neither greets nor hangs up within this time.
@@ -108,11 +108,11 @@ pub const AUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connect that takes longer has failed.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pings of a client within the time after which its silence, or the server's, counts. They are all that a connection
-/// costs that is not used, and TCP loses none: more of them would only find out the same more dearly.
+/// Pings that a plain client sends within the time that a peer may be silent. Pings are the only
+/// cost of an idle connection. A few are enough, because TCP loses none.
 pub const PINGS_PER_SILENCE: u16 = 3;
 
-/// The same for voters: they have to notice soon that their server is silent.
+/// Like [`PINGS_PER_SILENCE`], for voters. They must notice a silent server sooner.
 pub const VOTER_PINGS_PER_SILENCE: u16 = 8;
 
 /// Each client of a server lengthens the time between two pings of plain clients by this much,
@@ -131,25 +131,30 @@ pub const RECONNECT_WAIT_MIN: Duration = Duration::from_millis(100);
 /// See [`RECONNECT_WAIT_MIN`].
 pub const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The shortest of these waits after a server was lost: a successor is elected within a tenth of a second.
+/// The shortest wait between two tries after a server was lost. A successor can be elected within a
+/// tenth of a second.
 pub const LOST_WAIT_MIN: Duration = Duration::from_millis(10);
-/// The longest of them while [`LOST_TIME`] lasts: a successor that waits for a lease to end is found soon after it serves.
+/// The longest wait between two tries during [`LOST_TIME`]. Clients thus soon find a successor that
+/// had to wait for a lease.
 pub const LOST_WAIT_MAX: Duration = Duration::from_millis(250);
-/// In between, the wait is this part of the time that has passed since the loss, or since the device showed something new.
+/// Between these limits, the wait is the elapsed time divided by this number. The time counts from
+/// the loss, or from the last change on the device.
 pub const LOST_WAIT_PART: u64 = 8;
-/// But as many times as long as the newest try took at least: where thousands try, each leaves the others room.
+/// Within these limits, the wait is at least this many times as long as the last try took. So
+/// thousands of clients leave room for each other.
 pub const TRY_PAUSES: u64 = 4;
 /// A server counts as lost recently for this long. A fail-over by lease is over by then. A client
 /// that waits longer waits for an operator.
 pub const LOST_TIME: Duration = Duration::from_secs(20);
 
-/// Time that an evicted client takes at most to give its voter's place back before it ends.
+/// The longest time that an evicted voter spends on giving its place back.
 pub const EVICTED_FAREWELL_TIME: Duration = Duration::from_secs(5);
 
-/// Time that a server which stops on purpose gives its clients to hear of it and to close their connections.
+/// Time that a resigning server gives its clients to get the news and close their connections.
 pub const RESIGNING_TIME: Duration = Duration::from_millis(250);
 
-/// Time that clients released by the unmount barrier get to fetch their answer; later ones read the super block.
+/// Time that clients released by the unmount barrier get to fetch their answer; later ones read the
+/// super block.
 pub const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// Tries to listen before a server gives up, and the wait between them.
@@ -162,42 +167,47 @@ pub const LOAD_TRIES_MAX: u32 = 5;
 /// See [`LOAD_TRIES_MAX`].
 pub const LOAD_RETRY_WAIT: Duration = Duration::from_millis(100);
 
-/// A block of the client table took no write in one copy: so long after W the server tries again.
+/// After a failed write to one copy of a table block, the server tries again after W plus this
+/// time.
 pub const RENEW_WAIT: Duration = Duration::from_secs(60);
 
-/// An evicted voter's place is free when that voter was neither heard nor seen to write for this long, and W.
-/// A voter that lives and reaches no server writes more often than that.
+/// An evicted voter's place is free when that voter was neither heard nor seen to write for this
+/// time plus W. A voter that lives and reaches no server writes more often than that.
 pub const EVICTED_SILENT_TIME: Duration = Duration::from_secs(120);
 
-/// A region write rests on a collect that began less than this long ago. A voter that was frozen for longer reads again.
+/// A region write rests on a collect that began less than this long ago. A voter that was frozen
+/// for longer reads again.
 pub const COLLECT_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// Events that a machine holds until they are fetched.
 pub const EVENTS_MAX: usize = 8;
 
-/// A client whose greeting is not answered for this long looks whether another server is named meanwhile. It keeps its place:
-/// of a crowd that comes at once each that began anew would stand behind all the others, and make the crowd larger.
+/// After this time without an answer to its greeting, a client checks whether the super block names
+/// another server. It keeps its connection, because a new one would queue behind all other clients.
 pub const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Times that it looks before it tries another connection.
+/// How often a client makes that check before it connects anew.
 pub const WELCOME_LOOKS_MAX: u8 = 8;
 
 /// Blocks that one disk request may span: the client table of [`CLIENTS_DEFAULT`] fits in one.
 pub const TRANSFER_BLOCKS_MAX: u32 = 2 * REGION_BLOCKS as u32;
 
-/// Shortest election time-out; a slow disk makes it longer. Each is drawn between this and twice this.
+/// Shortest election time-out; a slow disk makes it longer. Each is drawn between this and twice
+/// this.
 pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(60);
 
-/// Cycles that an election time-out spans at least: a vote needs two or three, and they are not in step.
+/// The fewest cycles in an election time-out. A vote needs two or three, and voters are not in
+/// step.
 pub const ELECTION_TIMEOUT_CYCLES: u64 = 6;
 
 /// Pause between two cycles of a voter, drawn between this and twice this. None while sealing.
 pub const CYCLE_PAUSE: Duration = Duration::from_millis(5);
 
-/// Voters, the candidate counted, up to which those that follow make no pauses while its ballot is sealed.
+/// A follower helps to seal, without pauses, while at most this many other voters are active.
 pub const HELPERS_MAX: usize = 4;
 
-/// A voter whose cycles take more than so many times as long as those of another leaves it the candidacy, and is given time to seal.
+/// A voter is *much slower* than another if its cycles take more than this many times as long. It
+/// lets the faster voter become a candidate first. If it wins anyway, it gets time to seal.
 pub const MUCH_SLOWER: u64 = 4;
 
 /// Longest pause between two cycles of a voter that waits for others to come.
@@ -206,20 +216,22 @@ pub const LONELY_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Pause after a failed I/O.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A mount that no server has admitted waits at random up to this long before its first region write (A5).
+/// A mount that no server has admitted waits at random up to this long before its first region
+/// write (A5).
 pub const ENTRY_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The same, when more than half the volume's voters show in the region.
+/// Replaces [`ENTRY_WAIT_MAX`] when the region shows more than P / 2 other writers.
 pub const CROWDED_ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A leader looks at the doorbell this often: all the I/O of an idle volume. The network does not change
-/// this interval. Otherwise an attacker who delays packets could have a living leader fenced.
+/// A leader looks at the doorbell this often. Without a lease, that is nearly all the I/O of an
+/// idle volume. The network does not change this interval. Otherwise an attacker who delays packets
+/// could have a living leader fenced.
 pub const BELL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long after the last ring a leader goes on answering.
 pub const RINGING_TIME: Duration = Duration::from_secs(3);
 
-/// A leader's first answer waits this long for its voters' pongs: those of the farthest, and a little more.
+/// A leader waits this long for its voters' pongs before it first answers the doorbell.
 pub const PONG_TIME: Duration = Duration(ROUND_TRIP_MAX.0 + ROUND_TRIP_MAX.0 / 4);
 
 /// A new leader counts its voters only after this time. The farthest voter needs it to connect,
@@ -230,66 +242,68 @@ pub const COMING_TIME: Duration = ROUND_TRIP_MAX.times(4);
 /// Shortest interval that a leader publishes with its answers.
 pub const ANSWER_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
-/// A leader is taken for dead when it leaves the doorbell unanswered for this long and
-/// some cycles more ([`DEAD_CYCLES`]). A living leader looks at the doorbell every [`BELL_INTERVAL`], and may be
-/// late.
+/// A leader is taken for dead when it leaves the doorbell unanswered for this long and some cycles
+/// more ([`DEAD_CYCLES`]). A living leader looks at the doorbell every [`BELL_INTERVAL`], and may
+/// be late.
 pub const DEAD_AFTER_MIN: Duration = Duration::from_millis(1_200);
 
-/// The same, of a leader that has answered this voter before, and so lives out of its reach.
+/// Replaces [`DEAD_AFTER_MIN`] for a leader that has answered before. Its disk may only stall.
 pub const STALLED_MIN: Duration = Duration::from_millis(5_600);
 
-/// Cycles that are added to [`DEAD_AFTER_MIN`]: so many of the leader, which sees the doorbell and
-/// answers, and as many of the asker, which reads the answer.
+/// Cycles that are added to [`DEAD_AFTER_MIN`], once for the leader to answer and once for the
+/// asker to read the answer.
 pub const DEAD_CYCLES: u64 = 2;
 
 /// First pause of an asker that an answering leader outvotes; doubles each time.
 pub const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
-/// Longest pause between two rings.
+/// Longest pause of an outvoted asker.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// How long a voter that won and could not serve leaves the next candidacies to others; doubles each time in a row.
+/// How long a voter that won and could not serve leaves the next candidacies to others; doubles
+/// each time in a row.
 pub const ONLY_VOTES_MIN: Duration = Duration::from_secs(1);
 
-/// The longest of these times.
+/// The limit up to which [`ONLY_VOTES_MIN`] doubles.
 pub const ONLY_VOTES_MAX: Duration = Duration::from_secs(60);
 
 /// Pause between two rings of one asker.
 pub const RING_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a leader that yielded, and that no voter had reached, leaves the next election to
-/// others. Voters that wait between two rings read the super block only every [`BELL_INTERVAL`].
+/// A leader that no voter had reached leaves elections to others for this long after it yields.
+/// Voters that wait between two rings read the super block only every [`BELL_INTERVAL`].
 pub const UNREACHABLE_TIME: Duration = Duration::from_secs(4);
 
-/// A mount that yielded remembers for so long how many voters it had, and deposes no living leader that has as many.
+/// A leader that yielded remembers its number of voters for this long. Meanwhile it deposes no
+/// living leader that has as many.
 pub const UNREACHABLE_FORGOTTEN: Duration = Duration::from_secs(60);
 
-/// So often that time doubles, if the same happens again and again: to an hour.
+/// How often [`UNREACHABLE_FORGOTTEN`] doubles if a leader keeps yielding: up to 64 minutes.
 pub const HAD_AGAIN_MAX: u8 = 6;
 
 /// How long an asker that is outvoted goes on asking: others may join it.
 pub const OUTVOTED_TIME: Duration = Duration::from_secs(2);
 
-/// A voter that asked within this time still counts as asking. The time is eight cycles of the
-/// slowest voter if that is longer.
+/// A voter that asked within this time still counts as asking. A reader allows eight of its own
+/// cycles if that is longer.
 pub const ASKING_TIME: Duration = Duration::from_secs(1);
 
 /// How long a live predecessor is given to stop cleanly before it is fenced.
 pub const ASK_TIME: Duration = Duration::from_millis(2_800);
 
-/// How long the platform of a deposed leader has to step down, and W. The successor asks for [`ASK_TIME`], and for W more while
-/// the leader still writes, before it fences. The leader notices that after [`BELL_INTERVAL`] at the latest, and needs some
-/// time for its clean stop.
+/// The platform of a deposed leader has this time plus W to step down. The successor waits for
+/// [`ASK_TIME`] plus W before it fences a leader that still writes. Of that time, the leader needs
+/// up to [`BELL_INTERVAL`] to notice, and some more for its clean stop.
 pub const DEPOSED_TIME: Duration = Duration(ASK_TIME.0 - BELL_INTERVAL.0 - 200_000);
 
-/// How much later than asked for a platform may say that it has stepped down. A mount that waits longer ends, and its ballot
-/// stays live.
+/// How late a platform may report that it has stepped down. After that the mount ends, and its
+/// ballot stays live.
 pub const STEP_DOWN_LATE_MAX: Duration = Duration::from_secs(2);
 
 /// Pause between two tries to fence one predecessor.
 pub const FENCE_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Refused fences of one predecessor after which a candidate leaves it to other voters, if there are any.
+/// After this many refused fences of one predecessor, a candidate lets other voters try, if any.
 pub const FENCE_TRIES: u16 = 3;
 
 /// Writes that a voter spends at most on overwriting the blocks that carry a ballot it gave up.
@@ -299,10 +313,11 @@ pub const VOID_WRITES_MAX: u32 = 2 * REGION_BLOCKS as u32;
 /// the leader before it need a while to find the new one.
 pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
-/// A serving leader makes its seal whole again this often, so that T and D start afresh.
+/// A serving leader renews its seal this often, so that T and D start afresh.
 pub const SCRUB_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Readings of both super copies in a row that must not name a ballot whose claim failed before it may be void (R3).
+/// After a failed claim, a ballot may be declared void if this many consecutive readings of both
+/// copies do not name it (R3).
 pub const READINGS_TO_VOID: u8 = 2;
 
 /// Failed reads in a row after which a leader stops serving.

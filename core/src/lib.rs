@@ -1,11 +1,13 @@
 //! Elects a leader among hosts that share one block device, through that device alone.
 //!
-//! This crate is the whole protocol: block formats, election, client and server, as state machines that a platform polls.
-//! It is `no_std`, allocates nothing, has no `unsafe`, and reads neither a clock nor random bytes by itself.
+//! This crate is the whole protocol: block formats, election, client and server, as state machines
+//! that a platform polls. It is `no_std`, allocates nothing, has no `unsafe`, and reads neither a
+//! clock nor random bytes by itself.
 //!
-//! A port implements [`Platform`] and calls [`Mount::run`]. Nearly everything that it needs is at the root of
-//! this crate. [`platform`] has the rest: checksums, and the test of a disk.
-//! `examples/two_controllers.rs` is a complete port to files, sockets and threads; `PORTING.md` says what a platform must keep.
+//! A port implements [`Platform`] and calls [`Mount::run`]. Nearly everything that it needs is at
+//! the root of this crate. [`platform`] has the rest: checksums, and the test of a disk.
+//! `examples/two_controllers.rs` is a complete port to files, sockets and threads; `PORTING.md`
+//! says what a platform must guarantee.
 //!
 //! # Where things are
 //!
@@ -15,10 +17,10 @@
 //! | [`format`](mod@format) | The bytes of blocks and messages |
 //! | `superblock` | Reads and writes the super block in its two copies |
 //! | `election` | Elects a leader; `election::rules` has the decisions, without I/O |
-//! | `session` | The handshake with the volume's key; requests and answers that outlive a connection |
+//! | `session` | The handshake; requests and answers that outlive a connection |
 //! | `client` | Finds a server, joins, keeps in touch, leaves |
 //! | [`server`] | Admits clients, keeps their records, evicts, lets them leave |
-//! | [`mount`] | Puts these together; `mount::leadership` tells the platform when to lead and when to stop, and takes its answer |
+//! | [`mount`] | Puts these together; `mount::leadership` says when to lead and when to step down |
 //!
 //! [`bounds`] has the fixed limits. [`safety`] names the rules that safety rests on.
 
@@ -32,7 +34,7 @@ pub mod platform;
 pub mod safety;
 pub mod server;
 
-// Public for the project's own simulator, model and benchmarks, and no part of the interface.
+// Public only for the project's own simulator, model and benchmarks.
 #[doc(hidden)]
 pub mod client;
 #[doc(hidden)]

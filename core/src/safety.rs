@@ -1,9 +1,11 @@
-//! The rules that safety rests on, by name, so that a test can leave one out and see that the checks notice.
+//! The rules that safety rests on, by name, so that a test can leave one out and see that the
+//! checks notice.
 //!
-//! Only a build with the feature `rules-off` can leave a rule out. In every other build `holds` is true when core is
-//! compiled, and nothing of this module is left in the code; a platform asserts that with [`FOR_TESTS_ONLY`].
+//! Only a build with the feature `rules-off` can leave a rule out. In every other build `holds` is
+//! a constant, and this module leaves no code. A platform asserts that with [`FOR_TESTS_ONLY`].
 
-/// Whether this build can leave a rule out, or has the simulator's keys, which hide nothing. Each platform refuses to be built so.
+/// Whether this build can leave a rule out, or has the simulator's insecure keys. Every platform
+/// refuses to compile if this is true.
 pub const FOR_TESTS_ONLY: bool = cfg!(any(feature = "rules-off", ostrakon_sim));
 
 macro_rules! rules {
@@ -15,7 +17,7 @@ macro_rules! rules {
         }
 
         impl Rule {
-            /// All of them.
+            /// All rules.
             pub const ALL: &'static [Self] = &[$(Self::$rule),*];
 
             /// The name on a command line. It begins with the number of the rule in the design
@@ -36,13 +38,14 @@ rules! {
     OneWrite = "r2-one-write",
     /// R3: no second candidacy after a stop that was not clean.
     OneBallot = "r3-one-ballot",
-    /// R3: nothing is voided whose claim was issued.
+    /// R3: a ballot is not declared void after its claim was issued.
     NoVoidAfterClaim = "r3-no-void-after-claim",
     /// R4: a candidate that has won seals its ballot before it goes on.
     Seal = "r4-seal",
     /// R5: a higher live ballot ends a candidacy.
     Abort = "r5-abort",
-    /// R5: so does one whose fence was confirmed: a write of it may still land.
+    /// R5: a higher ballot ends a candidacy even if it was fenced, because its claim may still
+    /// land.
     AbortForFenced = "r5-abort-for-fenced",
     /// R6 and R8: a ballot that `silent_up_to` covers is given up.
     CheckSilent = "r6-check-silent",
@@ -52,7 +55,7 @@ rules! {
     SilenceAll = "r7-silence-all",
     /// R7: the server that the super block names is a predecessor, whatever the region says.
     SilenceNamed = "r7-silence-named",
-    /// R7: a clean stop is believed from both copies of the super block only.
+    /// R7: a clean stop counts only if both copies of the super block have it.
     StopInBoth = "r7-stop-in-both",
     /// R7: a log entry says that its ballot is fenced only when that was confirmed.
     FenceConfirmed = "r7-fence-confirmed",
@@ -64,19 +67,20 @@ rules! {
     BallotBeforeNumber = "r8-ballot-before-number",
     /// R8: an update may rest on one copy if the other takes no write.
     OneCopyIsEnough = "r8-one-copy-is-enough",
-    /// R9: the super block is read before the clean stop is written, and the stop only if it names the ballot.
+    /// R9: a leader reads the super block first, and writes its clean stop only if it is still
+    /// named.
     StopReads = "r9-stop-reads",
     /// R9: the clean stop waits for every other write.
     StopLast = "r9-stop-last",
-    /// R9: the clean stop waits until nothing is left of what the platform ran as leader.
+    /// R9: the clean stop waits until the platform has stepped down.
     StopAfterPlatform = "r9-stop-after-platform",
     /// R10: a block that does not verify is not empty.
     InvalidIsNotEmpty = "r10-invalid-is-not-empty",
-    /// R10: one valid copy of the super block is believed only twice in a row.
+    /// R10: a single valid copy of the super block counts only if two passes in a row show it.
     TwoPasses = "r10-two-passes",
     /// Read lease: a look ends with the super block.
     LookEndsWithSuper = "lease-look-ends-with-super",
-    /// Read lease: what only a leader does is done within the right.
+    /// Read lease: a leader acts only within the right.
     WithinRight = "lease-within-right",
     /// Read lease: the clean stop, too, is written within the right.
     StopWithinRight = "lease-stop-within-right",
@@ -89,7 +93,7 @@ pub(crate) const fn holds(_rule: Rule) -> bool {
     true
 }
 
-/// Whether a test has left this rule out. A branch behind this question is for tests only.
+/// Whether a test has left this rule out. Code that depends on this is for tests only.
 #[cfg(not(feature = "rules-off"))]
 #[inline(always)]
 pub(crate) const fn left_out(_rule: Rule) -> bool {
@@ -105,7 +109,8 @@ mod off {
 
     use super::Rule;
 
-    /// One bit for each rule that is off, in the whole process: a test sets it before anything runs.
+    /// One bit for each rule that is off, in the whole process: a test sets it before anything
+    /// runs.
     static OFF: AtomicU32 = AtomicU32::new(0);
 
     const fn bit(rule: Rule) -> u32 {
@@ -117,7 +122,7 @@ mod off {
         OFF.load(Ordering::Relaxed) & bit(rule) == 0
     }
 
-    /// Whether a test has left this rule out. A branch behind this question is for tests only.
+    /// Whether a test has left this rule out. Code that depends on this is for tests only.
     pub fn left_out(rule: Rule) -> bool {
         !holds(rule)
     }

@@ -1,4 +1,4 @@
-//! The mounted-client table: the durable acknowledgement of every mount and unmount.
+//! The client table: the durable acknowledgement of every mount and unmount.
 
 use core::mem::offset_of;
 use core::net::SocketAddr;
@@ -13,7 +13,7 @@ use super::{BlockError, Kind};
 use crate::bounds::BLOCK_BYTES;
 use crate::platform::checksum::Checksum;
 
-/// Bytes before the first record that are not the header; the number makes the records end with the block.
+/// Bytes between the header and the first record, chosen so that the records fill the block.
 const TABLE_HEAD_BYTES: usize = 36;
 
 /// Records in one block of the table.
@@ -25,13 +25,15 @@ pub const CLIENTS_PER_BLOCK: usize =
 pub struct ClientRecord {
     /// The client.
     pub rid: Rid,
-    /// The unmount barrier it was mounted under; a higher barrier in the super block deletes the record.
+    /// The unmount barrier when the client mounted. A higher barrier in the super block deletes the
+    /// record.
     pub barrier: u64,
     /// Takes part in elections.
     pub voter: bool,
-    /// Did not return in time: no longer mounted, but a voter's place stays taken until it is fenced or says farewell.
+    /// The client did not return in time. An evicted voter keeps its place until it is known to
+    /// write no more.
     pub evicted: bool,
-    /// Its machine.
+    /// The client's machine.
     pub host: HostId,
     /// The boot of its machine.
     pub boot: BootId,
@@ -131,16 +133,17 @@ impl RecordBytes {
 /// A verified block of the table.
 #[derive(Clone, Copy, Debug)]
 pub struct TableBlock<'a> {
-    /// Higher with each write of this logical block, whichever copy it goes to: the higher copy is the newer.
+    /// Grows with each write to either copy of this block. The copy with the higher number is
+    /// newer.
     pub seq: u64,
     records: &'a [RecordBytes; CLIENTS_PER_BLOCK],
 }
 
 impl<'a> TableBlock<'a> {
-    /// Believes a copy read at `at`.
+    /// Verifies and decodes a copy read at `at`.
     ///
     /// # Errors
-    /// The first thing that shows the bytes to be no such copy; every record is judged.
+    /// The first fault found in the block. Every record is checked.
     pub fn decode(
         bytes: &'a [u8],
         at: BlockNo,
@@ -166,8 +169,8 @@ impl<'a> TableBlock<'a> {
     }
 }
 
-/// Writes a copy of a table block for block `at`. `records` yields at most [`CLIENTS_PER_BLOCK`] places in order;
-/// those it does not reach are free.
+/// Writes a copy of a table block for block `at`. `records` yields at most [`CLIENTS_PER_BLOCK`]
+/// places in order. The remaining places are free.
 ///
 /// # Panics
 /// If `block` is not one whole block long or `records` yields more places than a block has.

@@ -1,4 +1,4 @@
-//! The doorbell: one block that askers overwrite and a quiet leader looks at.
+//! The doorbell: one block that voters without a server write, and that the leader reads.
 
 use core::mem::offset_of;
 
@@ -12,7 +12,7 @@ use super::{BlockError, Kind};
 use crate::bounds::BLOCK_BYTES;
 use crate::platform::checksum::Checksum;
 
-/// The last ring. An unwritten or damaged doorbell means nothing, because askers ring again.
+/// The last ring. An unwritten or damaged doorbell is ignored, because askers ring again.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Doorbell {
     /// The voter that rang; `None` on a new volume.
@@ -64,10 +64,10 @@ impl Doorbell {
         header::finish(block, Kind::Doorbell, at, volume, checksum);
     }
 
-    /// Believes a bell read at `at`.
+    /// Verifies and decodes the doorbell read at `at`.
     ///
     /// # Errors
-    /// The first thing that shows the bytes to be no doorbell of this volume.
+    /// The first fault found in the block.
     pub fn decode(
         bytes: &[u8],
         at: BlockNo,

@@ -1,11 +1,11 @@
-//! Why a block was not believed.
+//! Why a block is invalid.
 
 use core::fmt;
 
 use super::Kind;
 use super::ids::{BlockNo, VolumeId};
 
-/// Why a block was not believed: what was found, and what would have been right.
+/// Why a block is invalid: what was found, and what was expected.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
@@ -15,7 +15,7 @@ pub enum BlockError {
         /// Bytes given.
         found: usize,
     },
-    /// Not one of our blocks at all.
+    /// The block does not have ostrakon's magic number.
     Magic {
         /// The first bytes where the magic belongs.
         found: u32,
@@ -25,7 +25,7 @@ pub enum BlockError {
         /// Version in the block.
         found: u16,
     },
-    /// Torn, rotten or a mixture of two writes.
+    /// The block is torn or damaged.
     Checksum {
         /// Checksum in the block.
         found: u32,

@@ -11,7 +11,7 @@ use super::wire::WireError;
 use crate::bounds::TERM_MAX;
 use crate::platform::checksum::all_zero;
 
-/// A field with a value that no writer writes; becomes the error of the block or message it stands in.
+/// A field with an invalid value. It converts to the error of its block or message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct BadField {
     pub(super) name: &'static str,
@@ -39,7 +39,7 @@ pub(super) fn check(possible: bool, name: &'static str, found: u64) -> Result<()
     }
 }
 
-/// Refuses bytes that are not all zero; the error shows the first that is not.
+/// Refuses bytes that are not all zero. The error shows the first non-zero byte.
 pub(super) fn zero(name: &'static str, bytes: &[u8]) -> Result<(), BadField> {
     if all_zero(bytes) {
         return Ok(());
@@ -51,7 +51,7 @@ pub(super) fn zero(name: &'static str, bytes: &[u8]) -> Result<(), BadField> {
     })
 }
 
-/// The same of few bytes of a known number, which a processor of 64 bits compares without a loop.
+/// Like [`zero`], for a short array. A 64-bit processor compares it without a loop.
 pub(super) fn zero_array<const N: usize>(name: &'static str, bytes: &[u8; N]) -> Result<(), BadField> {
     if cfg!(target_pointer_width = "64") && *bytes == [0; N] {
         return Ok(());
@@ -64,7 +64,7 @@ pub(super) fn flags(name: &'static str, found: u64, known: u64) -> Result<(), Ba
     check(found & !known == 0, name, found)
 }
 
-/// A term that may be adopted.
+/// Reads a term, and refuses one above [`TERM_MAX`].
 pub(super) fn term(name: &'static str, stored: U64) -> Result<Term, BadField> {
     check(stored.get() <= TERM_MAX, name, stored.get())?;
     Ok(Term(stored.get()))
@@ -75,17 +75,17 @@ pub(super) fn is_absurd(stored: U64) -> bool {
     stored.get() > TERM_MAX
 }
 
-/// A rid that must be there.
+/// Reads a rid, and refuses 0.
 pub(super) fn rid(name: &'static str, stored: U64) -> Result<Rid, BadField> {
     Rid::new(stored.get()).ok_or(BadField { name, found: 0 })
 }
 
-/// A rid that was found to be there.
+/// Reads a rid that was already verified.
 pub(super) fn verified_rid(stored: U64) -> Rid {
     Rid::new(stored.get()).unwrap_or_else(|| unreachable!("it was verified"))
 }
 
-/// Both halves of a ballot that may be missing: both zero then.
+/// Reads an optional ballot. If there is none, term and rid must both be zero.
 pub(super) fn ballot(name: &'static str, stored: &BallotBytes) -> Result<Option<Ballot>, BadField> {
     let term = term(name, stored.term)?;
     match Rid::new(stored.rid.get()) {
@@ -149,7 +149,7 @@ impl From<SocketAddr> for AddrBytes {
                 ip[..4].copy_from_slice(&v4.ip().octets());
                 (FAMILY_IPV4, 0)
             }
-            // The flow label is a matter of one host's packets and stays behind.
+            // The flow label is not stored: it concerns only one host's packets.
             SocketAddr::V6(v6) => {
                 ip = v6.ip().octets();
                 (FAMILY_IPV6, v6.scope_id())
@@ -204,7 +204,7 @@ impl AddrBytes {
         }
     }
 
-    /// The address, where [`read`](Self::read) has found one.
+    /// The address, after [`read`](Self::read) has verified it.
     pub(super) fn verified(&self) -> SocketAddr {
         if self.family == FAMILY_IPV6 {
             let ip = Ipv6Addr::from(self.ip);

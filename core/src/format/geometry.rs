@@ -25,8 +25,8 @@ pub struct Geometry {
     pub region: BlockNo,
     /// The doorbell block.
     pub doorbell: BlockNo,
-    /// First block of the mounted-client table: logical block `i` has its copies at
-    /// `clients + i` and `clients + clients_blocks + i`.
+    /// First block of the client table. Logical block `i` has its copies at `clients + i` and
+    /// `clients + clients_blocks + i`.
     pub clients: BlockNo,
     /// Logical blocks of the table (half of what it takes on the device).
     pub clients_blocks: u32,
@@ -39,11 +39,11 @@ pub struct Geometry {
 }
 
 impl Geometry {
-    /// Lays out a volume of `device_blocks` for `clients_max` clients.
-    /// What the device has beyond its needs is reserved for later use.
+    /// Lays out a volume of `device_blocks` for `clients_max` clients. The rest of the device is
+    /// reserved for later use.
     ///
     /// # Errors
-    /// The blocks it would take, if the device has fewer.
+    /// The number of blocks needed, if the device is too small.
     ///
     /// # Panics
     /// If `clients_max` is 0 or above [`CLIENTS_LIMIT`].
@@ -122,7 +122,8 @@ impl From<&Geometry> for GeometryBytes {
 }
 
 impl GeometryBytes {
-    /// The geometry, if its parts follow one another in the order of the fields and fit on a device.
+    /// The geometry, if its parts follow one another in the order of the fields and fit on a
+    /// device.
     pub(super) fn read(&self) -> Result<Geometry, BadField> {
         let clients_max = self.clients_max.get();
         check(
@@ -161,7 +162,7 @@ impl GeometryBytes {
     }
 }
 
-/// The first block behind a part of `blocks` blocks, which may not begin before `earliest` nor end past the limit.
+/// Checks that a part lies between `earliest` and the size limit. Returns the first block after it.
 fn follows(name: &'static str, earliest: u64, first: U64, blocks: u64) -> Result<u64, BadField> {
     let first = first.get();
     // Checked against the limit before adding, so that the sum cannot overflow.

@@ -25,14 +25,14 @@ pub enum Kind {
     Quorum = 2,
     /// The doorbell.
     Doorbell = 3,
-    /// A block of the mounted-client table.
+    /// A block of the client table.
     Clients = 4,
 }
 
 /// `OSTR` in a hex dump.
 const MAGIC: u32 = u32::from_le_bytes(*b"OSTR");
 
-/// The checksum covers everything behind itself, to the end of the block.
+/// The checksum covers everything after itself, to the end of the block.
 const CHECKSUM_BYTES: usize = 4;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -66,7 +66,7 @@ struct AnyBlock {
     rest: [u8; BLOCK_BYTES - HEADER_BYTES],
 }
 
-/// A whole block whose header and checksum were found right.
+/// A whole block whose header and checksum were verified.
 pub(super) type VerifiedBytes<'a> = &'a [u8; BLOCK_BYTES];
 
 /// The part of a block that the checksum covers.
@@ -74,7 +74,7 @@ pub(super) const fn covered(block: &[u8; BLOCK_BYTES]) -> &[u8] {
     block.split_at(CHECKSUM_BYTES).1
 }
 
-/// Judges all of a block that is the same in every kind.
+/// Verifies the header and the checksum of a block.
 ///
 /// The order names the likeliest cause first: a foreign block, a block of a newer build, a damaged
 /// block, and last a whole block in the wrong place.
@@ -88,7 +88,7 @@ pub(super) fn verify<'a>(
     verify_summed(bytes, at, kind, volume, checksum, None)
 }
 
-/// The same of a block whose checksum may be known.
+/// Like [`verify`], but uses the `known` checksum if the caller has computed it.
 pub(super) fn verify_summed<'a>(
     bytes: &'a [u8],
     at: BlockNo,
@@ -140,7 +140,7 @@ pub(super) fn verify_summed<'a>(
     Ok(block)
 }
 
-/// Makes a buffer of one block all zero, which is what reserved bytes must be.
+/// Zeroes the buffer of one block, so that its reserved bytes are zero.
 ///
 /// # Panics
 /// If `block` is not one whole block long.
@@ -153,7 +153,7 @@ pub(super) fn begin(block: &mut [u8]) -> &mut [u8; BLOCK_BYTES] {
     block
 }
 
-/// Writes the header around the fields that stand in `block` already, the checksum last.
+/// Adds the header and the checksum to a block whose other fields are written.
 pub(super) fn finish(
     block: &mut [u8; BLOCK_BYTES],
     kind: Kind,
@@ -164,7 +164,7 @@ pub(super) fn finish(
     finish_padded(block, kind, at, volume, checksum, Zeros::NONE);
 }
 
-/// The same of a block that ends with these zeros.
+/// Like [`finish`], for a block that ends with these zeros.
 pub(super) fn finish_padded(
     block: &mut [u8; BLOCK_BYTES],
     kind: Kind,
@@ -183,16 +183,16 @@ pub(super) fn finish_padded(
     block[..CHECKSUM_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Volume of a block whose header was found right.
+/// The volume of a verified block.
 pub(super) fn volume_of(block: VerifiedBytes<'_>) -> VolumeId {
     let AnyBlock { header, .. } = transmute_ref!(block);
     VolumeId(header.volume)
 }
 
-/// Reads only enough to say which volume a super block belongs to, for a mount that does not know yet.
+/// Returns the volume that a super block belongs to. Only the header and the checksum are verified.
 ///
 /// # Errors
-/// Whatever in the header or checksum says that this is no super block that belongs at `at`.
+/// The first fault found in the header or the checksum.
 pub fn identify(bytes: &[u8], at: BlockNo, checksum: Checksum) -> Result<VolumeId, BlockError> {
     verify(bytes, at, Kind::Super, None, checksum).map(volume_of)
 }

@@ -1,6 +1,6 @@
-//! What is said before a session: challenge, hello and reply, and which versions and features each side speaks.
+//! The messages before a session: challenge, hello and reply, with the offers of both sides.
 //!
-//! Only the layout stands here. What makes a hello and a reply believable is in [`crate::session::handshake`].
+//! This module has only the layout. [`crate::session::handshake`] authenticates the messages.
 
 use core::fmt;
 use core::mem::offset_of;
@@ -10,14 +10,14 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmut
 
 use super::wire::{MAGIC, WIRE_VERSION, WireError};
 
-/// The handshake that this build speaks. It is the only thing that a client says in clear text.
+/// The version of the handshake. A client sends only this and the magic number in clear text.
 pub const HANDSHAKE: u16 = 1;
 
-/// Bytes of a challenge: random, and never the same twice. Nothing in them tells whose they are.
+/// Bytes of a challenge. They are random, and reveal nothing about the server.
 pub const CHALLENGE_BYTES: usize = 16;
 
-/// Bytes of a message of the handshake: a public key, another one and an [`Offer`], each of these two with the tag that authenticates
-/// it.
+/// Bytes of a handshake message: the ephemeral public key, the mount's public key with a tag, and
+/// an [`Offer`] with a tag.
 pub const SHAKE_BYTES: usize = 32 + 32 + 16 + Offer::BYTES + 16;
 
 /// Bytes in clear text before the hello's part of the handshake.
@@ -38,7 +38,7 @@ pub const fn hello_head(handshake: u16) -> [u8; HELLO_HEAD_BYTES] {
 /// The first hello in `bytes` without its head; `Ok(None)` while it is not complete.
 ///
 /// # Errors
-/// The first thing that shows the bytes to be no hello of ours, as soon as it came in.
+/// A wrong magic number or handshake version, as soon as its bytes have arrived.
 pub fn hello(bytes: &[u8]) -> Result<Option<&[u8; SHAKE_BYTES]>, WireError> {
     let number = |at: usize| Some(u16::from_le_bytes([*bytes.get(at)?, *bytes.get(at + 1)?]));
     match (number(0), number(2)) {
@@ -61,7 +61,7 @@ pub struct Offer {
     pub newest: u16,
     /// Features that it has, a bit each.
     pub features: u16,
-    /// Features without which it talks to nobody.
+    /// Features that the peer must have.
     pub needed: u16,
 }
 
@@ -109,7 +109,7 @@ impl Offer {
         (spoken && enough).then_some(Agreement { version, features })
     }
 
-    /// Its bytes.
+    /// Encodes the offer.
     pub fn encode(self) -> [u8; Self::BYTES] {
         transmute!(OfferBytes {
             oldest: self.oldest.into(),
@@ -119,7 +119,7 @@ impl Offer {
         })
     }
 
-    /// Reads an offer. One that makes no sense agrees with nobody.
+    /// Reads an offer without checking it. An invalid offer agrees with no other.
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Self {
         let bytes: &OfferBytes = transmute_ref!(bytes);
         Self {

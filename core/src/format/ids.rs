@@ -1,4 +1,4 @@
-//! Identities and the orders between them. Two bare `u64`s never stand side by side in this crate.
+//! Identities and their order. Each has its own type, so that they cannot be mixed up.
 
 use core::fmt;
 
@@ -40,7 +40,7 @@ pub struct BootId(pub [u8; 16]);
 pub struct Term(pub u64);
 
 impl Term {
-    /// The next term. Saturates far above [`crate::bounds::TERM_MAX`], where terms are no longer believed.
+    /// The next term. The caller must check it against [`crate::bounds::TERM_MAX`].
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -56,7 +56,7 @@ pub struct Ballot {
     pub rid: Rid,
 }
 
-/// "Everything up to here": the super block's `silent_up_to`. Unlike a [`Ballot`] it may lie between two of them.
+/// An upper bound of ballots, used for `silent_up_to`. A mark need not be a valid [`Ballot`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Mark {
     /// Term of the highest ballot covered.

@@ -5,11 +5,12 @@ use super::{Doorbell, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block
 use crate::bounds::REGION_BLOCKS;
 use crate::platform::checksum::Checksum;
 
-/// The writes that make a volume of the super block given, for a platform without a format tool of its own.
+/// The writes that format a new volume, for a platform without a format tool.
 ///
-/// [`lay_out`](Self::lay_out) gives them all. A platform that cannot wait for a write takes them one by one from
-/// [`write`](Self::write). The copies of the super block are erased first and written last: a volume that was cut
-/// short while it was made is none. Whether anything on the device is still wanted is the caller's question.
+/// [`lay_out`](Self::lay_out) makes all writes. A platform that cannot wait for a write takes them
+/// one by one from [`write`](Self::write). The copies of the super block are erased first and
+/// written last, so an interrupted format leaves no half-made volume. The caller must check that
+/// the device holds nothing of value.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct NewVolume {
     /// The first super block of the volume.
@@ -20,8 +21,8 @@ const SUPERS: u64 = SUPER_COPIES.len() as u64;
 const REGION: u64 = REGION_BLOCKS as u64;
 
 impl NewVolume {
-    /// Lays the volume out: calls `write` for each block, which must be durable before `write` returns. `block` is the
-    /// buffer of one whole block.
+    /// Lays the volume out: calls `write` for each block, which must be durable before `write`
+    /// returns. `block` is the buffer of one whole block.
     ///
     /// # Errors
     /// The first error of `write`. The device then holds no volume.
@@ -40,8 +41,8 @@ impl NewVolume {
         Ok(())
     }
 
-    /// Puts the block of this step into `block` (one whole block) and says where it belongs; `None` when all are
-    /// written. Each write is durable before the next step.
+    /// Puts the block of this step into `block`, and returns its number; `None` after the last
+    /// step. Each write must be durable before the next step.
     ///
     /// # Panics
     /// If `block` is not one whole block long.
@@ -72,7 +73,7 @@ impl NewVolume {
         step -= 1;
         if step < 2 * table {
             let at = BlockNo(geometry.clients.0 + step);
-            // Each copy gets a number of its own, so that one of them is the newer from the first moment.
+            // The copies get different numbers, so that one is always the newer.
             encode_table_block(1 + step / table, core::iter::empty(), at, volume, checksum, block);
             return Some(at);
         }

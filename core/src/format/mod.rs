@@ -1,7 +1,7 @@
-//! Bytes: every block of the device and every message on the wire. Judges bytes, decides nothing.
+//! Encodes and verifies every block on the device and every message on the wire.
 //!
-//! `core/FORMAT.md` is the specification; this folder is its implementation.
-//! Content of the device or of a peer is never asserted on: it is answered with an error that names the reason.
+//! `core/FORMAT.md` is the specification; this folder is its implementation. Invalid bytes from the
+//! device or from a peer cause an error that names the reason, never a panic.
 
 mod clients;
 mod doorbell;

@@ -28,7 +28,7 @@ impl Default for FenceParam {
 /// A leader that was elected and is not yet known to be gone.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct LogEntry {
-    /// Its ballot.
+    /// The leader's ballot.
     pub ballot: Ballot,
     /// The machine it runs on.
     pub host: HostId,
@@ -36,9 +36,10 @@ pub struct LogEntry {
     pub boot: BootId,
     /// Where it will listen.
     pub addr: SocketAddr,
-    /// Milliseconds after which it is silent without a fence (lease + W), [`QUIET_MS_MAX`] at most; 0 promises nothing.
+    /// The quiet time in milliseconds (lease + linger + W), after which the leader is silent
+    /// without a fence. At most [`QUIET_MS_MAX`]; 0 without a lease.
     pub quiet_ms: u32,
-    /// A candidate that was sealed had its fence confirmed: no later one needs to fence it again.
+    /// The fence of this leader was confirmed, so no later candidate repeats it.
     pub fence_confirmed: bool,
     /// How to fence it.
     pub fence_param: FenceParam,
@@ -48,7 +49,7 @@ pub struct LogEntry {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum VoteKind {
-    /// Votes for `vote_for` in `term` (for itself: a candidate), or has not voted.
+    /// Votes for `vote_for` in `term`, or has not voted. A candidate votes for itself.
     Vote = 1,
     /// Asks whether a quorum would vote for it (pre-vote).
     Ask = 2,
@@ -61,7 +62,7 @@ pub enum VoteKind {
 /// A leader's answer to the doorbell.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Answer {
-    /// Voters that answered a ping sent after the bell, the leader counted.
+    /// Voters that answered a ping sent after the bell, including the leader.
     pub voters: u16,
     /// The leader answers again within this time.
     pub interval: Duration,
@@ -72,17 +73,17 @@ pub struct Answer {
 pub struct QuorumHead {
     /// The voter.
     pub writer: Rid,
-    /// Its machine.
+    /// The writer's machine.
     pub host: HostId,
     /// The boot of its machine.
     pub boot: BootId,
     /// Counts the writer's region writes.
     pub write_nr: WriteNr,
-    /// The term it is in.
+    /// The writer's term.
     pub term: Term,
     /// What the writer does at the moment.
     pub kind: VoteKind,
-    /// Whom it votes for, or would.
+    /// The voter that gets the writer's vote or pre-vote.
     pub vote_for: Option<Rid>,
     /// The writer's ballot that is neither void nor stopped cleanly. The rid is the writer's.
     pub own: Option<Ballot>,
@@ -92,7 +93,7 @@ pub struct QuorumHead {
     pub won: bool,
     /// The writer's own ballot is sealed.
     pub sealed: bool,
-    /// Nobody was with it when it last led.
+    /// The writer heard no other voter when it last led.
     pub unreachable: bool,
     /// Number of its pre-vote; a `Yes` repeats the asker's.
     pub round: u32,
@@ -104,7 +105,7 @@ pub struct QuorumHead {
 
 #[cfg(test)]
 impl QuorumHead {
-    /// The first write of somebody who says nothing yet, in term 1.
+    /// A voter's first write, in term 1 and without a vote.
     pub(crate) fn first_of(writer: Rid) -> Self {
         Self {
             writer,
@@ -131,7 +132,7 @@ impl QuorumHead {
 pub enum RegionBlock<'a> {
     /// Formatted and never written since.
     Empty,
-    /// Somebody's vote and log.
+    /// A voter's vote and log.
     Written(QuorumHead, RegionEntries<'a>),
 }
 
@@ -151,10 +152,11 @@ const FLAG_UNREACHABLE: u8 = 4;
 const FLAG_ANSWER: u8 = 8;
 const FLAGS_KNOWN: u8 = FLAG_WON | FLAG_SEALED | FLAG_UNREACHABLE | FLAG_ANSWER;
 
-/// The bit of `quiet` that says that the fence of this leader was confirmed; the others are milliseconds.
+/// This bit of `quiet` means "fence confirmed". The other bits are milliseconds.
 const FENCED: u32 = QUIET_MS_MAX + 1;
 
-/// A log entry as it stands on the device; all zero behind the last. Comes from a verified block or from a [`LogEntry`].
+/// A log entry in its layout on the device. It comes from a verified block or from a [`LogEntry`].
+/// The unused entries of a block are all zero.
 #[derive(
     Clone, Copy, PartialEq, Eq, Hash, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Debug,
 )]
@@ -226,10 +228,10 @@ const _: () = assert!(offset_of!(HeadBytes, reserved_162) == 162 - 64);
 const _: () = assert!(offset_of!(QuorumBytes, log) == 208);
 
 impl<'a> RegionBlock<'a> {
-    /// Believes a block read at `at`.
+    /// Verifies and decodes a block read at `at`.
     ///
     /// # Errors
-    /// The first thing that shows the bytes to be no quorum block of this volume; every log entry is judged.
+    /// The first fault found in the block. Every log entry is checked.
     pub fn decode(
         bytes: &'a [u8],
         at: BlockNo,
@@ -239,8 +241,8 @@ impl<'a> RegionBlock<'a> {
         Self::decode_after(bytes, at, volume, checksum, padded, None)
     }
 
-    /// The same, where most logs are alike: one whose bytes are those of `before`, a log that was judged already, is
-    /// not judged again.
+    /// Like [`decode`](Self::decode), but skips the check of a log that equals the verified log
+    /// `before`.
     ///
     /// # Errors
     /// Those of [`decode`](Self::decode).
@@ -280,7 +282,7 @@ impl<'a> RegionBlock<'a> {
     }
 }
 
-/// The checksum of a block that nothing is known of yet, if nothing but zeros stands behind its log.
+/// The checksum of an unverified block, if only zeros follow its log.
 fn sum_of_padded(bytes: &[u8], checksum: Checksum, padded: PaddedChecksum) -> Option<u32> {
     let block: &[u8; BLOCK_BYTES] = bytes.try_into().ok()?;
     let QuorumBytes { head, log, .. } = transmute_ref!(block);
@@ -288,7 +290,7 @@ fn sum_of_padded(bytes: &[u8], checksum: Checksum, padded: PaddedChecksum) -> Op
     padded(header::covered(block), UNUSED[unused], checksum)
 }
 
-/// The zeros of so many entries that a log has room for, and does not have.
+/// `UNUSED[n]` stands for the zeros of `n` unused log entries.
 const UNUSED: [Zeros; LOG_ENTRIES_MAX + 1] = {
     let mut unused = [Zeros::NONE; LOG_ENTRIES_MAX + 1];
     let mut entries = 1;
@@ -386,7 +388,8 @@ impl From<&QuorumHead> for HeadBytes {
     }
 }
 
-/// Judges a whole log: the entries counted, their order, and, unless that is known, that nothing stands behind them.
+/// Checks the entries of a log and their order. Unless `nothing_behind` is set, also checks that
+/// only zeros follow them.
 fn read_log(
     log: &[PackedEntry; LOG_ENTRIES_MAX],
     count: u16,
@@ -419,7 +422,7 @@ fn read_log(
 }
 
 impl PackedEntry {
-    /// Its ballot.
+    /// The leader's ballot.
     pub fn ballot(&self) -> Ballot {
         Ballot {
             term: Term(self.term.get()),
@@ -427,7 +430,7 @@ impl PackedEntry {
         }
     }
 
-    /// The quiet time that it promises.
+    /// The quiet time that the leader promises.
     pub const fn quiet_ms(&self) -> u32 {
         self.quiet.get() & !FENCED
     }
@@ -455,7 +458,7 @@ impl PackedEntry {
         }
     }
 
-    /// Judges an entry of a block whose checksum is right; its term may be absurd.
+    /// Checks an entry of a block whose checksum is right; its term may be absurd.
     pub(super) fn judge(&self) -> Result<(), BadField> {
         check(self.term.get() > 0, "log.term", 0)?;
         field::rid("log.rid", self.rid)?;
@@ -486,8 +489,8 @@ impl From<&LogEntry> for PackedEntry {
 }
 
 impl<'a> RegionEntries<'a> {
-    /// Entries of the whole block that are ignored because their term is above [`crate::bounds::TERM_MAX`]:
-    /// to be reported, never to be adopted.
+    /// The number of entries that are ignored because their term is above
+    /// [`crate::bounds::TERM_MAX`].
     pub const fn absurd(&self) -> usize {
         self.absurd
     }
@@ -497,7 +500,7 @@ impl<'a> RegionEntries<'a> {
         self.rest.iter().filter(|entry| !field::is_absurd(entry.term))
     }
 
-    /// The log is, byte for byte, the one that [`RegionBlock::decode_after`] was given.
+    /// Whether the log equals the one that [`RegionBlock::decode_after`] was given.
     pub const fn repeats(&self) -> bool {
         self.repeats
     }
@@ -525,12 +528,15 @@ pub fn encode_empty(at: BlockNo, volume: VolumeId, checksum: Checksum, block: &m
     finish(header::begin(block), 0, at, volume, checksum);
 }
 
-/// Writes a vote and a log of at most [`crate::bounds::LOG_ENTRIES_MAX`] entries, sorted by rid, for block `at`.
+/// Writes a vote and a log of at most [`crate::bounds::LOG_ENTRIES_MAX`] entries, sorted by rid,
+/// for block `at`.
 ///
 /// # Panics
-/// If `block` is not one whole block long, if the log is too long, not sorted, or has two entries
-/// of one rid, or if the writer's own ballot has another rid. These are mistakes of the caller,
-/// never of the device.
+/// On these mistakes of the caller:
+///
+/// - `block` is not one whole block long;
+/// - the log is too long, is not sorted, or has two entries of one rid;
+/// - the writer's own ballot has another rid.
 pub fn encode_quorum<E>(
     head: &QuorumHead,
     log: &[E],
@@ -560,7 +566,7 @@ pub fn encode_quorum<E>(
     finish(block, log.len(), at, volume, checksum);
 }
 
-/// Makes it a block with so many entries in its log, and zeros behind them.
+/// Adds the header and the checksum to a block with this many log entries.
 fn finish(block: &mut [u8; BLOCK_BYTES], entries: usize, at: BlockNo, volume: VolumeId, checksum: Checksum) {
     let zeros = UNUSED[LOG_ENTRIES_MAX - entries];
     header::finish_padded(block, Kind::Quorum, at, volume, checksum, zeros);

@@ -1,4 +1,4 @@
-//! The super block: the one place where clients look.
+//! The super block, which describes the volume and names its server.
 
 use core::mem::offset_of;
 use core::net::SocketAddr;
@@ -24,13 +24,14 @@ pub struct SuperBlock {
     pub seq: u64,
     /// Votes that elect a leader, from 1.
     pub quorum_count: u16,
-    /// The other copy took no write: this state stands here alone, and nothing of it is under way.
+    /// A write to the other copy failed. Only this copy holds the state, and no second write
+    /// follows.
     pub alone: bool,
     /// Every ballot up to here is silent for good.
     pub silent_up_to: Mark,
-    /// The newest ballot that came to serve; it stopped cleanly if `silent_up_to` covers it.
+    /// The newest ballot that was claimed. It has stopped cleanly if `silent_up_to` covers it.
     pub server: Option<Ballot>,
-    /// Where it listens; `None` until it does, and after it stopped.
+    /// The server's address; `None` before it listens and after it has stopped.
     pub server_addr: Option<SocketAddr>,
     /// Grows by one each time the last quorum is released; deletes every record of a lower barrier.
     pub unmount_barrier: u64,
@@ -38,7 +39,7 @@ pub struct SuperBlock {
     pub geometry: Geometry,
     /// Secret of the volume.
     pub key: VolumeKey,
-    /// By which clients know the server that listens at `server_addr`; means nothing, and is not written, without one.
+    /// The fingerprint of the server's public key. It is stored only together with `server_addr`.
     pub server_fingerprint: Fingerprint,
 }
 
@@ -107,7 +108,8 @@ const _: () = assert!(offset_of!(SuperBytes, server_fingerprint) == 340);
 const _: () = assert!(offset_of!(SuperBytes, reserved_356) == RESERVED_FROM);
 
 impl SuperBlock {
-    /// Writes the copy that belongs at block `at` into `block` (one whole block), for a volume that nobody leads.
+    /// Writes the copy that belongs at block `at` into `block` (one whole block), for a volume that
+    /// nobody leads.
     ///
     /// # Panics
     /// If `block` is not one whole block long.
@@ -115,7 +117,8 @@ impl SuperBlock {
         self.encode_led(None, at, checksum, block);
     }
 
-    /// The same, with the log entry of the server. It is left out once the server has stopped.
+    /// Like [`encode`](Self::encode), with the server's log entry. The entry is left out once the
+    /// server has stopped.
     ///
     /// # Panics
     /// If `block` is not one whole block long.
@@ -147,10 +150,10 @@ impl SuperBlock {
         header::finish(block, Kind::Super, at, self.volume, checksum);
     }
 
-    /// Believes a copy read at `at`, of the volume given if it is known already.
+    /// Verifies and decodes a copy read at `at`. If `volume` is given, the copy must belong to it.
     ///
     /// # Errors
-    /// The first thing that shows the bytes to be no such copy.
+    /// The first fault found in the block.
     pub fn decode(
         bytes: &[u8],
         at: BlockNo,
@@ -205,7 +208,7 @@ impl SuperBlock {
         Ok(state)
     }
 
-    /// The log entry of the server, in a copy that was believed. A server that has stopped has none.
+    /// The log entry of the server, in a verified copy. A server that has stopped has none.
     pub fn leader(copy: &[u8]) -> Option<&PackedEntry> {
         let copy: &[u8; BLOCK_BYTES] = copy.try_into().ok()?;
         let SuperBytes { leader, .. } = transmute_ref!(copy);

@@ -1,8 +1,8 @@
 //! The messages between clients and the server.
 //!
-//! A message is a frame header, then a body. A frame says its own length, so core consumes whole frames only. On a
-//! connection between two mounts everything behind the length is encrypted (see [`crate::session::handshake`]); within a mount, where no
-//! byte leaves it, the same frame goes as it is.
+//! A message is a frame header, then a body. A frame says its own length, so core consumes whole
+//! frames only. Between two mounts, everything after the length is encrypted (see
+//! [`crate::session::handshake`]). Within one mount, frames are not encrypted.
 
 use core::fmt;
 use core::mem::offset_of;
@@ -38,7 +38,7 @@ const _: () = assert!(FRAME_BYTES.is_multiple_of(8), "bodies begin aligned");
 const _: () = assert!(Greeting::BYTES <= BODY_BYTES_MAX);
 const _: () = assert!(MESSAGE_BYTES_MAX <= u16::MAX as usize, "two bytes say the length");
 
-/// Number of a request within its session: 1 for the first, one more for each. 0 in messages that are no request.
+/// Number of a request within its session, counted from 1. Messages outside a request have 0.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default)]
 pub struct RequestId(pub u64);
@@ -52,7 +52,7 @@ impl Command {
     pub const GREETING: Self = Self(1);
     /// The client unmounts.
     pub const FAREWELL: Self = Self(2);
-    /// Are you there? Not a request: answered at once, never resent.
+    /// Checks that the peer lives. Unlike a request, a ping is answered at once and never resent.
     pub const PING: Self = Self(3);
     /// The server is about to stop on purpose.
     pub const RESIGNING: Self = Self(4);
@@ -67,7 +67,7 @@ impl Command {
 pub enum Status {
     /// Done.
     Ok = 0,
-    /// Another volume.
+    /// The server has another volume.
     WrongVolume = 1,
     /// A wire or format version that this server does not speak.
     WrongVersion = 2,
@@ -75,15 +75,15 @@ pub enum Status {
     Full = 3,
     /// The client was evicted; it must mount anew.
     Evicted = 4,
-    /// The message makes no sense.
+    /// The message is invalid.
     Malformed = 5,
     /// No service knows this command.
     UnknownCommand = 6,
     /// Services have statuses of their own, carried in the body.
     ServiceError = 7,
-    /// The client's rid is that of a mount with another key; it must mount anew.
+    /// A mount with another key has this rid. The client must mount anew.
     Taken = 8,
-    /// Everybody left, and the server stops: the next one admits newcomers.
+    /// All clients have left, and the server stops. The next server admits newcomers.
     Stopping = 9,
 }
 
@@ -94,25 +94,25 @@ pub struct Message<'a> {
     pub command: Command,
     /// Whether it answers the request `id`.
     pub answer: bool,
-    /// How the request ended; `Ok` in messages that are no answer.
+    /// How the request ended. Only an answer can have a status other than `Ok`.
     pub status: Status,
     /// The request.
     pub id: RequestId,
     /// From a client: every request below this one was answered and is forgotten.
     pub released: RequestId,
-    /// The rest.
+    /// The bytes after the header.
     pub body: &'a [u8],
 }
 
-/// Why bytes are no message. The connection is closed then: there is no way to find the next frame.
+/// Why a message is invalid. The connection is then closed, because the next frame cannot be found.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum WireError {
     /// A hello that does not begin with the magic.
     Magic(u16),
     /// A handshake that this build does not speak.
     Handshake(u16),
-    /// A frame longer than [`crate::bounds::MESSAGE_BYTES_MAX`] or shorter than its header, or a body of a length
-    /// that its command does not have.
+    /// A frame is longer than [`crate::bounds::MESSAGE_BYTES_MAX`] or shorter than its header, or a
+    /// body has the wrong length.
     Length(u32),
     /// A field with an impossible value.
     Field(&'static str),
@@ -184,8 +184,8 @@ impl Status {
     }
 }
 
-/// The length of the first frame in `bytes`, header and tag included; `Ok(None)` while it is not complete. The length is
-/// judged as soon as it has come in: nobody waits for the rest of what cannot be a message.
+/// The length of the first frame in `bytes`, header and tag included; `Ok(None)` while it is not
+/// complete. An invalid length is refused as soon as it arrives.
 ///
 /// # Errors
 /// An impossible length.
@@ -200,14 +200,14 @@ pub fn frame_length(bytes: &[u8]) -> Result<Option<usize>, WireError> {
     Ok((bytes.len() >= length).then_some(length))
 }
 
-/// Says how long a frame is, header and tag included.
+/// Writes the length of a frame, header and tag included.
 pub(crate) fn put_length(frame: &mut [u8], length: usize) {
     // Frames are no longer than MESSAGE_BYTES_MAX, which fits.
     frame[..LENGTH_BYTES].copy_from_slice(&(length as u16).to_le_bytes());
 }
 
 impl<'a> Message<'a> {
-    /// Reads a whole frame without its tag. Its length was judged by [`frame_length`].
+    /// Reads a whole frame without its tag. Its length was checked by [`frame_length`].
     ///
     /// # Errors
     /// A field with an impossible value, or a body longer than [`BODY_BYTES_MAX`].
@@ -232,11 +232,11 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// Writes the message into `out`, without a tag, and returns its length; `None` if `out` is too short or the body
-    /// longer than [`BODY_BYTES_MAX`].
+    /// Writes the message into `out`, without a tag, and returns its length; `None` if `out` is too
+    /// short or the body longer than [`BODY_BYTES_MAX`].
     ///
     /// # Panics
-    /// If a message that is no answer has a status other than `Ok`.
+    /// If a message that is not an answer has a status other than `Ok`.
     pub fn encode(&self, out: &mut [u8]) -> Option<usize> {
         assert!(
             self.answer || self.status == Status::Ok,
@@ -273,11 +273,11 @@ pub struct Greeting {
     pub rid: Rid,
     /// Wants to take part in elections.
     pub voter: bool,
-    /// Is unmounting: it will say farewell, and is content to hear that it is forgotten already.
+    /// The client is unmounting. It will say farewell, and accepts that its record may be gone.
     pub farewell: bool,
     /// The server that last answered its greeting; `None` at first contact.
     pub server: Option<Ballot>,
-    /// Its machine.
+    /// The client's machine.
     pub host: HostId,
     /// The boot of its machine.
     pub boot: BootId,
@@ -296,7 +296,7 @@ pub struct Welcome {
     pub voter: bool,
     /// The client was known already.
     pub known: bool,
-    /// How long the client may say nothing before it pings, in milliseconds; not 0.
+    /// How long the client may be idle before it pings, in milliseconds; not 0.
     pub ping_ms: u16,
 }
 
@@ -346,7 +346,7 @@ const _: () = assert!(offset_of!(WelcomeBytes, barrier) == 16);
 const _: () = assert!(offset_of!(WelcomeBytes, flags) == 24);
 const _: () = assert!(offset_of!(WelcomeBytes, ping_ms) == 26);
 
-/// A body of the one length that its command has.
+/// Checks that a body has exactly `BYTES` bytes.
 fn whole_body<const BYTES: usize>(body: &[u8]) -> Result<&[u8; BYTES], WireError> {
     // A body is never longer than a message, but a caller may pass any slice.
     <&[u8; BYTES]>::try_from(body)
@@ -379,7 +379,8 @@ impl Greeting {
         });
     }
 
-    /// Reads the body. The volume and the format version are for the server to judge, which answers with a status.
+    /// Reads the body. The server checks the volume and the format version, and answers with a
+    /// status.
     ///
     /// # Errors
     /// A body of another length, or a field with an impossible value.
@@ -446,7 +447,8 @@ impl Welcome {
 /// Bytes of the body of a server's answer to a ping.
 pub const PONG_BYTES: usize = 2;
 
-/// The body of a server's answer to a ping: how long the client may say nothing before it pings again, in milliseconds.
+/// The body of a server's answer to a ping: how long the client may be idle before it pings again,
+/// in milliseconds.
 pub const fn encode_pong(ping_ms: u16) -> [u8; PONG_BYTES] {
     ping_ms.to_le_bytes()
 }
@@ -454,7 +456,7 @@ pub const fn encode_pong(ping_ms: u16) -> [u8; PONG_BYTES] {
 /// Reads the body.
 ///
 /// # Errors
-/// A body of another length, or no time at all.
+/// A body of another length, or a time of 0.
 pub fn decode_pong(body: &[u8]) -> Result<u16, WireError> {
     let ping_ms = u16::from_le_bytes(*whole_body(body)?);
     (ping_ms != 0)

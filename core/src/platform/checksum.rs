@@ -1,7 +1,9 @@
-//! CRC-32C (Castagnoli; RFC 3720 appendix B.4), pluggable because many platforms have an instruction for it.
+//! CRC-32C (Castagnoli; RFC 3720 appendix B.4), pluggable because many platforms have an
+//! instruction for it.
 
 /// A routine that returns the CRC-32C of the given bytes. It must be exactly this checksum: core
-/// computes the checksum of a block that ends with zeros from the checksum of the bytes before them.
+/// computes the checksum of a block that ends with zeros from the checksum of the bytes before
+/// them.
 pub type Checksum = fn(&[u8]) -> u32;
 
 /// The portable routine: a 16-slice table, about 2 µs for a block on a desktop.
@@ -10,23 +12,24 @@ pub fn portable(bytes: &[u8]) -> u32 {
     CRC.checksum(bytes)
 }
 
-/// The same with a table of 1 KiB instead of 16 KiB, for firmware that counts bytes; four to eight times slower.
+/// Like [`portable`], with a table of 1 KiB instead of 16 KiB. It suits small firmware, and is four
+/// to eight times slower.
 pub fn compact(bytes: &[u8]) -> u32 {
     const CRC: crc::Crc<u32, crc::Table<1>> = crc::Crc::<u32, crc::Table<1>>::new(&crc::CRC_32_ISCSI);
     CRC.checksum(bytes)
 }
 
-/// The polynomial, its highest power in the lowest bit, as in every routine of this checksum.
+/// The polynomial in reflected form: the highest power is in the lowest bit.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// Initial value and final XOR of a CRC.
 const ONES: u32 = u32::MAX;
 
-/// A routine that returns the checksum of bytes that end with these zeros; `None` if they do not. Quorum blocks are read again
-/// and again and are mostly zeros: how fast a platform finds that out is how fast it reads the region.
+/// A routine that returns the checksum of bytes that end with these zeros; `None` if they do not.
+/// Quorum blocks are mostly zeros, so this routine decides how fast the region is verified.
 pub type PaddedChecksum = fn(&[u8], Zeros, Checksum) -> Option<u32>;
 
-/// The portable routine for that. It looks at the zeros, which is faster than any checksum of them.
+/// The portable [`PaddedChecksum`]. It only checks the zeros, which is faster than summing them.
 pub fn padded(bytes: &[u8], zeros: Zeros, checksum: Checksum) -> Option<u32> {
     let (before, end) = bytes.split_at_checked(bytes.len().checked_sub(zeros.bytes)?)?;
     all_zero(end).then(|| zeros.behind(checksum(before)))
@@ -37,23 +40,23 @@ pub(crate) fn all_zero(bytes: &[u8]) -> bool {
     bytes.iter().fold(0, |all, byte| all | byte) == 0
 }
 
-/// So many zero bytes at the end of something: its checksum follows from that of what stands before them, by one
-/// multiplication of polynomials.
+/// A run of zero bytes at the end of a block. One multiplication of polynomials extends a checksum
+/// over the run.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Zeros {
     bytes: usize,
-    /// x to the power of their bits, modulo the polynomial.
+    /// x to the power of the number of zero bits, modulo the polynomial.
     power: u32,
 }
 
 impl Zeros {
-    /// None.
+    /// An empty run.
     pub const NONE: Self = Self {
         bytes: 0,
         power: 1 << 31,
     };
 
-    /// So many and `bytes` more.
+    /// This run, made longer by `bytes`.
     #[must_use]
     pub const fn and(self, bytes: usize) -> Self {
         let (mut power, mut bit) = (self.power, 0);
@@ -67,12 +70,12 @@ impl Zeros {
         }
     }
 
-    /// How many.
+    /// The length of the run.
     pub const fn bytes(self) -> usize {
         self.bytes
     }
 
-    /// The checksum of something with these zeros behind it, from its own.
+    /// Extends `checksum` over these zeros.
     #[must_use]
     pub const fn behind(self, checksum: u32) -> u32 {
         if self.bytes == 0 {

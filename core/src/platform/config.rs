@@ -1,4 +1,4 @@
-//! What a platform decides when it mounts.
+//! The configuration of a mount.
 
 use core::net::SocketAddr;
 
@@ -16,57 +16,58 @@ pub struct Config {
     pub rid: Rid,
     /// This machine.
     pub host: HostId,
-    /// This boot of it.
+    /// This boot of the machine.
     pub boot: BootId,
-    /// Takes part in elections, and how; `None` for a plain client.
+    /// The settings of a voter; `None` for a plain client.
     pub voter: Option<VoterConfig>,
-    /// W: the longest time a write of a living process may take (assumption A3). Every disk request is
-    /// answered within it.
+    /// W: the longest time a write of a living process may take (assumption A3). Every disk request
+    /// is answered within it.
     pub write_time_max: Duration,
     /// Blocks that one disk request may span, 1 to [`crate::bounds::TRANSFER_BLOCKS_MAX`].
     pub transfer_blocks: u32,
-    /// A peer that was not heard for this long is taken for disconnected. After a quarter of it a voter
-    /// begins to ask whether the leader is dead.
+    /// A peer that was not heard for this long is taken for disconnected. After a quarter of it a
+    /// voter begins to ask whether the leader is dead.
     pub silence_max: Duration,
-    /// A known client that does not connect within this time is evicted. The server waits for at least
-    /// `silence_max` and a second.
+    /// A known client that does not connect within this time is evicted. The server waits for at
+    /// least `silence_max` and a second.
     pub recovery_time: Duration,
-    /// How long an unmount waits for its answer. After that the mount leaves its record behind. If
-    /// it then needs as long again and W to stop its server, it leaves its ballot behind, and the
-    /// next leader may have this host fenced. `None` waits for ever.
+    /// How long an unmount waits for its answer. After that the mount leaves its record behind. Its
+    /// server then has the same time plus W to stop. Otherwise the ballot stays live, and the next
+    /// leader may fence this host. `None` waits for ever.
     pub unmount_time_max: Option<Duration>,
-    /// How long the platform of a leader that resigns or leaves has to step down. A deposed one has
-    /// [`DEPOSED_TIME`](crate::bounds::DEPOSED_TIME).
+    /// How long the platform of a leader that resigns or leaves has to step down. A deposed leader
+    /// has [`DEPOSED_TIME`](crate::bounds::DEPOSED_TIME) plus W.
     pub step_down_time: Duration,
     /// The checksum routine.
     pub checksum: Checksum,
-    /// The same for what ends with zeros.
+    /// The checksum routine for blocks that end with zeros.
     pub padded: PaddedChecksum,
 }
 
 /// How a voter takes part.
 #[derive(Clone, Copy, Debug)]
 pub struct VoterConfig {
-    /// Where it listens when it serves.
+    /// Where the voter listens when it serves.
     pub server_addr: SocketAddr,
     /// Tells others how to fence this voter.
     pub fence_param: FenceParam,
-    /// Whether this platform can fence others. If not, it can only succeed leaders that promise a lease.
+    /// Whether this platform can fence others. If not, it can only take over from leaders that
+    /// promise a lease.
     pub can_fence: bool,
     /// The read lease: how long one look gives the right to act; `None` promises nothing.
     pub lease: Option<Duration>,
-    /// The longest time until the watchdog resets this host, if the host freezes while it leads. Other
-    /// hosts wait for the sum of lease, linger and W. Zero without a watchdog. Used only with a lease.
+    /// The longest time until the watchdog resets this host, if the host freezes while it leads.
+    /// Other hosts wait for the sum of lease, linger and W. Zero without a watchdog. Used only with
+    /// a lease.
     pub linger: Duration,
-    /// How wrong the speed of a host's clock may be, in parts per million. The wait for another host's
-    /// lease is longer by twice this.
+    /// How wrong the speed of a host's clock may be, in parts per million. The wait for another
+    /// host's lease is longer by twice this.
     pub clock_error_ppm: u32,
     /// How long a predecessor's fence may take before this leader gives up and lets another try.
     pub fence_time_max: Duration,
 }
 
-/// The part of a configuration that each machine of a mount keeps for itself. It is small because
-/// there are several machines.
+/// The part of a configuration that election, client and server each keep a copy of.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Basics {
     pub(crate) rid: Rid,
@@ -98,7 +99,7 @@ impl From<&Config> for Basics {
 }
 
 impl VoterConfig {
-    /// The log entry of this mount's ballot: its promise to those who read it.
+    /// The log entry of this mount's ballot.
     pub(crate) fn entry(&self, of: &Basics, ballot: Ballot) -> LogEntry {
         let quiet_ms = self.lease.map_or(0, |lease| {
             (lease + self.linger + of.write_time_max).as_millis_ceil()
@@ -120,9 +121,9 @@ impl VoterConfig {
 pub enum ConfigError {
     /// `transfer_blocks` is not between 1 and [`crate::bounds::TRANSFER_BLOCKS_MAX`].
     TransferBlocks(u32),
-    /// A time that must not be zero is.
+    /// The named time is zero, which is not allowed.
     ZeroTime(&'static str),
-    /// A quiet time (lease and W) beyond what a log entry has room for: 2^31 milliseconds.
+    /// The quiet time (lease + linger + W) does not fit in a log entry: it must be below 2^31 ms.
     QuietTime,
 }
 
@@ -145,10 +146,10 @@ impl core::fmt::Display for ConfigError {
 impl core::error::Error for ConfigError {}
 
 impl Config {
-    /// Whether a mount can work with this.
+    /// Checks that a mount can work with this configuration.
     ///
     /// # Errors
-    /// The first thing that cannot.
+    /// The first invalid setting.
     pub fn check(&self) -> Result<(), ConfigError> {
         if !(1..=crate::bounds::TRANSFER_BLOCKS_MAX).contains(&self.transfer_blocks) {
             return Err(ConfigError::TransferBlocks(self.transfer_blocks));
@@ -171,7 +172,7 @@ impl Config {
         Ok(())
     }
 
-    /// A plain client with sensible times.
+    /// A plain client with default times.
     pub const fn client(rid: Rid) -> Self {
         Self {
             rid,

@@ -1,8 +1,9 @@
-//! Tests whether a platform's disk keeps what the rules assume.
+//! Tests whether a platform's disk meets the assumptions of the election.
 //!
-//! Open the device twice, on one host or on two. Carry out the requests of [`Conformance::poll_disk`],
-//! as for a mount, and hand the completions back. The test overwrites the blocks that you give it. Use
-//! those of [`Geometry::reserved`](crate::format::Geometry::reserved), or a scratch device.
+//! Open the device twice, on one host or on two. Carry out the requests of
+//! [`Conformance::poll_disk`], as for a mount, and hand the completions back. The test overwrites
+//! the blocks that you give it. Use those of
+//! [`Geometry::reserved`](crate::format::Geometry::reserved), or a scratch device.
 //!
 //! The test finds:
 //!
@@ -24,7 +25,7 @@ use super::time::{Duration, Instant};
 use crate::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use crate::format::ids::BlockNo;
 
-/// Rounds: each kind of write from each side, several times over.
+/// Rounds of the test. Each side makes each kind of write twice.
 const ROUNDS: u32 = 16;
 
 /// One of the two handles of the device.
@@ -41,32 +42,32 @@ pub enum Side {
 pub enum Violation {
     /// A request failed.
     Failed {
-        /// Who asked.
+        /// The side that made the request.
         side: Side,
-        /// What failed.
+        /// The request that failed.
         request: DiskRequest,
-        /// How.
+        /// Why it failed.
         error: DiskError,
     },
     /// A request was answered after its limit.
     Late {
-        /// Who asked.
+        /// The side that made the request.
         side: Side,
         /// The request that was answered late.
         request: DiskRequest,
         /// How long it took.
         took: Duration,
     },
-    /// A read completed without the bytes of its range, or something else with bytes.
+    /// A read did not return its whole range, or a write or flush returned bytes.
     WrongAnswer {
-        /// Who asked.
+        /// The side that made the request.
         side: Side,
         /// The request that was answered wrongly.
         request: DiskRequest,
     },
-    /// After a write had completed a read did not return it.
+    /// A read did not return the last completed write.
     Stale {
-        /// Who read.
+        /// The side that read.
         side: Side,
         /// Whether the other side had written.
         written_by_other: bool,
@@ -78,7 +79,7 @@ pub enum Violation {
 /// The steps of a round, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    /// The other side reads what is to be overwritten, so that any cache of its holds it.
+    /// The other side reads the old content, to fill its cache if it has one.
     Warm,
     Write,
     Flush,
@@ -93,10 +94,10 @@ enum State {
     Ended(Result<(), Violation>),
 }
 
-/// The test, as a machine without I/O.
+/// The test, as a state machine without I/O.
 ///
-/// Order of calls: [`poll_disk`](Self::poll_disk), then [`handle_disk`](Self::handle_disk) with the completion, until
-/// [`result`](Self::result) says something.
+/// Order of calls: [`poll_disk`](Self::poll_disk), then [`handle_disk`](Self::handle_disk) with the
+/// completion, until [`result`](Self::result) returns `Some`.
 #[derive(Clone, Debug)]
 pub struct Conformance {
     first: BlockNo,
@@ -110,8 +111,8 @@ pub struct Conformance {
 }
 
 impl Conformance {
-    /// Tests with `transfer_blocks` blocks from `first`, which it overwrites. `seed` differs each time, so that what an
-    /// earlier test left is not taken for what this one wrote.
+    /// Tests with `transfer_blocks` blocks from `first`, which it overwrites. Use a new `seed` each
+    /// time, so that blocks left by an earlier test cannot pass this one.
     ///
     /// # Panics
     /// If `transfer_blocks` is not from 1 to [`TRANSFER_BLOCKS_MAX`].
@@ -132,8 +133,9 @@ impl Conformance {
         }
     }
 
-    /// The next request, and which side is to carry it out. The bytes of a write are put into `buffer`, which holds
-    /// `transfer_blocks` blocks and stays untouched until the request completes. Nothing while one is under way.
+    /// The next request, and which side is to carry it out. The bytes of a write are put into
+    /// `buffer`, which holds `transfer_blocks` blocks and stays untouched until the request
+    /// completes. Returns `None` while a request is under way.
     pub fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<(Side, DiskRequest)> {
         if self.state != State::Due {
             return None;
@@ -152,7 +154,7 @@ impl Conformance {
         Some((self.side(), self.request(id)))
     }
 
-    /// A request ended. Completions of others are ignored.
+    /// Takes the outcome of a request. Unknown ids are ignored.
     pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         let State::Issued(issued, since) = self.state else {
             return;
@@ -207,7 +209,7 @@ impl Conformance {
         Ok(())
     }
 
-    /// The words of a block in this round: no two blocks, rounds or tests have the same.
+    /// The content of a block. It differs for each block, round and test.
     fn pattern(&self, index: u64) -> impl Iterator<Item = u64> {
         const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
         let start = self
@@ -240,7 +242,7 @@ impl Conformance {
         self.round % 4 < 2
     }
 
-    /// Every other round of a side spans a whole transfer.
+    /// Half of the rounds span a whole transfer, and the others one block.
     const fn count(&self) -> u32 {
         if self.round % 8 < 4 { self.transfer } else { 1 }
     }
@@ -292,7 +294,7 @@ mod tests {
         None,
         /// Each side keeps what it read.
         ReadCache,
-        /// What is not durable stays with the writer, flush or not.
+        /// Writes that are not durable stay with the writer, even after a flush.
         WriteBack,
         /// Only the first block of a transfer is written.
         Short,

@@ -2,7 +2,8 @@
 //!
 //! What a platform must guarantee (assumptions A1 to A3 of the design document):
 //!
-//! - A read returns the last completed write of a block, whichever host wrote it. Nothing is cached.
+//! - A read returns the last completed write of a block, whichever host wrote it. Nothing is
+//!   cached.
 //! - A write completes only when it is durable and every other host reads it. Only a write with
 //!   `durable: false` may wait for the next [`DiskRequest::Flush`].
 //! - Every request is answered within its `limit`. If it hangs, the answer is
@@ -41,7 +42,7 @@ pub enum DiskRequest {
         first: BlockNo,
         /// Blocks, from 1 to the transfer limit of the configuration.
         count: u32,
-        /// Whether completion must mean durable by itself.
+        /// Whether the write must be durable when it completes, without a flush.
         durable: bool,
         /// Time within which the platform answers.
         limit: Duration,
@@ -81,7 +82,7 @@ pub enum DiskError {
 pub enum DiskOutcome<'a> {
     /// The bytes of the whole range that was read.
     Read(&'a [u8]),
-    /// The write completed (durable, if it said so) or the flush did.
+    /// The write or the flush completed.
     Done,
     /// The request failed.
     Failed(DiskError),

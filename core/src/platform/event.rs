@@ -1,4 +1,4 @@
-//! What a mount has to tell.
+//! The events of a mount.
 
 use core::net::SocketAddr;
 
@@ -14,7 +14,7 @@ use crate::superblock::SuperError;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// The super block was believed; the mount knows its volume.
+    /// The super block was read; the mount knows its volume.
     Started,
     /// A server answered the greeting: the mount is in the table, durably.
     Connected {
@@ -30,13 +30,13 @@ pub enum Event {
     },
     /// The server has enough voters already: this mount stays a plain client.
     PlainClient,
-    /// A voter's place has become free: this mount, turned down before, is a voter now.
+    /// A voter's place has become free, and this mount has changed from plain client to voter.
     VoterAfterAll,
-    /// No server can be reached: asking whether a quorum would vote for this mount.
+    /// This mount reaches no server, and asks whether a quorum would vote for it.
     Asking {
-        /// Voters that would, this one counted.
+        /// Voters that would vote for this mount, including itself.
         votes: u16,
-        /// Votes that elect.
+        /// Votes that elect a leader.
         needed: u16,
     },
     /// This mount won the votes.
@@ -73,9 +73,9 @@ pub enum Event {
     },
     /// The server listens and its address is published.
     Serving {
-        /// Its ballot.
+        /// The server's ballot.
         ballot: Ballot,
-        /// Where.
+        /// The server's address.
         addr: SocketAddr,
     },
     /// Every client known from before has returned or was evicted.
@@ -85,16 +85,16 @@ pub enum Event {
     },
     /// A newer leader takes over; this one stops.
     Superseded {
-        /// Its ballot.
+        /// This leader's ballot.
         ballot: Ballot,
-        /// The newer one.
+        /// The successor's ballot.
         by: Ballot,
     },
     /// The server stopped.
     StoppedServing {
-        /// Its ballot.
+        /// The server's ballot.
         ballot: Ballot,
-        /// Recorded in the super block: nobody needs to fence it.
+        /// The super block records the stop, so no fence is needed.
         clean: bool,
     },
     /// A client did not return in time.
@@ -105,9 +105,9 @@ pub enum Event {
     Unmounting,
     /// Leaving needs a server, and there are not enough voters to elect one.
     WaitingForQuorum {
-        /// Voters seen, this one counted.
+        /// Voters seen, including this one.
         votes: u16,
-        /// Votes that elect.
+        /// Votes that elect a leader.
         needed: u16,
     },
     /// This mount has ended.
@@ -121,7 +121,7 @@ pub enum Event {
         /// Bytes of the answer's body that were kept, to be fetched with `Mount::answer`.
         length: usize,
     },
-    /// Something is wrong, and goes on being wrong.
+    /// A fault that may need an operator.
     Fault(Fault),
 }
 
@@ -131,20 +131,20 @@ pub enum Event {
 pub enum Unmounted {
     /// The server answered the farewell.
     Farewell,
-    /// The super block's barrier says that it was released.
+    /// The unmount barrier in the super block released the mount.
     Barrier,
-    /// No server ever admitted the mount, so there was nothing to take back.
+    /// No server ever admitted the mount, so it had no record to delete.
     NeverMounted,
     /// The mount waited for longer than
     /// [`Config::unmount_time_max`](crate::platform::config::Config::unmount_time_max), and left
-    /// something behind. The next server evicts its record. The next leader silences its ballot,
-    /// perhaps with a fence.
+    /// its record or its ballot behind. The next server evicts its record. The next leader silences
+    /// its ballot, perhaps with a fence.
     LeftRecord,
     /// The platform told the mount to end at once.
     Forced,
     /// The server evicted the mount.
     Evicted,
-    /// The mount led, and could neither stop cleanly nor take its ballot back. The next leader
+    /// The mount led, and could neither stop cleanly nor declare its ballot void. The next leader
     /// silences that ballot. Mount anew with a fresh rid.
     Superseded,
     /// The mount led, and something of its leadership is left on this host, or its platform did not
@@ -159,9 +159,9 @@ pub enum Unmounted {
 pub enum GaveUp {
     /// Not enough votes in time.
     TooFewVotes,
-    /// A higher ballot is live (rule R5).
+    /// A higher ballot is in the log (rule R5), or another voter is already taking over.
     Higher(Ballot),
-    /// The super block had moved past it (rules R6 and R8).
+    /// `silent_up_to` covers the ballot (rules R6 and R8), or the log says that it was fenced.
     Overtaken,
     /// A predecessor could not be silenced.
     FenceRefused(Ballot),
@@ -169,7 +169,7 @@ pub enum GaveUp {
     CannotFence(Ballot),
     /// A server was reached.
     ServerReached,
-    /// Told to leave.
+    /// The mount was told to leave.
     Unmounting,
     /// The server could not start.
     ServerFailed,
@@ -185,7 +185,7 @@ pub enum Silenced {
     Stopped,
     /// The platform confirmed its fence.
     Fenced,
-    /// An earlier candidate had its fence confirmed, and says so in the log.
+    /// The log says that an earlier candidate has fenced the predecessor.
     FencedBefore,
     /// The lease that the predecessor promised has run out.
     LeaseRanOut,
@@ -198,30 +198,31 @@ pub enum Silenced {
 pub enum Fault {
     /// The super block cannot be read.
     Super(SuperError),
-    /// The device does not answer as it should.
+    /// A disk request failed.
     Disk {
-        /// Where.
+        /// The first block of the request, or of the region that it was for.
         first: BlockNo,
         /// Whether it was a write.
         write: bool,
         /// How it failed.
         error: DiskError,
     },
-    /// A block of the quorum region is damaged; the next write goes there.
+    /// A block of the quorum region is damaged. Voters repair it with their later writes.
     DamagedBlock(BlockNo),
-    /// An absurd term stands in the region; it is ignored.
+    /// A log entry in this block has an impossibly high term, and is ignored.
     AbsurdTerm(BlockNo),
     /// The merged log has more entries than a block has room for: nobody can be elected.
     LogFull,
-    /// Too many leftover entries to begin another candidacy: where nobody can fence, some 34 died before anybody served.
+    /// The log has no room for another candidacy. Without fences, this happens when some 34 leaders
+    /// in a row die before they serve.
     LogAlmostFull,
     /// More voters are active than the volume admits: this one abstains.
     TooManyVoters {
         /// Voters active, at most [`PEERS_MAX`].
         active: u16,
     },
-    /// Neither copy of a block of the client table could be believed. The server writes the block anew. Clients that stood there
-    /// are admitted again if they come in time.
+    /// Both copies of a block of the client table are invalid. The server writes the block anew.
+    /// Its clients are admitted again if they return in time.
     TableDamaged(BlockNo),
     /// The volume has room for more clients than this server was given memory for.
     TableTooLarge {
@@ -234,11 +235,12 @@ pub enum Fault {
     CannotListen(SocketAddr),
     /// The server refused the greeting.
     Refused(Status),
-    /// The server knows the volume's key and speaks nothing that this mount speaks; it was told the same.
+    /// The server knows the volume's key, but its versions or features do not match this mount's.
     ServerSpeaks(Offer),
-    /// A peer knows the volume's key and speaks nothing that this server speaks; it was told the same.
+    /// A peer knows the volume's key, but its versions or features do not match this server's.
     PeerSpeaks(Offer),
-    /// A peer that knows the volume's key claimed to be this client, and could not prove it; it was refused.
+    /// A peer that knows the volume's key claimed to be this client, and could not prove it; it was
+    /// refused.
     Impostor(Rid),
     /// The peer at the server's address has not shown that it knows the volume's key.
     Unproven(SocketAddr),

@@ -1,8 +1,8 @@
 //! Fence requests of core, and their outcomes from the platform.
 //!
-//! [`FenceOutcome::Done`] guarantees that the victim's process issues no write any more (assumption A4).
-//! No later candidate fences this victim again. Core may repeat a request. Answer every request: with [`FenceOutcome::Failed`] if the
-//! fence takes too long.
+//! [`FenceOutcome::Done`] guarantees that the victim's process issues no write any more (assumption
+//! A4). No later candidate fences this victim again. Core may repeat a request. Answer every
+//! request: with [`FenceOutcome::Failed`] if the fence takes too long.
 
 use crate::format::LogEntry;
 
@@ -22,9 +22,10 @@ pub enum FenceOutcome {
     /// The victim is silent for good. The storage may still carry out its last write, within W. So
     /// this mount does not stop cleanly before that time.
     Done,
-    /// The same, and no write of the victim is under way any more. Answer this for all victims or for none: the victim may
-    /// have waited for the last write of a leader that it had fenced itself.
+    /// Like `Done`, and no write of the victim is under way any more. Answer this for all victims
+    /// or for none. The victim may still have been waiting for the last write of a leader that it
+    /// had fenced.
     Drained,
-    /// Refused, unanswered or unsure: the victim must be taken for alive.
+    /// The fence was refused or not confirmed, so the victim may still write.
     Failed,
 }

@@ -1,7 +1,8 @@
-//! Hands events to the crates `log` and `defmt`, with the features of these names. Without the
-//! features nothing is linked.
+//! Hands events to the crates `log` and `defmt`, if the features of the same names are on. Without
+//! the features nothing is linked.
 //!
-//! To log in your own words, leave the features out, and log the events that [`Mount`](crate::mount::Mount) gives.
+//! To log in your own words, leave the features out, and log the events that
+//! [`Mount`](crate::mount::Mount) gives.
 
 #[cfg(feature = "defmt")]
 use crate::format::ids::{Ballot, BlockNo, Rid, Term, VolumeId};
@@ -33,7 +34,7 @@ const fn weight(event: &Event) -> Weight {
     }
 }
 
-/// Tells an event.
+/// Logs an event.
 #[inline]
 pub(crate) fn event(event: &Event) {
     #[cfg(feature = "log")]

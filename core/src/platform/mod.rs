@@ -1,12 +1,12 @@
 //! All that a port reads: requests that the platform carries out, values that it passes in, and
-//! events that it is told. The trait that a port implements is [`Platform`](crate::Platform). It
-//! stands beside the loop that calls it, in `mount/run.rs`.
+//! events that it is told. The trait that a port implements is [`Platform`](crate::Platform). It is
+//! defined beside the loop that calls it, in `mount/run.rs`.
 //!
 //! - [`disk`], [`net`], [`fence`]: requests of core, and how the platform answers them.
 //! - [`time`], [`config`]: what the platform passes in.
-//! - [`event`]: what core tells the platform; `logging` hands it to the crates `log` and `defmt`, with the features of their names.
-//! - [`checksum`]: CRC-32C, by the processor where it can.
-//! - [`conformance`]: the test by which a platform learns whether its disk keeps what the rules assume.
+//! - [`event`]: what core tells the platform; `logging` hands it to the crates `log` and `defmt`.
+//! - [`checksum`]: CRC-32C, which a platform can replace with a faster routine.
+//! - [`conformance`]: tests whether a disk meets the assumptions of the election.
 
 pub mod checksum;
 pub mod config;

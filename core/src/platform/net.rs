@@ -1,14 +1,15 @@
-//! The network seam: listening, connecting, and bytes of connections that the platform moves.
+//! Network requests of core, and the input that the platform hands back.
 //!
-//! Core keeps no byte buffers of connections. Bytes that came in are offered whole and core consumes
-//! complete messages only; the platform keeps the rest and offers it again with what follows.
+//! Core has no buffers for connections. The platform offers all bytes that have arrived, and core
+//! consumes only complete messages. The platform keeps the rest, and offers it again with the next
+//! bytes.
 
 use core::net::SocketAddr;
 
 use crate::format::wire::FRAME_BYTES;
 use crate::platform::time::Instant;
 
-/// Names a connection of a mount from its start until the platform was told or has said that it is closed.
+/// Names a connection until core or the platform closes it.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct ConnId(pub u32);
@@ -17,8 +18,8 @@ pub struct ConnId(pub u32);
 /// two other names. So names never collide, and the mount knows which of the two a connection
 /// belongs to.
 impl ConnId {
-    /// The connection between the client and the server of one mount. Its bytes are moved by the mount; no
-    /// platform ever sees it.
+    /// The connection between the client and the server of one mount. Its bytes are moved by the
+    /// mount; no platform ever sees it.
     pub const LOCAL: Self = Self(u32::MAX);
     /// The client's connection to a server elsewhere.
     pub const CLIENT: Self = Self(u32::MAX - 1);
@@ -38,13 +39,15 @@ pub enum NetRequest {
     Close(ConnId),
 }
 
-/// A connection is gone or never came to be, or nobody can listen. Why does not matter: who can forge packets can reset and refuse.
+/// A connection is gone, or connecting or listening failed. Core ignores the cause, because an
+/// attacker can forge resets and refusals.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Closed;
 
-/// The last frame of one connection, by which a voter learns that its server's process has died. The server's host entrusts it to
-/// something that outlives the process, and that sends it only then. The voters then elect at once, and fence the server.
+/// The last frame of a connection, which tells a voter that its server's process has died. The
+/// platform hands it to a helper that outlives the process. The helper sends it only after the
+/// death. The voters then elect at once, and fence the server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ProofOfDeath(pub [u8; FRAME_BYTES]);
 
@@ -54,19 +57,20 @@ impl core::fmt::Debug for ProofOfDeath {
     }
 }
 
-/// A mount, as the network tells it of its input. A network shim that takes this trait can be
+/// The receiver of network input, usually a mount. A network layer that takes this trait can be
 /// tested without a mount.
 pub trait NetSink {
     /// Whether a connection that waits may come in now.
     fn may_accept(&mut self, now: Instant) -> bool;
-    /// More connections come than the network shim can let in, so that clients may have to wait.
+    /// More connections arrive than the network layer can accept, so clients may have to wait.
     fn others_wait(&mut self);
     /// A connection came in; `None` closes it.
     fn accept(&mut self, now: Instant) -> Option<ConnId>;
-    /// A connection that was asked for stands.
+    /// A requested connection is established.
     fn connected(&mut self, now: Instant, conn: ConnId);
     /// A connection is gone.
     fn closed(&mut self, now: Instant, conn: ConnId);
-    /// Bytes that came in; returns how many were consumed. Those may be changed, the others not.
+    /// Takes received bytes, and returns how many it consumed. It may change only the consumed
+    /// bytes.
     fn bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize;
 }

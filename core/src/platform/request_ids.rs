@@ -1,8 +1,8 @@
-//! Names for disk requests: each machine of a mount has its own, so that completions find their way back.
+//! Ids of disk requests. Each id names its owner, so that the mount can route the completion.
 
 use crate::platform::disk::IoId;
 
-/// Which machine of a mount asked.
+/// The state machine that made a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub(crate) enum Owner {
@@ -23,7 +23,7 @@ impl Owner {
     }
 }
 
-/// Draws names for the requests of one machine.
+/// Generates the request ids of one owner.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct IoIds {
     owner: Owner,
@@ -35,7 +35,7 @@ impl IoIds {
         Self { owner, next: 0 }
     }
 
-    /// A name that none of the last sixteen million requests of this machine had.
+    /// The next id. Ids repeat after 2^24 requests.
     pub(crate) const fn draw(&mut self) -> IoId {
         self.next = (self.next + 1) & 0x00ff_ffff;
         IoId(((self.owner as u32) << 24) | self.next)

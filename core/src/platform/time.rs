@@ -1,4 +1,5 @@
-//! Time as plain values: the platform passes `now` in, and is told the next deadline. There is no clock trait.
+//! Time as plain values: the platform passes `now` in, and is told the next deadline. There is no
+//! clock trait.
 
 use core::ops::{Add, AddAssign, Sub};
 
@@ -39,7 +40,7 @@ impl Duration {
         Self(self.0.saturating_mul(factor))
     }
 
-    /// The part of it that `random` is of 2^32: spread evenly, and never the whole.
+    /// This duration times `random` / 2^32: a uniformly drawn part of it.
     #[must_use]
     pub const fn drawn(self, random: u32) -> Self {
         let (high, low) = (self.0 >> 32, self.0 & 0xffff_ffff);
@@ -58,7 +59,7 @@ impl Duration {
     }
 }
 
-/// Digit by digit: a general division of 64 bits is a kilobyte of code where the processor has none.
+/// Divides in 16-bit digits. A general 64-bit division takes a kilobyte of code on small targets.
 const fn divided_by_digits(value: u64, parts: u16) -> u64 {
     let (mut quotient, mut rest, mut shift) = (0, 0, 64);
     while shift > 0 {
@@ -89,7 +90,7 @@ pub fn earliest(moments: &[Option<Instant>]) -> Option<Instant> {
 
 impl Add<Duration> for Instant {
     type Output = Self;
-    // Many places add times, and on 32 bits a saturating sum of 64 bits is long code.
+    // Not inlined on 32-bit targets, where a saturating 64-bit sum takes much code.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     fn add(self, span: Duration) -> Self {
         Self(self.0.saturating_add(span.0))

@@ -1,9 +1,12 @@
 //! Sessions: requests and answers that outlive connections and servers.
 //!
-//! A client numbers its requests 1, 2, 3… for the life of the mount. Every frame of a client says which requests
-//! it has released: all below that number were answered. At most [`REQUESTS_IN_FLIGHT_MAX`] requests from the
-//! released one on may be under way, so that a number alone says where a request is kept, on either side: `Requests`
-//! keeps what the client must be able to send again, `Window` what the server must not execute again.
+//! A client numbers its requests 1, 2, 3… for the life of the mount. Every frame of a client says
+//! which requests it has released: all below that number were answered. At most
+//! [`REQUESTS_IN_FLIGHT_MAX`] requests from that number on may be under way. So on both sides a
+//! request's number decides where it is kept.
+//!
+//! `Requests` keeps what the client may have to send again. `Window` keeps what the server must not
+//! execute again.
 
 pub mod handshake;
 pub mod ping_times;
@@ -18,8 +21,7 @@ pub(crate) use window::{Arrival, Due, Window};
 use crate::bounds::REQUESTS_IN_FLIGHT_MAX;
 use crate::format::wire::RequestId;
 
-/// A peer that sends what no peer of this version sends. Its connection is closed, and nothing else
-/// happens.
+/// The peer broke the protocol. Its connection is closed, and nothing else happens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Violation;
 

@@ -1,20 +1,19 @@
-//! How often a client shows that it is there, and for how long each side believes the other is.
+//! How often a client pings, and how long each side accepts silence.
 
 use crate::bounds::{
     PING_INTERVAL_MAX, PING_SHARE, PINGS_PER_SILENCE, RETURN_SHARE, ROUND_TRIP_MAX, VOTER_PINGS_PER_SILENCE,
 };
 use crate::platform::time::Duration;
 
-/// The time between two pings, where few are mounted.
+/// The time between two pings of a plain client while there are few clients.
 #[inline(never)]
 const fn shortest(silence_max: Duration) -> Duration {
     silence_max.divided(PINGS_PER_SILENCE)
 }
 
 /// The time between two pings of a client, in milliseconds, never 0. The server tells it to the
-/// client. Voters ping often, so that they soon notice the loss of their server's host. Plain
-/// clients ping more rarely the more of them there are, so that a crowd costs the server no more
-/// than a few.
+/// client. Voters ping often, so that they soon notice the loss of their server's host. The more
+/// plain clients there are, the less often each pings, which limits the server's load.
 #[inline(never)]
 pub fn ping_ms(silence_max: Duration, crowd: u32, elector: bool) -> u16 {
     let span = if elector {
@@ -26,7 +25,7 @@ pub fn ping_ms(silence_max: Duration, crowd: u32, elector: bool) -> u16 {
     u16::try_from(span.as_millis_ceil()).unwrap_or(u16::MAX).max(1)
 }
 
-/// After how much silence either side no longer relies on the other one. The connection still stands.
+/// After this much silence, each side doubts that the other lives. The connection stays open.
 #[inline(never)]
 pub fn doubt(silence_max: Duration, ping_ms: u16) -> Duration {
     let late = silence_max.divided(VOTER_PINGS_PER_SILENCE);
@@ -37,7 +36,7 @@ pub fn doubt(silence_max: Duration, ping_ms: u16) -> Duration {
 /// time more, because a crowd delays answers.
 #[inline(never)]
 pub fn patience(silence_max: Duration, ping_ms: u16) -> Duration {
-    // Nothing, where the shortest time is more than can be told.
+    // The difference is zero if `ping_ms` is below the shortest interval.
     let longer = Duration::from_millis(u64::from(ping_ms)) - shortest(silence_max);
     silence_max + longer + Duration(longer.0 / 4)
 }

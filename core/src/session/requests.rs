@@ -51,7 +51,7 @@ impl Kept {
     }
 }
 
-/// Every request that was not answered yet, and the answers of the newest that were.
+/// The unanswered requests, and the newest answers.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Requests {
     next: RequestId,
@@ -99,14 +99,14 @@ impl Requests {
         self.released() == self.next
     }
 
-    /// Another connection: everything that is not answered goes out again.
+    /// Marks all unanswered requests to be sent again on a new connection.
     pub(crate) fn send_again(&mut self) {
         for kept in self.kept.iter_mut().filter(|kept| kept.is_open()) {
             kept.state = State::Unsent;
         }
     }
 
-    /// The next request to send, in the order of their numbers, and its command and body. A farewell may be held back.
+    /// The unsent request with the lowest number. With `farewell_held`, a farewell is skipped.
     pub(crate) fn next_to_send(&mut self, farewell_held: bool) -> Option<(RequestId, Command, &[u8])> {
         let unsent = self
             .kept
@@ -119,8 +119,8 @@ impl Requests {
         Some((unsent.id, unsent.command, unsent.body()))
     }
 
-    /// Takes an answer and returns how much of its body is kept; `None` if the request was answered before or was
-    /// never made.
+    /// Takes an answer and returns how much of its body is kept; `None` if the request was answered
+    /// before or was never made.
     pub(crate) fn answer(&mut self, id: RequestId, body: &[u8]) -> Option<usize> {
         let kept = &mut self.kept[place(id)];
         if kept.id != id || !kept.is_open() {
@@ -134,7 +134,7 @@ impl Requests {
     /// The platform was told of an answer: its place may be taken from now on.
     pub(crate) fn told(&mut self, id: RequestId) {
         let kept = &mut self.kept[place(id)];
-        // Unless it was abandoned meanwhile.
+        // The request may have been abandoned meanwhile.
         if kept.id == id {
             kept.state = State::Told;
         }

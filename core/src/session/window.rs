@@ -1,4 +1,5 @@
-//! The server's side of a session: what arrived, what was answered, and what must not be executed again.
+//! The server's side of a session: what arrived, what was answered, and what must not be executed
+//! again.
 
 use super::place;
 use crate::bounds::{ANSWER_KEPT_BYTES, REQUEST_KEPT_BYTES, REQUESTS_IN_FLIGHT_MAX};
@@ -6,16 +7,16 @@ use crate::format::wire::{Command, RequestId, Status};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum State {
-    /// Nothing of this number arrived.
+    /// No request with this number has arrived.
     #[default]
     Empty,
-    /// Arrived; it is executed when its answer may go out.
+    /// The request has arrived. It is executed when its answer may go out.
     Waiting,
-    /// Answered, and the answer is kept: it is to be sent.
+    /// The kept answer must be sent.
     Due,
-    /// Answered, sent, and kept.
+    /// The answer was sent, and is kept.
     Answered,
-    /// Answered with more than is kept: asked again, it is executed again.
+    /// The answer was too long to keep. If the request comes again, it is executed again.
     TooLongToKeep,
 }
 
@@ -48,9 +49,9 @@ impl Exchange {
 /// The meaning of a request that arrived.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Arrival {
-    /// An answer is to be sent on the connection that it came on, whether it is new or was asked again.
+    /// The request, new or repeated, must be answered on the connection that it came on.
     Due,
-    /// The client has forgotten it already.
+    /// The client has already released the request.
     Ignored,
 }
 
@@ -61,7 +62,7 @@ pub(crate) struct Beyond;
 /// The next thing to send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Due<'a> {
-    /// Execute this request, then say with [`Window::answered`] what came of it.
+    /// Execute this request, then pass the result to [`Window::answered`].
     Execute(RequestId, Command, &'a [u8]),
     /// Send this answer.
     Answer(RequestId, Command, Status, &'a [u8]),
@@ -84,7 +85,8 @@ impl Default for Window {
 }
 
 impl Window {
-    /// The client has all answers below `released`, and they are forgotten. Never goes back.
+    /// Forgets the requests below `released`, whose answers the client has. The window never moves
+    /// back.
     pub(crate) fn release(&mut self, released: RequestId) {
         let news = released.0.saturating_sub(self.released.0);
         for skip in 0..news.min(REQUESTS_IN_FLIGHT_MAX as u64) {
@@ -107,7 +109,8 @@ impl Window {
         Ok(id >= self.released)
     }
 
-    /// Takes a request. One that was answered before is not executed again, unless its answer was too long to keep.
+    /// Takes a request. A request that was answered before is not executed again, unless its answer
+    /// was too long to keep.
     pub(crate) fn arrive(&mut self, id: RequestId, command: Command, body: &[u8]) -> Result<Arrival, Beyond> {
         if !self.admits(id)? {
             return Ok(Arrival::Ignored);
@@ -149,7 +152,7 @@ impl Window {
         })
     }
 
-    /// Whether a request waits for being executed.
+    /// Whether a request waits to be executed.
     pub(crate) fn has_waiting(&self) -> bool {
         self.exchanges
             .iter()

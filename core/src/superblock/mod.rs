@@ -1,7 +1,7 @@
 //! Reading and writing the super block in its two copies, exactly as rules R8 and R10 say.
 //!
-//! A mount has one [`SuperReader`]. Its result is a [`Reading`]: nobody can keep one for later, and only a reading that has just
-//! ended can begin an update.
+//! A mount has one [`SuperReader`]. Its result is a [`Reading`], which cannot be copied, and which
+//! an update consumes. So a claim or a clean stop starts from a fresh reading.
 
 mod reader;
 mod reading;

@@ -8,25 +8,25 @@ use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::time::Duration;
 use crate::safety::{self, Rule};
 
-/// Passes after which a reading is given up. Each update writes each copy once, so that a reader which is
-/// unlucky this often looks at damage, or at a leader that does nothing but write.
+/// Passes after which a reading fails. An update writes each copy only once. So this many bad
+/// passes mean damage, or a leader that writes without pause.
 pub(super) const PASSES_MAX: u32 = 32;
 
 /// Why the super block could not be read.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum SuperError {
-    /// An I/O error: says nothing about what is on the device.
+    /// An I/O error. The content of the device is unknown.
     Io(DiskError),
-    /// Neither copy is valid; the reason for each.
+    /// Both copies are invalid, for these reasons.
     Invalid([BlockError; 2]),
-    /// The device says that both copies, or the only readable one, lie on bad medium.
+    /// The device reports a bad medium for one copy, and the other copy is unreadable or invalid.
     Medium,
-    /// No two passes agreed: the device is being overwritten, or does not keep what it is told.
+    /// No two passes agreed: the device is being overwritten, or returns unstable content.
     Unsettled,
 }
 
-/// How one copy was found by one pass.
+/// The state of one copy in one pass.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Look {
     Valid,
@@ -46,8 +46,9 @@ pub enum Belief {
     Again(Option<OnlyCopy>),
 }
 
-/// The order of two states: a later leader has a higher ballot, and the updates of one leader are numbered. A late write of
-/// a fenced leader may have the number of its successor's claim, and is still the older one.
+/// The order of two states: a later leader has a higher ballot, and the updates of one leader are
+/// numbered. A late write of a fenced leader may have the number of its successor's claim, and is
+/// still the older state.
 fn order(state: &SuperBlock) -> (Option<Ballot>, u64) {
     let server = state.server.filter(|_| safety::holds(Rule::BallotBeforeNumber));
     (server, state.seq)
@@ -63,7 +64,7 @@ pub fn belief(first: Option<&SuperBlock>, second: Option<&SuperBlock>, previous:
             (Equal, true) => return believed(a, Copies::Equal),
             (Greater, _) => return believed(a, Copies::Newer(0)),
             (Less, _) => return believed(b, Copies::Newer(1)),
-            // No leader leaves two states with one number: believe neither.
+            // No leader writes two states with the same number, so neither copy is accepted.
             (Equal, false) => None,
         },
         (Some(&a), None) => Some((0, a)),
@@ -80,20 +81,22 @@ pub fn belief(first: Option<&SuperBlock>, second: Option<&SuperBlock>, previous:
 
 /// Reads both copies until a pass may be believed.
 ///
-/// Order of calls: [`start`](Self::start), then [`poll_disk`](Self::poll_disk) until it gives nothing, and
-/// [`handle_disk`](Self::handle_disk) for each completion; repeat until that returns the result.
+/// Call [`start`](Self::start). Then call [`poll_disk`](Self::poll_disk) until it returns `None`,
+/// and [`handle_disk`](Self::handle_disk) for each completion. Repeat these two until there is a
+/// result.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SuperReader {
     volume: Option<VolumeId>,
     running: bool,
     passes: u32,
     issued: [Option<IoId>; 2],
-    /// The copy that came first in this pass, and how it was: if valid, it is in `kept`.
+    /// The copy that arrived first in this pass, and its state. A valid copy is in `kept`.
     found: Option<(usize, Look)>,
-    /// A valid copy: the first of this pass, or else the only one of the pass before. One is room enough: a valid first
-    /// copy is compared at once with the one it takes the place of.
+    /// The first copy of this pass if it is valid, or else the only valid copy of the previous
+    /// pass. One place is enough, because the new copy is compared with the old one when it
+    /// replaces it.
     kept: Option<OnlyCopy>,
-    /// The valid first copy of this pass is just what the pass before had found alone.
+    /// The first copy of this pass equals the only valid copy of the previous pass.
     repeats: bool,
 }
 
@@ -139,7 +142,7 @@ impl SuperReader {
         })
     }
 
-    /// Takes a completion; `Some` when the reading has ended. Completions of others are ignored.
+    /// Takes a completion; `Some` when the reading has ended. Unknown ids are ignored.
     pub fn handle_disk(
         &mut self,
         id: IoId,
@@ -149,7 +152,8 @@ impl SuperReader {
         self.handle_disk_and(id, outcome, checksum, &mut |_| {})
     }
 
-    /// The same. `merge` gets the log entry of the server from each valid copy, believed or not.
+    /// Like [`handle_disk`](Self::handle_disk). Also calls `merge` with the server's log entry from
+    /// each valid copy, in every pass.
     pub fn handle_disk_and(
         &mut self,
         id: IoId,
@@ -197,7 +201,7 @@ impl SuperReader {
         Ok(Reading::new(view))
     }
 
-    /// Judges a pass: the first copy, and the second with what it says, if it is valid.
+    /// Judges a completed pass. `state` is the content of the second copy, if that is valid.
     fn judge(
         &mut self,
         (at, first): (usize, Look),

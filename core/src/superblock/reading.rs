@@ -5,8 +5,8 @@ use core::ops::Deref;
 use super::{SuperView, SuperWriter};
 use crate::format::SuperBlock;
 
-/// The result of a reading that has just ended. Rules R8 and R9 want such a reading before each first write of a leader, and its
-/// last one. So a reading cannot be copied, and an update uses it up.
+/// The result of a reading that has just ended. The claim (R8) and the clean stop (R9) each need a
+/// fresh reading. So a reading cannot be copied, and an update consumes it.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Reading(SuperView);
 
@@ -15,7 +15,7 @@ impl Reading {
         Self(view)
     }
 
-    /// Takes an old reading for a new one. For builds that leave a rule out.
+    /// Treats an old reading as fresh. Only builds that leave a rule out use this.
     pub(crate) const fn stale(view: SuperView) -> Self {
         Self(view)
     }

@@ -1,4 +1,4 @@
-//! What a believed reading of the two copies says.
+//! The state of the super block, as read from its two copies.
 
 use crate::format::SuperBlock;
 use crate::format::ids::{Ballot, Mark};
@@ -7,11 +7,11 @@ use crate::safety::{self, Rule};
 /// Which copies were valid in the pass that was believed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Copies {
-    /// Both, and they say the same.
+    /// Both copies are valid and equal.
     Equal,
-    /// Both, but this copy is newer: an update was between its two writes.
+    /// Both copies are valid, and this one is newer: an update was between its two writes.
     Newer(usize),
-    /// Only this one, twice in a row: the other one is damaged or being written.
+    /// Only this copy was valid, in two passes in a row. The other one is damaged or being written.
     Only(usize),
 }
 
@@ -20,23 +20,22 @@ pub enum Copies {
 pub struct SuperView {
     /// The newest valid state.
     pub state: SuperBlock,
-    /// Where it stood.
+    /// The copies that hold it.
     pub copies: Copies,
 }
 
 impl SuperView {
-    /// Whether no write of the newest update is under way: both copies say the same, or its writer said that the other
-    /// copy takes none.
+    /// Whether the newest update is complete: both copies are equal, or the flag `alone` is set.
     pub fn is_complete(&self) -> bool {
         self.copies == Copies::Equal || self.state.alone
     }
 
-    /// Every ballot up to here is silent for good *and* nobody is still writing to the other copy on its behalf. While a clean stop
-    /// stands in one copy only, this is less than `state.silent_up_to`.
+    /// Every ballot up to here is silent, and has no write to the other copy left to make. While a
+    /// clean stop stands in one copy only, this is less than `state.silent_up_to`.
     ///
-    /// Rule R7 believes a clean stop only from both copies: between its two writes the stopping leader has one
-    /// outstanding, which would overwrite the update of a successor. Everything below the leader that is named
-    /// was silenced before that leader's first write, so that much holds in any case.
+    /// A clean stop counts only when it is complete (R7). Otherwise the leader's second write could
+    /// overwrite a successor's update. All ballots below the named leader were silenced before its
+    /// claim, so they always count.
     pub fn silent_up_to(&self) -> Mark {
         match self.state.server {
             Some(server) if !self.is_complete() && safety::holds(Rule::StopInBoth) => {
@@ -46,12 +45,13 @@ impl SuperView {
         }
     }
 
-    /// Whether the ballot named as server has neither been fenced nor stopped cleanly.
+    /// The ballot named as server, unless it was fenced or has stopped cleanly.
     pub fn live_server(&self) -> Option<Ballot> {
         self.state.live_server()
     }
 
-    /// The copy that an update goes to first: never the one that holds the newest valid state (rule R8).
+    /// The copy that an update goes to first: never the one that holds the newest valid state (rule
+    /// R8).
     pub fn first_to_write(&self) -> usize {
         match self.copies {
             _ if safety::left_out(Rule::CopyOrder) => 0,

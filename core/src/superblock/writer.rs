@@ -14,19 +14,21 @@ enum Step {
     Issued(usize, IoId),
 }
 
-/// Writes one update after the other, each first to the copy that does not hold the newest valid state, and
-/// when that write has completed, to the other.
+/// Writes one update at a time. An update goes first to the copy that does not hold the newest
+/// valid state. When that write has completed, it goes to the other copy.
 ///
-/// A write that failed may still land until W has passed. So after it the caller may only read the super block again, and
-/// begin an update that [rests on the other copy](Self::without). Anything else has to wait.
+/// A write that failed may still land until W has passed. So after it the caller may only read the
+/// super block again, and begin an update that [rests on the other copy](Self::without). Anything
+/// else has to wait.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SuperWriter {
     /// The state that stands in both copies or was read. After the start of an update it is the new
     /// state.
     state: SuperBlock,
-    /// The copy that is written first, or not at all while the other one is alone.
+    /// The copy that is written first. It is skipped while the flag `alone` is set.
     first: usize,
-    /// The first copy took no write: updates rest on the other one, and say so ([`SuperBlock::alone`]).
+    /// A write to the first copy failed. Updates go only to the other copy, and set
+    /// [`SuperBlock::alone`].
     refused: bool,
     second_due: bool,
     update: Option<Step>,
@@ -42,7 +44,7 @@ pub struct Refused {
 }
 
 impl SuperWriter {
-    /// A writer that continues what a believed reading found.
+    /// A writer that starts from the state in `view`.
     pub fn new(view: &SuperView) -> Self {
         Self {
             state: view.state,
@@ -53,8 +55,8 @@ impl SuperWriter {
         }
     }
 
-    /// Leaves out a copy that took no write, until the next leader tries both again. Skips the number of that write, which may
-    /// still land.
+    /// Leaves out a copy to which a write failed, until the next leader tries both again. Skips the
+    /// sequence number of that write, which may still land.
     #[must_use]
     pub fn without(mut self, copy: usize) -> Self {
         self.state.seq += 1;
@@ -65,8 +67,8 @@ impl SuperWriter {
         }
     }
 
-    /// The newest state that stands in both copies (or that was read); while an update is under way, and after it
-    /// failed, what that writes.
+    /// The state that was read, or that of the newest update, even if this update has not
+    /// completed.
     pub const fn current(&self) -> &SuperBlock {
         &self.state
     }
@@ -76,7 +78,7 @@ impl SuperWriter {
         self.update.is_some()
     }
 
-    /// Begins an update: what `change` makes of the current state, with the next sequence number.
+    /// Begins an update: applies `change` to the current state, and raises the sequence number.
     ///
     /// # Panics
     /// If an update is under way: two at once would let the second overtake the first.
@@ -94,7 +96,7 @@ impl SuperWriter {
         }));
     }
 
-    /// The result of a reading after this update.
+    /// The view that a reading would give after this update.
     pub const fn view(&self) -> SuperView {
         let copies = if self.state.alone {
             Copies::Newer(1 - self.first)
@@ -107,7 +109,8 @@ impl SuperWriter {
         }
     }
 
-    /// Encodes the next write into `block` and returns its request. `leader` is the log entry of the server.
+    /// Encodes the next write into `block` and returns its request. `leader` is the log entry of
+    /// the server.
     pub fn poll_disk(
         &mut self,
         id: IoId,
@@ -135,12 +138,13 @@ impl SuperWriter {
         })
     }
 
-    /// Whether the next write is due: the caller checks its right to act just before it lets it out.
+    /// Whether the next write is due. The caller checks its right to act just before it issues the
+    /// write.
     pub const fn is_due(&self) -> bool {
         matches!(self.update, Some(Step::Due(_)))
     }
 
-    /// Takes a completion; `Some` when the update stands in both copies, or in the only one that takes writes, or failed.
+    /// Takes a completion. Returns `Some` when the update has completed or failed.
     pub fn handle_disk(&mut self, id: IoId, outcome: DiskOutcome<'_>) -> Option<Result<(), Refused>> {
         let Some(Step::Issued(copy, issued)) = self.update else {
             return None;

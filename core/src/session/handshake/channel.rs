@@ -1,5 +1,5 @@
-//! The frames of a connection: everything behind a frame's length is encrypted, and the tag at its end authenticates it and its place
-//! in the order of frames.
+//! The encrypted frames of a connection. Everything after a frame's length is encrypted. The tag at
+//! the end authenticates the frame and its sequence number.
 
 use noise_protocol::Cipher;
 use zeroize::Zeroize;
@@ -10,7 +10,8 @@ use crate::bounds::{FRAMES_PER_KEY_MAX, MESSAGE_BYTES_MAX};
 use crate::format::wire::{FRAME_BYTES, LENGTH_BYTES, TAG_BYTES, frame_length, put_length};
 use crate::platform::net::ProofOfDeath;
 
-/// The number of the frame that proves a death. Others have smaller ones, and Noise reserves the last one.
+/// The frame number of the proof of death. All other frames have lower numbers, and Noise reserves
+/// `u64::MAX`.
 const LAST: u64 = u64::MAX - 1;
 
 /// The keys of one connection, and how many frames were encrypted with each.
@@ -46,8 +47,9 @@ impl Channel {
         }
     }
 
-    /// Encrypts the frame of this length at the beginning of `buffer`, and returns its new length. `None` if there is no
-    /// room for the tag, or if the key has encrypted [`FRAMES_PER_KEY_MAX`] frames: then the connection has to be made anew.
+    /// Encrypts the frame of this length at the beginning of `buffer`, and returns its new length.
+    /// `None` if there is no room for the tag, or if the key has encrypted [`FRAMES_PER_KEY_MAX`]
+    /// frames. A new connection is needed then.
     pub(super) fn encrypt(&mut self, buffer: &mut [u8], length: usize) -> Option<usize> {
         let encrypted = length + TAG_BYTES;
         if self.sent == FRAMES_PER_KEY_MAX || encrypted > MESSAGE_BYTES_MAX || buffer.len() < encrypted {
@@ -60,7 +62,7 @@ impl Channel {
         Some(encrypted)
     }
 
-    /// Encrypts the frame that says that this process has died. No other frame is as short, or has this number.
+    /// Encrypts the proof of this process's death. No other frame has its length or its number.
     pub(super) fn proof_of_death(&self) -> ProofOfDeath {
         let mut frame = [0; FRAME_BYTES];
         put_length(&mut frame, FRAME_BYTES);
@@ -75,7 +77,7 @@ impl Channel {
         ProofOfDeath(frame)
     }
 
-    /// Takes the frame that says that the peer's process has died.
+    /// Verifies the proof that the peer's process has died.
     pub(super) fn take_death(&self, frame: &mut [u8]) -> Result<(), Broken> {
         let text = &mut frame[LENGTH_BYTES..FRAME_BYTES];
         let encrypted = text.len();
@@ -83,7 +85,7 @@ impl Channel {
             .map_or(Err(Broken), |_| Ok(()))
     }
 
-    /// Opens a whole frame where it lies, and returns it without its tag.
+    /// Decrypts a whole frame in place, and returns it without its tag.
     fn open<'a>(&mut self, frame: &'a mut [u8]) -> Result<&'a [u8], Broken> {
         let length = frame.len().saturating_sub(TAG_BYTES);
         if length < FRAME_BYTES || self.received == FRAMES_PER_KEY_MAX {
@@ -103,8 +105,8 @@ impl Channel {
     }
 }
 
-/// The first frame in `bytes`, opened where it lies by `channel` if there is one, and its length; `Ok(None)` while it is
-/// not complete.
+/// The first frame in `bytes` and its length; `Ok(None)` while it is incomplete. With a `channel`,
+/// the frame is decrypted in place.
 pub(super) fn first_frame<'a>(
     channel: Option<&mut Channel>,
     bytes: &'a mut [u8],

@@ -30,7 +30,7 @@ impl Entropy {
         drawn
     }
 
-    /// The next 8 bytes, for dice that nobody needs to be kept from guessing.
+    /// The next 8 bytes, for random choices that need not be secret.
     pub(crate) fn draw_number(&mut self) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = self.draw();
         u64::from_le_bytes([a, b, c, d, e, f, g, h])

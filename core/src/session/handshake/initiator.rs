@@ -17,7 +17,7 @@ pub struct Initiator {
 
 #[derive(Clone, Debug)]
 enum State {
-    /// Within a mount: nothing to hide.
+    /// The connection is within one mount, and is not encrypted.
     Plain,
     /// The challenge has not come.
     Waits,
@@ -34,20 +34,20 @@ enum State {
 /// The result of incoming bytes.
 #[derive(Debug)]
 pub enum Heard<'a> {
-    /// Less than can be judged.
+    /// The message is not complete yet.
     Nothing,
     /// A challenge: the hello is due.
     Challenge,
-    /// The server proved that it is the one that the super block names, and this is what it speaks.
+    /// The server proved that it is the one that the super block names, and made this offer.
     Reply(Offer),
-    /// A frame, opened and without its tag.
+    /// A decrypted frame, without its tag.
     Frame(&'a [u8]),
     /// The server's process has died.
     Death,
 }
 
 impl Initiator {
-    /// A connection to another mount, by one that speaks what it offers.
+    /// A connection to another mount. The hello will contain `offer`.
     pub const fn new(offer: Offer) -> Self {
         Self {
             state: State::Waits,
@@ -63,12 +63,12 @@ impl Initiator {
         }
     }
 
-    /// Whether frames may be said.
+    /// Whether frames may be sent.
     pub const fn is_open(&self) -> bool {
         matches!(self.state, State::Plain | State::Open(_))
     }
 
-    /// Writes the hello of the mount that has these keys, if it is due, and returns its length.
+    /// Writes the hello if it is due, and returns its length.
     pub fn hello(
         &mut self,
         secret: &Secret<'_>,
@@ -92,10 +92,11 @@ impl Initiator {
         Some(HELLO_BYTES)
     }
 
-    /// Takes what came in first, opened where it lies, and returns how many bytes it had. `identity` is that of the hello.
+    /// Decrypts the first message in `bytes` in place, and returns it with its length. `identity`
+    /// must be the key pair that wrote the hello.
     ///
     /// # Errors
-    /// The peer does not know the key, is not the server, or says what none of ours does.
+    /// The peer does not know the key, is not the server, or breaks the protocol.
     pub fn take<'a>(
         &mut self,
         secret: &Secret<'_>,
@@ -104,7 +105,7 @@ impl Initiator {
     ) -> Result<(Heard<'a>, usize), Broken> {
         match &mut self.state {
             State::Waits => Ok(self.take_challenge(bytes)),
-            // The peer speaks again before it was answered.
+            // The server must wait for the hello before it sends more.
             State::Challenged(_) if !bytes.is_empty() => Err(Broken),
             State::Challenged(_) => Ok((Heard::Nothing, 0)),
             State::Asked { challenge, ephemeral } => {
@@ -143,7 +144,8 @@ impl Initiator {
         let Some(shake) = bytes.first_chunk::<REPLY_BYTES>() else {
             return Ok((Heard::Nothing, 0));
         };
-        // The handshake is said again from its beginning: that costs some hashing, and keeping it costs half a kilobyte.
+        // Replay the handshake from its start. That costs some hashing, and saves half a kilobyte
+        // of state.
         let mut handshake = secret.handshake(true, challenge, keys);
         write(&mut handshake, self.offer, &mut [0; SHAKE_BYTES])?;
         let offer = read(&mut handshake, shake)?;
@@ -155,7 +157,7 @@ impl Initiator {
         Ok((Heard::Reply(offer), REPLY_BYTES))
     }
 
-    /// As after four billion frames.
+    /// Uses up the keys, as four billion frames would.
     #[cfg(test)]
     pub(crate) fn wear_out(&mut self) {
         if let State::Open(channel) = &mut self.state {
@@ -163,8 +165,9 @@ impl Initiator {
         }
     }
 
-    /// Encrypts the frame of this length at the beginning of `buffer` and returns its new length. `None` if the connection
-    /// is not open, or if its keys are worn out: then it has to be made anew.
+    /// Encrypts the frame of this length at the beginning of `buffer` and returns its new length.
+    /// `None` if the connection is not open, or if its keys are used up. A new connection is needed
+    /// then.
     pub fn encrypt(&mut self, buffer: &mut [u8], length: usize) -> Option<usize> {
         match &mut self.state {
             State::Plain => Some(length),

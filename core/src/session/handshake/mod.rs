@@ -1,20 +1,22 @@
 //! The handshake. Two mounts show each other that they know the volume's key, and prove who they
 //! are. All later messages are encrypted.
 //!
-//! The pattern is `Noise_IXpsk0_25519_ChaChaPoly_BLAKE2s` of the [Noise protocol framework](https://noiseprotocol.org),
-//! revision 34. The pre-shared key is made of the key and the server's fingerprint in the super block: a copy of the device
-//! that was made under an earlier server opens nothing. The client is the initiator:
+//! The pattern is `Noise_IXpsk0_25519_ChaChaPoly_BLAKE2s` of the [Noise protocol
+//! framework](https://noiseprotocol.org), revision 34. The pre-shared key is made of the key and
+//! the server's fingerprint in the super block. So a copy of the device from the time of an earlier
+//! server is useless. The client is the initiator:
 //!
-//! 1. The server sends a challenge, 16 random bytes. It goes into the prologue, so that a hello is good on one
-//!    connection only.
-//! 2. The client sends a hello: `psk, e, s`, and in it what it speaks ([`Offer`]). From here on
-//!    the server knows that the peer knows the key, at the price of hashing: whoever does not know it costs no more.
-//! 3. The server sends a reply: `e, ee, se, s, es`, and in it what it speaks. Now the client knows the same of the server, and that
-//!    it is the one whose fingerprint stands in the super block.
-//! 4. Both send encrypted frames. The first frame that the server can open proves that the client has the secret half of `s`, the
-//!    key pair of its mount ([`KeyPair`]). The keys of the connection are forgotten with it.
+//! 1. The server sends a challenge, 16 random bytes. It goes into the prologue, so that a hello is
+//!    good on one connection only.
+//! 2. The client sends a hello: `psk, e, s`, with its [`Offer`]. This proves that the client knows
+//!    the key. Up to here the server has only computed hashes.
+//! 3. The server sends a reply: `e, ee, se, s, es`, with its offer. This proves that it knows the
+//!    key, and that it is the server whose fingerprint is in the super block.
+//! 4. Both send encrypted frames. The first frame that the server can decrypt proves that the
+//!    client has the secret half of `s`, the key pair of its mount ([`KeyPair`]). The keys of the
+//!    connection are forgotten with it.
 //!
-//! - `suite`: the functions that the pattern is made of, from well-kept crates; `entropy`: where keys come from.
+//! - `suite`: the cryptographic functions, from other crates; `entropy`: the random generator.
 //! - `initiator`, `responder`: the two sides; `channel`: encrypted frames.
 
 mod channel;
@@ -40,9 +42,9 @@ use suite::{Handshake, Keys};
 pub struct Secret<'a> {
     /// The volume.
     pub volume: VolumeId,
-    /// Its key.
+    /// The volume's key.
     pub key: &'a VolumeKey,
-    /// By which clients know its server.
+    /// The fingerprint of the server's public key.
     pub server: Fingerprint,
 }
 
@@ -56,8 +58,8 @@ impl<'a> From<&'a SuperBlock> for Secret<'a> {
     }
 }
 
-/// A peer that did not show that it knows the volume's key, or that says what no mount of ours does. There is no way on
-/// but to close the connection.
+/// The peer did not prove that it knows the volume's key, or broke the protocol. The connection
+/// must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Broken;
 

@@ -7,10 +7,11 @@ use crate::format::hello::{CHALLENGE_BYTES, HELLO_BYTES, Offer, REPLY_BYTES, hel
 use crate::format::ids::Fingerprint;
 use crate::platform::net::ProofOfDeath;
 
-/// The server's side of a connection, from its first byte on. It needs no more room for an unauthenticated connection than for a client.
+/// The server's side of a connection, from its first byte on. It needs no more room for an
+/// unauthenticated connection than for a client.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Responder {
-    /// Within a mount, which is this one: nothing to hide.
+    /// The connection is within the mount that has this fingerprint, and is not encrypted.
     Plain(Fingerprint),
     /// The challenge is due.
     #[default]
@@ -19,12 +20,12 @@ pub(crate) enum Responder {
     Challenged(Challenge),
     /// The peer knows the key; the reply is due.
     Proven(Hello),
-    /// The peer knows the key, and speaks nothing that this server speaks.
+    /// The peer knows the key, but its offer does not match this server's.
     Strange,
     Open(Channel, Fingerprint),
 }
 
-/// A hello that was read, and the challenge that it answers: all that is needed to write it once more.
+/// The content of a hello, and the challenge that it answers. This is enough to encode it again.
 #[derive(Clone, Debug)]
 pub(crate) struct Hello {
     challenge: Challenge,
@@ -34,7 +35,8 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
-    /// Writes it as the client did. Keeping it as it came would cost each connection 32 bytes more; this costs some hashing.
+    /// Encodes the hello as the client did. That costs some hashing, and saves 32 bytes for each
+    /// connection.
     // Not inlined: two handshakes at once take more stack than a firmware has.
     #[inline(never)]
     fn write(&self, secret: &Secret<'_>, shake: &mut [u8]) -> Result<(), Broken> {
@@ -54,11 +56,11 @@ impl Hello {
 /// The result of incoming bytes.
 #[derive(Debug)]
 pub(crate) enum Arrived<'a> {
-    /// Less than can be judged.
+    /// The message is not complete yet.
     Nothing,
     /// The peer showed that it knows the key: the reply is due.
     Hello,
-    /// A frame, opened and without its tag.
+    /// A decrypted frame, without its tag.
     Frame(&'a [u8]),
 }
 
@@ -73,11 +75,11 @@ impl Responder {
         Some(CHALLENGE_BYTES)
     }
 
-    /// Takes what came in first, opened where it lies, and returns how many bytes it had. Until the peer has shown that it
-    /// knows the key this costs nothing but hashing.
+    /// Decrypts the first message in `bytes` in place, and returns it with its length. A peer that
+    /// does not know the key costs only some hashing.
     ///
     /// # Errors
-    /// The peer does not know the key, or says what none of ours does.
+    /// The peer does not know the key, or breaks the protocol.
     pub(crate) fn take<'a>(
         &mut self,
         secret: &Secret<'_>,
@@ -85,7 +87,7 @@ impl Responder {
     ) -> Result<(Arrived<'a>, usize), Broken> {
         match self {
             &mut Self::Challenged(challenge) => self.take_hello(secret, challenge, bytes),
-            // Nobody speaks before it was asked, and nobody goes on before it was answered.
+            // The peer must wait for the challenge, and later for the reply.
             Self::Silent | Self::Proven(_) | Self::Strange if bytes.is_empty() => Ok((Arrived::Nothing, 0)),
             Self::Silent | Self::Proven(_) | Self::Strange => Err(Broken),
             Self::Plain(_) => first(None, bytes),
@@ -102,7 +104,7 @@ impl Responder {
         let Some(shake) = hello(bytes).map_err(|_| Broken)? else {
             return Ok((Arrived::Nothing, 0));
         };
-        // Reading needs no key of this side's: it is drawn when the peer is worth an answer.
+        // Reading needs no key pair. The server draws one only for a peer that knows the key.
         let none = Keys {
             ephemeral: None,
             identity: None,
@@ -118,7 +120,8 @@ impl Responder {
         Ok((Arrived::Hello, HELLO_BYTES))
     }
 
-    /// Writes the reply of the server that has these keys, if it is due, with what this side speaks. Returns its length, and what the peer offered if the two cannot talk.
+    /// Writes the reply if it is due. Returns its length, and the peer's offer if the two offers do
+    /// not match.
     pub(crate) fn reply(
         &mut self,
         secret: &Secret<'_>,
@@ -149,8 +152,8 @@ impl Responder {
         Some((REPLY_BYTES, None))
     }
 
-    /// The fingerprint of the peer. It is known when the first frame has come in, because that
-    /// frame proves that the peer has the key.
+    /// The fingerprint that the peer claims. Trust it only after the first frame, which proves that
+    /// the peer has the secret key.
     pub(crate) const fn peer(&self) -> Option<Fingerprint> {
         match self {
             Self::Plain(peer) | Self::Open(_, peer) => Some(*peer),
@@ -166,7 +169,7 @@ impl Responder {
         }
     }
 
-    /// As after four billion frames.
+    /// Uses up the keys, as four billion frames would.
     #[cfg(test)]
     pub(crate) const fn wear_out(&mut self) {
         if let Self::Open(channel, _) = self {
@@ -174,8 +177,9 @@ impl Responder {
         }
     }
 
-    /// Encrypts the frame of this length at the beginning of `buffer` and returns its new length. `None` if the connection
-    /// is not open, or if its keys are worn out: then it has to be closed.
+    /// Encrypts the frame of this length at the beginning of `buffer` and returns its new length.
+    /// `None` if the connection is not open, or if its keys are used up. The connection must be
+    /// closed then.
     pub(crate) fn encrypt(&mut self, buffer: &mut [u8], length: usize) -> Option<usize> {
         match self {
             Self::Plain(_) => Some(length),

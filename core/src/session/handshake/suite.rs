@@ -1,4 +1,4 @@
-//! The functions of `25519_ChaChaPoly_BLAKE2s`, as the crate `noise-protocol` wants them: nothing but calls.
+//! Adapts the functions of `25519_ChaChaPoly_BLAKE2s` to the traits of `noise-protocol`.
 
 use blake2::{Blake2s256, Digest};
 use chacha20poly1305::aead::AeadInOut;
@@ -22,18 +22,18 @@ pub(super) type Key = [u8; 32];
 /// A public key.
 pub(super) type Public = [u8; 32];
 
-/// A secret key, and behind it the public key that belongs to it, so that it is computed once. It is overwritten when it is
-/// dropped, and never printed.
+/// A secret key, followed by its public key. The pair is overwritten when dropped, and is never
+/// printed.
 #[derive(Clone)]
 pub struct KeyPair([u8; 64]);
 
 impl KeyPair {
-    /// A pair that nobody else has.
+    /// Draws a new pair.
     pub fn draw(entropy: &mut Entropy) -> Self {
         Self::of(entropy.draw())
     }
 
-    /// The pair that is kept in a place, drawn if there is none yet.
+    /// The pair in `place`. Draws one if `place` is empty.
     pub(crate) fn kept<'a>(place: &'a mut Option<Self>, entropy: &mut Entropy) -> &'a Self {
         place.get_or_insert_with(|| Self::draw(entropy))
     }
@@ -43,8 +43,7 @@ impl KeyPair {
         Self::new(secret, public_key(secret))
     }
 
-    /// The public half of another mount's pair. It is enough to encode everything that its owner
-    /// wrote before any secret was used.
+    /// The public half of another mount's pair. It is enough to encode that mount's hello.
     pub(super) fn of_peer(public: Public) -> Self {
         Self::new([0; 32], public)
     }
@@ -85,7 +84,8 @@ pub(super) fn fingerprint(public: &Public) -> Fingerprint {
     fingerprint
 }
 
-/// For `cargo xtask sim` alone, which spent a quarter of its time on keys: both sides agree on a sum, which hides nothing.
+/// An insecure XOR in place of X25519, only for `cargo xtask sim`. Real keys would take a quarter
+/// of its time.
 #[cfg(ostrakon_sim)]
 fn x25519(secret: [u8; 32], peer: Public) -> [u8; 32] {
     core::array::from_fn(|at| secret[at] ^ peer[at])
@@ -99,7 +99,7 @@ fn public_key(secret: [u8; 32]) -> [u8; 32] {
     public
 }
 
-/// The keys with which one side begins: those of the connection, and those by which it is known.
+/// The key pairs of one side: one for this connection, and one that identifies the mount.
 pub(super) struct Keys<'a> {
     pub(super) ephemeral: Option<&'a KeyPair>,
     pub(super) identity: Option<&'a KeyPair>,
@@ -116,7 +116,8 @@ pub(super) fn handshake(initiates: bool, prologue: &[u8], psk: &[u8; 32], keys: 
     handshake
 }
 
-/// The keys of a session: of what the initiator says, and of what it hears.
+/// The keys of a session: first for the frames that the initiator sends, then for those it
+/// receives.
 pub(super) fn split(handshake: &Handshake) -> (Key, Key) {
     let (first, second) = handshake.get_ciphers();
     (first.extract().0, second.extract().0)
