@@ -1,4 +1,5 @@
-//! Two controllers that share one disk: here two processes that share one file. One of them is active at a time.
+//! Two controllers that share one disk: here two processes that share one file. One of them is
+//! active at a time.
 //!
 //! ```sh
 //! cargo run -p ostrakon-core --example two_controllers -- format shared.img
@@ -6,9 +7,10 @@
 //! cargo run -p ostrakon-core --example two_controllers -- run shared.img 127.0.0.1:7002
 //! ```
 //!
-//! Kill the one that says `ACTIVE`: the other one fences it, and says `ACTIVE`. Type `leave` to leave cleanly.
+//! Kill the one that says `ACTIVE`: the other one fences it, and says `ACTIVE`. Type `leave` to
+//! leave cleanly.
 //!
-//! Everything that a port brings is the `impl Platform` below. Threads bring what comes in to one channel.
+//! The whole port is the `impl Platform` below. Threads send their input to one channel.
 
 #![forbid(unsafe_code)]
 
@@ -33,12 +35,12 @@ use ostrakon_core::{
 const DISK_BLOCKS: u64 = 1024;
 /// Clients that the volume has room for.
 const CLIENTS: usize = 8;
-/// How often a listener is looked at.
+/// How often the listener is polled.
 const LISTEN_INTERVAL: StdDuration = StdDuration::from_millis(5);
 
 /// Reports of the threads.
 enum News {
-    /// A connection that was asked for stands, or could not be made.
+    /// A requested connection was established, or failed.
     Connected(u64, io::Result<TcpStream>),
     /// Bytes came in.
     Bytes(u64, Vec<u8>),
@@ -50,7 +52,7 @@ enum News {
     Leave,
 }
 
-/// A connection. Its name in core is used again when it is gone, and its number here is not.
+/// A connection. Core reuses names, so this program gives each connection a unique number.
 struct Conn {
     name: ConnId,
     stream: Option<TcpStream>,
@@ -75,7 +77,7 @@ struct Board {
 }
 
 impl Platform for Board {
-    // This clock stands still while the machine is suspended. A product takes CLOCK_BOOTTIME.
+    // This clock stands still while the machine is suspended. A real port must use CLOCK_BOOTTIME.
     fn now(&self) -> Instant {
         time_since(self.started)
     }
@@ -105,7 +107,7 @@ impl Platform for Board {
         }
     }
 
-    /// An appliance begins and ends its service here. This one has nothing to stop but its word.
+    /// An appliance starts and stops its service here. This example only prints its state.
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
         let active = matches!(leadership, Leadership::Lead { .. });
         if active != std::mem::replace(&mut self.active, active) {
@@ -150,7 +152,8 @@ impl Platform for Board {
         })
     }
 
-    /// Both controllers are processes of this machine: a fence is a kill, and waits until the process is gone.
+    /// Both controllers are processes of this machine: a fence is a kill, and waits until the
+    /// process is gone.
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         let (victim, reporter) = (request.victim.ballot, self.reporter.clone());
         let text = String::from_utf8_lossy(&request.victim.fence_param.0).into_owned();
@@ -238,7 +241,8 @@ fn read(mut stream: TcpStream, number: u64, reporter: &Sender<News>) {
     let _ = reporter.send(News::Closed(number));
 }
 
-/// One request with one buffer. A product opens its device past every cache (O_DIRECT); here all processes share one.
+/// Carries out one request. A real port must bypass all caches (O_DIRECT). Here both processes
+/// share one cache.
 fn carry_out<'a>(file: &File, request: &DiskRequest, block: &'a mut [u8; BLOCK_BYTES]) -> DiskOutcome<'a> {
     let at = |block: u64| block * BLOCK_BYTES as u64;
     let done = match *request {
@@ -259,7 +263,7 @@ fn time_since(started: std::time::Instant) -> Instant {
     Instant(started.elapsed().as_micros() as u64)
 }
 
-/// When this process was started, if it is there: its id alone passes on to another one.
+/// The start time of a living process. It tells this process from a later one with the same pid.
 fn start_of(pid: &str) -> Option<String> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = stat.rsplit_once(") ")?;
@@ -321,13 +325,13 @@ fn run(path: &str, addr: SocketAddr) -> io::Result<()> {
     loop {
         let config = Config {
             voter: Some(VoterConfig::fencing(addr, fence_param)),
-            // As many as `block` has room for.
+            // The buffer `block` holds one block.
             transfer_blocks: 1,
             ..Config::client(Rid::new(u64::from_ne_bytes(random()?)).ok_or(io::ErrorKind::Other)?)
         };
         let memory = FixedMemory::<CLIENTS, { CLIENTS + 16 }>::default();
         let mut mount = Mount::new(board.now(), config, random()?, memory, NoService);
-        // The server evicted this mount, or it lost its leadership uncleanly: a new mount begins, with a new rid.
+        // After an eviction or an unclean end of leadership, mount again with a new rid.
         if !matches!(mount.run(&mut board), Unmounted::Evicted | Unmounted::Superseded) {
             return Ok(());
         }

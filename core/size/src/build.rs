@@ -14,7 +14,7 @@ pub(crate) const TARGETS: [&str; 5] = [
     "x86_64-unknown-none",
 ];
 
-/// The targets that each check measures. A build takes a while.
+/// The targets that `--check` measures. They are few because each build is slow.
 pub(crate) const CHECKED: [&str; 2] = ["thumbv7em-none-eabi", "riscv32imac-unknown-none-elf"];
 
 /// The program that is built.
@@ -31,7 +31,7 @@ pub(crate) enum Variant {
 impl Variant {
     pub(crate) const ALL: [Self; 3] = [Self::Voter, Self::VoterFromC, Self::Client];
 
-    /// As it stands in the table.
+    /// The name in the table.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Voter => "voter, 8 clients",
@@ -58,10 +58,11 @@ pub(crate) fn core_file(name: &str) -> PathBuf {
     workspace().join("core").join(name)
 }
 
-/// Builds the probe and returns its static library. The sizes of stack frames are a feature of unstable compilers
-/// that every compiler has; nothing else of it is used.
+/// Builds the probe and returns its static library. `RUSTC_BOOTSTRAP` is set only to get the sizes
+/// of stack frames from a stable compiler.
 pub(crate) fn probe(target: &str, variant: Variant) -> Result<PathBuf> {
-    // One folder for both, so that what they share is built once. The library of the one takes the place of the other's.
+    // All variants share one folder, so common parts are built once. Each library overwrites the
+    // previous one.
     let folder = workspace().join("target/size");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
@@ -82,7 +83,7 @@ pub(crate) fn probe(target: &str, variant: Variant) -> Result<PathBuf> {
     Ok(folder.join(target).join("firmware/libostrakon_size_probe.a"))
 }
 
-/// The version of the compiler: what decides about code that is made of one source.
+/// The version of the compiler, on which the code size depends.
 pub(crate) fn compiler() -> Result<String> {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let output = Command::new(rustc).arg("--version").output()?;

@@ -1,7 +1,7 @@
 //! `ostrakon-size` measures the code, RAM and stack of a mount on small targets.
 //!
 //! - `build`: builds the probe for each target that is installed.
-//! - `program`: what of the built library the probe's entry points reach.
+//! - `program`: finds the parts of the library that the probe's entry points reach.
 //! - `table`: the measurements as text, to and from `core/SIZE.md`.
 
 #![forbid(unsafe_code)]
@@ -30,7 +30,7 @@ Measures a whole mount, with and without its part in elections, on each bare tar
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// Exit code of a command line that cannot be followed; what clap uses, too.
+/// Exit code after a usage error, the same as clap's.
 const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints what takes most, for those who want to make it less.
+/// Prints the largest parts of each variant.
 fn parts(target: &str) -> Result<()> {
     if let Some(reason) = skipped::without_target(target)? {
         return Err(reason.into());
@@ -73,7 +73,7 @@ fn parts(target: &str) -> Result<()> {
     Ok(())
 }
 
-/// Every variant on each of these targets that is there; says which are not.
+/// Measures every variant on each installed target, and reports the targets that are missing.
 fn measure(targets: &[&str]) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for &target in targets {

@@ -1,4 +1,4 @@
-//! What of a static library the probe's entry points reach, as a linker that drops unused sections would keep it.
+//! Finds the sections of a static library that the probe's entry points reach, as a linker would.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,7 +10,7 @@ use crate::Result;
 
 /// Entry points of the probe.
 const ENTRIES: [&str; 2] = [START, LOOP];
-/// Functions and constants that are listed.
+/// The number of functions and constants to list.
 const PARTS_SHOWN: usize = 80;
 const START: &str = "ostrakon_probe_start";
 const LOOP: &str = "ostrakon_probe_loop";
@@ -26,9 +26,9 @@ pub(crate) struct Size {
     pub(crate) mount: u64,
     /// The mount and its two buffers in RAM.
     pub(crate) ram: u64,
-    /// The deepest chain of calls of the loop: the frames of all functions on it.
+    /// The stack that the loop needs for its deepest chain of calls.
     pub(crate) stack: u64,
-    /// The same for starting the mount, once.
+    /// The stack that the start of a mount needs.
     pub(crate) start_stack: u64,
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn parts(library: &[u8]) -> Result<String> {
     for entry in ENTRIES {
         text.push_str(&format!("deepest calls of {entry}:\n"));
         let mut at = program.names.get(entry).copied();
-        // Functions of the formatting machinery call one another in circles.
+        // The formatting functions are recursive.
         let mut shown = HashSet::new();
         while let Some(place) = at.filter(|&place| shown.insert(place)) {
             let section = &program.sections[&place];
@@ -99,7 +99,7 @@ impl Program {
         let mut program = Self::default();
         for (index, member) in ArchiveFile::parse(library)?.members().enumerate() {
             let bytes = member?.data(library)?;
-            // Cargo's metadata is in there too.
+            // Skip members that are not ELF files, such as Cargo's metadata.
             if let Ok(file) = ElfFile32::<object::Endianness>::parse(bytes) {
                 program.take(index, &file)?;
             } else if let Ok(file) = ElfFile64::<object::Endianness>::parse(bytes) {
@@ -157,7 +157,8 @@ impl Program {
         Ok(())
     }
 
-    /// One `.stack_sizes` section: for each function its address (which a relocation tells) and its frame (LEB128).
+    /// Reads a `.stack_sizes` section. Each function has an address, given by a relocation, and a
+    /// frame size in LEB128.
     fn take_frames<'a>(
         &mut self,
         member: usize,
@@ -187,7 +188,7 @@ impl Program {
             .into_iter()
             .flat_map(|section| section.places.iter().copied());
         let names = section.into_iter().flat_map(|section| section.names.iter());
-        // A name that no member has is the platform's.
+        // A symbol that no member defines belongs to the platform.
         places.chain(names.filter_map(|name| self.names.get(name).copied()))
     }
 
@@ -238,8 +239,8 @@ impl Program {
         })
     }
 
-    /// Frames of the deepest chain of calls from here. A function that calls itself again counts once: core has none,
-    /// and those of the formatting machinery are reached by panics only.
+    /// The stack size of the deepest chain of calls from here. A recursive function counts once.
+    /// Core has no recursion, and only panics reach the recursive formatting functions.
     fn depth(&self, place: Place, known: &mut HashMap<Place, Option<u64>>) -> u64 {
         match known.get(&place) {
             Some(depth) => return depth.unwrap_or(0),

@@ -1,4 +1,4 @@
-//! The measurements as a table, in `core/SIZE.md` and out of it.
+//! Writes the measurements to the table in `core/SIZE.md`, and checks them against it.
 
 use std::fmt::Write;
 
@@ -6,13 +6,14 @@ use crate::Result;
 use crate::build::core_file;
 use crate::program::Size;
 
-/// Bytes of code and constants that a complete voting mount may take on a target of 32 bits, authenticated sessions included.
+/// Bytes of code and constants that a complete voting mount may take on a target of 32 bits,
+/// authenticated sessions included.
 const CODE_BUDGET: u64 = 100 * 1024;
 /// Bytes of RAM, all buffers counted.
 const RAM_BUDGET: u64 = 24 * 1024;
 /// These columns depend on the source alone, and not on the compiler.
 const DATA: [&str; 2] = ["mount", "RAM"];
-/// Growth without a new table, in percent.
+/// How much a figure may exceed the table, in percent.
 const GROWTH_PERCENT: u64 = 2;
 
 const HEAD: &str = "\
@@ -75,7 +76,7 @@ impl Row {
     fn is_small(&self) -> bool {
         self.target.starts_with("thumb") || self.target.starts_with("riscv32")
     }
-    /// The same of a table.
+    /// The row in `kept` with the same target and variant.
     fn among<'a>(&self, kept: &'a [Row]) -> Option<&'a Row> {
         kept.iter()
             .find(|kept| (&kept.target, &kept.variant) == (&self.target, &self.variant))
@@ -135,7 +136,7 @@ fn parse(text: &str) -> Vec<Row> {
     rows.collect()
 }
 
-/// Keeps the table; rows of targets that were not measured here stay as they are.
+/// Writes the table; rows of targets that were not measured here stay as they are.
 pub(crate) fn write(rows: &[Row]) -> Result<()> {
     let path = core_file("SIZE.md");
     let kept = std::fs::read_to_string(&path).unwrap_or_default();
@@ -146,7 +147,7 @@ pub(crate) fn write(rows: &[Row]) -> Result<()> {
     Ok(())
 }
 
-/// Fails if a budget is exceeded, or something has grown without the table.
+/// Fails if a figure newly exceeds its budget, or has grown too far beyond the table.
 pub(crate) fn check(rows: &[Row]) -> Result<()> {
     let kept = parse(&std::fs::read_to_string(core_file("SIZE.md"))?);
     for row in rows {
@@ -175,7 +176,7 @@ fn complaints(rows: &[Row], kept: &[Row]) -> Vec<String> {
     for row in rows {
         let name = row.name();
         let before = row.among(kept);
-        // A column that exceeds its budget in the table is known. No further column may join it.
+        // A figure that already exceeds its budget in the table is accepted.
         let known = |what| before.is_some_and(|kept| kept.over_budget().any(|(over, _)| over == what));
         for (what, bytes) in row.over_budget().filter(|&(what, _)| !known(what)) {
             complaints.push(format!("{name}: {bytes} bytes of {what} exceed the budget"));

@@ -1,4 +1,4 @@
-//! What firmware in C links: the C interface, called as `two_controllers.c` calls it.
+//! The probe for firmware in C. It calls the C interface as `two_controllers.c` does.
 
 use core::ffi::c_void;
 
@@ -14,12 +14,12 @@ unsafe extern "C" {
 const CLIENTS: u32 = 8;
 const MOUNT_BYTES: usize = OSTRAKON_MOUNT_BASE_BYTES + CLIENTS as usize * OSTRAKON_MOUNT_CLIENT_BYTES;
 
-/// So much RAM: the mount, which holds the buffer of a message, and the disk buffer.
+/// As large as all RAM needed: the mount with its message buffer, and the disk buffer.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_RAM: [u8; MOUNT_BYTES + OSTRAKON_BLOCK_BYTES] =
     [0; MOUNT_BYTES + OSTRAKON_BLOCK_BYTES];
 
-/// So much of it is the mount.
+/// As large as the mount.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_MOUNT: [u8; MOUNT_BYTES] = [0; MOUNT_BYTES];
 

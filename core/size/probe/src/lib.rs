@@ -1,5 +1,5 @@
-//! What firmware links of ostrakon's core. Nothing here is ever run; `ostrakon-size` builds it for other targets and measures
-//! what the start of a mount and its loop reach.
+//! A probe that links the same parts of core as a firmware. It is never run. `ostrakon-size` builds
+//! it for small targets, and measures the code that its entry points reach.
 
 #![no_std]
 

@@ -1,4 +1,4 @@
-//! What firmware in Rust links: one mount, its buffers, and the loop over functions of a board.
+//! The probe for firmware in Rust: one mount, its buffers, and the loop on a board.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
 use ostrakon_core::format::ids::Ballot;
@@ -14,7 +14,7 @@ use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::{NoService, Service};
 use ostrakon_core::session::handshake::SEED_BYTES;
 
-/// Eight clients, and four connections at once that have not shown the key yet.
+/// Slots for eight clients and four unauthenticated connections.
 #[cfg(feature = "voter")]
 type Slots = ostrakon_core::server::FixedMemory<8, 12>;
 /// A plain client serves nobody.
@@ -27,7 +27,7 @@ pub enum Input<'a> {
     Disk(ostrakon_core::platform::disk::IoId, DiskOutcome<'a>),
     /// A connection came in.
     Accept,
-    /// A connection stands.
+    /// A connection is established.
     Connected(ConnId),
     /// A connection is gone.
     Closed(ConnId),
@@ -52,7 +52,7 @@ pub trait Board {
         deadline: Option<Instant>,
         block: &'a mut [u8],
     ) -> (Instant, Option<Input<'a>>);
-    /// A connection's name, and bytes of it that were consumed.
+    /// Receives a connection's name, and the number of bytes consumed.
     fn took(&mut self, conn: Option<ConnId>, bytes: usize);
     /// Prints.
     fn tell(&mut self, event: &Event);
@@ -60,7 +60,7 @@ pub trait Board {
     fn net(&mut self, request: NetRequest) -> Result<(), Closed>;
     /// Sends.
     fn send(&mut self, conn: ConnId, message: &[u8]) -> Result<(), Closed>;
-    /// Acts as leader, or stops to, and says what is left.
+    /// Starts or stops acting as leader, and says what is left.
     fn follow(&mut self, leadership: Leadership) -> Option<Remains>;
     /// Fences.
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome>;
@@ -77,11 +77,11 @@ pub struct Firmware {
     message: [u8; MESSAGE_BYTES_MAX],
 }
 
-/// So much RAM: its length is what the measuring program looks up.
+/// As large as all RAM needed. `ostrakon-size` reads the length of this symbol.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_RAM: [u8; size_of::<Firmware>()] = [0; size_of::<Firmware>()];
 
-/// So much of it is the mount.
+/// As large as the mount.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_MOUNT: [u8; size_of::<Mount<Slots, NoService>>()] =
     [0; size_of::<Mount<Slots, NoService>>()];
@@ -125,7 +125,7 @@ pub fn ostrakon_probe_loop(board: &mut dyn Board, firmware: &mut Firmware) {
     });
 }
 
-/// A board as a port of ostrakon sees it, with its two buffers.
+/// The platform: a board and its two buffers.
 struct Port<'a> {
     board: &'a mut dyn Board,
     block: &'a mut [u8; BLOCK_BYTES],
