@@ -115,8 +115,8 @@ pub struct Config {
     pub failing_updates: u8,
     /// Whether candidates that fence, and leaders, go on writing to the region.
     pub keeps_writing: bool,
-    /// Whether processes without a ballot, or with one that is not sealed, may begin a collect with
-    /// the oldest super block in mind, and not read it.
+    /// Whether a process without a sealed ballot may skip the super block before a collect. It then
+    /// assumes the oldest state.
     pub region_only: bool,
     /// Whether the log names confirmed fences. A candidate that fences may then give up.
     pub confirmed: bool,

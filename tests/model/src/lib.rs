@@ -3,9 +3,13 @@
 //!
 //! Each process may declare itself elected at any time, crash and come back. The device may have
 //! the faults that the design must survive. The model decides who reads and writes what, and when.
-//! Core makes all other decisions: `Log` merges (R1), `SealCheck` seals (R4),
-//! `election::rules::succession` aborts, silences, claims, voids and stops (R3, R5 to R9, the
-//! lease), and `superio` reads the super block (R7, R10).
+//! Core makes all other decisions:
+//!
+//! - `Log` merges (R1), and `SealCheck` seals (R4).
+//! - `election::rules::succession` gives up, silences, claims and stops (R3, R5 to R9, the lease).
+//! - `superblock` reads the super block (R7, R10).
+//!
+//! The modules of the model:
 //!
 //! - [`config`]: the world and the rules. Each rule can be switched off.
 //! - [`state`]: one state, in bytes.

@@ -2,7 +2,7 @@
 //! program.
 //!
 //! Without `--rule` all rules hold, and a violation is an error. With `--rule` one rule is left
-//! out, and a violation is expected. Both end with exit code 10.
+//! out, and a violation is expected. In both cases a violation gives exit code 10.
 
 #![forbid(unsafe_code)]
 

@@ -37,7 +37,7 @@ impl World<'_> {
         }
     }
 
-    /// The server that the super block names, as a log entry in the region would.
+    /// The live server that the super block names, as a set to merge into the log.
     pub(crate) fn named(&self, view: &SuperView) -> Ballots {
         let named = view.live_server().filter(|_| self.config.rules.silence_named);
         named.map_or(0, |server| 1 << self.real.number(server))
@@ -153,8 +153,8 @@ impl World<'_> {
         }
     }
 
-    /// The leases of all victims have ended. They have no right left from a look before the seal,
-    /// and their writes under such a right have landed or failed.
+    /// The leases of all victims have ended. Every right from a look before the seal is over, and
+    /// all writes under it have landed or failed.
     fn wait_out(&mut self, p: usize) {
         let bit = 1 << p;
         let under_way = |process: &Process| process.step == Step::Update && process.right_before & bit != 0;

@@ -156,9 +156,9 @@ pub struct Process {
     pub only_copy: u8,
     /// The state in that copy.
     pub only: Super,
-    /// Processes that sealed after the look began on which the current right rests.
+    /// Processes that have sealed since the start of the look that gave the current right.
     pub right_before: u8,
-    /// The same for the current look.
+    /// Processes that have sealed since the start of the current look.
     pub look_before: u8,
     /// Number of blocks left out of the current collect.
     pub left_out: u8,

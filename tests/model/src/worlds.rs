@@ -50,8 +50,8 @@ const OUTLIVES: Config = Config {
     ..TWO_BLOCKS
 };
 
-/// The same, and the log names confirmed fences. A candidate with a confirmed fence may give up, and a lower ballot
-/// may be left.
+/// The same, and the log names confirmed fences. A candidate with a confirmed fence may give up,
+/// and a lower ballot may be left.
 const OUTLIVES_MARKED: Config = Config {
     name: "super alone, three processes, the log names confirmed fences, a write lands after the fence, calm",
     processes: 3,
@@ -71,8 +71,8 @@ const LOST_REGION: Config = Config {
 /// Largest number of states of the only quick world that is not explored to the end.
 pub const QUICK_STATES_MAX: u64 = 10_000_000;
 
-/// Worlds that are explored with all rules within a minute. None has a violation. All but the last
-/// are explored to the end.
+/// Worlds that are explored with all rules by `--quick`. None has a violation. All but the last are
+/// explored to the end.
 pub const QUICK: &[Config] = &[
     Config {
         name: "two blocks",
