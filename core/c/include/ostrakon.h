@@ -1,11 +1,13 @@
 /* ostrakon: leader election of hosts through one shared block device.
  *
  * Generated from the Rust sources of ostrakon-c and compared with them in a test; do not edit.
- * How to use it: core/PORTING.md. Times are microseconds of one monotonic clock that goes on during suspend.
+ * How to use it: core/PORTING.md. Times are microseconds of one monotonic clock that goes on during
+ * suspend.
  *
- * A port fills an ostrakon_platform with its functions. Then: ostrakon_config_default, ostrakon_start, ostrakon_run,
- * ostrakon_release. Everything returns an ostrakon_error: 0 (OSTRAKON_ERROR_NONE) for done, OSTRAKON_ERROR_NOTHING for
- * nothing to give. A mount is used by one thread at a time. Nothing allocates or keeps a global state.
+ * A port fills an ostrakon_platform with its functions. Then it calls ostrakon_config_default,
+ * ostrakon_start, ostrakon_run and ostrakon_release. Calls return an ostrakon_error: 0
+ * (OSTRAKON_ERROR_NONE) for success, OSTRAKON_ERROR_NOTHING if there is nothing to return. Only one
+ * thread at a time may use a mount. The library allocates nothing and has no global state.
  */
 
 #ifndef OSTRAKON_H
@@ -17,10 +19,10 @@
 #define OSTRAKON_POINTERS_OF_64_BITS
 #endif
 
-/* Bytes of memory, aligned to OSTRAKON_MOUNT_ALIGN, for a mount that has room for this many clients. */
+/* Bytes of memory, aligned to OSTRAKON_MOUNT_ALIGN, for a mount with this many clients. */
 #define OSTRAKON_MOUNT_BYTES(clients) \
     ((size_t)OSTRAKON_MOUNT_BASE_BYTES + (size_t)(clients) * (size_t)OSTRAKON_MOUNT_CLIENT_BYTES)
-/* Connections of a server with room for this many clients, which are named from 0. See OSTRAKON_CONN_CLIENT. */
+/* Connections of a server for this many clients, numbered from 0. See OSTRAKON_CONN_CLIENT. */
 #define OSTRAKON_CONNS(clients) ((clients) + OSTRAKON_SPARE_CONNS)
 #define OSTRAKON_MOUNT_BYTES_8 OSTRAKON_MOUNT_BYTES(8)
 #define OSTRAKON_MOUNT_BYTES_64 OSTRAKON_MOUNT_BYTES(64)
@@ -28,17 +30,18 @@
 #ifdef __cplusplus
 extern "C" {
 #endif
-/* Yours to define if the library was built with the feature `panic-handler`: a bug of ostrakon was found, at this line of this
- * file, whose name has `length` bytes and no zero at its end. Reset the machine; it must not return. */
+/* Define this if the library was built with the feature `panic-handler`. It reports a bug of
+ * ostrakon at this line of this file. The file name has `length` bytes and no zero at its end. The
+ * function must not return: reset the machine. */
 void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line);
-/* Yours to define if it was built with the feature `platform-checksum`: the CRC-32C of these bytes. */
+/* Define this for the feature `platform-checksum`. It returns the CRC-32C of these bytes. */
 uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #ifdef __cplusplus
 }
 #endif
 
 
-// Version of this interface. `size` of the configuration finds a library of another one.
+// Version of this interface. The configuration's `size` detects a mismatch with the library.
 #define OSTRAKON_VERSION_MAJOR 0
 
 // See `OSTRAKON_VERSION_MAJOR`.
@@ -53,14 +56,14 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 // Bytes of the longest message.
 #define OSTRAKON_MESSAGE_BYTES 1024
 
-// Length of what is handed to `entrust`.
+// Length of the proof that `entrust` receives.
 #define OSTRAKON_PROOF_BYTES 24
 
 // Bytes of the parameter by which others fence a voter.
 #define OSTRAKON_FENCE_PARAM_BYTES 40
 
-// Name of the client's connection. Those of the server are named from 0 to below `OSTRAKON_CONNS`. A name is used again after its
-// connection was closed.
+// Name of the client's connection. Those of the server are named from 0 to below `OSTRAKON_CONNS`.
+// A name is used again after its connection was closed.
 #define OSTRAKON_CONN_CLIENT 4294967294
 
 // First command that belongs to services.
@@ -88,7 +91,8 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 // Bytes that each client of the volume adds.
 #define OSTRAKON_MOUNT_CLIENT_BYTES 512
 
-// Outcome of a call. Everything but NONE, NOTHING and the three of a disk is a mistake of the caller; nothing was changed then.
+// Outcome of a call. All values except NONE, NOTHING, NOT_NOW and DISK_... report a mistake of the
+// caller. The call has then changed nothing.
 enum ostrakon_error
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : int32_t
@@ -96,23 +100,23 @@ enum ostrakon_error
  {
     // Done.
     OSTRAKON_ERROR_NONE = 0,
-    // There is nothing more to give; not a mistake.
+    // The call has nothing to return. This is not an error.
     OSTRAKON_ERROR_NOTHING = 1,
-    // A pointer that must lead somewhere is null.
+    // A required pointer is null.
     OSTRAKON_ERROR_NULL_POINTER = 2,
-    // Memory is not aligned as `OSTRAKON_MOUNT_ALIGN` says.
+    // A pointer is not aligned for its type, or a mount's memory not to `OSTRAKON_MOUNT_ALIGN`.
     OSTRAKON_ERROR_MISALIGNED = 3,
-    // Less memory than `OSTRAKON_MOUNT_BYTES` of the clients asked for, or more clients than fit anywhere.
+    // The memory is smaller than `OSTRAKON_MOUNT_BYTES(clients)`, or that size overflows.
     OSTRAKON_ERROR_MEMORY_TOO_SMALL = 4,
     // No mount was started in this memory, or it was moved or released.
     OSTRAKON_ERROR_NOT_A_MOUNT = 5,
     // A mount lives in this memory: release it first.
     OSTRAKON_ERROR_ALREADY_STARTED = 6,
-    // Called out of one of the mount's own callbacks.
+    // The mount was called from one of its own callbacks.
     OSTRAKON_ERROR_REENTERED = 7,
     // The mount has not ended: unmount or force it, and wait for its last event.
     OSTRAKON_ERROR_NOT_ENDED = 8,
-    // `size` of the configuration is not that of this library: header and library are of different versions.
+    // The configuration has the wrong `size`: header and library have different versions.
     OSTRAKON_ERROR_CONFIG_SIZE = 9,
     // The rid is 0.
     OSTRAKON_ERROR_CONFIG_RID = 10,
@@ -120,31 +124,33 @@ enum ostrakon_error
     OSTRAKON_ERROR_CONFIG_ADDRESS = 11,
     // `transfer_blocks` is not from 1 to 128.
     OSTRAKON_ERROR_CONFIG_TRANSFER_BLOCKS = 12,
-    // A time that must not be 0 is 0, or `lease_us` and `write_time_max_us` add up to more than 24 days.
+    // A required time is 0, or `lease_us`, `linger_us` and `write_time_max_us` add up to more than
+    // 24 days.
     OSTRAKON_ERROR_CONFIG_TIME = 13,
-    // A voter that can neither fence nor promises a lease.
+    // A voter needs `can_fence` or a lease.
     OSTRAKON_ERROR_CONFIG_FENCE = 14,
-    // A voter without memory for a single client, or a plain client with some.
+    // `clients` must be at least 1 for a voter, and 0 for a plain client.
     OSTRAKON_ERROR_CONFIG_CLIENTS = 15,
     // A buffer is smaller than the call asks for.
     OSTRAKON_ERROR_BUFFER_TOO_SMALL = 16,
-    // A value that none of its enumerators has.
+    // A value is out of range, such as an unknown enumerator.
     OSTRAKON_ERROR_UNKNOWN_VALUE = 17,
-    // A command that does not belong to services.
+    // The command is below `OSTRAKON_COMMAND_SERVICE`.
     OSTRAKON_ERROR_RESERVED_COMMAND = 18,
     // The body is longer than `OSTRAKON_REQUEST_BYTES`.
     OSTRAKON_ERROR_BODY_TOO_LONG = 19,
     // Too many requests are under way, or the mount is leaving.
     OSTRAKON_ERROR_NOT_NOW = 20,
-    // The volume asked for is larger than the device, or a number of it is out of range.
+    // The device is too small for the volume, or `quorum_count` or `clients_max` is out of range.
     OSTRAKON_ERROR_VOLUME_GEOMETRY = 21,
-    // A service without one of its callbacks.
+    // A callback of the service is null.
     OSTRAKON_ERROR_SERVICE_CALLBACK = 22,
-    // The seed is all 0: it was not drawn.
+    // The seed is all 0. It must be random.
     OSTRAKON_ERROR_CONFIG_SEED = 23,
-    // The id or the key of a new volume is all 0: it was not drawn.
+    // The id or the key of a new volume is all 0. Both must be random.
     OSTRAKON_ERROR_VOLUME_SECRET = 24,
-    // The platform lacks a function. `guard` and `entrust` may be null. `ostrakon_turn` does not need `wait`.
+    // The platform lacks a function. `guard` and `entrust` may be null. `ostrakon_turn` does not
+    // need `wait`.
     OSTRAKON_ERROR_PLATFORM_FUNCTION = 25,
     // `ostrakon_test_disk` and `ostrakon_format`: a request failed.
     OSTRAKON_ERROR_DISK_FAILED = 26,
@@ -169,7 +175,7 @@ enum ostrakon_disk_kind
  {
     // Read `count` blocks from `first_block`.
     OSTRAKON_DISK_KIND_READ = 0,
-    // Write them.
+    // Write `count` blocks from `first_block`.
     OSTRAKON_DISK_KIND_WRITE = 1,
     // Make every completed write durable.
     OSTRAKON_DISK_KIND_FLUSH = 2,
@@ -182,17 +188,19 @@ typedef uint32_t ostrakon_disk_kind;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// The part of this machine as leader.
+// Whether this machine must lead or step down.
 enum ostrakon_leadership_kind
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // This machine does not lead. Unless the mount was forced, nothing of an earlier leadership is left.
+    // This machine does not lead. Unless the mount was forced, nothing of an earlier leadership is
+    // left.
     OSTRAKON_LEADERSHIP_KIND_NONE = 0,
     // Act as leader under `ballot`.
     OSTRAKON_LEADERSHIP_KIND_LEAD = 1,
-    // Stop everything that runs because this machine leads, and say by `by_us` that nothing is left.
+    // Stop everything that runs because this machine leads, and say by `by_us` that nothing is
+    // left.
     OSTRAKON_LEADERSHIP_KIND_STEP_DOWN = 2,
 };
 #ifndef __cplusplus
@@ -203,27 +211,28 @@ typedef uint32_t ostrakon_leadership_kind;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// What happened. The names in the text are fields of `ostrakon_event`.
+// The kind of an event. The names in the text are fields of `ostrakon_event`.
 enum ostrakon_event_kind
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // The super block was believed; the mount knows its volume.
+    // The super block was read; the mount knows its volume.
     OSTRAKON_EVENT_KIND_STARTED = 0,
-    // A server answered: `ballot` at `address` (family 0: this mount's own server). The mount is in the table, durably.
+    // A server answered: `ballot` at `address` (family 0: this mount's own server). The mount is
+    // in the table, durably.
     OSTRAKON_EVENT_KIND_CONNECTED = 1,
     // The connection to the server `ballot` is gone.
     OSTRAKON_EVENT_KIND_DISCONNECTED = 2,
     // The server has enough voters already: this mount stays a plain client.
     OSTRAKON_EVENT_KIND_PLAIN_CLIENT = 3,
-    // No server can be reached: `count` votes of `needed` are in sight.
+    // No server can be reached. This mount has `count` of the `needed` votes.
     OSTRAKON_EVENT_KIND_ASKING = 4,
     // This mount won the votes for `ballot`.
     OSTRAKON_EVENT_KIND_ELECTED = 5,
     // `ballot` is sealed: every reading of the region shows it from now on.
     OSTRAKON_EVENT_KIND_SEALED = 6,
-    // This mount gave `ballot` up before it served; `detail` says why, `other` because of whom.
+    // This mount gave up `ballot` before it served. `detail` says why, and may refer to `other`.
     OSTRAKON_EVENT_KIND_GAVE_UP = 7,
     // The predecessor `ballot` is being fenced, for the `count`th time.
     OSTRAKON_EVENT_KIND_FENCING = 8,
@@ -237,7 +246,8 @@ enum ostrakon_event_kind
     OSTRAKON_EVENT_KIND_RECOVERED = 12,
     // `other` takes over from this mount's `ballot`.
     OSTRAKON_EVENT_KIND_SUPERSEDED = 13,
-    // The server of `ballot` stopped; `count` is 1 if that is recorded and nobody needs to fence it.
+    // The server of `ballot` stopped; `count` is 1 if that is recorded and nobody needs to fence
+    // it.
     OSTRAKON_EVENT_KIND_STOPPED_SERVING = 14,
     // The client `rid` did not return in time.
     OSTRAKON_EVENT_KIND_CLIENT_EVICTED = 15,
@@ -245,17 +255,18 @@ enum ostrakon_event_kind
     OSTRAKON_EVENT_KIND_EVICTED = 16,
     // This mount begins to leave.
     OSTRAKON_EVENT_KIND_UNMOUNTING = 17,
-    // Leaving needs a server, and only `count` votes of `needed` are in sight.
+    // Leaving needs a server, but there are only `count` of the `needed` votes to elect one.
     OSTRAKON_EVENT_KIND_WAITING_FOR_QUORUM = 18,
     // This mount has ended; `detail` says how. The last event.
     OSTRAKON_EVENT_KIND_UNMOUNTED = 19,
-    // Request `request` was answered: `count` is 0 for done, else why not; `length` bytes of the answer were kept.
+    // `request` was answered. `count` is its status, 0 for success. `length` bytes of the answer
+    // were kept.
     OSTRAKON_EVENT_KIND_ANSWERED = 20,
-    // Something is wrong and goes on being wrong: see `detail`.
+    // A fault that may need an operator: see `detail`.
     OSTRAKON_EVENT_KIND_FAULT = 21,
     // Something that this version of the header has no name for.
     OSTRAKON_EVENT_KIND_OTHER = 22,
-    // A voter's place has become free: this mount, turned down before, is a voter now.
+    // A voter's place has become free, and this mount has changed from plain client to voter.
     OSTRAKON_EVENT_KIND_VOTER_AFTER_ALL = 23,
 };
 #ifndef __cplusplus
@@ -266,7 +277,7 @@ typedef uint32_t ostrakon_event_kind;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// How, why or what.
+// The detail of an event. Each text begins with the kind of event that it belongs to.
 enum ostrakon_detail
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
@@ -276,9 +287,9 @@ enum ostrakon_detail
     OSTRAKON_DETAIL_NONE = 0,
     // GAVE_UP: not enough votes in time.
     OSTRAKON_DETAIL_TOO_FEW_VOTES = 1,
-    // GAVE_UP: the higher ballot `other` is live.
+    // GAVE_UP: the ballot `other` is higher, or is already taking over.
     OSTRAKON_DETAIL_HIGHER = 2,
-    // GAVE_UP: the super block had moved past it.
+    // GAVE_UP: a successor has already silenced the ballot.
     OSTRAKON_DETAIL_OVERTAKEN = 3,
     // GAVE_UP: the predecessor `other` could not be silenced.
     OSTRAKON_DETAIL_FENCE_REFUSED = 4,
@@ -290,33 +301,34 @@ enum ostrakon_detail
     OSTRAKON_DETAIL_TOLD_TO_LEAVE = 7,
     // GAVE_UP: the server could not start.
     OSTRAKON_DETAIL_SERVER_FAILED = 8,
-    // SILENCED: its own block says that it gave the ballot up.
+    // SILENCED: the predecessor's own block says that it gave the ballot up.
     OSTRAKON_DETAIL_VOID = 9,
-    // SILENCED: it stopped cleanly.
+    // SILENCED: the predecessor stopped cleanly.
     OSTRAKON_DETAIL_STOPPED = 10,
-    // SILENCED: its fence was confirmed.
+    // SILENCED: the predecessor's fence was confirmed.
     OSTRAKON_DETAIL_FENCED = 11,
-    // SILENCED: its promised lease ran out. FAULT: the own right to act ran out.
+    // SILENCED: the predecessor's lease ran out. FAULT: this mount's right to act ran out.
     OSTRAKON_DETAIL_LEASE_RAN_OUT = 12,
     // UNMOUNTED: the server answered the farewell.
     OSTRAKON_DETAIL_FAREWELL = 13,
-    // UNMOUNTED: the super block says that it was released.
+    // UNMOUNTED: the unmount barrier in the super block released the mount.
     OSTRAKON_DETAIL_BARRIER = 14,
-    // UNMOUNTED: it was never admitted by any server.
+    // UNMOUNTED: no server ever admitted the mount.
     OSTRAKON_DETAIL_NEVER_MOUNTED = 15,
-    // UNMOUNTED: it gave up waiting; the next server evicts its record, or silences the ballot that it leaves.
+    // UNMOUNTED: the mount gave up waiting. The next server evicts its record, or silences its
+    // ballot.
     OSTRAKON_DETAIL_LEFT_RECORD = 16,
-    // UNMOUNTED: it was told to go at once.
+    // UNMOUNTED: the mount was told to end at once.
     OSTRAKON_DETAIL_FORCED = 17,
-    // UNMOUNTED: it was evicted.
+    // UNMOUNTED: the mount was evicted.
     OSTRAKON_DETAIL_WAS_EVICTED = 18,
     // FAULT: the super block cannot be read or is damaged in both copies.
     OSTRAKON_DETAIL_SUPER_DAMAGED = 19,
-    // FAULT: the device does not answer as it should; `block` says where, `count` is 1 for a write.
+    // FAULT: a disk request failed; `block` says where, `count` is 1 for a write.
     OSTRAKON_DETAIL_DISK = 20,
-    // FAULT: `block` of the quorum region is damaged; the next write goes there.
+    // FAULT: `block` of the quorum region is damaged. Later writes repair it.
     OSTRAKON_DETAIL_DAMAGED_BLOCK = 21,
-    // FAULT: an absurd term stands in `block`; it is ignored.
+    // FAULT: a log entry in `block` has an impossibly high term, and is ignored.
     OSTRAKON_DETAIL_ABSURD_TERM = 22,
     // FAULT: the election log has no room; fences must be confirmed first.
     OSTRAKON_DETAIL_LOG_FULL = 23,
@@ -326,7 +338,7 @@ enum ostrakon_detail
     OSTRAKON_DETAIL_TOO_MANY_VOTERS = 25,
     // FAULT: both copies of `block` of the client table are invalid.
     OSTRAKON_DETAIL_TABLE_DAMAGED = 26,
-    // FAULT: the volume has room for `needed` clients, this mount memory for `count`.
+    // FAULT: the volume has room for `needed` clients, but this mount has memory only for `count`.
     OSTRAKON_DETAIL_TABLE_TOO_LARGE = 27,
     // FAULT: the server cannot listen at `address`.
     OSTRAKON_DETAIL_CANNOT_LISTEN = 28,
@@ -334,19 +346,20 @@ enum ostrakon_detail
     OSTRAKON_DETAIL_REFUSED = 29,
     // FAULT: something that this version of the header has no name for.
     OSTRAKON_DETAIL_OTHER_FAULT = 30,
-    // UNMOUNTED: it led, and could neither stop cleanly nor take its ballot back; mount anew with a new rid.
+    // UNMOUNTED: the mount led, and could neither stop cleanly nor declare its ballot void. Mount
+    // anew with a new rid.
     OSTRAKON_DETAIL_WAS_SUPERSEDED = 31,
-    // FAULT: the server knows the volume's key and speaks nothing that this build speaks; `count` and `of` are the oldest
-    // and the newest wire version that it speaks.
+    // FAULT: the server knows the volume's key, but its versions or features do not match this
+    // build's. `count` is its oldest wire version, and `needed` its newest.
     OSTRAKON_DETAIL_SERVER_SPEAKS = 32,
-    // FAULT: the same of a client of this server.
+    // FAULT: like SERVER_SPEAKS, for a client of this server.
     OSTRAKON_DETAIL_PEER_SPEAKS = 33,
     // FAULT: the peer at `address` has not shown that it knows the volume's key.
     OSTRAKON_DETAIL_UNPROVEN = 34,
-    // SILENCED: an earlier candidate had its fence confirmed, and says so in the log.
+    // SILENCED: the log says that an earlier candidate has fenced the predecessor.
     OSTRAKON_DETAIL_FENCED_BEFORE = 35,
-    // UNMOUNTED: something of its leadership is left on this machine, or `follow` did not say in time that nothing is. The next
-    // leader has this machine fenced, or waits for the end of its lease.
+    // UNMOUNTED: `follow` answered SOMETHING, or did not answer in time. The next leader has this
+    // machine fenced, or waits for the end of its lease.
     OSTRAKON_DETAIL_NOT_STEPPED_DOWN = 36,
     // FAULT: a peer that knows the volume's key claimed to be the client `rid`, and was refused.
     OSTRAKON_DETAIL_IMPOSTOR = 37,
@@ -369,9 +382,11 @@ enum ostrakon_net_kind
     OSTRAKON_NET_KIND_LISTEN = 0,
     // Close the listener.
     OSTRAKON_NET_KIND_UNLISTEN = 1,
-    // Open connection `conn` to `address`. Answered by `ostrakon_handle_connected` or `ostrakon_handle_closed`.
+    // Open connection `conn` to `address`. Answered by `ostrakon_handle_connected` or
+    // `ostrakon_handle_closed`.
     OSTRAKON_NET_KIND_CONNECT = 2,
-    // Close connection `conn` at once, without an answer. What was transmitted on it before should still go out.
+    // Close connection `conn` at once, without an answer. Bytes already passed to `send` should
+    // still go out.
     OSTRAKON_NET_KIND_CLOSE = 3,
 };
 #ifndef __cplusplus
@@ -388,11 +403,12 @@ enum ostrakon_disk_outcome
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // It worked.
+    // The request succeeded.
     OSTRAKON_DISK_OUTCOME_DONE = 0,
     // The device itself says that the medium is bad there.
     OSTRAKON_DISK_OUTCOME_MEDIUM = 1,
-    // No answer within the limit. A write may still land, up to `write_time_max_us` after it was given out.
+    // No answer within the limit. A write may still land, up to `write_time_max_us` after it was
+    // given out.
     OSTRAKON_DISK_OUTCOME_TIMED_OUT = 2,
     // Anything else.
     OSTRAKON_DISK_OUTCOME_FAILED = 3,
@@ -415,9 +431,11 @@ enum ostrakon_fence_outcome
     OSTRAKON_FENCE_OUTCOME_PENDING = 0,
     // The victim is silent for good. The storage may still carry out its last write, within W.
     OSTRAKON_FENCE_OUTCOME_DONE = 1,
-    // Refused, unanswered or unsure.
+    // The fence was refused or not confirmed, so the victim may still write.
     OSTRAKON_FENCE_OUTCOME_FAILED = 2,
-    // The same as DONE, and no write of the victim is under way any more.
+    // Like DONE, and no write of the victim is under way any more. Answer this for all victims or
+    // for none. The victim may still have been waiting for the last write of a leader that it had
+    // fenced.
     OSTRAKON_FENCE_OUTCOME_DRAINED = 3,
 };
 #ifndef __cplusplus
@@ -428,7 +446,7 @@ typedef uint32_t ostrakon_fence_outcome;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// What is left on this machine of a leadership that ends.
+// The answer to STEP_DOWN: what is left of the leadership on this machine.
 enum ostrakon_remains
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
@@ -436,10 +454,12 @@ enum ostrakon_remains
  {
     // Not known yet: `follow` is asked again in the next turn.
     OSTRAKON_REMAINS_UNKNOWN = 0,
-    // No process, no mounted file system, no address, and no write that is still to reach the device.
+    // No process, no mounted file system, no address, and no write that is still to reach the
+    // device.
     OSTRAKON_REMAINS_NOTHING = 1,
-    // Something that cannot be stopped. The mount ends: UNMOUNTED with NOT_STEPPED_DOWN. So it does two seconds after `by_us`
-    // without an answer. The next leader has this machine fenced, or waits for the end of its lease.
+    // Something that cannot be stopped. The mount ends: UNMOUNTED with NOT_STEPPED_DOWN. The same
+    // happens if there is no answer two seconds after `by_us`. The next leader has this machine
+    // fenced, or waits for the end of its lease.
     OSTRAKON_REMAINS_SOMETHING = 2,
 };
 #ifndef __cplusplus
@@ -450,7 +470,7 @@ typedef uint32_t ostrakon_remains;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// The two openings of a device that is tested.
+// The two handles of the device under test.
 enum ostrakon_side
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
@@ -458,7 +478,7 @@ enum ostrakon_side
  {
     // The first.
     OSTRAKON_SIDE_HERE = 0,
-    // The other one, best on another host.
+    // The second, ideally on another host.
     OSTRAKON_SIDE_THERE = 1,
 };
 #ifndef __cplusplus
@@ -469,7 +489,7 @@ typedef uint32_t ostrakon_side;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// A mount in the caller's memory. Its inside is nobody's business.
+// A mount in the caller's memory. The type is opaque.
 typedef struct ostrakon_mount ostrakon_mount;
 
 // A disk request. It must be answered by `ostrakon_handle_disk` within `limit_us`.
@@ -484,7 +504,7 @@ typedef struct ostrakon_disk_request {
     uint64_t limit_us;
     // Blocks, 1 to `transfer_blocks`.
     uint32_t count;
-    // Of a write: 1 if completion must mean durable by itself; 0 may wait for the next flush.
+    // 1 if a write must be durable when it completes; 0 if it may wait for the next flush.
     uint32_t durable;
 } ostrakon_disk_request;
 
@@ -492,10 +512,10 @@ typedef struct ostrakon_disk_request {
 typedef struct ostrakon_disk_test {
     // Handed to both functions; may be null.
     void *context;
-    // The clock, as of `ostrakon_platform`.
+    // The clock, as in `ostrakon_platform`.
     uint64_t (*now)(void *context);
-    // Carries a request out by this `ostrakon_side`, waits for its end, and returns an `ostrakon_disk_outcome`. `buffer` has the
-    // bytes of a write, and takes those of a read.
+    // Carries out a request on this `ostrakon_side`, waits until it ends, and returns an
+    // `ostrakon_disk_outcome`. `buffer` holds the bytes of a write, and receives those of a read.
     uint32_t (*carry_out)(void *context,
                           uint32_t side,
                           const struct ostrakon_disk_request *request,
@@ -506,7 +526,7 @@ typedef struct ostrakon_disk_test {
     uint64_t first_block;
     // The longest time that a request may take.
     uint64_t limit_us;
-    // Another number for each test, so that it does not find the blocks of an earlier one.
+    // Use a new number for each test, so that blocks left by an earlier test cannot pass this one.
     uint64_t seed;
     // Blocks that one request may span, 1 to 128.
     uint32_t transfer_blocks;
@@ -514,11 +534,12 @@ typedef struct ostrakon_disk_test {
     uint32_t reserved;
 } ostrakon_disk_test;
 
-// What a disk did that it must not do.
+// The details of a failed disk test.
 typedef struct ostrakon_disk_violation {
     // Which side saw it: an `ostrakon_side`.
     uint32_t side;
-    // DISK_STALE: 1 if the other side had written, as behind a cache that two hosts do not share.
+    // DISK_STALE: 1 if the other side had written. This points to a cache that two hosts do not
+    // share.
     uint32_t written_by_other;
     // DISK_STALE: the block.
     uint64_t block;
@@ -526,7 +547,8 @@ typedef struct ostrakon_disk_violation {
     uint64_t took_us;
 } ostrakon_disk_violation;
 
-// One candidacy: ordered by term, then rid. Both 0 where there is none. The term is the fencing token.
+// One candidacy: ordered by term, then rid. Both 0 where there is none. The term is the fencing
+// token.
 typedef struct ostrakon_ballot {
     // Number of the election.
     uint64_t term;
@@ -540,7 +562,7 @@ typedef struct ostrakon_address {
     uint8_t ip[16];
     // Scope of an IPv6 address, else 0.
     uint32_t scope;
-    // Port, in the order of this host.
+    // Port, in host byte order.
     uint16_t port;
     // 4, 6, or 0 for none.
     uint8_t family;
@@ -556,9 +578,9 @@ typedef struct ostrakon_request {
     uint64_t id;
     // The ballot under which this server acts: its term is the fencing token.
     struct ostrakon_ballot server;
-    // The rest of the request, only during the callback.
+    // The body of the request. It is valid only during the callback.
     const uint8_t *body;
-    // Bytes of it.
+    // Bytes of the body.
     size_t length;
     // The command, from `OSTRAKON_COMMAND_SERVICE`.
     uint16_t command;
@@ -572,10 +594,10 @@ typedef struct ostrakon_service {
     void *context;
     // This mount leads and has recovered its table; the service may begin.
     void (*started)(void *context, struct ostrakon_ballot server);
-    // This mount leads no longer; nothing of the service may go on.
+    // This mount has stopped leading. The service must stop all its work.
     void (*stopped)(void *context);
-    // Executes a request: writes up to `room` bytes of the answer and says how many in `*length`. Returns 0 for done,
-    // 1 for an error of the service (in the body), 2 for an unknown command.
+    // Executes a request: writes up to `room` bytes of the answer and says how many in `*length`.
+    // Returns 0 for done, 1 for an error of the service (in the body), 2 for an unknown command.
     uint32_t (*handle)(void *context,
                        const struct ostrakon_request *request,
                        uint8_t *answer,
@@ -594,11 +616,12 @@ typedef struct ostrakon_config {
     uint32_t transfer_blocks;
     // Identity of this mount: random, not 0, never used before.
     uint64_t rid;
-    // 32 bytes of the platform's entropy, not all 0, never used before: the keys of every connection come from them.
+    // 32 bytes of the platform's entropy, not all 0, never used before: the keys of every
+    // connection come from them.
     uint8_t seed[32];
     // This machine; 0 if it has no identity.
     uint64_t host;
-    // This boot of it; all 0 if it has no identity.
+    // This boot of the machine; all 0 if it has no identity.
     uint8_t boot[16];
     // W: the longest time that a write of a living process may take.
     uint64_t write_time_max_us;
@@ -606,18 +629,20 @@ typedef struct ostrakon_config {
     uint64_t silence_max_us;
     // A client that is known and does not return within this time is evicted.
     uint64_t recovery_time_us;
-    // After this time without an answer, a mount that leaves ends, and its record stays. If it cannot stop leading within the same time
-    // and W, its ballot stays, too. 0 waits for ever.
+    // After this time without an answer, a mount that leaves ends, and its record stays. If it
+    // cannot stop leading within the same time plus W, its ballot stays, too. 0 waits for ever.
     uint64_t unmount_time_max_us;
-    // How long this platform has to step down when it leads and resigns or leaves. One that is deposed has 2 s and W.
+    // How long the platform of a leader that resigns or leaves has to step down. A deposed leader
+    // has 2 s plus W.
     uint64_t step_down_time_us;
     // A voter: how long one look gives the right to act; 0 promises no lease.
     uint64_t lease_us;
-    // A voter under a lease: the time-out of the watchdog that resets a frozen leader. 0 if there is none.
+    // A voter under a lease: the longest time until the watchdog resets a frozen leader. 0 if
+    // there is none.
     uint64_t linger_us;
     // A voter: how long a predecessor's fence may take. After that, another voter may try.
     uint64_t fence_time_max_us;
-    // A voter: largest rate error of two hosts' clocks, in parts per million.
+    // A voter: largest rate error of a host's clock, in parts per million.
     uint32_t clock_error_ppm;
     // 1 for a voter, 0 for a plain client.
     uint8_t voter;
@@ -633,16 +658,16 @@ typedef struct ostrakon_config {
     const struct ostrakon_service *service;
 } ostrakon_config;
 
-// The part of this machine as leader. This is a state, not an event: start and stop nothing because of an event.
+// Tells this machine whether to lead. Start and stop services by this state, never by an event.
 typedef struct ostrakon_leadership {
     // Lead, step down, or neither.
     ostrakon_leadership_kind kind;
     // 0.
     uint32_t reserved;
-    // Under which ballot. Its term only grows: a fencing token.
+    // The leader's ballot. Its term only grows, so it can serve as a fencing token.
     struct ostrakon_ballot ballot;
-    // The end of the right to act, unless a later turn prolongs it: what runs because this machine leads has to end by then
-    // by itself. Without a lease it is `UINT64_MAX`.
+    // The end of the right to act, unless a later turn extends it. Everything that runs because
+    // this machine leads must stop by itself by then. Without a lease this is `UINT64_MAX`.
     uint64_t until_us;
     // STEP_DOWN: when the answer is due.
     uint64_t by_us;
@@ -650,27 +675,27 @@ typedef struct ostrakon_leadership {
 
 // An event of a mount. Fields that a kind does not name are 0.
 typedef struct ostrakon_event {
-    // What happened.
+    // The kind of the event.
     ostrakon_event_kind kind;
-    // How, why or what.
+    // The cause or the result.
     ostrakon_detail detail;
-    // Whose candidacy.
+    // The ballot that the event is about.
     struct ostrakon_ballot ballot;
-    // Who else's.
+    // A second ballot, such as that of a successor.
     struct ostrakon_ballot other;
-    // Where.
+    // The address of a server.
     struct ostrakon_address address;
-    // Who.
+    // The rid of a client.
     uint64_t rid;
-    // Where on the device.
+    // A block of the device.
     uint64_t block;
-    // Which request.
+    // The number of a request.
     uint64_t request;
-    // How many, or how often.
+    // A number, whose meaning depends on `kind` and `detail`.
     uint32_t count;
-    // Of how many.
+    // A second number, usually the value that `count` must reach.
     uint32_t needed;
-    // Bytes.
+    // Bytes of an answer.
     uint32_t length;
     // 0.
     uint32_t reserved;
@@ -686,9 +711,10 @@ typedef struct ostrakon_net_request {
     struct ostrakon_address address;
 } ostrakon_net_request;
 
-// A mount to be fenced: it must issue no write any more. `ostrakon_fence_outcome` says what may still be under way.
+// A mount to be fenced: it must issue no write any more. `ostrakon_fence_outcome` says what may
+// still be under way.
 typedef struct ostrakon_fence_request {
-    // Whom.
+    // The victim's ballot.
     struct ostrakon_ballot victim;
     // The machine it runs on.
     uint64_t host;
@@ -704,38 +730,47 @@ typedef struct ostrakon_fence_request {
     uint32_t reserved;
 } ostrakon_fence_request;
 
-// What a port brings. Only `wait` may wait, and only `wait` may call the mount: in all others such a call is REENTERED.
-// No function may leave by `longjmp` or an exception.
+// The functions that a port provides. Only `wait` may block or call the mount. A call from any
+// other function returns REENTERED. No function may leave by `longjmp` or an exception.
 typedef struct ostrakon_platform {
     // Handed to every function; may be null.
     void *context;
     // Microseconds of one monotonic clock that goes on while the machine is suspended.
     uint64_t (*now)(void *context);
-    // Waits until something comes in, or until `deadline_us`; `UINT64_MAX` is for ever. Then hands the mount everything that
-    // has come in, by `ostrakon_handle_...`. Bound this if a peer can flood you. Null is allowed for `ostrakon_turn`.
+    // Waits until something comes in, or until `deadline_us`; `UINT64_MAX` is for ever. Then hands
+    // the mount everything that has come in, by `ostrakon_handle_...`. Limit the amount if a peer
+    // can flood you. Null is allowed for `ostrakon_turn`.
     void (*wait)(void *context, struct ostrakon_mount *mount, uint64_t deadline_us);
-    // Acts as leader or stops to, and says what is left of the leadership: an `ostrakon_remains`. Called in each turn.
+    // Starts or stops acting as leader. Returns an `ostrakon_remains`, which says what is left of
+    // the leadership. Called in each turn.
     uint32_t (*follow)(void *context, const struct ostrakon_leadership *leadership);
-    // Until when this mount itself may write under a ballot of its own; 0 while it may not, `UINT64_MAX` without a lease. For a
-    // watchdog, which ends a machine that stands still for longer. May be null.
+    // Receives the time until which this mount may write as leader: 0 while it may not,
+    // `UINT64_MAX` without a lease. Use it for a watchdog that resets a frozen machine. May be
+    // null.
     void (*guard)(void *context, uint64_t until_us);
-    // Something happened. UNMOUNTED is the last.
+    // Receives an event. UNMOUNTED is the last one.
     void (*tell)(void *context, const struct ostrakon_event *event);
-    // Listens, begins to connect, or closes. Returns 0, or 1 if nobody can listen there or no connection was begun.
+    // Listens, begins to connect, or closes. Returns 0, or 1 if listening or connecting failed at
+    // once.
     uint32_t (*net)(void *context, const struct ostrakon_net_request *request);
-    // Sends a message of at most `OSTRAKON_MESSAGE_BYTES` bytes, or copies it to be sent. Returns 0, or 1 if the connection is gone.
+    // Sends a message of at most `OSTRAKON_MESSAGE_BYTES` bytes, or copies it to be sent. Returns
+    // 0, or 1 if the connection is gone.
     uint32_t (*send)(void *context, uint32_t conn, const uint8_t *message, size_t length);
-    // Entrusts the `OSTRAKON_PROOF_BYTES` bytes of `proof` to something that outlives this program. That sends them on `conn` when the
-    // program has died, however it died, and never before. May be null: other voters then notice the death some seconds later.
+    // Entrusts the `OSTRAKON_PROOF_BYTES` bytes of `proof` to a helper that outlives this program.
+    // The helper sends them on `conn` when the program has died for any reason, and never before.
+    // May be null: other voters then notice the death some seconds later.
     void (*entrust)(void *context, uint32_t conn, const uint8_t *proof);
-    // Begins to fence a victim, and returns an `ostrakon_fence_outcome`. After PENDING, `ostrakon_handle_fence` takes the outcome:
-    // FAILED if it takes too long. The candidate waits for it, and for ever if it never comes.
+    // Begins to fence a victim, and returns an `ostrakon_fence_outcome`. After PENDING, you must
+    // call `ostrakon_handle_fence`, with FAILED if the fence takes too long. Otherwise the
+    // candidate waits for ever.
     uint32_t (*fence)(void *context, const struct ostrakon_fence_request *request);
-    // The buffer of the next disk request: `transfer_blocks` blocks that were initialized once, as static memory is. Null
-    // while every buffer is in use. Called in each turn, also if no request follows.
+    // The buffer of the next disk request: `transfer_blocks` blocks that were initialized once, as
+    // static memory is. Null while every buffer is in use. Called in each turn, even if no request
+    // follows.
     uint8_t *(*disk_buffer)(void *context);
-    // Begins a disk request with the buffer that `disk_buffer` gave out last. The buffer holds the bytes of a write. It is free
-    // again when `ostrakon_handle_disk` has taken the outcome. After TIMED_OUT it is free only when the device has returned it.
+    // Begins a disk request with the buffer that `disk_buffer` gave out last. The buffer holds the
+    // bytes of a write. It is free again when `ostrakon_handle_disk` has taken the outcome. After
+    // TIMED_OUT it is free only when the device has returned it.
     void (*disk)(void *context, const struct ostrakon_disk_request *request);
 } ostrakon_platform;
 
@@ -759,18 +794,19 @@ typedef struct ostrakon_new_volume {
 extern "C" {
 #endif // __cplusplus
 
-// Tests whether a disk keeps what the election assumes. Returns NONE if it does. Else it returns DISK_FAILED, DISK_LATE or DISK_STALE,
-// and says more in `*found`, which may be null. core/PORTING.md says what no test can find.
+// Tests whether a disk meets the assumptions of the election. Returns NONE if it does. Else it
+// returns DISK_FAILED, DISK_LATE or DISK_STALE, and says more in `*found`, which may be null.
+// core/PORTING.md says what no test can find.
 //
-// `test` is null or leads to an `ostrakon_disk_test`, whose functions take its context; `found` is null or leads to an
-// `ostrakon_disk_violation`.
+// `test` is null or points to an `ostrakon_disk_test`, whose functions take its context; `found`
+// is null or points to an `ostrakon_disk_violation`.
 ostrakon_error ostrakon_test_disk(const struct ostrakon_disk_test *test,
                                   struct ostrakon_disk_violation *found);
 
-// Text of an `ostrakon_error`, for any value: a constant that ends with a zero.
+// The text of an `ostrakon_error`, as a static C string. Any value is allowed.
 const char *ostrakon_error_text(int32_t error);
 
-// Text of an event's kind and of its detail, for any values: constants that end with a zero. Null is allowed.
+// The texts of an event's kind and detail, as static C strings. Any values are allowed.
 //
 // `kind_text` and `detail_text` are null or lead to a `const char *`.
 void ostrakon_event_text(uint32_t kind,
@@ -778,10 +814,10 @@ void ostrakon_event_text(uint32_t kind,
                          const char **kind_text,
                          const char **detail_text);
 
-// A disk request ended with `outcome`, an `ostrakon_disk_outcome`. `bytes` are those of a read that worked, the
-// whole range; null otherwise.
+// A disk request ended with `outcome`, an `ostrakon_disk_outcome`. After a successful read,
+// `bytes` holds the whole range. Otherwise it is null.
 //
-// `mount` is null or was given by `ostrakon_start`; `bytes` is null or leads to `length` bytes.
+// `mount` is null or comes from `ostrakon_start`; `bytes` is null or points to `length` bytes.
 ostrakon_error ostrakon_handle_disk(struct ostrakon_mount *mount,
                                     uint64_t now_us,
                                     uint32_t id,
@@ -789,38 +825,38 @@ ostrakon_error ostrakon_handle_disk(struct ostrakon_mount *mount,
                                     const uint8_t *bytes,
                                     size_t length);
 
-// Whether a connection that waits to be accepted may come in now. NOTHING: leave it in the system's queue, and ask again after
-// any input, and after some milliseconds.
+// Whether a connection that waits to be accepted may come in now. NOTHING: leave it in the
+// system's queue, and ask again after any input, and after some milliseconds.
 //
-// `mount` is null or was given by `ostrakon_start`.
-ostrakon_error ostrakon_may_accept(struct ostrakon_mount *mount,
-                                   uint64_t now_us);
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_may_accept(struct ostrakon_mount *mount, uint64_t now_us);
 
 // A connection came in; its name is put into `*conn`. NOTHING: no room, close it.
 //
-// `mount` is null or was given by `ostrakon_start`; `conn` is null or leads to a `uint32_t`.
+// `mount` is null or comes from `ostrakon_start`; `conn` is null or points to a `uint32_t`.
 ostrakon_error ostrakon_handle_accept(struct ostrakon_mount *mount,
                                       uint64_t now_us,
                                       uint32_t *conn);
 
-// The connection asked for stands.
+// A requested connection is established.
 //
-// `mount` is null or was given by `ostrakon_start`.
+// `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_handle_connected(struct ostrakon_mount *mount,
                                          uint64_t now_us,
                                          uint32_t conn);
 
 // A connection is gone, or could not be made; its name is free again.
 //
-// `mount` is null or was given by `ostrakon_start`.
+// `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_handle_closed(struct ostrakon_mount *mount, uint64_t now_us, uint32_t conn);
 
 // Bytes that came in on a connection, from the first one not yet consumed. The mount consumes
 // `*consumed` of them, and may change those. Offer at least `OSTRAKON_MESSAGE_BYTES` if that much
-// has come in. Offer none while more than that much of this connection's output waits to be sent.
+// has come in. Offer nothing while more than `OSTRAKON_MESSAGE_BYTES` wait to be sent on this
+// connection.
 //
-// `mount` is null or was given by `ostrakon_start`; `bytes` is null or leads to `length` bytes; `consumed` is null or
-// leads to a `size_t`.
+// `mount` is null or comes from `ostrakon_start`; `bytes` is null or points to `length` bytes;
+// `consumed` is null or points to a `size_t`.
 ostrakon_error ostrakon_handle_bytes(struct ostrakon_mount *mount,
                                      uint64_t now_us,
                                      uint32_t conn,
@@ -828,52 +864,56 @@ ostrakon_error ostrakon_handle_bytes(struct ostrakon_mount *mount,
                                      size_t length,
                                      size_t *consumed);
 
-// The outcome of the fence request for `victim`, which `fence` had begun: an `ostrakon_fence_outcome`, not PENDING.
+// Takes the outcome of a fence for which `fence` returned PENDING. `outcome` is any other
+// `ostrakon_fence_outcome`.
 //
-// `mount` is null or was given by `ostrakon_start`.
+// `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_handle_fence(struct ostrakon_mount *mount,
                                      uint64_t now_us,
                                      struct ostrakon_ballot victim,
                                      uint32_t outcome);
 
-// Sends a request to the server's service; the event ANSWERED with `*request` follows, across any number of
-// fail-overs. NOT_NOW while too many are under way or when the mount is leaving.
+// Sends a request to the server's service; the event ANSWERED with `*request` follows, across any
+// number of fail-overs. Returns NOT_NOW while too many requests are under way or when the mount is
+// leaving.
 //
-// `mount` is null or was given by `ostrakon_start`; `body` is null or leads to `length` bytes; `request` is null or
-// leads to a `uint64_t`.
+// `mount` is null or comes from `ostrakon_start`; `body` is null or points to `length` bytes;
+// `request` is null or points to a `uint64_t`.
 ostrakon_error ostrakon_submit(struct ostrakon_mount *mount,
                                uint16_t command,
                                const uint8_t *body,
                                size_t length,
                                uint64_t *request);
 
-// Copies the body of the answer that the event ANSWERED announced; `*copied` bytes of it.
+// Copies the body of the answer that the event ANSWERED announced, and puts its length into
+// `*copied`.
 //
-// `mount` is null or was given by `ostrakon_start`; `body` is null or leads to `length` bytes; `copied` is null or
-// leads to a `size_t`.
+// `mount` is null or comes from `ostrakon_start`; `body` is null or points to `length` bytes;
+// `copied` is null or points to a `size_t`.
 ostrakon_error ostrakon_answer(struct ostrakon_mount *mount,
                                uint64_t request,
                                uint8_t *body,
                                size_t length,
                                size_t *copied);
 
-// Stops leading, cleanly, and leaves the next election to others for a while; the mount goes on. STEP_DOWN follows if this
-// machine leads.
+// Stops leading, cleanly, and leaves the next election to others for a while; the mount goes on.
+// STEP_DOWN follows if this machine leads.
 //
-// `mount` is null or was given by `ostrakon_start`.
-ostrakon_error ostrakon_resign(struct ostrakon_mount *mount,
-                               uint64_t now_us);
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_resign(struct ostrakon_mount *mount, uint64_t now_us);
 
-// Fills `config` with sensible times, as a plain client without a rid.
+// Fills `config` with default times, as a plain client without a rid.
 //
-// `config` is null or leads to an `ostrakon_config`.
+// `config` is null or points to an `ostrakon_config`.
 ostrakon_error ostrakon_config_default(struct ostrakon_config *config);
 
-// Begins to mount in `bytes` bytes of `memory`, aligned to `OSTRAKON_MOUNT_ALIGN` and never moved until
-// `ostrakon_release`. A voter has room for `clients` clients, at least as many as the volume was formatted for; a
-// plain client has 0. `*mount` is `memory` under its new type.
+// Starts a mount in `bytes` bytes of `memory`, and sets `*mount` to the same address. The memory
+// must be aligned to `OSTRAKON_MOUNT_ALIGN`, and must not move until `ostrakon_release`.
 //
-// `memory` is null or leads to `bytes` bytes; `config` and `mount` are null or lead to what their types say.
+// For a voter, `clients` is at least the number that the volume was formatted for. For a plain
+// client it is 0.
+//
+// `memory` is null or points to `bytes` bytes; `config` and `mount` are null or valid pointers.
 ostrakon_error ostrakon_start(void *memory,
                               size_t bytes,
                               uint32_t clients,
@@ -881,56 +921,60 @@ ostrakon_error ostrakon_start(void *memory,
                               const struct ostrakon_config *config,
                               struct ostrakon_mount **mount);
 
-// Leaves cleanly: the event UNMOUNTED ends the mount. Can be called at any time. A leader is told to step down first, and
-// serves until that was answered.
+// Leaves cleanly: the event UNMOUNTED ends the mount. Can be called at any time. A leader is told
+// to step down first, and serves until that was answered.
 //
-// `mount` is null or was given by `ostrakon_start`.
-ostrakon_error ostrakon_unmount(struct ostrakon_mount *mount,
-                                uint64_t now_us);
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_unmount(struct ostrakon_mount *mount, uint64_t now_us);
 
-// Leaves at once: every connection is closed and the device dropped. A leader is fenced by the next one. Nobody is told to step
-// down. So stop everything that runs because this machine led, or reset it, before you start another mount.
+// Leaves at once: every connection is closed and the device dropped. A leader is fenced by the
+// next one. No STEP_DOWN follows. Before you start another mount, stop everything that runs
+// because this machine led, or reset the machine.
 //
 // As for `ostrakon_unmount`.
 ostrakon_error ostrakon_force(struct ostrakon_mount *mount);
 
-// Makes the memory of a mount that has ended the caller's again. NOT_ENDED before.
+// Gives the memory of a mount back to the caller. Returns NOT_ENDED if the mount has not ended.
 //
 // As for `ostrakon_unmount`.
 ostrakon_error ostrakon_release(struct ostrakon_mount *mount);
 
-// Whom this mount is connected to; NOTHING if to nobody. The address has family 0 for the mount's own server.
+// The server that this mount is connected to. Returns NOTHING if there is none. The address has
+// family 0 for the mount's own server.
 //
-// As for `ostrakon_unmount`; `server` is null or leads to an `ostrakon_ballot`, and `address` to an `ostrakon_address`.
+// As for `ostrakon_unmount`; `server` is null or points to an `ostrakon_ballot`, and `address` to
+// an `ostrakon_address`.
 ostrakon_error ostrakon_connected_to(struct ostrakon_mount *mount,
                                      struct ostrakon_ballot *server,
                                      struct ostrakon_address *address);
 
-// Drives a mount until it has ended, and says how in `*how` (as `detail` of the event UNMOUNTED does), which may be null. Then
-// `ostrakon_release` gives the memory back.
+// Runs a mount until it has ended. Unless `how` is null, it receives the `detail` of the event
+// UNMOUNTED. Call `ostrakon_release` afterwards.
 //
-// `mount` is null or was given by `ostrakon_start`; `platform` is null or leads to an `ostrakon_platform`, and `how` is null or
-// leads to an `ostrakon_detail`.
+// `mount` is null or comes from `ostrakon_start`; `platform` is null or points to an
+// `ostrakon_platform`, and `how` is null or points to an `ostrakon_detail`.
 ostrakon_error ostrakon_run(struct ostrakon_mount *mount,
                             const struct ostrakon_platform *platform,
                             ostrakon_detail *how);
 
-// One turn, for a platform that has other work and waits by itself: lets time pass, then calls the functions of the platform with
-// all that is to be done. Hand over first what has come in. The next turn is due at `*deadline_us`, or when something comes in;
-// `UINT64_MAX` is never. NOTHING: the mount has ended.
+// Runs one turn, for a platform that has its own main loop. Pass all input to the mount first. The
+// turn handles time-outs, and calls the platform's functions for all work that is due. The next
+// turn is due at `*deadline_us`, or when something comes in; `UINT64_MAX` is never. NOTHING: the
+// mount has ended.
 //
-// `mount` is null or was given by `ostrakon_start`; `platform` is null or leads to an `ostrakon_platform`, and `deadline_us` is
-// null or leads to a `uint64_t`.
+// `mount` is null or comes from `ostrakon_start`; `platform` is null or points to an
+// `ostrakon_platform`, and `deadline_us` is null or points to a `uint64_t`.
 ostrakon_error ostrakon_turn(struct ostrakon_mount *mount,
                              const struct ostrakon_platform *platform,
                              uint64_t *deadline_us);
 
-// Lays a volume out. `write` puts one block to the device, and returns 0 when that is durable; anything else ends this as
-// DISK_FAILED. `block` is a buffer of `OSTRAKON_BLOCK_BYTES`, and what `write` is given. Whatever was on the device is lost: whether
-// anybody still wants it is the caller's question.
+// Formats a volume. The old content of the device is lost, so check first that it is not needed.
 //
-// `volume` is null or leads to an `ostrakon_new_volume`; `block` is null or leads to `OSTRAKON_BLOCK_BYTES` bytes; `write` takes
-// `context`.
+// `write` writes one block, and returns 0 when it is durable. Any other value ends the call with
+// DISK_FAILED. `block` is a buffer of `OSTRAKON_BLOCK_BYTES`, which is passed to `write`.
+//
+// `volume` is null or points to an `ostrakon_new_volume`; `block` is null or points to
+// `OSTRAKON_BLOCK_BYTES` bytes; `write` takes `context`.
 ostrakon_error ostrakon_format(const struct ostrakon_new_volume *volume,
                                uint8_t *block,
                                void *context,

@@ -1,4 +1,4 @@
-//! Testing whether a disk keeps what the election assumes.
+//! Tests whether a disk meets the assumptions of the election.
 
 use core::ffi::c_void;
 
@@ -12,13 +12,13 @@ use crate::convert::{Outcome, buffer, put};
 use crate::input::disk_outcome;
 use crate::{ostrakon_disk_request, ostrakon_error};
 
-/// The two openings of a device that is tested.
+/// The two handles of the device under test.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_side {
     /// The first.
     Here = 0,
-    /// The other one, best on another host.
+    /// The second, ideally on another host.
     There = 1,
 }
 
@@ -28,10 +28,10 @@ pub enum ostrakon_side {
 pub struct ostrakon_disk_test {
     /// Handed to both functions; may be null.
     pub context: *mut c_void,
-    /// The clock, as of `ostrakon_platform`.
+    /// The clock, as in `ostrakon_platform`.
     pub now: Option<unsafe extern "C" fn(context: *mut c_void) -> u64>,
-    /// Carries a request out by this `ostrakon_side`, waits for its end, and returns an `ostrakon_disk_outcome`. `buffer` has the
-    /// bytes of a write, and takes those of a read.
+    /// Carries out a request on this `ostrakon_side`, waits until it ends, and returns an
+    /// `ostrakon_disk_outcome`. `buffer` holds the bytes of a write, and receives those of a read.
     pub carry_out: Option<
         unsafe extern "C" fn(
             context: *mut c_void,
@@ -46,7 +46,7 @@ pub struct ostrakon_disk_test {
     pub first_block: u64,
     /// The longest time that a request may take.
     pub limit_us: u64,
-    /// Another number for each test, so that it does not find the blocks of an earlier one.
+    /// Use a new number for each test, so that blocks left by an earlier test cannot pass this one.
     pub seed: u64,
     /// Blocks that one request may span, 1 to 128.
     pub transfer_blocks: u32,
@@ -54,13 +54,14 @@ pub struct ostrakon_disk_test {
     pub reserved: u32,
 }
 
-/// What a disk did that it must not do.
+/// The details of a failed disk test.
 #[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
 pub struct ostrakon_disk_violation {
     /// Which side saw it: an `ostrakon_side`.
     pub side: u32,
-    /// DISK_STALE: 1 if the other side had written, as behind a cache that two hosts do not share.
+    /// DISK_STALE: 1 if the other side had written. This points to a cache that two hosts do not
+    /// share.
     pub written_by_other: u32,
     /// DISK_STALE: the block.
     pub block: u64,
@@ -68,12 +69,13 @@ pub struct ostrakon_disk_violation {
     pub took_us: u64,
 }
 
-/// Tests whether a disk keeps what the election assumes. Returns NONE if it does. Else it returns DISK_FAILED, DISK_LATE or DISK_STALE,
-/// and says more in `*found`, which may be null. core/PORTING.md says what no test can find.
+/// Tests whether a disk meets the assumptions of the election. Returns NONE if it does. Else it
+/// returns DISK_FAILED, DISK_LATE or DISK_STALE, and says more in `*found`, which may be null.
+/// core/PORTING.md says what no test can find.
 ///
 /// # Safety
-/// `test` is null or leads to an `ostrakon_disk_test`, whose functions take its context; `found` is null or leads to an
-/// `ostrakon_disk_violation`.
+/// `test` is null or points to an `ostrakon_disk_test`, whose functions take its context; `found`
+/// is null or points to an `ostrakon_disk_violation`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_test_disk(
     test: *const ostrakon_disk_test,
@@ -85,16 +87,16 @@ pub unsafe extern "C" fn ostrakon_test_disk(
     if !test.is_aligned() {
         return ostrakon_error::Misaligned;
     }
-    // SAFETY: not null, aligned, and what its type says, as the caller promises.
+    // SAFETY: not null, aligned, and valid as the caller promises.
     let test = unsafe { *test };
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     let (error, violation) = match unsafe { run(&test) } {
         Ok(Ok(())) => return ostrakon_error::None,
         Ok(Err(violation)) => judge(violation),
         Err(error) => return error,
     };
     if !found.is_null() {
-        // SAFETY: passed on.
+        // SAFETY: the caller guarantees the pointers.
         return unsafe { put(found, violation) }.err().unwrap_or(error);
     }
     error
@@ -110,7 +112,7 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
         return Err(ostrakon_error::ConfigTransferBlocks);
     }
     let bytes = test.transfer_blocks as usize * BLOCK_BYTES;
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     let (now, buffer) = unsafe { (|| Instant(now(test.context)), buffer(test.buffer, bytes, bytes)?) };
     let mut machine = Conformance::new(
         BlockNo(test.first_block),
@@ -127,7 +129,7 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
             // A driver that reads nothing must not be judged by the bytes of the last write.
             buffer.fill(0);
         }
-        // SAFETY: passed on. The buffer has room for every request.
+        // SAFETY: the caller guarantees the pointers. The buffer has room for every request.
         let outcome = unsafe { carry_out(test.context, name(side), &request.into(), buffer.as_mut_ptr()) };
         let outcome = match (disk_outcome(outcome)?, read) {
             (DiskOutcome::Done, Some(bytes)) => DiskOutcome::Read(&buffer[..bytes]),

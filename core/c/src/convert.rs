@@ -1,4 +1,4 @@
-//! Judging what C hands in, and dressing what it gets.
+//! Checks the values that come from C, and converts the values that go to C.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use core::slice;
@@ -17,10 +17,10 @@ use crate::{
     ostrakon_error, ostrakon_fence_request, ostrakon_net_kind, ostrakon_net_request,
 };
 
-/// A call's inner part: what it made, or why not.
+/// The result of a call, before it becomes an error code.
 pub(crate) type Outcome<T = ()> = Result<T, ostrakon_error>;
 
-/// Writes a result where C wants it.
+/// Writes a result through a pointer from C.
 ///
 /// # Safety
 /// `to` is null or valid for writing a `T`.
@@ -36,7 +36,7 @@ pub(crate) unsafe fn put<T>(to: *mut T, value: T) -> Outcome {
     Ok(())
 }
 
-/// Bytes to be read.
+/// Borrows bytes from C for reading.
 ///
 /// # Safety
 /// `bytes` is null or valid for reading `length` bytes during the call.
@@ -50,7 +50,7 @@ pub(crate) unsafe fn bytes<'a>(bytes: *const u8, length: usize) -> Outcome<&'a [
     }
 }
 
-/// Bytes to be read, and changed where they lie.
+/// Borrows bytes from C for reading and writing.
 ///
 /// # Safety
 /// `bytes` is null or valid for reading and writing `length` bytes during the call.
@@ -64,7 +64,7 @@ pub(crate) unsafe fn bytes_mut<'a>(bytes: *mut u8, length: usize) -> Outcome<&'a
     }
 }
 
-/// A buffer of at least `least` bytes to be written. What it holds before is never read.
+/// Borrows the first `least` bytes of a buffer from C, and zeroes them.
 ///
 /// # Safety
 /// `buffer` is null or valid for reading and writing `length` bytes during the call.
@@ -75,7 +75,7 @@ pub(crate) unsafe fn buffer<'a>(buffer: *mut u8, length: usize, least: usize) ->
     if length < least {
         return Err(ostrakon_error::BufferTooSmall);
     }
-    // Zeroed first, because memory that C never wrote is no `[u8]`. `least` is all that core will write to.
+    // Uninitialized memory is not a valid `[u8]`, so zero it first.
     // SAFETY: not null, as long as `least`, and valid as the caller promises.
     unsafe {
         buffer.write_bytes(0, least);
@@ -152,7 +152,7 @@ fn some(time_us: u64) -> Outcome<Duration> {
 }
 
 impl ostrakon_config {
-    /// The configuration, if every part of it makes sense.
+    /// Checks and converts the configuration.
     pub(crate) fn read(&self) -> Outcome<Config> {
         let rid = Rid::new(self.rid).ok_or(ostrakon_error::ConfigRid)?;
         if self.seed == [0; _] {

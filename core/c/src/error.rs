@@ -1,30 +1,31 @@
-//! What went wrong in a call, and its text.
+//! Error codes, and their texts.
 
 use core::ffi::c_char;
 
-/// Outcome of a call. Everything but NONE, NOTHING and the three of a disk is a mistake of the caller; nothing was changed then.
+/// Outcome of a call. All values except NONE, NOTHING, NOT_NOW and DISK_... report a mistake of the
+/// caller. The call has then changed nothing.
 #[repr(i32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_error {
     /// Done.
     None = 0,
-    /// There is nothing more to give; not a mistake.
+    /// The call has nothing to return. This is not an error.
     Nothing = 1,
-    /// A pointer that must lead somewhere is null.
+    /// A required pointer is null.
     NullPointer = 2,
-    /// Memory is not aligned as `OSTRAKON_MOUNT_ALIGN` says.
+    /// A pointer is not aligned for its type, or a mount's memory not to `OSTRAKON_MOUNT_ALIGN`.
     Misaligned = 3,
-    /// Less memory than `OSTRAKON_MOUNT_BYTES` of the clients asked for, or more clients than fit anywhere.
+    /// The memory is smaller than `OSTRAKON_MOUNT_BYTES(clients)`, or that size overflows.
     MemoryTooSmall = 4,
     /// No mount was started in this memory, or it was moved or released.
     NotAMount = 5,
     /// A mount lives in this memory: release it first.
     AlreadyStarted = 6,
-    /// Called out of one of the mount's own callbacks.
+    /// The mount was called from one of its own callbacks.
     Reentered = 7,
     /// The mount has not ended: unmount or force it, and wait for its last event.
     NotEnded = 8,
-    /// `size` of the configuration is not that of this library: header and library are of different versions.
+    /// The configuration has the wrong `size`: header and library have different versions.
     ConfigSize = 9,
     /// The rid is 0.
     ConfigRid = 10,
@@ -32,31 +33,33 @@ pub enum ostrakon_error {
     ConfigAddress = 11,
     /// `transfer_blocks` is not from 1 to 128.
     ConfigTransferBlocks = 12,
-    /// A time that must not be 0 is 0, or `lease_us` and `write_time_max_us` add up to more than 24 days.
+    /// A required time is 0, or `lease_us`, `linger_us` and `write_time_max_us` add up to more than
+    /// 24 days.
     ConfigTime = 13,
-    /// A voter that can neither fence nor promises a lease.
+    /// A voter needs `can_fence` or a lease.
     ConfigFence = 14,
-    /// A voter without memory for a single client, or a plain client with some.
+    /// `clients` must be at least 1 for a voter, and 0 for a plain client.
     ConfigClients = 15,
     /// A buffer is smaller than the call asks for.
     BufferTooSmall = 16,
-    /// A value that none of its enumerators has.
+    /// A value is out of range, such as an unknown enumerator.
     UnknownValue = 17,
-    /// A command that does not belong to services.
+    /// The command is below `OSTRAKON_COMMAND_SERVICE`.
     ReservedCommand = 18,
     /// The body is longer than `OSTRAKON_REQUEST_BYTES`.
     BodyTooLong = 19,
     /// Too many requests are under way, or the mount is leaving.
     NotNow = 20,
-    /// The volume asked for is larger than the device, or a number of it is out of range.
+    /// The device is too small for the volume, or `quorum_count` or `clients_max` is out of range.
     VolumeGeometry = 21,
-    /// A service without one of its callbacks.
+    /// A callback of the service is null.
     ServiceCallback = 22,
-    /// The seed is all 0: it was not drawn.
+    /// The seed is all 0. It must be random.
     ConfigSeed = 23,
-    /// The id or the key of a new volume is all 0: it was not drawn.
+    /// The id or the key of a new volume is all 0. Both must be random.
     VolumeSecret = 24,
-    /// The platform lacks a function. `guard` and `entrust` may be null. `ostrakon_turn` does not need `wait`.
+    /// The platform lacks a function. `guard` and `entrust` may be null. `ostrakon_turn` does not
+    /// need `wait`.
     PlatformFunction = 25,
     /// `ostrakon_test_disk` and `ostrakon_format`: a request failed.
     DiskFailed = 26,
@@ -103,7 +106,7 @@ impl ostrakon_error {
     }
 }
 
-/// Text of an `ostrakon_error`, for any value: a constant that ends with a zero.
+/// The text of an `ostrakon_error`, as a static C string. Any value is allowed.
 #[unsafe(no_mangle)]
 pub extern "C" fn ostrakon_error_text(error: i32) -> *const c_char {
     ostrakon_error::text(error).as_ptr()

@@ -1,4 +1,4 @@
-//! What a mount tells, flattened for C.
+//! The events of a mount, as flat structures for C.
 
 use core::ffi::{CStr, c_char};
 
@@ -9,25 +9,26 @@ use ostrakon_core::platform::event::{Event, Fault, GaveUp, Silenced, Unmounted};
 use crate::convert::put;
 use crate::{ostrakon_address, ostrakon_ballot};
 
-/// What happened. The names in the text are fields of `ostrakon_event`.
+/// The kind of an event. The names in the text are fields of `ostrakon_event`.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_event_kind {
-    /// The super block was believed; the mount knows its volume.
+    /// The super block was read; the mount knows its volume.
     Started = 0,
-    /// A server answered: `ballot` at `address` (family 0: this mount's own server). The mount is in the table, durably.
+    /// A server answered: `ballot` at `address` (family 0: this mount's own server). The mount is
+    /// in the table, durably.
     Connected = 1,
     /// The connection to the server `ballot` is gone.
     Disconnected = 2,
     /// The server has enough voters already: this mount stays a plain client.
     PlainClient = 3,
-    /// No server can be reached: `count` votes of `needed` are in sight.
+    /// No server can be reached. This mount has `count` of the `needed` votes.
     Asking = 4,
     /// This mount won the votes for `ballot`.
     Elected = 5,
     /// `ballot` is sealed: every reading of the region shows it from now on.
     Sealed = 6,
-    /// This mount gave `ballot` up before it served; `detail` says why, `other` because of whom.
+    /// This mount gave up `ballot` before it served. `detail` says why, and may refer to `other`.
     GaveUp = 7,
     /// The predecessor `ballot` is being fenced, for the `count`th time.
     Fencing = 8,
@@ -41,7 +42,8 @@ pub enum ostrakon_event_kind {
     Recovered = 12,
     /// `other` takes over from this mount's `ballot`.
     Superseded = 13,
-    /// The server of `ballot` stopped; `count` is 1 if that is recorded and nobody needs to fence it.
+    /// The server of `ballot` stopped; `count` is 1 if that is recorded and nobody needs to fence
+    /// it.
     StoppedServing = 14,
     /// The client `rid` did not return in time.
     ClientEvicted = 15,
@@ -49,21 +51,22 @@ pub enum ostrakon_event_kind {
     Evicted = 16,
     /// This mount begins to leave.
     Unmounting = 17,
-    /// Leaving needs a server, and only `count` votes of `needed` are in sight.
+    /// Leaving needs a server, but there are only `count` of the `needed` votes to elect one.
     WaitingForQuorum = 18,
     /// This mount has ended; `detail` says how. The last event.
     Unmounted = 19,
-    /// Request `request` was answered: `count` is 0 for done, else why not; `length` bytes of the answer were kept.
+    /// `request` was answered. `count` is its status, 0 for success. `length` bytes of the answer
+    /// were kept.
     Answered = 20,
-    /// Something is wrong and goes on being wrong: see `detail`.
+    /// A fault that may need an operator: see `detail`.
     Fault = 21,
     /// Something that this version of the header has no name for.
     Other = 22,
-    /// A voter's place has become free: this mount, turned down before, is a voter now.
+    /// A voter's place has become free, and this mount has changed from plain client to voter.
     VoterAfterAll = 23,
 }
 
-/// How, why or what.
+/// The detail of an event. Each text begins with the kind of event that it belongs to.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_detail {
@@ -71,9 +74,9 @@ pub enum ostrakon_detail {
     None = 0,
     /// GAVE_UP: not enough votes in time.
     TooFewVotes = 1,
-    /// GAVE_UP: the higher ballot `other` is live.
+    /// GAVE_UP: the ballot `other` is higher, or is already taking over.
     Higher = 2,
-    /// GAVE_UP: the super block had moved past it.
+    /// GAVE_UP: a successor has already silenced the ballot.
     Overtaken = 3,
     /// GAVE_UP: the predecessor `other` could not be silenced.
     FenceRefused = 4,
@@ -85,33 +88,34 @@ pub enum ostrakon_detail {
     ToldToLeave = 7,
     /// GAVE_UP: the server could not start.
     ServerFailed = 8,
-    /// SILENCED: its own block says that it gave the ballot up.
+    /// SILENCED: the predecessor's own block says that it gave the ballot up.
     Void = 9,
-    /// SILENCED: it stopped cleanly.
+    /// SILENCED: the predecessor stopped cleanly.
     Stopped = 10,
-    /// SILENCED: its fence was confirmed.
+    /// SILENCED: the predecessor's fence was confirmed.
     Fenced = 11,
-    /// SILENCED: its promised lease ran out. FAULT: the own right to act ran out.
+    /// SILENCED: the predecessor's lease ran out. FAULT: this mount's right to act ran out.
     LeaseRanOut = 12,
     /// UNMOUNTED: the server answered the farewell.
     Farewell = 13,
-    /// UNMOUNTED: the super block says that it was released.
+    /// UNMOUNTED: the unmount barrier in the super block released the mount.
     Barrier = 14,
-    /// UNMOUNTED: it was never admitted by any server.
+    /// UNMOUNTED: no server ever admitted the mount.
     NeverMounted = 15,
-    /// UNMOUNTED: it gave up waiting; the next server evicts its record, or silences the ballot that it leaves.
+    /// UNMOUNTED: the mount gave up waiting. The next server evicts its record, or silences its
+    /// ballot.
     LeftRecord = 16,
-    /// UNMOUNTED: it was told to go at once.
+    /// UNMOUNTED: the mount was told to end at once.
     Forced = 17,
-    /// UNMOUNTED: it was evicted.
+    /// UNMOUNTED: the mount was evicted.
     WasEvicted = 18,
     /// FAULT: the super block cannot be read or is damaged in both copies.
     SuperDamaged = 19,
-    /// FAULT: the device does not answer as it should; `block` says where, `count` is 1 for a write.
+    /// FAULT: a disk request failed; `block` says where, `count` is 1 for a write.
     Disk = 20,
-    /// FAULT: `block` of the quorum region is damaged; the next write goes there.
+    /// FAULT: `block` of the quorum region is damaged. Later writes repair it.
     DamagedBlock = 21,
-    /// FAULT: an absurd term stands in `block`; it is ignored.
+    /// FAULT: a log entry in `block` has an impossibly high term, and is ignored.
     AbsurdTerm = 22,
     /// FAULT: the election log has no room; fences must be confirmed first.
     LogFull = 23,
@@ -121,7 +125,7 @@ pub enum ostrakon_detail {
     TooManyVoters = 25,
     /// FAULT: both copies of `block` of the client table are invalid.
     TableDamaged = 26,
-    /// FAULT: the volume has room for `needed` clients, this mount memory for `count`.
+    /// FAULT: the volume has room for `needed` clients, but this mount has memory only for `count`.
     TableTooLarge = 27,
     /// FAULT: the server cannot listen at `address`.
     CannotListen = 28,
@@ -129,19 +133,20 @@ pub enum ostrakon_detail {
     Refused = 29,
     /// FAULT: something that this version of the header has no name for.
     OtherFault = 30,
-    /// UNMOUNTED: it led, and could neither stop cleanly nor take its ballot back; mount anew with a new rid.
+    /// UNMOUNTED: the mount led, and could neither stop cleanly nor declare its ballot void. Mount
+    /// anew with a new rid.
     WasSuperseded = 31,
-    /// FAULT: the server knows the volume's key and speaks nothing that this build speaks; `count` and `of` are the oldest
-    /// and the newest wire version that it speaks.
+    /// FAULT: the server knows the volume's key, but its versions or features do not match this
+    /// build's. `count` is its oldest wire version, and `needed` its newest.
     ServerSpeaks = 32,
-    /// FAULT: the same of a client of this server.
+    /// FAULT: like SERVER_SPEAKS, for a client of this server.
     PeerSpeaks = 33,
     /// FAULT: the peer at `address` has not shown that it knows the volume's key.
     Unproven = 34,
-    /// SILENCED: an earlier candidate had its fence confirmed, and says so in the log.
+    /// SILENCED: the log says that an earlier candidate has fenced the predecessor.
     FencedBefore = 35,
-    /// UNMOUNTED: something of its leadership is left on this machine, or `follow` did not say in time that nothing is. The next
-    /// leader has this machine fenced, or waits for the end of its lease.
+    /// UNMOUNTED: `follow` answered SOMETHING, or did not answer in time. The next leader has this
+    /// machine fenced, or waits for the end of its lease.
     NotSteppedDown = 36,
     /// FAULT: a peer that knows the volume's key claimed to be the client `rid`, and was refused.
     Impostor = 37,
@@ -151,27 +156,27 @@ pub enum ostrakon_detail {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_event {
-    /// What happened.
+    /// The kind of the event.
     pub kind: ostrakon_event_kind,
-    /// How, why or what.
+    /// The cause or the result.
     pub detail: ostrakon_detail,
-    /// Whose candidacy.
+    /// The ballot that the event is about.
     pub ballot: ostrakon_ballot,
-    /// Who else's.
+    /// A second ballot, such as that of a successor.
     pub other: ostrakon_ballot,
-    /// Where.
+    /// The address of a server.
     pub address: ostrakon_address,
-    /// Who.
+    /// The rid of a client.
     pub rid: u64,
-    /// Where on the device.
+    /// A block of the device.
     pub block: u64,
-    /// Which request.
+    /// The number of a request.
     pub request: u64,
-    /// How many, or how often.
+    /// A number, whose meaning depends on `kind` and `detail`.
     pub count: u32,
-    /// Of how many.
+    /// A second number, usually the value that `count` must reach.
     pub needed: u32,
-    /// Bytes.
+    /// Bytes of an answer.
     pub length: u32,
     /// 0.
     pub reserved: u32,
@@ -248,7 +253,7 @@ const DETAIL_TEXTS: [&CStr; 38] = [
 const _: () = assert!(KIND_TEXTS.len() == ostrakon_event_kind::VoterAfterAll as usize + 1);
 const _: () = assert!(DETAIL_TEXTS.len() == ostrakon_detail::Impostor as usize + 1);
 
-/// Text of an event's kind and of its detail, for any values: constants that end with a zero. Null is allowed.
+/// The texts of an event's kind and detail, as static C strings. Any values are allowed.
 ///
 /// # Safety
 /// `kind_text` and `detail_text` are null or lead to a `const char *`.
@@ -263,7 +268,7 @@ pub unsafe extern "C" fn ostrakon_event_text(
         let text = usize::try_from(code).ok().and_then(|code| texts.get(code));
         text.copied().unwrap_or(c"unknown").as_ptr()
     };
-    // SAFETY: passed on; null is answered with nothing.
+    // SAFETY: the caller guarantees the pointers; a null pointer is skipped.
     unsafe {
         let _ = put(kind_text, find(&KIND_TEXTS, kind));
         let _ = put(detail_text, find(&DETAIL_TEXTS, detail));

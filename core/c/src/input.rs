@@ -1,4 +1,4 @@
-//! What a platform hands in.
+//! The calls by which a platform passes input to a mount.
 
 use ostrakon_core::format::wire::Command;
 use ostrakon_core::platform::disk::{DiskError, DiskOutcome, IoId};
@@ -13,7 +13,7 @@ use crate::{
     ostrakon_fence_outcome, ostrakon_mount,
 };
 
-/// How a request ended, the bytes of a read left out.
+/// Converts an `ostrakon_disk_outcome`. The caller adds the bytes of a read.
 pub(crate) fn disk_outcome(outcome: u32) -> Outcome<DiskOutcome<'static>> {
     match outcome {
         done if done == ostrakon_disk_outcome::Done as u32 => Ok(DiskOutcome::Done),
@@ -26,11 +26,11 @@ pub(crate) fn disk_outcome(outcome: u32) -> Outcome<DiskOutcome<'static>> {
     }
 }
 
-/// A disk request ended with `outcome`, an `ostrakon_disk_outcome`. `bytes` are those of a read that worked, the
-/// whole range; null otherwise.
+/// A disk request ended with `outcome`, an `ostrakon_disk_outcome`. After a successful read,
+/// `bytes` holds the whole range. Otherwise it is null.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`; `bytes` is null or leads to `length` bytes.
+/// `mount` is null or comes from `ostrakon_start`; `bytes` is null or points to `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_handle_disk(
     mount: *mut ostrakon_mount,
@@ -40,7 +40,7 @@ pub unsafe extern "C" fn ostrakon_handle_disk(
     bytes: *const u8,
     length: usize,
 ) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             let outcome = match disk_outcome(outcome)? {
@@ -53,14 +53,14 @@ pub unsafe extern "C" fn ostrakon_handle_disk(
     }
 }
 
-/// Whether a connection that waits to be accepted may come in now. NOTHING: leave it in the system's queue, and ask again after
-/// any input, and after some milliseconds.
+/// Whether a connection that waits to be accepted may come in now. NOTHING: leave it in the
+/// system's queue, and ask again after any input, and after some milliseconds.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`.
+/// `mount` is null or comes from `ostrakon_start`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_may_accept(mount: *mut ostrakon_mount, now_us: u64) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             let may = mount.may_accept(Instant(now_us));
@@ -72,7 +72,7 @@ pub unsafe extern "C" fn ostrakon_may_accept(mount: *mut ostrakon_mount, now_us:
 /// A connection came in; its name is put into `*conn`. NOTHING: no room, close it.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`; `conn` is null or leads to a `uint32_t`.
+/// `mount` is null or comes from `ostrakon_start`; `conn` is null or points to a `uint32_t`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_handle_accept(
     mount: *mut ostrakon_mount,
@@ -82,7 +82,7 @@ pub unsafe extern "C" fn ostrakon_handle_accept(
     if conn.is_null() {
         return ostrakon_error::NullPointer;
     }
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             let name = mount
@@ -93,17 +93,17 @@ pub unsafe extern "C" fn ostrakon_handle_accept(
     }
 }
 
-/// The connection asked for stands.
+/// A requested connection is established.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`.
+/// `mount` is null or comes from `ostrakon_start`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_handle_connected(
     mount: *mut ostrakon_mount,
     now_us: u64,
     conn: u32,
 ) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             mount.handle_connected(Instant(now_us), ConnId(conn));
@@ -115,14 +115,14 @@ pub unsafe extern "C" fn ostrakon_handle_connected(
 /// A connection is gone, or could not be made; its name is free again.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`.
+/// `mount` is null or comes from `ostrakon_start`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_handle_closed(
     mount: *mut ostrakon_mount,
     now_us: u64,
     conn: u32,
 ) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             mount.handle_closed(Instant(now_us), ConnId(conn));
@@ -133,11 +133,12 @@ pub unsafe extern "C" fn ostrakon_handle_closed(
 
 /// Bytes that came in on a connection, from the first one not yet consumed. The mount consumes
 /// `*consumed` of them, and may change those. Offer at least `OSTRAKON_MESSAGE_BYTES` if that much
-/// has come in. Offer none while more than that much of this connection's output waits to be sent.
+/// has come in. Offer nothing while more than `OSTRAKON_MESSAGE_BYTES` wait to be sent on this
+/// connection.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`; `bytes` is null or leads to `length` bytes; `consumed` is null or
-/// leads to a `size_t`.
+/// `mount` is null or comes from `ostrakon_start`; `bytes` is null or points to `length` bytes;
+/// `consumed` is null or points to a `size_t`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_handle_bytes(
     mount: *mut ostrakon_mount,
@@ -150,7 +151,7 @@ pub unsafe extern "C" fn ostrakon_handle_bytes(
     if consumed.is_null() {
         return ostrakon_error::NullPointer;
     }
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             let bytes = bytes_mut(bytes, length)?;
@@ -168,10 +169,11 @@ pub(crate) fn fence_outcome(outcome: u32) -> Outcome<FenceOutcome> {
     }
 }
 
-/// The outcome of the fence request for `victim`, which `fence` had begun: an `ostrakon_fence_outcome`, not PENDING.
+/// Takes the outcome of a fence for which `fence` returned PENDING. `outcome` is any other
+/// `ostrakon_fence_outcome`.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`.
+/// `mount` is null or comes from `ostrakon_start`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_handle_fence(
     mount: *mut ostrakon_mount,
@@ -179,7 +181,7 @@ pub unsafe extern "C" fn ostrakon_handle_fence(
     victim: ostrakon_ballot,
     outcome: u32,
 ) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             mount.handle_fence(Instant(now_us), victim.read()?, fence_outcome(outcome)?);
@@ -188,12 +190,13 @@ pub unsafe extern "C" fn ostrakon_handle_fence(
     }
 }
 
-/// Sends a request to the server's service; the event ANSWERED with `*request` follows, across any number of
-/// fail-overs. NOT_NOW while too many are under way or when the mount is leaving.
+/// Sends a request to the server's service; the event ANSWERED with `*request` follows, across any
+/// number of fail-overs. Returns NOT_NOW while too many requests are under way or when the mount is
+/// leaving.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`; `body` is null or leads to `length` bytes; `request` is null or
-/// leads to a `uint64_t`.
+/// `mount` is null or comes from `ostrakon_start`; `body` is null or points to `length` bytes;
+/// `request` is null or points to a `uint64_t`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_submit(
     mount: *mut ostrakon_mount,
@@ -211,7 +214,7 @@ pub unsafe extern "C" fn ostrakon_submit(
     if length > OSTRAKON_REQUEST_BYTES {
         return ostrakon_error::BodyTooLong;
     }
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             let body = read_bytes(body, length)?;
@@ -223,11 +226,12 @@ pub unsafe extern "C" fn ostrakon_submit(
     }
 }
 
-/// Copies the body of the answer that the event ANSWERED announced; `*copied` bytes of it.
+/// Copies the body of the answer that the event ANSWERED announced, and puts its length into
+/// `*copied`.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`; `body` is null or leads to `length` bytes; `copied` is null or
-/// leads to a `size_t`.
+/// `mount` is null or comes from `ostrakon_start`; `body` is null or points to `length` bytes;
+/// `copied` is null or points to a `size_t`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_answer(
     mount: *mut ostrakon_mount,
@@ -236,7 +240,7 @@ pub unsafe extern "C" fn ostrakon_answer(
     length: usize,
     copied: *mut usize,
 ) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             let answer = mount.answer(ostrakon_core::format::wire::RequestId(request));

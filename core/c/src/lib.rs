@@ -1,18 +1,25 @@
-//! The C interface of ostrakon's core: one opaque mount in the caller's memory, and a structure of functions that a port
-//! brings.
+//! The C interface of ostrakon's core: one opaque mount in the caller's memory, and a structure of
+//! functions that a port provides.
 //!
-//! The header `include/ostrakon.h` is generated from this crate and compared in a test. The functions of a port mirror
-//! [`ostrakon_core::Platform`], and the others [`ostrakon_core::Mount`]. Nothing allocates or keeps a global state.
+//! The header `include/ostrakon.h` is generated from this crate and compared in a test. The
+//! functions of a port mirror [`ostrakon_core::Platform`], and the others [`ostrakon_core::Mount`].
+//! Nothing allocates or keeps a global state.
 //!
-//! Misuse is answered with an [`ostrakon_error`] as far as C allows: null and misaligned pointers, memory that holds
-//! no mount or one that was moved or ended, buffers that are too small, values that no enumerator has, calls out of a
-//! callback. What C cannot tell is a pointer to too little memory, and two threads at once: both stay the caller's.
+//! Misuse returns an [`ostrakon_error`] where it can be detected:
 //!
-//! - `error`: what went wrong, and its text. `types`, `convert`: what crosses the border, and how it is judged.
+//! - null or misaligned pointers, short buffers and unknown enumerators;
+//! - memory that holds no mount, or a mount that was moved or released;
+//! - a call from a callback.
+//!
+//! The caller must avoid pointers to too little memory, and calls from two threads at once.
+//!
+//! - `error`: error codes. `types`, `convert`: the structures of the interface, and their checks.
 //! - `memory`: the caller's memory, and the guard in front of every call.
-//! - `platform`: the functions of a port, and the loop that calls them. `leadership`, `event`: what they are told.
+//! - `platform`: the functions of a port, and the loop that calls them. `leadership`, `event`: what
+//!   they are told.
 //! - `lifecycle`: from the configuration to the end. `input`: what came in.
-//! - `service`: callbacks of a service. `volume`: laying a volume out. `conformance`: testing a disk.
+//! - `service`: callbacks of a service. `volume`: laying a volume out. `conformance`: testing a
+//!   disk.
 
 #![no_std]
 #![allow(non_camel_case_types, reason = "the names are C's")]
@@ -54,7 +61,7 @@ pub use volume::{ostrakon_format, ostrakon_new_volume};
 
 use ostrakon_core::bounds;
 
-/// Version of this interface. `size` of the configuration finds a library of another one.
+/// Version of this interface. The configuration's `size` detects a mismatch with the library.
 pub const OSTRAKON_VERSION_MAJOR: u32 = 0;
 
 /// See `OSTRAKON_VERSION_MAJOR`.
@@ -68,14 +75,14 @@ pub const OSTRAKON_BLOCK_BYTES: usize = 4096;
 
 /// Bytes of the longest message.
 pub const OSTRAKON_MESSAGE_BYTES: usize = 1024;
-/// Length of what is handed to `entrust`.
+/// Length of the proof that `entrust` receives.
 pub const OSTRAKON_PROOF_BYTES: usize = 24;
 
 /// Bytes of the parameter by which others fence a voter.
 pub const OSTRAKON_FENCE_PARAM_BYTES: usize = 40;
 
-/// Name of the client's connection. Those of the server are named from 0 to below `OSTRAKON_CONNS`. A name is used again after its
-/// connection was closed.
+/// Name of the client's connection. Those of the server are named from 0 to below `OSTRAKON_CONNS`.
+/// A name is used again after its connection was closed.
 pub const OSTRAKON_CONN_CLIENT: u32 = 0xffff_fffe;
 
 /// First command that belongs to services.
@@ -94,7 +101,7 @@ const _: () = assert!(OSTRAKON_VERSION_MAJOR == number(env!("CARGO_PKG_VERSION_M
 const _: () = assert!(OSTRAKON_VERSION_MINOR == number(env!("CARGO_PKG_VERSION_MINOR")));
 const _: () = assert!(OSTRAKON_VERSION_PATCH == number(env!("CARGO_PKG_VERSION_PATCH")));
 
-// The header has numbers, not names of core's; here they are held together.
+// The header needs literal numbers. These assertions keep them equal to core's.
 const _: () = assert!(OSTRAKON_BLOCK_BYTES == bounds::BLOCK_BYTES);
 const _: () = assert!(OSTRAKON_MESSAGE_BYTES == bounds::MESSAGE_BYTES_MAX);
 const _: () = assert!(OSTRAKON_PROOF_BYTES == size_of::<ostrakon_core::ProofOfDeath>());

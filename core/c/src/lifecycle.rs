@@ -13,13 +13,13 @@ use crate::memory::{self, enter};
 use crate::service::Callbacks;
 use crate::{ostrakon_address, ostrakon_ballot, ostrakon_config, ostrakon_error, ostrakon_mount};
 
-/// Fills `config` with sensible times, as a plain client without a rid.
+/// Fills `config` with default times, as a plain client without a rid.
 ///
 /// # Safety
-/// `config` is null or leads to an `ostrakon_config`.
+/// `config` is null or points to an `ostrakon_config`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_config_default(config: *mut ostrakon_config) -> ostrakon_error {
-    // The rid and the address are placeholders that `start` refuses, and so is the seed.
+    // The rid, the address and the seed are placeholders that `start` refuses.
     let client = Config::client(Rid::new(1).unwrap_or_else(|| unreachable!("1 is not 0")));
     let nowhere = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0);
     let voter = VoterConfig::fencing(nowhere, FenceParam::default());
@@ -46,18 +46,20 @@ pub unsafe extern "C" fn ostrakon_config_default(config: *mut ostrakon_config) -
         fence_param: [0; _],
         service: ptr::null(),
     };
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe { put(config, defaults) }
         .err()
         .unwrap_or(ostrakon_error::None)
 }
 
-/// Begins to mount in `bytes` bytes of `memory`, aligned to `OSTRAKON_MOUNT_ALIGN` and never moved until
-/// `ostrakon_release`. A voter has room for `clients` clients, at least as many as the volume was formatted for; a
-/// plain client has 0. `*mount` is `memory` under its new type.
+/// Starts a mount in `bytes` bytes of `memory`, and sets `*mount` to the same address. The memory
+/// must be aligned to `OSTRAKON_MOUNT_ALIGN`, and must not move until `ostrakon_release`.
+///
+/// For a voter, `clients` is at least the number that the volume was formatted for. For a plain
+/// client it is 0.
 ///
 /// # Safety
-/// `memory` is null or leads to `bytes` bytes; `config` and `mount` are null or lead to what their types say.
+/// `memory` is null or points to `bytes` bytes; `config` and `mount` are null or valid pointers.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_start(
     memory: *mut core::ffi::c_void,
@@ -74,31 +76,32 @@ pub unsafe extern "C" fn ostrakon_start(
         return ostrakon_error::Misaligned;
     }
     let make = || {
-        // SAFETY: `size` comes first, and tells before the rest is touched whether it is the structure of this build.
+        // SAFETY: `size` is the first field in every version, and is checked before the rest is
+        // read.
         if unsafe { (&raw const (*config).size).read() } as usize != size_of::<ostrakon_config>() {
             return Err(ostrakon_error::ConfigSize);
         }
         // SAFETY: not null, aligned, and an `ostrakon_config` as the caller promises.
         let config = unsafe { &*config };
-        // SAFETY: passed on.
+        // SAFETY: the caller guarantees the pointers.
         let service = unsafe { Callbacks::read(config.service) }?;
         Ok((Instant(now_us), config.read()?, config.seed, service))
     };
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     let started = unsafe { memory::start(memory.cast(), bytes, clients, make) };
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     let outcome = started.and_then(|()| unsafe { put(mount, memory.cast()) });
     outcome.err().unwrap_or(ostrakon_error::None)
 }
 
-/// Leaves cleanly: the event UNMOUNTED ends the mount. Can be called at any time. A leader is told to step down first, and
-/// serves until that was answered.
+/// Leaves cleanly: the event UNMOUNTED ends the mount. Can be called at any time. A leader is told
+/// to step down first, and serves until that was answered.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`.
+/// `mount` is null or comes from `ostrakon_start`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_unmount(mount: *mut ostrakon_mount, now_us: u64) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             mount.unmount(Instant(now_us));
@@ -107,14 +110,15 @@ pub unsafe extern "C" fn ostrakon_unmount(mount: *mut ostrakon_mount, now_us: u6
     }
 }
 
-/// Leaves at once: every connection is closed and the device dropped. A leader is fenced by the next one. Nobody is told to step
-/// down. So stop everything that runs because this machine led, or reset it, before you start another mount.
+/// Leaves at once: every connection is closed and the device dropped. A leader is fenced by the
+/// next one. No STEP_DOWN follows. Before you start another mount, stop everything that runs
+/// because this machine led, or reset the machine.
 ///
 /// # Safety
 /// As for `ostrakon_unmount`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_force(mount: *mut ostrakon_mount) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             mount.force();
@@ -123,27 +127,29 @@ pub unsafe extern "C" fn ostrakon_force(mount: *mut ostrakon_mount) -> ostrakon_
     }
 }
 
-/// Makes the memory of a mount that has ended the caller's again. NOT_ENDED before.
+/// Gives the memory of a mount back to the caller. Returns NOT_ENDED if the mount has not ended.
 ///
 /// # Safety
 /// As for `ostrakon_unmount`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_release(mount: *mut ostrakon_mount) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe { memory::release(mount) }
 }
 
-/// Whom this mount is connected to; NOTHING if to nobody. The address has family 0 for the mount's own server.
+/// The server that this mount is connected to. Returns NOTHING if there is none. The address has
+/// family 0 for the mount's own server.
 ///
 /// # Safety
-/// As for `ostrakon_unmount`; `server` is null or leads to an `ostrakon_ballot`, and `address` to an `ostrakon_address`.
+/// As for `ostrakon_unmount`; `server` is null or points to an `ostrakon_ballot`, and `address` to
+/// an `ostrakon_address`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_connected_to(
     mount: *mut ostrakon_mount,
     server: *mut ostrakon_ballot,
     address: *mut ostrakon_address,
 ) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
             let (ballot, at) = mount.connected_to().ok_or(ostrakon_error::Nothing)?;

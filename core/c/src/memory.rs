@@ -1,4 +1,4 @@
-//! The caller's memory: how a mount lies in it, and the guard in front of every call.
+//! The layout of a mount in the caller's memory, and the checks before every call.
 
 use core::mem::offset_of;
 use core::ptr;
@@ -15,7 +15,7 @@ use crate::convert::Outcome;
 use crate::ostrakon_error;
 use crate::service::Callbacks;
 
-/// Connections at once that have not shown the key yet. With more, those that come in one after the other are served.
+/// Extra slots for unauthenticated connections. Further connections wait for their turn.
 const STRANGERS: usize = 4;
 
 /// Connections of a server beyond one for each client. See `OSTRAKON_CONNS`.
@@ -38,12 +38,12 @@ pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 15872;
 /// Bytes that each client of the volume adds.
 pub const OSTRAKON_MOUNT_CLIENT_BYTES: usize = 512;
 
-/// A mount in the caller's memory. Its inside is nobody's business.
+/// A mount in the caller's memory. The type is opaque.
 pub struct ostrakon_mount {
     _inside: [u8; 0],
 }
 
-/// "ostrakon", and mixed with the address, so that a copy elsewhere is none.
+/// "ostrakon" in ASCII. It is mixed with the address, so that a moved mount is detected.
 const MAGIC: u64 = 0x6e6f_6b61_7274_736f;
 
 /// The memory in front of the slots.
@@ -55,7 +55,7 @@ pub(crate) struct Inside {
     body: Body,
 }
 
-/// The part that one call at a time is lent.
+/// The part that is borrowed by one call at a time.
 pub(crate) struct Body {
     pub(crate) mount: Mount<Slots, Callbacks>,
     /// The message that `send` is given.
@@ -74,8 +74,8 @@ pub(crate) struct Slots {
 
 impl Memory for Slots {
     fn slots(&mut self) -> (&mut [ClientSlot], &mut [ConnSlot]) {
-        // SAFETY: `start` initialized that many slots there, which nobody else reaches while the mount lives;
-        // the two do not overlap, and `&mut self` lends them once at a time.
+        // SAFETY: `start` initialized these slots, and only this mount uses them. The two ranges do
+        // not overlap, and `&mut self` makes the borrow exclusive.
         unsafe {
             (
                 slice::from_raw_parts_mut(self.clients, self.clients_count),
@@ -130,7 +130,7 @@ fn magic(at: *const ostrakon_mount) -> u64 {
     MAGIC ^ (at.addr() as u64).rotate_left(32)
 }
 
-/// The mount's place, if its memory may hold one at all.
+/// Checks that the pointer is aligned and not null.
 fn place(mount: *mut ostrakon_mount) -> Outcome<*mut Inside> {
     if mount.is_null() {
         return Err(ostrakon_error::NullPointer);
@@ -182,8 +182,8 @@ pub(crate) unsafe fn start(
     if config.voter.is_some() != (clients > 0) {
         return Err(ostrakon_error::ConfigClients);
     }
-    // SAFETY: the offsets and sizes lie within `needed`, which the constants above hold against the types, and
-    // everything is aligned. The magic is written last: only a finished mount is one.
+    // SAFETY: everything is aligned and lies within `needed`, as the assertions above check. The
+    // magic is written last, so only a complete mount is accepted.
     unsafe {
         let first = memory.cast::<u8>().add(CLIENTS_OFFSET).cast::<ClientSlot>();
         let conns = first.add(clients_count).cast::<ConnSlot>();
@@ -219,8 +219,9 @@ pub(crate) unsafe fn enter_body<T>(
     act: impl FnOnce(&mut Body) -> T,
 ) -> Outcome<T> {
     let inside = place(mount)?;
-    // SAFETY: the magic is checked before anything else is touched; then the fields are what `start` made. A
-    // callback that calls back finds `entered` set and touches nothing more, so that the body is lent once.
+    // SAFETY: the magic is checked before anything else is touched; then the fields are what
+    // `start` made. A callback that calls back finds `entered` set and touches nothing more, so the
+    // borrow of the body is exclusive.
     unsafe {
         if !lives(inside) {
             return Err(ostrakon_error::NotAMount);
@@ -236,7 +237,7 @@ pub(crate) unsafe fn enter_body<T>(
     }
 }
 
-/// The same for a call that needs the mount alone.
+/// Like [`enter_body`], for a call that needs only the mount.
 ///
 /// # Safety
 /// As for [`enter_body`].
@@ -244,24 +245,25 @@ pub(crate) unsafe fn enter(
     mount: *mut ostrakon_mount,
     act: impl FnOnce(&mut Mount<Slots, Callbacks>) -> Outcome,
 ) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     let outcome = unsafe { enter_body(mount, |body| act(&mut body.mount)) };
     outcome.flatten().err().unwrap_or(ostrakon_error::None)
 }
 
-/// Makes the memory of a mount that has ended the caller's again.
+/// Gives the memory of a mount that has ended back to the caller.
 ///
 /// # Safety
 /// As for [`enter`].
 pub(crate) unsafe fn release(mount: *mut ostrakon_mount) -> ostrakon_error {
-    // SAFETY: passed on.
+    // SAFETY: the caller guarantees the pointers.
     let error = unsafe {
         enter(mount, |mount| {
             mount.has_ended().then_some(()).ok_or(ostrakon_error::NotEnded)
         })
     };
     if error == ostrakon_error::None {
-        // Nothing in it has a destructor. SAFETY: `enter` found a mount here.
+        // No destructor runs.
+        // SAFETY: `enter` found a mount here.
         unsafe { mount.cast::<u64>().write_volatile(0) };
     }
     error

@@ -3,8 +3,9 @@
 use core::panic::PanicInfo;
 
 unsafe extern "C" {
-    /// Defined by the platform: a bug of ostrakon was found at `line` of `file` (`length` bytes, no zero at the end). It
-    /// must not return: reset the machine, which is what makes the others elect.
+    /// Defined by the platform: a bug of ostrakon was found at `line` of `file` (`length` bytes, no
+    /// zero at the end). The function must not return. Reset the machine, so that the others can
+    /// take over.
     fn ostrakon_platform_panic(file: *const u8, length: usize, line: u32);
 }
 

@@ -1,4 +1,4 @@
-//! The functions that a port in C brings, and the loop that calls them.
+//! The functions that a port in C provides, and the loop that calls them.
 
 use core::ffi::c_void;
 use core::mem::offset_of;
@@ -21,8 +21,8 @@ use crate::{
     ostrakon_leadership, ostrakon_mount, ostrakon_net_request, ostrakon_remains,
 };
 
-/// What a port brings. Only `wait` may wait, and only `wait` may call the mount: in all others such a call is REENTERED.
-/// No function may leave by `longjmp` or an exception.
+/// The functions that a port provides. Only `wait` may block or call the mount. A call from any
+/// other function returns REENTERED. No function may leave by `longjmp` or an exception.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_platform {
@@ -30,36 +30,45 @@ pub struct ostrakon_platform {
     pub context: *mut c_void,
     /// Microseconds of one monotonic clock that goes on while the machine is suspended.
     pub now: unsafe extern "C" fn(context: *mut c_void) -> u64,
-    /// Waits until something comes in, or until `deadline_us`; `UINT64_MAX` is for ever. Then hands the mount everything that
-    /// has come in, by `ostrakon_handle_...`. Bound this if a peer can flood you. Null is allowed for `ostrakon_turn`.
+    /// Waits until something comes in, or until `deadline_us`; `UINT64_MAX` is for ever. Then hands
+    /// the mount everything that has come in, by `ostrakon_handle_...`. Limit the amount if a peer
+    /// can flood you. Null is allowed for `ostrakon_turn`.
     pub wait:
         Option<unsafe extern "C" fn(context: *mut c_void, mount: *mut ostrakon_mount, deadline_us: u64)>,
-    /// Acts as leader or stops to, and says what is left of the leadership: an `ostrakon_remains`. Called in each turn.
+    /// Starts or stops acting as leader. Returns an `ostrakon_remains`, which says what is left of
+    /// the leadership. Called in each turn.
     pub follow: unsafe extern "C" fn(context: *mut c_void, leadership: *const ostrakon_leadership) -> u32,
-    /// Until when this mount itself may write under a ballot of its own; 0 while it may not, `UINT64_MAX` without a lease. For a
-    /// watchdog, which ends a machine that stands still for longer. May be null.
+    /// Receives the time until which this mount may write as leader: 0 while it may not,
+    /// `UINT64_MAX` without a lease. Use it for a watchdog that resets a frozen machine. May be
+    /// null.
     pub guard: Option<unsafe extern "C" fn(context: *mut c_void, until_us: u64)>,
-    /// Something happened. UNMOUNTED is the last.
+    /// Receives an event. UNMOUNTED is the last one.
     pub tell: unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event),
-    /// Listens, begins to connect, or closes. Returns 0, or 1 if nobody can listen there or no connection was begun.
+    /// Listens, begins to connect, or closes. Returns 0, or 1 if listening or connecting failed at
+    /// once.
     pub net: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_net_request) -> u32,
-    /// Sends a message of at most `OSTRAKON_MESSAGE_BYTES` bytes, or copies it to be sent. Returns 0, or 1 if the connection is gone.
+    /// Sends a message of at most `OSTRAKON_MESSAGE_BYTES` bytes, or copies it to be sent. Returns
+    /// 0, or 1 if the connection is gone.
     pub send: unsafe extern "C" fn(context: *mut c_void, conn: u32, message: *const u8, length: usize) -> u32,
-    /// Entrusts the `OSTRAKON_PROOF_BYTES` bytes of `proof` to something that outlives this program. That sends them on `conn` when the
-    /// program has died, however it died, and never before. May be null: other voters then notice the death some seconds later.
+    /// Entrusts the `OSTRAKON_PROOF_BYTES` bytes of `proof` to a helper that outlives this program.
+    /// The helper sends them on `conn` when the program has died for any reason, and never before.
+    /// May be null: other voters then notice the death some seconds later.
     pub entrust: Option<unsafe extern "C" fn(context: *mut c_void, conn: u32, proof: *const u8)>,
-    /// Begins to fence a victim, and returns an `ostrakon_fence_outcome`. After PENDING, `ostrakon_handle_fence` takes the outcome:
-    /// FAILED if it takes too long. The candidate waits for it, and for ever if it never comes.
+    /// Begins to fence a victim, and returns an `ostrakon_fence_outcome`. After PENDING, you must
+    /// call `ostrakon_handle_fence`, with FAILED if the fence takes too long. Otherwise the
+    /// candidate waits for ever.
     pub fence: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_fence_request) -> u32,
-    /// The buffer of the next disk request: `transfer_blocks` blocks that were initialized once, as static memory is. Null
-    /// while every buffer is in use. Called in each turn, also if no request follows.
+    /// The buffer of the next disk request: `transfer_blocks` blocks that were initialized once, as
+    /// static memory is. Null while every buffer is in use. Called in each turn, even if no request
+    /// follows.
     pub disk_buffer: unsafe extern "C" fn(context: *mut c_void) -> *mut u8,
-    /// Begins a disk request with the buffer that `disk_buffer` gave out last. The buffer holds the bytes of a write. It is free
-    /// again when `ostrakon_handle_disk` has taken the outcome. After TIMED_OUT it is free only when the device has returned it.
+    /// Begins a disk request with the buffer that `disk_buffer` gave out last. The buffer holds the
+    /// bytes of a write. It is free again when `ostrakon_handle_disk` has taken the outcome. After
+    /// TIMED_OUT it is free only when the device has returned it.
     pub disk: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_disk_request),
 }
 
-/// The functions that no port can do without.
+/// The required functions.
 const NEEDED: [usize; 8] = [
     offset_of!(ostrakon_platform, now),
     offset_of!(ostrakon_platform, follow),
@@ -80,7 +89,7 @@ impl ostrakon_platform {
     /// Copies the functions, if all are there.
     ///
     /// # Safety
-    /// `platform` is null or leads to an `ostrakon_platform`.
+    /// `platform` is null or points to an `ostrakon_platform`.
     unsafe fn read(platform: *const Self) -> Outcome<Self> {
         if platform.is_null() {
             return Err(ostrakon_error::NullPointer);
@@ -88,21 +97,22 @@ impl ostrakon_platform {
         if !platform.is_aligned() {
             return Err(ostrakon_error::Misaligned);
         }
-        // SAFETY: not null, aligned, and as large as the caller promises. A function has the size of a number.
+        // SAFETY: not null, aligned, and as large as the caller promises. A function pointer has
+        // the size of a `usize`.
         let function = |at: &usize| unsafe { platform.byte_add(*at).cast::<usize>().read() };
         if NEEDED.iter().any(|at| function(at) == 0) {
             return Err(ostrakon_error::PlatformFunction);
         }
-        // SAFETY: no function that has to be there is null.
+        // SAFETY: all required functions are set.
         Ok(unsafe { *platform })
     }
 
     /// One turn. `Some` once the mount has ended.
     ///
     /// # Safety
-    /// `mount` as for `enter`; the functions take this context, and keep what is said of them.
+    /// `mount` as for `enter`; the functions take this context, and behave as documented.
     unsafe fn turn(&self, mount: *mut ostrakon_mount, deadline: &mut u64) -> Outcome<Option<Unmounted>> {
-        // SAFETY: passed on.
+        // SAFETY: the caller guarantees the pointers.
         unsafe {
             enter_body(mount, |body| {
                 let ended = body.mount.turn(&mut Port {
@@ -117,7 +127,8 @@ impl ostrakon_platform {
     }
 }
 
-/// A platform as core calls it. Its functions are called as `ostrakon_platform` says, which is what makes them safe.
+/// Adapts an `ostrakon_platform` to core. Its calls are safe because they follow the contract of
+/// that structure.
 struct Port<'a> {
     platform: &'a ostrakon_platform,
     message: &'a mut [u8],
@@ -191,7 +202,8 @@ impl Platform for Port<'_> {
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
-        // SAFETY: see `Port`. A buffer that is not null is this long, initialized, and nobody's but ours until `disk`.
+        // SAFETY: see `Port`. A buffer that is not null is this long, initialized, and used only by
+        // core until `disk`.
         unsafe {
             let buffer = (self.platform.disk_buffer)(self.platform.context);
             (!buffer.is_null()).then(|| slice::from_raw_parts_mut(buffer, self.transfer_bytes))
@@ -204,12 +216,12 @@ impl Platform for Port<'_> {
     }
 }
 
-/// Drives a mount until it has ended, and says how in `*how` (as `detail` of the event UNMOUNTED does), which may be null. Then
-/// `ostrakon_release` gives the memory back.
+/// Runs a mount until it has ended. Unless `how` is null, it receives the `detail` of the event
+/// UNMOUNTED. Call `ostrakon_release` afterwards.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`; `platform` is null or leads to an `ostrakon_platform`, and `how` is null or
-/// leads to an `ostrakon_detail`.
+/// `mount` is null or comes from `ostrakon_start`; `platform` is null or points to an
+/// `ostrakon_platform`, and `how` is null or points to an `ostrakon_detail`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_run(
     mount: *mut ostrakon_mount,
@@ -217,21 +229,21 @@ pub unsafe extern "C" fn ostrakon_run(
     how: *mut ostrakon_detail,
 ) -> ostrakon_error {
     let run = || {
-        // SAFETY: passed on.
+        // SAFETY: the caller guarantees the pointers.
         let platform = unsafe { ostrakon_platform::read(platform) }?;
         let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
-        // SAFETY: passed on.
+        // SAFETY: the caller guarantees the pointers.
         unsafe { enter_body(mount, |_| ()) }?;
         // The first turn is due at once.
         let mut deadline = 0;
         loop {
-            // SAFETY: passed on. No other call is under way while C waits.
+            // SAFETY: the caller guarantees the pointers. No other call is under way while C waits.
             let ended = unsafe {
                 wait(platform.context, mount, deadline);
                 platform.turn(mount, &mut deadline)?
             };
             match ended {
-                // SAFETY: passed on.
+                // SAFETY: the caller guarantees the pointers.
                 Some(ended) if !how.is_null() => return unsafe { put(how, ended.into()) },
                 Some(_) => return Ok(()),
                 None => {}
@@ -241,13 +253,14 @@ pub unsafe extern "C" fn ostrakon_run(
     run().err().unwrap_or(ostrakon_error::None)
 }
 
-/// One turn, for a platform that has other work and waits by itself: lets time pass, then calls the functions of the platform with
-/// all that is to be done. Hand over first what has come in. The next turn is due at `*deadline_us`, or when something comes in;
-/// `UINT64_MAX` is never. NOTHING: the mount has ended.
+/// Runs one turn, for a platform that has its own main loop. Pass all input to the mount first. The
+/// turn handles time-outs, and calls the platform's functions for all work that is due. The next
+/// turn is due at `*deadline_us`, or when something comes in; `UINT64_MAX` is never. NOTHING: the
+/// mount has ended.
 ///
 /// # Safety
-/// `mount` is null or was given by `ostrakon_start`; `platform` is null or leads to an `ostrakon_platform`, and `deadline_us` is
-/// null or leads to a `uint64_t`.
+/// `mount` is null or comes from `ostrakon_start`; `platform` is null or points to an
+/// `ostrakon_platform`, and `deadline_us` is null or points to a `uint64_t`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_turn(
     mount: *mut ostrakon_mount,
@@ -256,7 +269,7 @@ pub unsafe extern "C" fn ostrakon_turn(
 ) -> ostrakon_error {
     let turn = || {
         let mut deadline = 0;
-        // SAFETY: passed on.
+        // SAFETY: the caller guarantees the pointers.
         unsafe {
             put(deadline_us, deadline)?;
             let ended = ostrakon_platform::read(platform)?.turn(mount, &mut deadline)?;

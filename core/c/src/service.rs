@@ -19,9 +19,9 @@ pub struct ostrakon_request {
     pub id: u64,
     /// The ballot under which this server acts: its term is the fencing token.
     pub server: ostrakon_ballot,
-    /// The rest of the request, only during the callback.
+    /// The body of the request. It is valid only during the callback.
     pub body: *const u8,
-    /// Bytes of it.
+    /// Bytes of the body.
     pub length: usize,
     /// The command, from `OSTRAKON_COMMAND_SERVICE`.
     pub command: u16,
@@ -37,10 +37,10 @@ pub struct ostrakon_service {
     pub context: *mut c_void,
     /// This mount leads and has recovered its table; the service may begin.
     pub started: Option<unsafe extern "C" fn(context: *mut c_void, server: ostrakon_ballot)>,
-    /// This mount leads no longer; nothing of the service may go on.
+    /// This mount has stopped leading. The service must stop all its work.
     pub stopped: Option<unsafe extern "C" fn(context: *mut c_void)>,
-    /// Executes a request: writes up to `room` bytes of the answer and says how many in `*length`. Returns 0 for done,
-    /// 1 for an error of the service (in the body), 2 for an unknown command.
+    /// Executes a request: writes up to `room` bytes of the answer and says how many in `*length`.
+    /// Returns 0 for done, 1 for an error of the service (in the body), 2 for an unknown command.
     pub handle: Option<
         unsafe extern "C" fn(
             context: *mut c_void,
@@ -70,8 +70,8 @@ impl Callbacks {
     /// Copies the callbacks, if there are any.
     ///
     /// # Safety
-    /// `service` is null or leads to an `ostrakon_service` whose callbacks may be called with its context for as long
-    /// as the mount lives.
+    /// `service` is null or points to an `ostrakon_service` whose callbacks may be called with its
+    /// context for as long as the mount lives.
     pub(crate) unsafe fn read(service: *const ostrakon_service) -> Outcome<Self> {
         if service.is_null() {
             return Ok(Self(None));
@@ -131,7 +131,7 @@ impl Service for Callbacks {
         let (bytes, room) = (answer.as_mut_ptr(), answer.len());
         // SAFETY: as in `started`; the request and the buffers live for the call.
         let status = unsafe { (service.handle)(service.context, &asked, bytes, room, &mut length) };
-        // A length beyond the room is a mistake of the service, found here rather than by the client.
+        // A length above `room` is a mistake of the service, and is reported as its error.
         let status = match status {
             0 if length <= room => Status::Ok,
             0 | 1 => Status::ServiceError,

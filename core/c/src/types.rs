@@ -1,8 +1,9 @@
-//! What crosses the border: plain structures, integers for everything that C could get wrong.
+//! The structures of the interface. Values from C are plain integers, so that they can be checked.
 
 use crate::{OSTRAKON_FENCE_PARAM_BYTES, ostrakon_service};
 
-/// One candidacy: ordered by term, then rid. Both 0 where there is none. The term is the fencing token.
+/// One candidacy: ordered by term, then rid. Both 0 where there is none. The term is the fencing
+/// token.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ostrakon_ballot {
@@ -20,7 +21,7 @@ pub struct ostrakon_address {
     pub ip: [u8; 16],
     /// Scope of an IPv6 address, else 0.
     pub scope: u32,
-    /// Port, in the order of this host.
+    /// Port, in host byte order.
     pub port: u16,
     /// 4, 6, or 0 for none.
     pub family: u8,
@@ -39,11 +40,12 @@ pub struct ostrakon_config {
     pub transfer_blocks: u32,
     /// Identity of this mount: random, not 0, never used before.
     pub rid: u64,
-    /// 32 bytes of the platform's entropy, not all 0, never used before: the keys of every connection come from them.
+    /// 32 bytes of the platform's entropy, not all 0, never used before: the keys of every
+    /// connection come from them.
     pub seed: [u8; 32],
     /// This machine; 0 if it has no identity.
     pub host: u64,
-    /// This boot of it; all 0 if it has no identity.
+    /// This boot of the machine; all 0 if it has no identity.
     pub boot: [u8; 16],
     /// W: the longest time that a write of a living process may take.
     pub write_time_max_us: u64,
@@ -51,18 +53,20 @@ pub struct ostrakon_config {
     pub silence_max_us: u64,
     /// A client that is known and does not return within this time is evicted.
     pub recovery_time_us: u64,
-    /// After this time without an answer, a mount that leaves ends, and its record stays. If it cannot stop leading within the same time
-    /// and W, its ballot stays, too. 0 waits for ever.
+    /// After this time without an answer, a mount that leaves ends, and its record stays. If it
+    /// cannot stop leading within the same time plus W, its ballot stays, too. 0 waits for ever.
     pub unmount_time_max_us: u64,
-    /// How long this platform has to step down when it leads and resigns or leaves. One that is deposed has 2 s and W.
+    /// How long the platform of a leader that resigns or leaves has to step down. A deposed leader
+    /// has 2 s plus W.
     pub step_down_time_us: u64,
     /// A voter: how long one look gives the right to act; 0 promises no lease.
     pub lease_us: u64,
-    /// A voter under a lease: the time-out of the watchdog that resets a frozen leader. 0 if there is none.
+    /// A voter under a lease: the longest time until the watchdog resets a frozen leader. 0 if
+    /// there is none.
     pub linger_us: u64,
     /// A voter: how long a predecessor's fence may take. After that, another voter may try.
     pub fence_time_max_us: u64,
-    /// A voter: largest rate error of two hosts' clocks, in parts per million.
+    /// A voter: largest rate error of a host's clock, in parts per million.
     pub clock_error_ppm: u32,
     /// 1 for a voter, 0 for a plain client.
     pub voter: u8,
@@ -84,7 +88,7 @@ pub struct ostrakon_config {
 pub enum ostrakon_disk_kind {
     /// Read `count` blocks from `first_block`.
     Read = 0,
-    /// Write them.
+    /// Write `count` blocks from `first_block`.
     Write = 1,
     /// Make every completed write durable.
     Flush = 2,
@@ -104,7 +108,7 @@ pub struct ostrakon_disk_request {
     pub limit_us: u64,
     /// Blocks, 1 to `transfer_blocks`.
     pub count: u32,
-    /// Of a write: 1 if completion must mean durable by itself; 0 may wait for the next flush.
+    /// 1 if a write must be durable when it completes; 0 if it may wait for the next flush.
     pub durable: u32,
 }
 
@@ -112,11 +116,12 @@ pub struct ostrakon_disk_request {
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_disk_outcome {
-    /// It worked.
+    /// The request succeeded.
     Done = 0,
     /// The device itself says that the medium is bad there.
     Medium = 1,
-    /// No answer within the limit. A write may still land, up to `write_time_max_us` after it was given out.
+    /// No answer within the limit. A write may still land, up to `write_time_max_us` after it was
+    /// given out.
     TimedOut = 2,
     /// Anything else.
     Failed = 3,
@@ -130,9 +135,11 @@ pub enum ostrakon_net_kind {
     Listen = 0,
     /// Close the listener.
     Unlisten = 1,
-    /// Open connection `conn` to `address`. Answered by `ostrakon_handle_connected` or `ostrakon_handle_closed`.
+    /// Open connection `conn` to `address`. Answered by `ostrakon_handle_connected` or
+    /// `ostrakon_handle_closed`.
     Connect = 2,
-    /// Close connection `conn` at once, without an answer. What was transmitted on it before should still go out.
+    /// Close connection `conn` at once, without an answer. Bytes already passed to `send` should
+    /// still go out.
     Close = 3,
 }
 
@@ -148,11 +155,12 @@ pub struct ostrakon_net_request {
     pub address: ostrakon_address,
 }
 
-/// A mount to be fenced: it must issue no write any more. `ostrakon_fence_outcome` says what may still be under way.
+/// A mount to be fenced: it must issue no write any more. `ostrakon_fence_outcome` says what may
+/// still be under way.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_fence_request {
-    /// Whom.
+    /// The victim's ballot.
     pub victim: ostrakon_ballot,
     /// The machine it runs on.
     pub host: u64,
@@ -176,8 +184,10 @@ pub enum ostrakon_fence_outcome {
     Pending = 0,
     /// The victim is silent for good. The storage may still carry out its last write, within W.
     Done = 1,
-    /// Refused, unanswered or unsure.
+    /// The fence was refused or not confirmed, so the victim may still write.
     Failed = 2,
-    /// The same as DONE, and no write of the victim is under way any more.
+    /// Like DONE, and no write of the victim is under way any more. Answer this for all victims or
+    /// for none. The victim may still have been waiting for the last write of a leader that it had
+    /// fenced.
     Drained = 3,
 }

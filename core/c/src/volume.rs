@@ -28,13 +28,14 @@ pub struct ostrakon_new_volume {
     pub reserved: u16,
 }
 
-/// Lays a volume out. `write` puts one block to the device, and returns 0 when that is durable; anything else ends this as
-/// DISK_FAILED. `block` is a buffer of `OSTRAKON_BLOCK_BYTES`, and what `write` is given. Whatever was on the device is lost: whether
-/// anybody still wants it is the caller's question.
+/// Formats a volume. The old content of the device is lost, so check first that it is not needed.
+///
+/// `write` writes one block, and returns 0 when it is durable. Any other value ends the call with
+/// DISK_FAILED. `block` is a buffer of `OSTRAKON_BLOCK_BYTES`, which is passed to `write`.
 ///
 /// # Safety
-/// `volume` is null or leads to an `ostrakon_new_volume`; `block` is null or leads to `OSTRAKON_BLOCK_BYTES` bytes; `write` takes
-/// `context`.
+/// `volume` is null or points to an `ostrakon_new_volume`; `block` is null or points to
+/// `OSTRAKON_BLOCK_BYTES` bytes; `write` takes `context`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_format(
     volume: *const ostrakon_new_volume,
@@ -48,10 +49,10 @@ pub unsafe extern "C" fn ostrakon_format(
     if !volume.is_aligned() {
         return ostrakon_error::Misaligned;
     }
-    // SAFETY: not null, aligned, and what its type says, as the caller promises.
+    // SAFETY: not null, aligned, and valid as the caller promises.
     let volume = unsafe { &*volume };
     let format = || {
-        // SAFETY: passed on.
+        // SAFETY: the caller guarantees the pointers.
         let buffer = unsafe { buffer(block, OSTRAKON_BLOCK_BYTES, OSTRAKON_BLOCK_BYTES) }?;
         volume.plan()?.lay_out(checksum, buffer, |at, block| {
             // SAFETY: `write` takes this context, and reads one block.
