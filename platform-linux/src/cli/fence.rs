@@ -21,13 +21,12 @@ use crate::runtime::RuntimeDir;
 /// Fence an earlier leader by hand, or confirm that it is off.
 ///
 /// Use this command when a new leader cannot fence an old one (event fence_failed). Run it on the
-/// host that tries to serve. The mounts of this host under the same runtime directory then take the
-/// old leader for silent, until this host is booted again. When one of them has used the
-/// confirmation, it counts on all hosts.
+/// host that tries to serve. The confirmation is stored in this host's runtime directory until the
+/// next boot. When a mount of this host has used it, it counts on all hosts.
 ///
-/// With --fence, this command runs these agents, as a mount does. With --confirmed, you say that
-/// the host of the old leader (the victim) is off, or cut off from the device for good. Make sure
-/// of it first: if it is not true, two hosts may write at once.
+/// With --fence, this command runs the given agents, as a mount does. With --confirmed, you say
+/// that the host of the old leader (the victim) is off, or cut off from the device for good. Make
+/// sure of it first: if it is not true, two hosts may write at once.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file

@@ -14,7 +14,7 @@ use crate::offline::format::{Exposed, FormatError, FormatOptions, format};
 ///
 /// This command refuses a device that is in use on this host, or that is not empty: the first and
 /// the last 2 MiB may contain only zeros. If `wipefs` is installed, the error names what the device
-/// holds. --force overrides this.
+/// holds. With --force, the device is formatted anyway.
 ///
 /// The device then holds the key of the cluster. Every host that can read the device, or a backup
 /// or snapshot of it, can join the cluster. Only the owner can read a new image file (mode 0600).

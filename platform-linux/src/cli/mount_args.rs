@@ -37,11 +37,12 @@ use crate::{clock, machine, offline};
 /// ...). Exit code 0 means that the victim is off. After any other code, or no answer in time, the
 /// fence is tried again. The agent gets key=value lines on standard input: action=off, the pairs of
 /// --fence-map for the victim, the pairs after the program's name, and ostrakon_volume,
-/// ostrakon_rid, ostrakon_boot and ostrakon_addr. If no pair names a plug, the plug is what the
-/// victim published with --fence-param, or else the victim's address. A host never asks an agent to
-/// switch off the host itself. If the victim was a process of the same host, or ran there before
-/// the last boot, the new leader waits until the victim's writes are over. agent:'ostrakon
-/// fence-kill' kills a process of this host, for demonstrations.
+/// ostrakon_rid, ostrakon_boot and ostrakon_addr. A plug is the name of a host at its power switch.
+/// The default plug is the victim's --fence-param, or else its address.
+///
+/// A mount never asks an agent to switch off its own host. If the victim was a process of the same
+/// host, or ran there before the last boot, the new leader waits until the victim's writes are
+/// over. agent:'ostrakon fence-kill' kills a process of this host, for demonstrations.
 ///
 /// script:PROGRAM [ARGS]: a program of your own. Exit code 0 means that the victim is off. The
 /// environment describes the victim: OSTRAKON_VICTIM_RID, _TERM, _ADDR, _IP, _HOST, _BOOT and
@@ -59,16 +60,16 @@ use crate::{clock, machine, offline};
 /// lease: time instead of a fence. While this mount leads, it writes only if it has read the device
 /// within --lease-ms. A new leader waits until the lease of the victim is over. This covers a
 /// crash, a cut network and a cut path to the disk. It does NOT cover a process or host that
-/// freezes between a look at the clock and a write, for longer than the lease, and then goes on. It
-/// does NOT cover a virtual machine that is paused, migrated or restored from a snapshot, because
-/// its clock stops too. Where these can happen, use an agent. A voter that has only a lease cannot
-/// take over from a leader that has none.
+/// freezes just before a write, and continues after the lease. It does NOT cover a virtual machine
+/// that is paused, migrated or restored from a snapshot, because its clock stops too. Where these
+/// can happen, use an agent. A voter with only a lease cannot take over from a leader without a
+/// lease.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file
     pub(super) device: PathBuf,
     /// Take part in elections, and serve at this address. All other hosts must reach this host by
-    /// it. Choose a port below 1024, because other users cannot take it
+    /// it. Choose a port below 512, because other users and the NFS client do not take these
     #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
     server_addr: Option<SocketAddr>,
     /// How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM, scsi or
@@ -103,26 +104,26 @@ pub(super) struct Args {
     /// Longest time of a write. An I/O that takes longer has failed. Must be the same on all hosts
     #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
     io_timeout_ms: u64,
-    /// Silence after which a peer counts as disconnected. With thousands of plain clients it is
-    /// longer for them. A leader that stands still for an eighth of this time and 1.2 s may be
-    /// fenced
+    /// Silence after which a peer counts as disconnected. Plain clients get more time if there are
+    /// thousands of them. A leader may be fenced if it stands still for 1.2 s plus an eighth of
+    /// this time
     #[arg(long, value_name = "MS", default_value_t = 3_000, value_parser = milliseconds(100))]
     silence_ms: u64,
-    /// How long a server waits for absent clients before it evicts them: at least --silence-ms and
-    /// one second, and 5 ms more for each client
+    /// How long a server waits for absent clients before it evicts them. It waits at least
+    /// --silence-ms plus 1 s, and adds 5 ms for each client
     #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = milliseconds(100))]
     recovery_ms: u64,
     /// Longest time to leave. Leaving can take long if clients stay, or if there are too few voters
     /// to elect a server. After this time the mount ends without an answer, and the next server
-    /// removes its record. A leader then has the same time once more to stop, or it may be fenced.
-    /// Choose less than the time after which your service manager kills a process
+    /// removes its record. A leader then has as long again to stop its server. If it needs longer,
+    /// it may be fenced. Choose less than the time after which your service manager kills a process
     #[arg(long, value_name = "MS", default_value_t = 25_000, value_parser = milliseconds(1))]
     unmount_timeout_ms: u64,
-    /// Run this command with the shell when this mount begins to serve. If the command fails, another
-    /// host takes over. After this command, another host serves only when --on-deposed has ended, when
-    /// this host was fenced, or when its lease has ended. Sets OSTRAKON_TERM, OSTRAKON_RID,
-    /// OSTRAKON_SERVER_RID, OSTRAKON_SERVER_ADDR, OSTRAKON_VOLUME and OSTRAKON_HOOK. Needs
-    /// --on-deposed, and with --fence lease also --watchdog
+    /// Run this command with the shell when this mount begins to serve. If the command fails,
+    /// another host takes over. The next leader waits until --on-deposed has ended, this host is
+    /// fenced, or its lease is over. Sets OSTRAKON_TERM, OSTRAKON_RID, OSTRAKON_SERVER_RID,
+    /// OSTRAKON_SERVER_ADDR, OSTRAKON_VOLUME and OSTRAKON_HOOK. Needs --on-deposed, and with
+    /// --fence lease also --watchdog
     #[arg(long, value_name = "COMMAND", requires = "server_addr")]
     on_elected: Option<String>,
     /// Run this command with the shell when this mount no longer leads. If the command fails, this
@@ -390,8 +391,9 @@ impl Args {
             );
         }
         let param = self.fence_param.unwrap_or_default();
-        // A dead process of this host is waited out instead: for W, and while an earlier boot has to be silent. That must not
-        // take longer than core waits, which would ask for it again and again.
+        // A dead process of this host is waited out instead: for W, and while an earlier boot has
+        // to be silent. That must not take longer than core waits, which would ask for it again and
+        // again.
         let outwait = Duration::from_millis(self.io_timeout_ms) + DEAD_AFTER_MIN.times(2);
         Ok(Some(VoterConfig {
             can_fence: !agents.is_empty() || self.fence.contains(&Fence::Scsi),
@@ -510,7 +512,8 @@ mod tests {
         assert_eq!(plan.config.write_time_max, Duration::from_millis(700));
     }
 
-    /// A client that never leaves must not keep a host until its service manager kills it: the next server would fence that host.
+    /// A client that never leaves must not keep a host until its service manager kills it: the next
+    /// server would fence that host.
     #[test]
     fn nobody_leaves_for_ever() {
         for (line, ms) in [("", 25_000), ("--unmount-timeout-ms 7", 7)] {

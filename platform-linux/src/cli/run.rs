@@ -15,14 +15,14 @@ use crate::program::{OnExit, ProgramOptions, StopSignal, find_program, namespace
 /// This command mounts the volume as a voter, like `ostrakon mount`, whose help explains --fence.
 /// When this host is elected, it first makes sure that earlier leaders write no more. Then it
 /// starts the server, runs --on-elected, and starts PROGRAM. When this host no longer leads, or
-/// leaves, PROGRAM gets --stop-signal. If PROGRAM takes too long, it gets SIGKILL. With --fence lease
-/// this happens before the lease ends. Then --on-deposed runs. If ostrakon itself dies, even by
-/// SIGKILL, PROGRAM is killed at once.
+/// leaves, PROGRAM gets --stop-signal. If PROGRAM takes too long, it gets SIGKILL. With --fence
+/// lease this happens before the lease ends. Then --on-deposed runs. If ostrakon itself dies, even
+/// by SIGKILL, PROGRAM is killed at once.
 ///
 /// PROGRAM runs in its own pid and mount namespaces. When it ends, every process that it started is
 /// killed, and every filesystem that it mounted is unmounted. This host stops cleanly only if
-/// PROGRAM ended in time and left no device in use and no address. Otherwise the next leader fences
-/// this host, or waits until its lease has ended.
+/// PROGRAM ended in time and left nothing behind: no device in use, and no IP address. Otherwise
+/// the next leader fences this host, or waits until its lease has ended.
 ///
 /// With --fence lease and no --watchdog, PROGRAM can neither open nor mount block devices, because
 /// the kernel could still write to them after the lease. If this user may not make namespaces,
@@ -40,7 +40,8 @@ use crate::program::{OnExit, ProgramOptions, StopSignal, find_program, namespace
 /// SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are passed on to PROGRAM.
 ///
 /// Exit code: with --on-exit leave it is the exit code of PROGRAM, if PROGRAM ended by itself and
-/// this host left cleanly. If a signal ended PROGRAM, it is 128 and the signal's number. Otherwise:
+/// this host left cleanly. If a signal ended PROGRAM, it is 128 plus the signal's number.
+/// Otherwise:
 #[derive(clap::Args, Debug)]
 #[group(skip)]
 pub(super) struct Args {
@@ -50,7 +51,7 @@ pub(super) struct Args {
     #[arg(long, value_enum, value_name = "POLICY", default_value = "resign")]
     on_exit: OnExit,
     /// How long PROGRAM may take to end when this host leaves on purpose. If another host is taking
-    /// over, PROGRAM has at most 2 s and --io-timeout-ms, because the new leader then fences this
+    /// over, PROGRAM has at most 2 s plus --io-timeout-ms, because the new leader then fences this
     /// host
     #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(0..=86_400_000))]
     stop_timeout_ms: u64,
