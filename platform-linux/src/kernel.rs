@@ -1,6 +1,7 @@
 //! System calls that rustix has only as `unsafe` functions, or not at all.
 //!
-//! No other file of this crate has `unsafe`. Each block says what must hold, and why it does.
+//! The only other `unsafe` of this crate is in `fence/reservation/generic.rs`. Each block says what
+//! must hold, and why it does.
 
 #![allow(unsafe_code)]
 
@@ -36,8 +37,8 @@ const SHUTDOWN_WITHOUT_LOG: u32 = 2;
 /// Sets a watchdog's time-out in seconds. Returns the time-out that the device chose.
 pub(crate) fn set_watchdog_timeout(device: &File, seconds: i32) -> io::Result<i32> {
     let mut value = seconds;
-    // SAFETY: WDIOC_SETTIMEOUT reads one int and writes one int back, which is what the opcode says and what an
-    // i32 is; a device that knows no such request answers with an error and touches nothing.
+    // SAFETY: WDIOC_SETTIMEOUT reads and writes one int, which is an i32. A device that knows no
+    // such request answers with an error and touches nothing.
     unsafe { ioctl(device, Updater::<SET_TIMEOUT, i32>::new(&mut value)) }?;
     Ok(value)
 }
@@ -51,27 +52,29 @@ pub(crate) fn watchdog_timeout(device: &File) -> io::Result<i32> {
 
 /// What a watchdog can do: the flags `WDIOF_*` of linux/watchdog.h.
 pub(crate) fn watchdog_options(device: &File) -> io::Result<u32> {
-    // SAFETY: WDIOC_GETSUPPORT writes one struct watchdog_info of 40 bytes, and any bytes are such numbers.
+    // SAFETY: WDIOC_GETSUPPORT writes one struct watchdog_info of 40 bytes, and every bit pattern
+    // is valid for it.
     let info = unsafe { ioctl(device, Getter::<GET_SUPPORT, [u32; 10]>::new()) }?;
     Ok(info[0])
 }
 
 /// Makes the kernel write its cache of a block device, and then drop it.
 pub(crate) fn flush_buffers(device: &OwnedFd) -> Result<(), Errno> {
-    // SAFETY: BLKFLSBUF takes no argument and writes nothing; what is no block device answers with an error.
+    // SAFETY: BLKFLSBUF takes no argument and writes nothing. Any other kind of file answers with
+    // an error.
     unsafe { ioctl(device, NoArg::<FLUSH_BUFFERS>::new()) }
 }
 
 /// Makes the filesystem that holds `file` drop what it has not written, and write nothing more.
 pub(crate) fn shut_down_filesystem(file: &File) -> io::Result<()> {
     let mut flags = SHUTDOWN_WITHOUT_LOG;
-    // SAFETY: FS_IOC_SHUTDOWN reads one u32 and writes nothing; a filesystem that knows no such request answers with
-    // an error.
+    // SAFETY: FS_IOC_SHUTDOWN reads one u32 and writes nothing; a filesystem that knows no such
+    // request answers with an error.
     Ok(unsafe { ioctl(file, Updater::<SHUTDOWN, u32>::new(&mut flags)) }?)
 }
 
-/// The order in which the threads of a mount run if they share a processor. A flood that keeps the loop
-/// busy must hold up neither the watchdog's feeding nor the disk.
+/// The order in which the threads of a mount run if they share a processor. A flood that keeps the
+/// loop busy must hold up neither the watchdog's feeding nor the disk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Priority {
     /// The loop.
@@ -82,32 +85,32 @@ pub(crate) enum Priority {
     Guard,
 }
 
-/// Makes this thread run before all ordinary ones, however many there are. Threads and processes that
-/// it starts are ordinary. Needs a privilege.
+/// Makes this thread run before all ordinary ones, however many there are. Threads and processes
+/// that it starts are ordinary. Needs a privilege.
 pub(crate) fn run_before_others(priority: Priority) -> io::Result<()> {
     let priority = libc::sched_param {
         sched_priority: priority as i32,
     };
     let policy = libc::SCHED_FIFO | libc::SCHED_RESET_ON_FORK;
-    // SAFETY: the call reads one sched_param, which lives until it returns. 0 is this thread. musl's own function
-    // does nothing, so that the system call is made directly.
+    // SAFETY: the call reads one sched_param, which lives until it returns. 0 is this thread.
+    // musl's own function does nothing, so that the system call is made directly.
     match unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
 }
 
-/// Keeps every page of this process in memory once it is there. Otherwise a user who fills the memory could
-/// make the kernel drop the program's code, and the process would wait for the root disk. `later` says whether
-/// this also holds for what the process allocates from now on.
+/// Keeps every page of this process in memory once it is there. Otherwise a user who fills the
+/// memory could make the kernel drop the program's code, and the process would wait for the root
+/// disk. `later` says whether this also holds for what the process allocates from now on.
 pub(crate) fn stay_in_memory(later: bool) -> io::Result<()> {
     let mut flags = MlockAllFlags::CURRENT | MlockAllFlags::ONFAULT;
     flags.set(MlockAllFlags::FUTURE, later);
     Ok(rustix::mm::mlockall(flags)?)
 }
 
-/// Writes the kernel's cache of a disk, and waits for that. Does not have the disk write its own cache: that
-/// takes as long as everybody's writes to the disk.
+/// Writes the kernel's cache of a disk, and waits for that. Does not flush the disk's own cache,
+/// because that would wait for the writes of all its users.
 pub(crate) fn write_out(disk: &OwnedFd) -> Result<(), Errno> {
     let all =
         libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
@@ -118,8 +121,8 @@ pub(crate) fn write_out(disk: &OwnedFd) -> Result<(), Errno> {
     }
 }
 
-/// Refuses io_uring to this thread, and to all that it starts from now on. The writes of io_uring outlive the
-/// process that asked for them, and the kernel tells nobody of those that wait for a path to the disk.
+/// Refuses io_uring to this thread, and to all that it starts from now on. Writes of io_uring can
+/// outlive their process. Nothing shows whether such a write still waits for a path to the disk.
 pub(crate) fn refuse_io_uring() -> io::Result<()> {
     let step = |code, jt, jf, k| libc::sock_filter {
         code: code as u16,
@@ -159,12 +162,13 @@ pub(crate) fn refuse_io_uring() -> io::Result<()> {
             _ => Err(io::Error::last_os_error()),
         };
     let refused = set().or_else(|_| {
-        // Without CAP_SYS_ADMIN, the kernel wants to know that nobody gains rights by this.
+        // Without CAP_SYS_ADMIN, the kernel accepts a filter only with `no_new_privs`.
         rustix::thread::set_no_new_privs(true)?;
         set()
     });
     if refused.is_ok() {
-        // The call below is not needed then. The filter of a sandbox may kill a process that makes it.
+        // The call below is not needed then. The filter of a sandbox may kill a process that makes
+        // it.
         return refused;
     }
     // SAFETY: without parameters the kernel reads and writes nothing.
@@ -180,7 +184,8 @@ pub(crate) fn unshare(namespaces: UnshareFlags) -> io::Result<()> {
         !namespaces.contains(UnshareFlags::FILES),
         "descriptors stay shared"
     );
-    // SAFETY: only an unshared table of descriptors could surprise other threads, and it is excluded above.
+    // SAFETY: only an unshared table of descriptors could surprise other threads, and it is
+    // excluded above.
     Ok(unsafe { rustix::thread::unshare_unsafe(namespaces) }?)
 }
 
@@ -195,11 +200,13 @@ pub(crate) fn kill_with_parent(command: &mut Command) -> &mut Command {
             _ => Err(Errno::SRCH.into()),
         }
     };
-    // SAFETY: between fork and exec only system calls are made, and nothing is allocated: both errors are numbers.
+    // SAFETY: between fork and exec only system calls are made, and nothing is allocated: both
+    // errors are numbers.
     unsafe { command.pre_exec(bind) }
 }
 
-/// Starts `command` in a session of its own. So it has no terminal into which it could type commands.
+/// Starts `command` in a session of its own. So it has no terminal into which it could type
+/// commands.
 pub(crate) fn in_own_session(command: &mut Command) -> &mut Command {
     let leave = || Ok(rustix::process::setsid().map(drop)?);
     // SAFETY: between fork and exec only a system call is made, and nothing is allocated.
@@ -217,12 +224,12 @@ struct MountAttributes {
 
 const MOUNT_ATTR_NODEV: u64 = 4;
 
-/// Lets nobody open a device below this mount, or on any mount below it. Needs Linux 5.12.
+/// Forbids opening devices on this mount and on all mounts below it. Needs Linux 5.12.
 pub(crate) fn forbid_devices(place: &CStr) -> io::Result<()> {
     set_mount(place, libc::AT_RECURSIVE, MOUNT_ATTR_NODEV, 0)
 }
 
-/// Allows the device of this mount, or devices in this one mount.
+/// Allows opening devices on this mount, but not on the mounts below it.
 pub(crate) fn allow_devices(place: &CStr) -> io::Result<()> {
     set_mount(place, 0, 0, MOUNT_ATTR_NODEV)
 }
@@ -269,8 +276,9 @@ struct Parts {
 const PR_SET_MM: i32 = 35;
 const PR_SET_MM_MAP: u64 = 14;
 
-/// Tells the kernel that this process has no arguments. Every user may read the arguments of a process, and holds a lock
-/// meanwhile that this process needs for each allocation. `ps` then shows the name alone.
+/// Tells the kernel that this process has no arguments. Any user may read the arguments of a
+/// process. The reader holds a lock that this process needs for each allocation. `ps` then shows
+/// the name alone.
 ///
 /// Must run before there are other threads.
 pub(crate) fn hide_arguments() -> io::Result<()> {
@@ -296,8 +304,8 @@ pub(crate) fn hide_arguments() -> io::Result<()> {
         executable: -1,
     };
     let size = size_of::<Parts>();
-    // SAFETY: the call reads the struct, which lives until it returns. It only changes what the kernel tells others: the
-    // end of the heap is the present one.
+    // SAFETY: the call reads the struct, which lives until it returns. It only changes what the
+    // kernel tells others: the end of the heap is the present one.
     match unsafe { libc::prctl(PR_SET_MM, PR_SET_MM_MAP, &raw const parts, size, 0) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),

@@ -11,16 +11,16 @@
 //!
 //! A fifth line names the supervisor of the program that runs while this mount leads
 //! ([`crate::program`]), by pid and start time. The supervisor holds a lock of its own, on
-//! `<rid>.supervisor`, which also shows in other pid namespaces. A mount is dead only when its supervisor is
-//! gone too, and with the supervisor the program.
+//! `<rid>.supervisor`, which also shows in other pid namespaces. A mount is dead only when its
+//! supervisor is gone too, and with the supervisor the program.
 //!
 //! A mount that left cleanly removes its file. So does a mount whose program left something behind,
 //! because the end of its process then proves nothing. The file of a mount that was killed stays as
 //! evidence.
 //!
-//! Whoever can write to the folder can claim that a mount is dead, and can make `fence-kill` kill
-//! processes. So every part of the path must belong to root or to this user, and nobody else may be
-//! able to write there.
+//! A user who can write to the folder can claim that a mount is dead, and can make `fence-kill`
+//! kill processes. So every part of the path must belong to root or to this user, and nobody else
+//! may be able to write there.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -174,8 +174,8 @@ impl RuntimeDir {
             .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     }
 
-    /// Whether [`confirm`](Self::confirm) was called for this leader since this host was booted. If the mount
-    /// was alive after all, and leads again, it has a higher term.
+    /// Whether [`confirm`](Self::confirm) was called for this leader since this host was booted. If
+    /// the mount was alive after all, and leads again, it has a higher term.
     pub fn is_confirmed(&self, volume: VolumeId, leader: Ballot) -> bool {
         let dir = self.volume_dir(volume);
         let term = || {
@@ -230,8 +230,8 @@ impl RuntimeDir {
 }
 
 impl MountLock {
-    /// Adds the supervisor, which is a child of the caller. From now on this mount is dead only when
-    /// the supervisor is gone too.
+    /// Adds the supervisor, which is a child of the caller. From now on this mount is dead only
+    /// when the supervisor is gone too.
     ///
     /// # Errors
     /// An error of the system, if the file cannot be written.
@@ -292,7 +292,7 @@ pub(crate) fn noted_process(path: &Path) -> Option<i32> {
     (!is_another && group_lives(process.pid)).then_some(process.pid)
 }
 
-/// Whether a process of this group has not ended. Nobody may have collected those that have.
+/// Whether a process of this group has not ended. Zombies count as ended.
 fn group_lives(group: i32) -> bool {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let mut pids = processes.filter_map(|process| process.file_name().to_str()?.parse().ok());
@@ -303,8 +303,8 @@ fn group_lives(group: i32) -> bool {
     })
 }
 
-/// Kills all processes of a group, and waits until they have ended. That can take for ever if one hangs in
-/// the kernel.
+/// Kills all processes of a group, and waits until they have ended. That can take for ever if one
+/// hangs in the kernel.
 pub(crate) fn end_group(group: u32) {
     while group_lives(group as i32) {
         let _ =
@@ -390,7 +390,7 @@ fn is_held(path: &Path) -> bool {
     let free = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared).is_ok();
     match File::open(path) {
         Ok(file) => !free(&file),
-        // The supervisor never got so far that it started the program.
+        // Without the file, the supervisor has never started the program.
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
 }
@@ -440,8 +440,8 @@ fn read_holders(file: &mut File) -> Option<(Holder, Option<Holder>)> {
     this_boot.then(|| (holder(pid, started, false), supervisor))
 }
 
-/// Whether a thread of the process still runs. A zombie has none. The last thread of a supervisor ends
-/// when everything in its namespace has ended.
+/// Whether a thread of the process still runs. A zombie has none. The last thread of a supervisor
+/// ends when everything in its namespace has ended.
 fn has_not_ended(process: &Holder) -> bool {
     let Some(pid) = Pid::from_raw(process.pid) else {
         return false;

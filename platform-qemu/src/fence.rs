@@ -41,8 +41,8 @@ impl Fencer {
     /// Starts a fence.
     pub(crate) fn begin(&mut self, now: Instant, request: &FenceRequest, control: &mut Control) {
         let victim = &request.victim;
-        // The victim is an earlier boot of this machine. The reset has ended it, and QEMU lets a disk
-        // finish first.
+        // The victim is an earlier boot of this machine. QEMU completes all disk requests before a
+        // reset.
         let own_past = self.host != HostId(0) && victim.host == self.host && victim.boot != self.boot;
         if own_past {
             info!("fence: {} was an earlier boot of this machine", victim.ballot);

@@ -69,8 +69,8 @@ extern "C" fn kernel_main(start_info: *const u8) -> ! {
     interrupts::start();
     let clock = Clock::calibrate();
     crate::log::set_clock(clock);
-    // SAFETY: the boot code passes on what the loader put there, and nothing has written to memory outside of the
-    // image, its stack included, since.
+    // SAFETY: the boot code passes on the loader's pointer. So far, only the image and its stack
+    // were written to.
     let line = unsafe { start_info::command_line(start_info) };
     exit(run(clock, line).unwrap_or_else(|why| why))
 }

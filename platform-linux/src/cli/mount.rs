@@ -40,7 +40,7 @@ const REMOUNT_PAUSE: Duration = Duration::from_secs(1);
 /// Longest time to open the volume, in I/O time-outs. It reads a few blocks, some of them twice.
 const OPEN_TIMEOUTS: u32 = 8;
 
-/// How often orders are checked before the mount's loop runs, which they would wake.
+/// How often orders are polled while the mount's loop does not run yet.
 const ORDER_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn run(args: &Args) -> Exit {
@@ -166,7 +166,7 @@ fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guard>) -> std:
     std::thread::Builder::new()
         .name("ostrakon-signal".to_owned())
         .spawn(move || {
-            // The mount may leave already, because its program has ended.
+            // Counts signals and not orders, because the end of the program may also give an order.
             let mut was_asked = false;
             for signal in signals.forever() {
                 match signal {

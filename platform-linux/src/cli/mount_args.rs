@@ -391,9 +391,9 @@ impl Args {
             );
         }
         let param = self.fence_param.unwrap_or_default();
-        // A dead process of this host is waited out instead: for W, and while an earlier boot has
-        // to be silent. That must not take longer than core waits, which would ask for it again and
-        // again.
+        // A victim on this host is not fenced: the fencer waits for W, and for the silence of an
+        // earlier boot. Core's time limit must cover that, or core would repeat the request for
+        // ever.
         let outwait = Duration::from_millis(self.io_timeout_ms) + DEAD_AFTER_MIN.times(2);
         Ok(Some(VoterConfig {
             can_fence: !agents.is_empty() || self.fence.contains(&Fence::Scsi),

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-/// How often a mount says that it is ready while the manager's queue is full, and the pause between.
+/// Tries to report readiness while the manager's queue is full, and the pause between two tries.
 const READY_TRIES: u32 = 500;
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
@@ -22,7 +22,8 @@ impl Notify {
         Self(std::env::var_os("NOTIFY_SOCKET").and_then(connect))
     }
 
-    /// Sends a text, and returns whether it was sent. Never waits: any user can fill the manager's queue.
+    /// Sends a text, and returns whether it was sent. Never waits: any user can fill the manager's
+    /// queue.
     pub(super) fn tell(&self, text: &str) -> bool {
         let full = |error: std::io::Error| error.kind() == ErrorKind::WouldBlock;
         !self

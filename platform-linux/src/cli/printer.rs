@@ -35,8 +35,8 @@ impl Printer {
         Self::to(std::io::stderr())
     }
 
-    /// Appends to a file. Only its owner can read a new one, because fence agents print passwords when they
-    /// fail.
+    /// Appends to a file. Only its owner can read a new one, because fence agents print passwords
+    /// when they fail.
     pub(super) fn file(path: &std::path::Path) -> std::io::Result<Self> {
         let mut options = std::fs::OpenOptions::new();
         Self::to(options.create(true).append(true).mode(0o600).open(path)?)
@@ -48,12 +48,12 @@ impl Printer {
         std::thread::Builder::new()
             .name("ostrakon-print".to_owned())
             .spawn(move || {
-                // A line is lost if the reader is gone or the disk is full. The mount goes on, and so do the lines, because
-                // the disk may have room again.
+                // A line is lost if the reader is gone or the disk is full. Later lines are still
+                // tried, because the disk may have room again.
                 let mut begins = "";
                 for line in waiting {
                     let written = write_all(&mut out, &format!("{begins}{line}\n"));
-                    // Half a line may stand there.
+                    // A failed write may have left half a line.
                     begins = if written.is_ok() { "" } else { "\n" };
                 }
                 let _ = finished.send(());
@@ -78,8 +78,7 @@ impl Printer {
     }
 }
 
-/// Writes a text, also to an output that does not block. A program that shares the output can make it
-/// so.
+/// Writes a whole text, even if a program that shares the output has made it non-blocking.
 fn write_all(out: &mut impl Write, text: &str) -> io::Result<()> {
     let mut rest = text.as_bytes();
     loop {
@@ -221,7 +220,7 @@ mod tests {
         }
     }
 
-    /// An output that is full each second time, and else takes one byte.
+    /// An output that alternates between being full and taking one byte.
     struct Full(Vec<u8>, bool);
 
     impl Write for Full {

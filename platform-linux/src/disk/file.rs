@@ -29,8 +29,8 @@ pub enum Access {
 pub enum Hold {
     /// By a mount, among any number of others.
     Shared,
-    /// By a tool that rewrites it. No mount on this host may hold it meanwhile. udev has a hold for a
-    /// moment after a writer has closed the device, so a tool waits for up to 2 s.
+    /// By a tool that rewrites it. No mount on this host may hold it meanwhile. udev holds the
+    /// device briefly after a writer has closed it, so a tool waits for up to 2 s.
     Alone,
 }
 
@@ -313,8 +313,8 @@ impl DeviceFile {
     }
 }
 
-/// Reads, and finds out what `EIO` means. Virtual disks and RAIDs report a bad block like a disk that is gone. So a
-/// block is bad if it fails again after another one could be read.
+/// Reads, and finds out what `EIO` means. Virtual disks and RAIDs report a bad block like a disk
+/// that is gone. So a block is bad if it fails again after another one could be read.
 fn read_and_judge(
     first: BlockNo,
     bytes: &mut [u8],

@@ -15,8 +15,8 @@ use super::{AlignedBuffer, BlockIo, IoError};
 /// would only change their order.
 const WORKERS: usize = 4;
 
-/// Hung threads that are replaced by new ones. After that, requests wait in the queue, time out
-/// there and are never begun.
+/// The most hung threads that are replaced. After that, requests wait in the queue, time out there
+/// and are never begun.
 const STUCK_MAX: usize = 16;
 
 /// Buffers kept for the next request. Others go back to the system. The loop asks for one in each

@@ -102,7 +102,8 @@ impl FenceAgent {
     /// always means this program.
     ///
     /// # Errors
-    /// Passwords, a plug, and options with which the agent would not read who the victim is.
+    /// If the line has a password or a plug. Also if it has options, because a `fence_` agent then
+    /// does not read the victim from stdin.
     pub fn parse(command_line: &str) -> Result<Self, String> {
         let mut words = command_line.split_whitespace().map(str::to_owned);
         let first = words.next().unwrap_or_default();
@@ -278,8 +279,8 @@ impl FenceAgent {
     }
 }
 
-/// Removes the values of the parameters from an agent's message. Agents repeat a parameter that they do not know, and that
-/// may be the password of another agent.
+/// Removes the values of the parameters from an agent's message. Agents repeat a parameter that
+/// they do not know, and that may be the password of another agent.
 fn without_values(mut said: String, input: &str) -> String {
     for line in input.lines() {
         if let Some((key, _)) = line.split_once('=') {

@@ -1,5 +1,5 @@
-//! The failures of a leader that each way of silencing covers. `--help`, the event at the start of
-//! a mount and the documents are made from this table.
+//! The failures of a leader that each way of silencing covers. `--help` and the event at the start
+//! of a mount are made from this table.
 
 use std::fmt;
 
@@ -125,7 +125,8 @@ impl Silencing {
             };
         }
         if self.scsi {
-            // The device itself refuses late writes, and no agent is needed. It knows initiators, and not hosts.
+            // The device itself refuses late writes, and no agent is needed. It knows initiators,
+            // and not hosts.
             return Survives::If(
                 "each host, and each copy of a virtual machine, has an initiator name of its own",
             );

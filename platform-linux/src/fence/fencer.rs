@@ -315,8 +315,8 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     Tried::done(How::DeadProcess)
 }
 
-/// Silences an earlier boot of this host. If the device knows it as another registrant, bars it.
-/// Otherwise waits until it is known to be silent.
+/// Silences an earlier boot of this host. Bars it if its key is still registered. Otherwise waits
+/// until it is known to be silent.
 fn outwait(means: &Means, victim: &LogEntry) -> Tried {
     if means.reservation.is_some() {
         let barred = bar(means, victim);

@@ -6,8 +6,8 @@
 //! line that matches counts. Two hosts cannot have the same plug. Empty lines and lines that begin
 //! with `#` are skipped.
 //!
-//! The pairs of `*` apply to every victim, unless its own line has the same key. They are enough
-//! for a victim without a line only if it published its plug, or if no host has a line.
+//! The pairs of `*` apply to every victim, unless its own line has the same key. A victim needs its
+//! own line, unless it published its plug or the map has only `*`.
 //!
 //! The file contains passwords, and decides what runs as root. So it must belong to root or to this
 //! user, and nobody else may read or write it.
@@ -153,7 +153,7 @@ fn parse(line: &str) -> Result<(Who, Pairs), String> {
     Ok((who, pairs))
 }
 
-/// Whether an agent would find two hosts in the same place.
+/// Whether the lines of two different hosts name the same target.
 fn collide((one, one_pairs): &(Who, Pairs), (other, other_pairs): &(Who, Pairs)) -> bool {
     let (Who::Host(one), Who::Host(other)) = (one, other) else {
         return false;

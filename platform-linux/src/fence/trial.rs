@@ -1,7 +1,7 @@
 //! A trial of the fence agents when a mount starts: each is asked for the status of this host.
 //!
-//! Other hosts use the same map. If an agent fails for this host, or says that this host is off,
-//! they could not fence it, or would switch off another host.
+//! Other hosts use the same map. If an agent fails here, they cannot fence this host. If it says
+//! that this host is off, they would switch off the wrong host.
 
 use std::sync::{Arc, mpsc};
 

@@ -43,7 +43,7 @@ const BATCHES_MAX: usize = 8;
 /// supervisor goes on alone.
 const KILLED_TIME: Duration = Duration::from_secs(1);
 
-/// Pause before a sign of life is sent again that did not get through.
+/// Pause before a failed sign of life is sent again.
 const BEAT_RETRY: Duration = Duration::from_millis(10);
 
 /// The longest wait. It keeps distant deadlines from overflowing the system's time-out.
@@ -194,8 +194,8 @@ impl<S: Service> Host<S> {
         let hooks =
             Hooks::start(hooks, environment.clone(), hooked, Arc::clone(&wake)).map_err(StartError)?;
         let config = Config {
-            // The program has its own time to stop, and its last write has W. The rest is for hooks,
-            // and for the end of killed processes.
+            // The program has its own time to stop, and its last write has W. The rest is for
+            // hooks, and for the end of killed processes.
             step_down_time: config.step_down_time
                 + program.as_ref().map_or(Duration::ZERO, |program| {
                     program.stop_time() + config.write_time_max
@@ -333,7 +333,7 @@ impl<F: FnMut(HostEvent)> Platform for Driver<'_, F> {
         remains
     }
 
-    /// A host without a right acts as leader until nothing that it ran is left.
+    /// After the right has ended, the guard keeps the old deadline until all duties have ended.
     fn guard(&mut self, until: Option<Instant>) {
         let system = &mut *self.system;
         let Some(guard) = &system.guard else { return };
@@ -374,8 +374,8 @@ impl<F: FnMut(HostEvent)> Platform for Driver<'_, F> {
             self.system.ended,
             Some(Unmounted::Forced | Unmounted::NotSteppedDown)
         ) {
-            // This process is about to end. The reporter then proves it on the open connections, and the
-            // next leader comes sooner.
+            // This process is about to end. The reporter then sends the proof of death on the open
+            // connections, and the next leader comes sooner.
             return Ok(());
         }
         let begun = self.system.net.request(request);

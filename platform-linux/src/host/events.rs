@@ -37,11 +37,11 @@ pub enum Notice {
     },
     /// Something else on this host uses the block device. The text is a warning.
     DeviceInUse(String),
-    /// A disk may lose, with its power, data that other hosts have read (assumption A2).
+    /// In a power cut, a disk may lose data that other hosts have read (assumption A2).
     VolatileCache(String),
     /// The fence map does not say how to fence this host. The text names the line to add.
     NotInMap(String),
-    /// A fence agent fails for this host, or finds another one. The text says why.
+    /// A fence agent fails for this host, or says that it is off. The text says why.
     NotFenceable(String),
     /// A disk request failed. Reported once for each kind of failure in a row.
     DiskError {
@@ -56,8 +56,8 @@ pub enum Notice {
     Silencing(Silencing),
     /// A fence request was answered.
     Fence(FenceReport),
-    /// This host leads, but starts nothing for this time: the storage may still carry out a last write
-    /// of a fenced leader.
+    /// This host leads, but starts nothing for this time: the storage may still carry out a last
+    /// write of a fenced leader.
     Settling(Duration),
     /// A command of --on-elected, --on-deposed or --on-connected has ended.
     Hook(HookReport),

@@ -1,12 +1,12 @@
 //! The guard of a lease: a thread that ends this process before it acts after its lease.
 //!
-//! - A round of the loop may only take as long as the lease at its beginning. If a round takes
+//! - A round of the loop must end within the lease that held when the round began. If a round takes
 //!   longer, the guard aborts the process, because the next write would be too late.
 //! - If the kernel still has a write of the leader after W, the guard aborts the process. Others
 //!   believe that the write is over (A3), and only a watchdog's reset can stop it.
 //! - The guard feeds the watchdog, if there is one. It does so while this host does not act as
-//!   leader, or acts within its lease. Otherwise the watchdog resets the host. The longest time until
-//!   that is the *linger*, for which other hosts wait too.
+//!   leader, or acts within its lease. Otherwise the watchdog resets the host. The longest time
+//!   until that is the *linger*, for which other hosts wait too.
 //!
 //! A loop that waits for input decides nothing, so it may wait for any time.
 
@@ -106,8 +106,8 @@ impl Guard {
         started.map(|_| guard)
     }
 
-    /// Stops the watchdog if this host does not act as leader, and nothing that it ran or wrote as
-    /// leader is left.
+    /// Stops the watchdog, unless this host acts as leader, or a program or write of its leadership
+    /// is left.
     pub fn release_watchdog(&self) {
         if let (Some(mut watchdog), true) = (self.shared.watchdog(), self.is_quiet()) {
             watchdog.disarm();
@@ -117,7 +117,8 @@ impl Guard {
     /// Call this when the loop begins a round.
     pub fn begin_round(&self) {
         let until = self.shared.acting_until.load(Ordering::SeqCst);
-        // Without a right nothing is written that could be late. What still runs is stopped meanwhile.
+        // Without a right, the round issues no write that could be late. It only stops what still
+        // runs.
         let has_right = clock::now() < Instant(until);
         let until = if has_right { until } else { Instant::NEVER.0 };
         self.shared.round_until.store(until, Ordering::SeqCst);

@@ -179,9 +179,9 @@ fn run_noted(job: Job, hooked: Option<&Path>) -> Option<String> {
     program::unmount(hooked, command).or_else(program::write_out_disks)
 }
 
-/// Runs a command line with the shell, and returns its error. The file `note` names the process
-/// before the command begins. A command that `undoes` another one also runs without a note, for example if the disk
-/// is full. If this process is killed then, it runs a second time.
+/// Runs a command line with the shell, and returns its error. The pid is written to the file `note`
+/// before the command begins. If that fails, for example on a full disk, only a command that
+/// `undoes` another one runs. A later mount may then run it a second time.
 pub(crate) fn run(
     command: &str,
     environment: impl IntoIterator<Item = (&'static str, String)>,
@@ -198,7 +198,7 @@ pub(crate) fn run(
             .envs(environment)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            // So that all of it can be ended if it fails.
+            // If the command fails, its whole process group is killed.
             .process_group(0)
             .spawn()?;
         let noted = note.map_or(Ok(()), |note| runtime::note_process(note, shell.id()));
@@ -207,7 +207,7 @@ pub(crate) fn run(
         let told = word.map_or(Ok(()), |mut word| word.write_all(b"begin\n"));
         let status = shell.wait()?;
         if !status.success() {
-            // Until this has ended, the hook has not, and this host does not stop cleanly.
+            // The hook counts as running until its group is gone. This delays the clean stop.
             runtime::end_group(shell.id());
         }
         noted.and(told).map(|()| status)

@@ -1,6 +1,6 @@
 //! The host: a loop that polls a mount and carries out its requests.
 //!
-//! - [`Host`]: the loop. It calls core's `Mount` in the prescribed order.
+//! - [`Host`]: the loop. It drives core's `Mount` through the trait `Platform`.
 //! - [`Orders`]: orders of other threads, such as those for signals.
 //! - [`HostEvent`]: events of the host.
 //! - [`Hooks`]: commands that run when something happens to the mount.

@@ -104,8 +104,7 @@ impl Watchdog {
     /// Starts the watchdog with the longest time-out that fits into the lease.
     ///
     /// # Errors
-    /// If there is no watchdog, or its time-out is too long. It does not run then. Also if a reset is
-    /// due.
+    /// If there is no watchdog, if its time-out is too long, or if a reset is due.
     pub fn start(
         path: &Path,
         runtime: &RuntimeDir,
@@ -231,7 +230,7 @@ impl ResetNote {
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| WatchdogError::Open(watchdog.to_owned(), Errno::BUSY.into()))?;
         let mut text = String::new();
-        // What cannot be read comes from no earlier leader.
+        // An unreadable note is not from an earlier leader.
         let _ = file.read_to_string(&mut text);
         let boot = machine::boot_id().to_string();
         if text.strip_prefix(DUE) == Some(&boot) {

@@ -12,9 +12,9 @@ use ostrakon_core::platform::net::Closed;
 /// so one message is enough. More saves system calls.
 pub(super) const INPUT_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
 
-/// The most output for a peer that does not read. No input is accepted above [`MESSAGE_BYTES_MAX`]
-/// of output, so only messages that are not answers can exceed that. A peer that lets them grow
-/// this far is dead.
+/// The most output for a peer that does not read. Input pauses while more than
+/// [`MESSAGE_BYTES_MAX`] of output waits, so answers cannot pile up. If other messages reach this
+/// limit, the peer counts as dead.
 const OUTPUT_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
 
 /// The most input that is discarded when a connection is closed. Closing a socket with unread input
@@ -190,7 +190,7 @@ impl Conn {
         }
     }
 
-    /// Says that nothing follows, after a last attempt to send its output.
+    /// Tries once more to send the output, and then shuts the connection down.
     pub(super) fn finish(&mut self, scratch: &mut [u8]) {
         self.flush();
         if self.connecting || self.broken {

@@ -1,16 +1,16 @@
 //! Accepted connections that wait until core has room for them.
 //!
-//! Different sources take turns. If the lobby is full, the newest connection of the source with the
-//! most is closed, and of several such sources one at random. So a flood fills only its own queue, and
-//! a flood from many sources does not keep a client out for good.
+//! Different sources take turns. If the lobby is full, the source with the most connections loses
+//! its newest one. A tie is decided at random. So a flood fills only its own queue, and a flood
+//! from many sources does not keep a client out for good.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::ops::Bound;
 
-/// An IPv4 address, or the first 48 bits of an IPv6 address, because one customer of a provider may own
-/// all addresses behind them.
+/// An IPv4 address, or the first 48 bits of an IPv6 address, because one customer of a provider may
+/// own all addresses behind them.
 type Source = u64;
 
 fn source(addr: IpAddr) -> Source {

@@ -305,8 +305,8 @@ fn connections_leave_some_files_to_the_process() {
     bench.expect("accept Some(ConnId(1))");
 }
 
-/// A member may send as much as it likes, on many connections. The disk must not wait for all of it, and no connection for
-/// ever.
+/// A member may send as much as it likes, on many connections. The disk and every connection must
+/// still get their turns.
 #[test]
 fn a_turn_takes_a_bounded_part_of_a_flood_and_each_connection_has_its_turn() {
     const PEERS: u32 = 300;

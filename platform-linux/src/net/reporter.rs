@@ -2,8 +2,8 @@
 //!
 //! A connection that breaks proves no death, because others can forge packets. So a second process,
 //! the *reporter*, also holds the connections to the voters, each with its [`ProofOfDeath`]. It
-//! sleeps until the system closes the last file of the mount's process. A stopped process keeps its
-//! files. Then it sends the proofs, and ends.
+//! sleeps until the system closes the last file of the mount's process. Then it sends the proofs,
+//! and ends. A process that is only stopped keeps its files, so no proof is sent.
 //!
 //! If the reporter is killed, the voters have to wait until the leader's silence shows its death.
 
@@ -39,7 +39,7 @@ struct Reporter {
     orders: OwnedFd,
 }
 
-/// Lets the reporter speak for this connection when this process has died.
+/// Gives the reporter this connection, and the proof to send when this process dies.
 ///
 /// # Errors
 /// An error of the system. The peer then gets no proof.
@@ -105,8 +105,8 @@ pub fn report() -> u8 {
     0
 }
 
-/// Whether the mount has not closed this connection. The peer may never acknowledge the end, and so
-/// keep the socket.
+/// Whether the mount still uses this connection. A closed socket stays if the peer never
+/// acknowledges the close.
 fn is_open(conn: impl AsFd) -> bool {
     rustix::net::send(conn, &[], NO_WAIT).is_ok()
 }

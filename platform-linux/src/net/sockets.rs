@@ -33,11 +33,11 @@ const LOBBY_ROOM: usize = 2_048;
 /// Connections accepted in one turn. A flood must not delay the connections that core serves.
 const ACCEPTS_PER_TURN: usize = 64;
 
-/// Input after which a turn ends. The disk and the deadlines wait meanwhile, and a member may send as
-/// much as it likes, on many connections.
+/// Input after which a turn ends. The disk and the deadlines wait meanwhile, and a member may send
+/// as much as it likes, on many connections.
 const TURN_BYTES: usize = 1 << 20;
 
-/// Files that connections leave to this process: for hooks, fence agents and the program.
+/// File descriptors that are reserved for hooks, fence agents and the program.
 const FILES_KEPT: usize = 128;
 
 /// Pause of the listener when the host has no file descriptors left.
@@ -241,8 +241,8 @@ impl Net {
     fn lose(&mut self, id: ConnId) {
         if let Some(conn) = self.conns.remove(&id) {
             self.end(conn);
-            // A connection that still exists has no news of its end in the queue, so that queue is
-            // not searched. It can be long when thousands of connections end at once.
+            // An open connection cannot be in the queue of closed ones, so that queue is not
+            // searched. The queue can be long when thousands of connections end at once.
             self.forget_work(id);
             self.closed.push(id);
         }
@@ -399,7 +399,7 @@ impl Net {
         let Some(id) = sink.accept(now) else {
             return;
         };
-        // The id that core chose may be that of a connection whose end it heard in this turn.
+        // Core may reuse the id of a connection that was closed in this turn.
         match self.add(id, stream, false) {
             Ok(()) => self.looks.push(id),
             Err(_) => self.closed.push(id),

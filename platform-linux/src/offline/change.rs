@@ -89,7 +89,8 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
     check(&volume)?;
     let before = *volume.state();
     let mut view = *volume.view();
-    // Another host may make another change at this moment. With the same number, neither copy would be believed.
+    // Another host may make another change at this moment. With the same number, neither copy would
+    // be believed.
     view.state.seq += u64::from(u32::from_ne_bytes(entropy::bytes()) >> 8);
     let mut ours = view.state;
     ours.seq += 1;
@@ -120,7 +121,7 @@ fn check(volume: &Volume) -> Result<(), ChangeError> {
         return Err(ChangeError::EntryLive(ballot));
     }
     let damaged = region.damaged().count();
-    // A sealed leader is in so many blocks that this many may be lost (rule R4).
+    // A seal survives the loss of this many blocks (rule R4).
     if damaged > TORN_MAX {
         let what = format!("{damaged} blocks of the quorum region are damaged, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what));

@@ -57,7 +57,7 @@ pub fn erase(device: &DeviceFile) -> Result<(), IoError> {
     Ok(())
 }
 
-/// The blocks at both ends. Of an image, the last, partial block does not count.
+/// The blocks at both ends. A partial block at the end of an image does not count.
 fn ends(device: &DeviceFile) -> Result<[Range<u64>; 2], IoError> {
     let blocks = device.size()? / BLOCK_BYTES as u64;
     let first = END_BLOCKS.min(blocks);

@@ -3,7 +3,7 @@
 //! - [`Volume`]: a device with a volume. Reads block until the device answers.
 //! - [`content`]: whether a device is empty.
 //! - [`format`](mod@format): creates a volume.
-//! - [`change`]: changes the number of votes, or the key.
+//! - [`change`]: changes the number of votes.
 
 pub mod change;
 pub mod content;

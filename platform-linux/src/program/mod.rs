@@ -1,25 +1,26 @@
 //! Runs a program on this host while its mount leads, and only then.
 //!
-//! A *supervisor* stands between the mount and the program. It is a small process that lives as long as
-//! one run of the program:
+//! A *supervisor* stands between the mount and the program. It is a small process that lives as
+//! long as one run of the program:
 //!
 //! ```text
 //! ostrakon run ── supervisor ── PROGRAM (its own process group) ── processes that it starts
 //! ```
 //!
-//! - The supervisor is the first process of a pid and a mount namespace. When it ends, the kernel kills
-//!   all processes in there, and unmounts what was mounted there. Then the mount sees the end of the
-//!   supervisor.
-//! - The supervisor ends the program in time by its own clock, even if the mount's process is frozen.
+//! - The supervisor is the first process of a pid and a mount namespace. When it ends, the kernel
+//!   kills all processes in there, and unmounts what was mounted there. Only after that does the
+//!   mount see that the supervisor has ended.
+//! - The supervisor ends the program in time by its own clock, even if the mount's process is
+//!   frozen.
 //! - When the mount's process dies, the kernel kills the supervisor.
-//! - The lock file of the mount names the supervisor ([`crate::runtime`]). A mount counts as dead only
-//!   when both are dead.
-//! - The program inherits no open file, and so not the lock. It also inherits no variable that is
-//!   meant for ostrakon.
+//! - The lock file of the mount names the supervisor ([`crate::runtime`]). A mount counts as dead
+//!   only when both are dead.
+//! - The program inherits no open file, so it does not hold the lock. It also inherits no variable
+//!   that is meant for ostrakon.
 //!
 //! If a user may not make namespaces, the program runs without them. The supervisor then adopts
-//! orphans, and kills its children until none is left. It does not check filesystems. If the supervisor
-//! is killed, processes of the program may outlive it.
+//! orphans, and kills its children until none is left. It does not check filesystems. If the
+//! supervisor is killed, processes of the program may outlive it.
 //!
 //! - [`Runner`]: the mount's side.
 //! - `supervisor`: the supervisor's side.
@@ -46,15 +47,15 @@ pub use remains::{refresh_disks, unmount, write_out_disks};
 pub use runner::{End, Limit, Runner, RunnerEvent, Wants};
 pub use wire::Ending;
 
-/// First argument of a process that is a supervisor. Then follow its lock, whether block devices are
-/// allowed, the signal that ends the program, and the program. People do not use this.
+/// First argument of a process that is a supervisor. The next arguments are its lock file, whether
+/// block devices are allowed, the stop signal, and the program. People do not use this.
 pub const SUPERVISOR_ARGUMENT: &str = "__supervise";
 
 /// Argument of a supervisor whose program may use block devices.
 const WITH_BLOCK_DEVICES: &str = "block-devices";
 
-/// Variables of the service manager for ostrakon. Programs and hooks do not inherit them, nor
-/// `OSTRAKON_*`, where a service keeps its arguments.
+/// Variables of the service manager for ostrakon. Programs and hooks do not inherit them.
+/// `OSTRAKON_*` is removed too, because a service keeps its arguments there.
 const OWN_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
 /// What to do when the program ends by itself.
@@ -76,7 +77,7 @@ pub enum StopSignal {
     Term,
     /// For PostgreSQL: clients are disconnected, and nothing is lost
     Int,
-    /// For programs that only then end in order
+    /// For programs that shut down cleanly only on SIGQUIT
     Quit,
 }
 
@@ -99,7 +100,7 @@ pub struct ProgramOptions {
     pub on_exit: OnExit,
     /// How long the program may take to end when this host leaves on purpose.
     pub stop_time: Duration,
-    /// By what it is asked to end.
+    /// The signal that asks the program to end.
     pub stop_signal: StopSignal,
     /// Path of the device, for the program's environment.
     pub device: PathBuf,

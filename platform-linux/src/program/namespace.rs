@@ -20,8 +20,9 @@ pub(super) type Device = (u32, u32);
 /// allowed.
 const HARMLESS: [&str; 7] = ["full", "null", "ptmx", "random", "tty", "urandom", "zero"];
 
-/// Filesystems on block devices that have a number of their own, and name the device as their
-/// source. Only root can mount them. Any user can mount others, such as tmpfs, with any source.
+/// Filesystems whose device number is not that of their disk, so the source in the mount table
+/// names the disk. The source of other types is not trusted: any user can mount a tmpfs with any
+/// source.
 const NUMBERED: [&str; 2] = ["btrfs", "bcachefs"];
 
 /// Capabilities to mount a filesystem, and to create a node for a block device.
@@ -31,7 +32,7 @@ const TO_MOUNT: [CapabilitySet; 2] = [CapabilitySet::SYS_ADMIN, CapabilitySet::M
 /// only the first.
 ///
 /// # Errors
-/// An error that does not say that this user, or this system, may not do so.
+/// Any error other than a missing permission or feature.
 pub fn are_granted() -> io::Result<bool> {
     let try_all = || -> io::Result<()> {
         kernel::unshare(UnshareFlags::NEWPID)?;
@@ -42,7 +43,7 @@ pub fn are_granted() -> io::Result<bool> {
     match tried.expect("it does not panic") {
         Ok(()) => Ok(true),
         Err(error) => match error.kind() {
-            // The last two: in a chroot, and where there may be no further namespace.
+            // `InvalidInput` comes in a chroot, and `StorageFull` at the limit of namespaces.
             io::ErrorKind::PermissionDenied
             | io::ErrorKind::Unsupported
             | io::ErrorKind::InvalidInput
@@ -81,7 +82,7 @@ fn hide_block_devices() -> io::Result<()> {
         MountFlags::BIND | MountFlags::NODEV | MountFlags::NOSUID,
         "",
     )?;
-    // A container may have a disk as a mount of its own, anywhere. Linux before 5.12 cannot do this.
+    // A container may have a disk bind-mounted outside `/dev`. This call needs Linux 5.12.
     if kernel::forbid_devices(c"/").is_ok() {
         for name in HARMLESS.iter().chain(&["pts"]) {
             // Fails if it is not there.
@@ -201,13 +202,13 @@ fn mounted_in(process: &Path) -> BTreeSet<Device> {
 /// Devices that are mounted in any mount namespace of a process that this process can see.
 ///
 /// Leaves out processes in other user namespaces. Any user can make these, and fill their mount
-/// tables. Nobody can mount a block device there, only go on using one that was mounted before.
+/// tables. They can inherit the mount of a block device, but cannot make one.
 pub(super) fn mounted_anywhere() -> BTreeSet<Device> {
     let (mut namespaces, mut devices) = (BTreeSet::new(), BTreeSet::new());
     let user = fs::read_link("/proc/self/ns/user").ok();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let namespace = |kind| fs::read_link(process.path().join("ns").join(kind)).ok();
-        // A process without a namespace has ended. Other entries are no processes.
+        // A process without a namespace has ended. Some entries are not processes.
         if namespace("user") == user && namespace("mnt").is_some_and(|link| namespaces.insert(link)) {
             devices.extend(mounted_in(&process.path()));
         }

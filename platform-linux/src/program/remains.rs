@@ -36,7 +36,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(5);
 /// How often flushes are checked for their end.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The latest flush of each disk. While it goes on, the disk gets no other. So a disk that hangs
+/// The latest flush of each disk. A disk has at most one flush under way. So a disk that hangs
 /// holds only one thread, however often it is tried.
 static FLUSHES: Mutex<BTreeMap<PathBuf, JoinHandle<()>>> = Mutex::new(BTreeMap::new());
 
@@ -96,8 +96,8 @@ pub(super) fn held(devices: &BTreeSet<Device>) -> Option<String> {
 /// has unmounted, but that is still in use. A container may keep it mounted, and so may any user
 /// whose mount namespace is a copy of the host's.
 ///
-/// The file `hooked` exists until the command has succeeded. Then a second file keeps the devices for
-/// a later mount, because the command would fail if it ran again.
+/// The file `hooked` exists until the command has succeeded. A second file then lists the unmounted
+/// devices. So a later mount can check them without running the command again, which would fail.
 pub fn unmount(hooked: Option<&Path>, command: impl FnOnce() -> Option<String>) -> Option<String> {
     let before = namespace::mounted_here();
     if let Some(error) = command() {
@@ -129,8 +129,8 @@ fn open(path: &Path, more: OFlags) -> Result<OwnedFd, Errno> {
     rustix::fs::open(path, flags, Mode::empty())
 }
 
-/// Path of a device. `None` if the device is gone. In a container, the device may have another name than
-/// the kernel's, also in a subfolder.
+/// Path of a device. `None` if the device is gone. In a container, the device may have another name
+/// than the kernel's, also in a subfolder.
 pub(super) fn name(device: Device) -> Option<PathBuf> {
     let (major, minor) = device;
     let told = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
@@ -151,7 +151,7 @@ fn is_node(path: &Path, device: Device) -> bool {
     found.is_some_and(|node| numbers(node.rdev()) == device)
 }
 
-/// Looks for the device in a folder and below. Not where every user can make folders, nor behind links.
+/// Looks for the device in a folder and below. Skips world-writable folders and links to folders.
 fn find_node(folder: &Path, device: Device) -> Option<PathBuf> {
     let mut entries = fs::read_dir(folder).ok()?.flatten();
     entries.find_map(|entry| {
@@ -170,7 +170,8 @@ fn numbers(device: u64) -> Device {
 
 /// Makes the kernel drop its cache of all disks. A new program then reads what earlier leaders
 /// wrote. The kernel drops the cache when the last process closes a disk, but a monitor may always
-/// have it open. A disk that takes too long is one to which this host writes, and not the one that another leader wrote.
+/// have it open. A flush that takes too long is ignored: this host writes to that disk, so it is
+/// not the disk of another leader.
 pub fn refresh_disks() {
     flush_all(Instant::now() + REFRESH_TIME);
 }
@@ -201,8 +202,8 @@ fn flush_all(deadline: Instant) -> Option<String> {
     }
 }
 
-/// Whether the flush that `begun` has for this disk is over. Without one, tries to begin it. That
-/// fails while an earlier flush goes on, or while the system grants no thread.
+/// Starts a flush of this disk unless `begun` lists it, and returns whether that flush is over. The
+/// start is put off while an earlier flush runs, or while the system grants no thread.
 fn is_flushed(disk: &Path, begun: &mut BTreeSet<PathBuf>) -> bool {
     let mut flushes = FLUSHES.lock().expect("no holder panics");
     if flushes.get(disk).is_some_and(|flush| !flush.is_finished()) {
@@ -251,7 +252,8 @@ fn flush(disk: &Path) {
     let _ = flushed;
 }
 
-// The kernel's format for interfaces and addresses: linux/netlink.h, linux/rtnetlink.h, linux/if_addr.h.
+// The kernel's format for interfaces and addresses: linux/netlink.h, linux/rtnetlink.h,
+// linux/if_addr.h.
 
 const GET_LINK: u16 = 18;
 const GET_ADDRESS: u16 = 22;
@@ -280,7 +282,7 @@ const PERMANENT: u32 = 0x80;
 /// addresses from router advertisements.
 const MANAGES_TEMPORARY: u32 = 0x100;
 
-/// Flag of an address whose network the kernel adds no route for.
+/// Flag: the kernel adds no route for the network of this address.
 const NO_PREFIX_ROUTE: u32 = 0x200;
 
 /// Value of `PROTOCOL`: the address is from a router advertisement.
@@ -319,8 +321,9 @@ fn dump(kind: u16, mut take: impl FnMut(&[u8])) -> io::Result<()> {
     }
 }
 
-/// The interface and the address, if the address is permanent and global. Addresses from router
-/// advertisements do not count, because any host of the network can send these.
+/// The interface, the address, and whether it can count as left behind. Only permanent, global
+/// addresses count. Addresses from router advertisements do not count, because any host of the
+/// network can send these.
 fn host_address(message: &[u8]) -> Option<((u32, IpAddr), bool)> {
     let (&flags, &scope) = (message.get(2)?, message.get(3)?);
     let (mut flags, mut protocol, mut found) = (u32::from(flags), None, None);
@@ -337,7 +340,7 @@ fn host_address(message: &[u8]) -> Option<((u32, IpAddr), bool)> {
         }
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
-    // NetworkManager says nothing else about an address from an advertisement.
+    // This flag is the only sign that NetworkManager made the address from an advertisement.
     let managed = flags & NO_PREFIX_ROUTE != 0 && found.is_some_and(|found| found.is_ipv6());
     let advertised = managed || flags & MANAGES_TEMPORARY != 0 || protocol == Some(ROUTER_ADVERTISEMENT);
     let counts = flags & PERMANENT != 0 && scope == 0 && !advertised;

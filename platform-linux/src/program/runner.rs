@@ -1,5 +1,5 @@
-//! The mount's side of a program: starts a supervisor when the mount leads, and gives it the orders.
-//! The supervisor starts and ends the program.
+//! The mount's side of a program: starts a supervisor when the mount leads, and gives it the
+//! orders. The supervisor starts and ends the program.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,7 +25,7 @@ use super::{OnExit, ProgramOptions, SUPERVISOR_ARGUMENT, StopSignal, WITH_BLOCK_
 use crate::runtime::MountLock;
 use crate::{clock, kernel};
 
-/// How long after its end a program may leave processes behind. Others hang in the kernel.
+/// A process that still exists this long after its kill counts as stuck in the kernel.
 const STUCK_TIME: Duration = Duration::from_secs(5);
 
 /// Under a lease, the program is asked to end when only a third of the lease is left. It is killed
@@ -232,7 +232,7 @@ impl Runner {
     /// Returns whether the program ended by itself. Other processes of it may still exist.
     fn ended(&mut self, now: Instant, ending: Option<Ending>) -> bool {
         let Some(run) = &mut self.run else { return false };
-        // It did not if it was asked to, or if its right to run was ending.
+        // The program was asked to end, by an order or because its right was running out.
         if run.stop_by.is_some() || now >= run.right.warn_at() {
             return false;
         }
@@ -262,7 +262,8 @@ impl Runner {
         let right = self.right(until);
         match &mut self.run {
             Some(run) if run.ballot != ballot => self.stop(now, now),
-            // The program was told to end, because its right was about to. It ends, and is started again.
+            // The right nearly ran out, so the supervisor has asked the program to end. Let it end,
+            // and then start it again.
             Some(run) if run.stop_by.is_none() && now >= run.right.warn_at() => {
                 self.renew(until);
                 self.stop(now, Instant::NEVER);
@@ -398,8 +399,9 @@ impl Drop for Runner {
     }
 }
 
-/// Sends an order, and never waits. If the supervisor is frozen and its buffer is full, the order is
-/// lost. When the supervisor thaws, the last time that it knows has passed, so it ends the program.
+/// Sends an order, and never waits. If the supervisor is frozen and its buffer is full, the order
+/// is lost. When the supervisor thaws, the last time that it knows has passed, so it ends the
+/// program.
 fn order(orders: &UnixStream, order: Order) {
     let line = format!("{order}\n");
     let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
@@ -435,7 +437,8 @@ impl Attended {
         (self.tell)(RunnerEvent::Gone(end));
     }
 
-    /// Starts the supervisor. Lets it start the program once other processes can find the supervisor.
+    /// Starts the supervisor. Lets it start the program once other processes can find the
+    /// supervisor.
     fn start(&self, mut command: Command) -> io::Result<(Child, Addresses)> {
         let before = Addresses::now()?;
         remains::refresh_disks();
@@ -444,7 +447,8 @@ impl Attended {
             kernel::unshare(UnshareFlags::NEWPID)?;
         }
         let mut supervisor = command.spawn()?;
-        // Back in its own namespace, this thread can start others. `write_out_disks` needs them.
+        // A thread can start other threads only in its own pid namespace, and `write_out_disks`
+        // needs threads.
         let back = match self.namespaces {
             true => move_into_link_name_space(own.as_fd(), Some(LinkNameSpaceType::ProcessID)),
             false => Ok(()),
@@ -462,7 +466,7 @@ impl Attended {
         Ok((supervisor, before))
     }
 
-    /// Whether the program ended as a healthy one does: without an error, or by the signal that asked it to, or that killed it.
+    /// Whether the program ended with exit code 0, by the stop signal, or by SIGKILL.
     fn is_fine(&self, ending: Ending) -> bool {
         let signals = [self.stop_signal.signal(), Signal::KILL].map(|signal| 128 + signal.as_raw() as u8);
         ending == Ending::Code(0) || signals.contains(&ending.exit_code())
@@ -518,7 +522,8 @@ impl Attended {
             return left(written);
         }
         if failed {
-            // It may have ended because a write failed. The disk may still carry out that write.
+            // The program may have ended because a write failed. The disk may still carry out that
+            // write.
             std::thread::sleep(clock::std_duration(self.write_time_max));
         }
         Ok(match code {

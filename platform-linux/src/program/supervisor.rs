@@ -1,9 +1,9 @@
 //! The supervisor: the process between a mount and its program.
 //!
-//! The supervisor waits for orders, for children that end, and for the end of the program's right to
-//! run. If the system allows it, the supervisor is the first process of a pid namespace, and nothing in
-//! there outlives it. Otherwise it adopts every orphan of the program (as a *subreaper*), and kills
-//! its children until none is left.
+//! The supervisor waits for orders, for children that end, and for the end of the program's right
+//! to run. If the system allows it, the supervisor is the first process of a pid namespace, and
+//! nothing in there outlives it. Otherwise it adopts every orphan of the program (as a
+//! *subreaper*), and kills its children until none is left.
 //!
 //! The program may be hostile. It can make the supervisor read long mount tables, collect many
 //! children, or wait for a lock of the kernel. So a second thread does nothing but kill in time.
@@ -30,8 +30,8 @@ use super::namespace::{self, Mounts};
 use super::wire::{Ending, Lines, Order, Report, Right};
 use crate::{clock, kernel, runtime};
 
-/// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what the
-/// supervisor has not seen.
+/// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what
+/// the supervisor has not seen.
 pub(super) const IN_TIME: u8 = 0;
 pub(super) const KILLED: u8 = 3;
 pub(super) const UNSEEN: u8 = 4;
@@ -76,7 +76,7 @@ struct Supervisor {
     asked: bool,
     /// When the program is killed, if its right does not end before.
     stop_at: Instant,
-    /// The earlier of the two, for the thread that kills.
+    /// The earlier of `stop_at` and the kill time of `right`, for the thread that kills.
     kill_at: Arc<AtomicU64>,
 }
 
@@ -148,8 +148,8 @@ impl Supervisor {
         loop {
             self.take_orders();
             self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
-            // One child in each round, because the program may leave them faster than they are
-            // collected.
+            // One child in each round, because the program may create orphans faster than this loop
+            // reaps them.
             let child = rustix::process::wait(WaitOptions::NOHANG).ok().flatten();
             let ended = child.is_some_and(|(pid, status)| self.ended(pid, status));
             let now = clock::now();
@@ -174,7 +174,7 @@ impl Supervisor {
         }
     }
 
-    /// Reports the end of the program's first process. Returns whether it was that.
+    /// Reports the end of the program's first process. Returns whether `pid` was that process.
     fn ended(&mut self, pid: Pid, status: WaitStatus) -> bool {
         let ending = match (status.exit_status(), status.terminating_signal()) {
             (Some(code), _) => Ending::Code(code),
@@ -231,8 +231,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Waits for orders, signals, changes of the mount table, and the next deadline. Only checks
-    /// for them if this process is `busy`.
+    /// Waits for orders, signals, changes of the mount table, and the next deadline. If `busy`,
+    /// polls without waiting.
     fn wait(&mut self, now: Instant, busy: bool) -> io::Result<()> {
         let warn_at = if self.asked {
             Instant::NEVER
@@ -278,7 +278,7 @@ impl Supervisor {
         while let Some(line) = self.lines.next_line() {
             match line.parse() {
                 Ok(order) => self.obey(order),
-                // It may have been the order to stop.
+                // The unreadable line may have been the order to stop.
                 Err(_) => self.stop_at = Instant(0),
             }
         }
@@ -287,7 +287,8 @@ impl Supervisor {
     fn obey(&mut self, order: Order) {
         match order {
             Order::Right(right) => self.right = right,
-            // The mount may have refreshed its disks for long, and have lost its leadership meanwhile.
+            // The mount may have refreshed its disks for long, and have lost its leadership
+            // meanwhile.
             Order::Start if self.asked || clock::now() >= self.right.warn_at() => self.stop_at = Instant(0),
             Order::Start => {
                 self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
@@ -318,7 +319,8 @@ impl Supervisor {
                 "a sandbox does not let ostrakon refuse io_uring to the program: {error}"
             ))
         });
-        // If the program leaked memory, the kernel would otherwise kill everything else first.
+        // The program must not inherit the protection from the out-of-memory killer. If it leaked
+        // memory, the kernel would kill everything else first.
         let protection = fs::read_to_string(OOM_SCORE).unwrap_or_default();
         let protect = |how: &str| protection.starts_with('-').then(|| fs::write(OOM_SCORE, how));
         protect("0");
@@ -357,7 +359,7 @@ impl Supervisor {
         let line = format!("{report}\n");
         let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
         let sent = rustix::net::send(&self.orders, line.as_bytes(), flags);
-        // A mount that is gone or frozen for ever needs no report.
+        // Never waits, because the mount may be frozen. A lost report may have named a device.
         self.unseen |= sent != Ok(line.len());
     }
 }
@@ -365,7 +367,8 @@ impl Supervisor {
 /// Kills the program at the end of its time. This thread reads nothing, waits for nobody and runs
 /// before others, so nothing that an unprivileged program does delays the kill.
 fn kill_in_time(kill_at: &AtomicU64) {
-    // A container may forbid it. The program can then delay the kill by keeping all processors busy.
+    // A container may forbid it. The program can then delay the kill by keeping all processors
+    // busy.
     let _ = kernel::run_before_others(kernel::Priority::Guard);
     // A hostile program can make this process allocate a lot.
     let _ = kernel::stay_in_memory(false);

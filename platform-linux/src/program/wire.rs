@@ -15,7 +15,7 @@ pub(super) enum Order {
     Start,
     /// Until when the program may run. The supervisor ends it in time without a further order.
     Right(Right),
-    /// Ask the program to end (SIGTERM), and kill it after this time.
+    /// Ask the program to end with its stop signal, and kill it after this time.
     Stop(Duration),
     /// Pass this signal on to the program.
     Signal(i32),

@@ -1,6 +1,7 @@
 //! Exit codes of bare programs, passed on by QEMU's process.
 
-/// Why the program ended. There is no code 0, because QEMU itself could end with its status.
+/// Why the program ended. There is no code 0, because it would give status 1, which QEMU uses for
+/// its own errors.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Exit {

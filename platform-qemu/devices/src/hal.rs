@@ -13,7 +13,8 @@ const PAGES: usize = 16;
 #[repr(C, align(4096))]
 struct Arena(UnsafeCell<[u8; PAGES * PAGE_SIZE]>);
 
-// SAFETY: pages are handed out once each, by a counter that only grows; nothing else reaches the arena.
+// SAFETY: pages are handed out once each, by a counter that only grows; nothing else reaches the
+// arena.
 unsafe impl Sync for Arena {}
 
 static ARENA: Arena = Arena(UnsafeCell::new([0; PAGES * PAGE_SIZE]));
@@ -22,8 +23,8 @@ static USED: AtomicUsize = AtomicUsize::new(0);
 /// The memory of a program below 4 GiB, where physical and virtual addresses are equal.
 pub struct IdentityMapped;
 
-// SAFETY: pages are aligned, zeroed when the program starts, handed out once each and never again; physical addresses are
-// virtual ones below 4 GiB, which is where everything of such a program lies.
+// SAFETY: pages are aligned, zeroed at the start, and handed out only once. All memory of the
+// program lies below 4 GiB, where physical and virtual addresses are equal.
 unsafe impl Hal for IdentityMapped {
     fn dma_alloc(pages: usize, _direction: BufferDirection) -> (PhysAddr, NonNull<u8>) {
         let first = USED.fetch_add(pages, Ordering::Relaxed);

@@ -3,8 +3,8 @@
 use ostrakon_core::platform::disk::DiskError;
 use ostrakon_core::platform::time::{Duration, Instant};
 
-/// A disk that was read this short a time ago is there. This is much less than any W, so a disk that is
-/// gone never makes a block count as empty.
+/// The disk counts as present for this long after a successful read. This is much less than any W,
+/// so a disk that is gone never makes a block count as empty.
 const RECENTLY: Duration = Duration::from_millis(100);
 
 /// Tells a block that cannot be read from a disk that is gone. A virtio disk reports the same error

@@ -363,7 +363,7 @@ impl<const SOCKETS: usize> Net<SOCKETS> {
     /// whether any socket listens.
     fn keep_listening(&mut self) -> bool {
         let Some(addr) = self.listen else { return false };
-        // Those with a connection that is not complete do not count.
+        // A socket in the middle of a TCP handshake does not count.
         let listens = |index: &usize| {
             let socket = self.sockets.get::<Socket<'_>>(self.handles[*index]);
             self.uses[*index] == Use::Listening && socket.state() == State::Listen

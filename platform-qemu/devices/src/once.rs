@@ -11,7 +11,7 @@ pub struct TakeOnce<T> {
     room: UnsafeCell<MaybeUninit<T>>,
 }
 
-// SAFETY: the room is reached only through `take`, which lets one caller through, ever.
+// SAFETY: only `take` gives access to the memory, and only to its first caller.
 unsafe impl<T: Send> Sync for TakeOnce<T> {}
 
 impl<T> Default for TakeOnce<T> {
@@ -41,7 +41,7 @@ impl<T> TakeOnce<T> {
     /// If it was taken before.
     #[allow(clippy::mut_from_ref, reason = "`take` lets one caller through, ever")]
     pub fn fill(&'static self, make: impl FnOnce() -> T) -> &'static mut T {
-        // SAFETY: `take` gave the only way to the room, for good.
+        // SAFETY: `take` returned the only pointer to this memory.
         let room = unsafe { &mut *self.take() };
         room.write(make())
     }
@@ -61,7 +61,7 @@ impl<T, const N: usize> TakeOnce<[T; N]> {
             // SAFETY: within the array, which nobody else can reach.
             unsafe { first.add(index).write(make()) };
         }
-        // SAFETY: every element was just written, and `take` gave the only way to the room.
+        // SAFETY: every element was just written, and `take` returned the only pointer.
         unsafe { (*room).assume_init_mut() }
     }
 }

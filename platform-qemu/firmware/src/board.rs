@@ -40,7 +40,8 @@ const RECEIVED: u8 = 1;
 const ROOM_TO_SEND: u8 = 1 << 5;
 
 fn read<T: Copy>(register: usize) -> T {
-    // SAFETY: only the registers above are passed, each in its own width; none of them changes memory.
+    // SAFETY: only the registers above are passed, each in its own width; none of them changes
+    // memory.
     unsafe { (register as *const T).read_volatile() }
 }
 
@@ -62,8 +63,8 @@ pub(crate) fn sleep_until(deadline: Option<Instant>) {
     write(TIMER, counts as u32);
     write(TIMER + 4, (counts >> 32) as u32);
     riscv::asm::wfi();
-    // Reading claims a source, and writing completes it. All are claimed first: if a device still
-    // needs service, its source is due again as soon as it is completed, and ends the next sleep.
+    // Reading claims a source, and writing completes it. All sources are claimed before any is
+    // completed. A device that still needs service is then pending again, and ends the next sleep.
     let claimed = SOURCES.map(|_| read::<u32>(INTERRUPT_DUE));
     for source in claimed.into_iter().filter(|&source| source != 0) {
         write(INTERRUPT_DUE, source);
@@ -88,7 +89,7 @@ pub(crate) fn find_devices() -> Devices {
     }
     let enabled: u32 = SOURCES.iter().map(|source| 1 << source).sum();
     write(INTERRUPTS_ENABLED, enabled);
-    // SAFETY: no interrupt is taken, because they are not switched on as a whole.
+    // SAFETY: no interrupt is taken, because interrupts are globally disabled.
     unsafe {
         riscv::register::mie::set_mtimer();
         riscv::register::mie::set_mext();
@@ -111,8 +112,8 @@ pub(crate) fn find_devices() -> Devices {
 
 /// Enables the queue of the serial port, and its interrupt for received bytes.
 ///
-/// The queue has 16 bytes. QEMU keeps further ones back. A real port loses them if a turn of the main
-/// loop takes longer, so a product must take them in an interrupt handler.
+/// The queue has 16 bytes. QEMU keeps further ones back. A real port loses them if a turn of the
+/// main loop takes longer, so a product must take them in an interrupt handler.
 pub(crate) fn start_serial() {
     write(SERIAL_QUEUE, 1_u8);
     write(SERIAL_INTERRUPTS, RECEIVED);

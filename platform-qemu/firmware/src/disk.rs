@@ -109,7 +109,8 @@ impl Disk {
             response,
         } = &mut *self.memory;
         let token = if is_read {
-            // SAFETY: static memory that nobody touches before `take_back`, which takes the same by the token.
+            // SAFETY: the memory is static, and nobody touches it until `take_back` completes the
+            // request.
             unsafe { self.device.read_blocks_nb(sector, header, block, response) }
         } else {
             // SAFETY: as for reading.

@@ -67,7 +67,8 @@ struct Board {
 
 #[riscv_rt::entry]
 fn main(_hart: usize, device_tree: usize) -> ! {
-    // SAFETY: QEMU passes the address of its device tree on, which lies above this program and is never written.
+    // SAFETY: QEMU passes the address of its device tree on, which lies above this program and is
+    // never written.
     let exit = match unsafe { Settings::of_device_tree(device_tree) }.and_then(start) {
         Ok((node, mut board)) => run(node, &mut board),
         Err(exit) => exit,
@@ -192,7 +193,8 @@ impl Platform for Board {
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         if self.server_addr == Some(request.victim.addr) {
-            // An earlier start of this board. Its reset has ended it, and QEMU lets a disk finish first.
+            // The victim is an earlier boot of this board. QEMU completes all disk requests before
+            // a reset.
             return Some(FenceOutcome::Drained);
         }
         let asked = self.line.ask_for_fence(request);

@@ -136,9 +136,8 @@ impl Platform for Board {
         self.net.flush(self.clock.now());
         let due = self.next_deadline(deadline);
         interrupts::sleep_until(&self.clock, due);
-        // Between two rounds every decision was carried out, so the watchdog may be fed, also if
-        // this node may not act as leader. A step that takes longer than the lease is still within
-        // one round.
+        // No decision is pending between two rounds, so the watchdog may be fed even without the
+        // right to lead. A round that hangs does not get here.
         if let Some(watchdog) = &mut self.watchdog {
             watchdog.turn(self.clock.now());
         }

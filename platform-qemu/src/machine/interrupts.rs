@@ -192,7 +192,7 @@ pub(crate) fn start() {
         limit: (size_of_val(gates) - 1) as u16,
         base: gates.as_ptr() as u64,
     };
-    // SAFETY: the table is static and complete for everything that can come.
+    // SAFETY: the table is static, and has a handler for every vector that can occur.
     unsafe { asm!("lidt [{}]", in(reg) &raw const pointer, options(readonly, nostack, preserves_flags)) };
 
     // Masks all lines of the old controllers.
@@ -232,7 +232,8 @@ fn load_task() {
     let base = &raw mut *task as u64;
     let limit = size_of::<TaskState>() as u64 - 1;
     let low = limit | (base & 0xff_ffff) << 16 | 0x89 << 40 | (base >> 24 & 0xff) << 56;
-    // SAFETY: the two words that the table of segments keeps for this; the processor has not read them yet.
+    // SAFETY: the segment table reserves these two words for the task state. The processor has not
+    // read them yet.
     unsafe {
         (&raw mut boot_gdt[3]).write_volatile(low);
         (&raw mut boot_gdt[4]).write_volatile(base >> 32);
@@ -259,8 +260,8 @@ pub(crate) fn sleep_until(clock: &Clock, deadline: Option<Instant>) {
     }
     // At least one tick, because 0 turns the timer off.
     timer_start(wait.map_or(0, |wait| clock.timer_ticks(wait).max(1)));
-    // SAFETY: the handlers only acknowledge. `sti` lets interrupts in after the instruction that follows it, so that
-    // none can come between it and `hlt` and be slept through.
+    // SAFETY: the handlers only acknowledge. `sti` takes effect after the next instruction, so no
+    // interrupt is lost between `sti` and `hlt`.
     unsafe { asm!("sti", "hlt", "cli") };
     timer_start(0);
 }

@@ -16,24 +16,24 @@ impl Register {
     }
 
     pub(crate) fn read(self) -> u32 {
-        // SAFETY: promised by whoever made it.
+        // SAFETY: promised by the caller of `at`.
         unsafe { (self.0 as *const u32).read_volatile() }
     }
 
     /// Writes 16 bits. Some devices accept no other width.
     pub(crate) fn write16(self, value: u16) {
-        // SAFETY: promised by whoever made it.
+        // SAFETY: promised by the caller of `at`.
         unsafe { (self.0 as *mut u16).write_volatile(value) }
     }
 
     /// Writes 8 bits.
     pub(crate) fn write8(self, value: u8) {
-        // SAFETY: promised by whoever made it.
+        // SAFETY: promised by the caller of `at`.
         unsafe { (self.0 as *mut u8).write_volatile(value) }
     }
 
     pub(crate) fn write(self, value: u32) {
-        // SAFETY: promised by whoever made it.
+        // SAFETY: promised by the caller of `at`.
         unsafe { (self.0 as *mut u32).write_volatile(value) }
     }
 }

@@ -47,8 +47,9 @@ impl Function {
     /// A register of the device's configuration space.
     pub(crate) fn configuration(self, at: usize) -> Register {
         assert!(at < FUNCTION_BYTES, "it has no more of them");
-        // SAFETY: reading or writing where no bus or no device is does nothing; what a device does there, whoever writes
-        // answers for, and no device is ever made a bus master.
+        // SAFETY: an access to a missing bus or device does nothing. No device is made a bus
+        // master, so none can change memory. The caller is responsible for the values that it
+        // writes.
         unsafe { Register::at(CONFIGURATION + self.device * FUNCTIONS * FUNCTION_BYTES + at) }
     }
 

@@ -13,8 +13,8 @@ impl Port {
     }
 
     pub(crate) fn write8(self, value: u8) {
-        // SAFETY: a port write cannot touch memory; every port named in this image belongs to a device that has
-        // no way to do so on its own (no DMA controller is ever named).
+        // SAFETY: a port write cannot touch memory, and this image uses no port of a device with
+        // DMA.
         unsafe {
             asm!("out dx, al", in("dx") self.0, in("al") value, options(nomem, nostack, preserves_flags))
         };

@@ -22,12 +22,13 @@ struct StartInfo {
 /// memory must be unchanged.
 pub(crate) unsafe fn command_line(start_info: *const u8) -> &'static str {
     let info = start_info.cast::<StartInfo>();
-    // SAFETY: the loader's, as the caller promises; it is never freed, since nothing here frees memory.
+    // SAFETY: the caller promises that this is the loader's pointer. The memory is never freed.
     let (magic, at) = unsafe { ((*info).magic, (*info).command_line) };
     if magic != MAGIC || at == 0 {
         return "";
     }
-    // SAFETY: the protocol says that it is a C string; it lies below the image and is never written.
+    // SAFETY: the protocol says that it is a C string; it lies below the image and is never
+    // written.
     let text = unsafe { CStr::from_ptr(at as *const c_char) };
     text.to_str().unwrap_or("")
 }

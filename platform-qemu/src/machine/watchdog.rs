@@ -90,7 +90,7 @@ impl Watchdog {
     }
 
     fn register(&self, at: usize) -> Register {
-        // SAFETY: the watchdog's own, mapped for good; it has no way to change memory.
+        // SAFETY: this register of the watchdog stays mapped, and cannot change memory.
         unsafe { Register::at(self.registers + at) }
     }
 }

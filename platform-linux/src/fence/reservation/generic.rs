@@ -134,9 +134,9 @@ fn carry_out(
         duration_ms: 0,
         info: 0,
     };
-    // SAFETY: SG_IO reads and writes one sg_io_hdr, which `Header` is. The three buffers it points to live until the call
-    // returns, are as long as it says, and the kernel writes only to those that are mutable here. A device that knows no
-    // such request answers with an error and touches nothing.
+    // SAFETY: SG_IO reads and writes one sg_io_hdr, and `Header` has that layout. Its three buffers
+    // have the stated lengths, and live until the call returns. The kernel writes only to the
+    // mutable ones. A device that knows no such request answers with an error and touches nothing.
     unsafe { ioctl(device, Updater::<SG_IO, Header>::new(&mut header)) }
         .map_err(|errno| Refusal::System(errno.into()))?;
     judge(&header, &sense)

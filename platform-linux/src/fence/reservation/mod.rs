@@ -191,8 +191,8 @@ impl Reservation {
     }
 
     /// Removes the registration of a mount that leaves while others stay. The holder keeps its
-    /// registration, because the reservation would end with it. So does a host that cannot learn who
-    /// holds it.
+    /// registration, because the reservation would end with it. If the holder cannot be read, the
+    /// registration stays too.
     pub fn leave(&self) {
         if matches!(self.held(), Ok(Some(held)) if held.key != self.key) {
             self.withdraw();
