@@ -55,8 +55,8 @@ fn a_mount_is_not_dead_before_the_supervisor_of_its_program() {
     assert!(matches!(dir.look(VOLUME, rid), Found::Dead));
 }
 
-/// The first thread of a supervisor may end while another one waits for the program, which hangs in a
-/// write.
+/// The first thread of a supervisor may end while another one waits for the program, which hangs in
+/// a write.
 #[test]
 fn a_supervisor_lives_until_its_last_thread_has_ended() {
     const FIRST_THREAD_ENDS: &str = "

@@ -55,8 +55,8 @@ pub(crate) fn run(
             }
             None => {}
         }
-        // The test returns the bytes before it says which driver must write them, so they need their
-        // own buffer.
+        // The test returns the bytes before it says which driver must write them, so they need
+        // their own buffer.
         if let Some((side, request)) = test.poll_disk(clock.now(), scratch) {
             let disk = &mut sides[usize::from(side == Side::There)];
             let Some(buffer) = disk.buffer() else {

@@ -174,8 +174,8 @@ impl Disk {
         let buffer = &mut self.buffers[index].0[..bytes];
         let (header, response) = (&mut slot.header, &mut slot.response);
         let token = if let DiskRequest::Read { .. } = request {
-            // SAFETY: header, response and buffer are static and belong to this slot, which nobody touches before
-            // `finish` takes the same ones back.
+            // SAFETY: header, response and buffer are static and belong to this slot, which nobody
+            // touches before `finish` takes the same ones back.
             unsafe { self.device.read_blocks_nb(sector, header, buffer, response) }
         } else {
             // SAFETY: as for reading.

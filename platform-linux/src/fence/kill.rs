@@ -2,8 +2,8 @@
 //! on one machine.
 //!
 //! The program that the mount runs as leader dies with it. When the mount's process is gone, its
-//! supervisor kills the program. The supervisor gets a moment for that, and is thawed if it is frozen. Then
-//! it is killed too. The victim counts as gone when both are gone.
+//! supervisor kills the program. The supervisor gets a moment for that, and is thawed if it is
+//! frozen. Then it is killed too. The victim counts as gone when both are gone.
 
 use std::fmt;
 use std::io;

@@ -89,8 +89,8 @@ impl Duties {
         }
         while self.go_on(now, leadership) {}
         if let (Stage::Idle, Leadership::StepDown { until, .. }) = (self.stage, leadership) {
-            // When a lease runs out, the program is killed in time. That is no clean stop, but the next look may give the
-            // right back.
+            // When a lease runs out, the program is killed in time. That is no clean stop, but the
+            // next look may give the right back.
             let only_killed = self.remains == Remains::Something && !self.left_behind;
             told.remains = (!only_killed || now < until).then_some(self.remains);
         }
@@ -227,7 +227,8 @@ mod tests {
     use super::*;
     use crate::host::HookCommands;
 
-    /// A lease runs out, `--on-deposed` fails, and the lease comes back. The next `--on-deposed` finds nothing to do.
+    /// A lease runs out, `--on-deposed` fails, and the lease comes back. The next `--on-deposed`
+    /// finds nothing to do.
     #[test]
     fn what_was_left_behind_once_is_not_forgotten() {
         let folder = tempfile::tempdir().unwrap();

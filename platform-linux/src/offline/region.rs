@@ -77,7 +77,8 @@ impl Region {
         self.written().map(|(_, log)| log).filter(carries).count()
     }
 
-    /// The merged log (rule R1): the union of all entries that `fenced` does not cover and that are not void.
+    /// The merged log (rule R1): the union of all entries that `fenced` does not cover and that are
+    /// not void.
     pub fn live_entries(&self, fenced: Mark) -> BTreeMap<Ballot, LogEntry> {
         let mut voids: BTreeMap<Rid, Term> = BTreeMap::new();
         for (head, _) in self.written() {

@@ -54,7 +54,8 @@ pub struct Link(usize);
 impl Link {
     /// Whether the cable is plugged in.
     pub fn is_up(&self) -> bool {
-        // SAFETY: a word of the slot of a network card, which may be read at any time, and is never written.
+        // SAFETY: a word of the slot of a network card, which may be read at any time, and is never
+        // written.
         let word = unsafe { (self.0 as *const u32).read_volatile() };
         word & LINK_UP != 0
     }

@@ -23,7 +23,8 @@ fn with_encoder(act: impl FnOnce(&mut defmt::Encoder)) {
 #[defmt::global_logger]
 struct DebugPort;
 
-// SAFETY: one processor, and no interrupt handler logs: nobody can come between `acquire` and `release`.
+// SAFETY: one processor, and no interrupt handler logs: nobody can come between `acquire` and
+// `release`.
 unsafe impl defmt::Logger for DebugPort {
     fn acquire() {
         with_encoder(|encoder| encoder.start_frame(send));

@@ -2,8 +2,8 @@
 //! Rust runs in long mode.
 //!
 //! This code zeroes `.bss` and maps the first 4 GiB with 2 MiB pages, each to its own physical
-//! address. The highest GiB has the devices, and is not cached. Then the code calls `kernel_main` on
-//! the boot stack.
+//! address. The highest GiB has the devices, and is not cached. Then the code calls `kernel_main`
+//! on the boot stack.
 
 use core::arch::global_asm;
 
@@ -138,7 +138,8 @@ unsafe extern "C" {
 pub(crate) fn stack_used() -> usize {
     let stack = &raw const boot_stack;
     let untouched = (0..STACK_BYTES)
-        // SAFETY: the stack is that long, and reading what lies below the stack pointer disturbs nobody.
+        // SAFETY: the stack is that long, and reading what lies below the stack pointer disturbs
+        // nobody.
         .take_while(|&at| unsafe { stack.add(at).read_volatile() } == STACK_PAINT)
         .count();
     STACK_BYTES - untouched
