@@ -4,9 +4,9 @@ use ostrakon_core::bounds::UNAUTHENTICATED_MAX;
 use ostrakon_core::server::{ClientSlot, ConnSlot, Memory};
 use rustix::process::{Resource, getrlimit};
 
-/// The most unauthenticated connections at once. The limit is also an eighth of the files that this
-/// process may open. Under a flood, each is closed after a second. One host cannot easily open so
-/// many in a second.
+/// The most unauthenticated connections at once. Fewer if this process may not open eight times as
+/// many files. Under a flood, each is closed after a second. One host cannot easily open so many in
+/// a second.
 const UNAUTHENTICATED_ROOM: usize = 2_048;
 
 fn unauthenticated() -> usize {
