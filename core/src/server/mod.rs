@@ -6,6 +6,7 @@
 //! - `members`: who is mounted: the table, arrivals, departures, eviction.
 //! - `connections`: queues, the handshake, messages.
 //! - `run`: starting, serving, stopping.
+//! - `timers`: the deadlines.
 //! - [`service`]: what a server does for its clients beyond that.
 
 mod connections;
@@ -15,6 +16,7 @@ mod run;
 pub mod service;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 pub use memory::{ClientSlot, ConnSlot, FixedMemory, Memory, unauthenticated_for};
 pub use run::State;
@@ -23,7 +25,8 @@ use core::net::SocketAddr;
 
 use connections::slots::{self, Conns};
 use memory::{NONE, Role};
-use run::{Listener, Run, Table, Update};
+use run::{Completed, Listener, Run, Table, Update};
+use timers::Timer;
 
 use crate::bounds::{EVENTS_MAX, GREETING_TIMEOUT, RESIGNING_TIME, VOTERS_MAX};
 use crate::format::ClientRecord;
@@ -58,8 +61,6 @@ pub struct Server<M, S> {
     state: State,
     listener: Listener,
     run: Option<Run>,
-    /// A write failed: it may still land until this moment (assumption A3).
-    quiet_at: Option<Instant>,
     /// The volume has room for more clients than this server has memory for.
     too_small: bool,
     events: Events,
@@ -94,7 +95,6 @@ impl<M: Memory, S: Service> Server<M, S> {
             state: State::Off,
             listener: Listener::Closed,
             run: None,
-            quiet_at: None,
             too_small: false,
             events: Events::new(),
         }
@@ -160,7 +160,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.state = State::Stopping;
         self.listener.close();
         let Some(parts) = self.parts() else { return };
-        parts.run.stop_by = if announce { now + RESIGNING_TIME } else { now };
+        let stop_by = if announce { now + RESIGNING_TIME } else { now };
+        parts.run.timers.set(Timer::Stop, stop_by);
         for slot in 0..parts.slots.len() {
             parts.slots[slot].due = memory::Due::default();
             if parts.slots[slot].role == Role::Client && announce {
@@ -206,20 +207,15 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// A disk request ended. Completions of others are ignored.
     pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         let Some(mut parts) = self.parts() else { return };
-        let failed = match parts.handle_disk(now, id, outcome) {
-            run::Completed::NotMine | run::Completed::Fine => return,
-            run::Completed::ReadFailed(fault) => fault,
-            run::Completed::WriteFailed(fault) => {
-                self.quiet_at = Some(now + self.config.write_time_max);
-                fault
-            }
-            run::Completed::Refused => {
-                self.quiet_at = Some(now + self.config.write_time_max);
-                return;
-            }
-        };
-        if !matches!(self.state, State::Off | State::Failed) {
-            self.fail(failed);
+        let completed = parts.handle_disk(now, id, outcome);
+        if matches!(completed, Completed::WriteFailed(_) | Completed::Refused) {
+            let quiet_at = now + parts.config.write_time_max;
+            parts.run.timers.set(Timer::Quiet, quiet_at);
+        }
+        if let Completed::ReadFailed(fault) | Completed::WriteFailed(fault) = completed
+            && !matches!(self.state, State::Off | State::Failed)
+        {
+            self.fail(fault);
         }
     }
 
@@ -322,24 +318,26 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Lets time pass, and decides what may be decided. Looks at each client and connection at most a few times.
     pub fn poll(&mut self, now: Instant, may_act: bool) {
-        if self.quiet_at.is_some_and(|at| now >= at) {
-            self.quiet_at = None;
-        }
-        match self.state {
+        let Some(mut parts) = self.parts() else { return };
+        parts.run.timers.expire(Timer::Quiet, now);
+        match parts.state {
             State::Off | State::Failed => {}
             State::Starting => self.poll_start(now, may_act),
             State::Serving => {
-                if let Some(mut parts) = self.parts() {
-                    parts.close_unauthenticated(now);
-                    parts.sweep_if_due(now, may_act);
-                    parts.end_drain_time(now);
-                    if may_act {
-                        parts.judge_farewells();
-                        parts.tell_recovered();
-                    }
+                parts.close_unauthenticated(now);
+                parts.sweep_if_due(now, may_act);
+                parts.run.timers.expire(Timer::Drain, now);
+                if may_act {
+                    parts.judge_farewells();
+                    parts.tell_recovered();
                 }
             }
-            State::Stopping => self.poll_stop(now),
+            State::Stopping => {
+                if parts.run.timers.is_due(Timer::Stop, now) {
+                    self.close_all();
+                }
+                self.stop_if_done();
+            }
         }
     }
 
@@ -355,7 +353,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             Listener::Closed => {
                 let run = self.run.as_mut();
                 if let Some(run) = run.filter(|run| run.may_listen(now)) {
-                    run.listen_retry = None;
+                    run.timers.stop(Timer::Listen);
                     self.listener = Listener::OpenDue;
                 }
             }
@@ -379,15 +377,6 @@ impl<M: Memory, S: Service> Server<M, S> {
         parts.begin_to_serve(now);
         self.service.started(ballot);
         self.tell(Event::Serving { ballot, addr });
-    }
-
-    fn poll_stop(&mut self, now: Instant) {
-        let Some(parts) = self.parts() else { return };
-        let over = now >= parts.run.stop_by;
-        if over {
-            self.close_all();
-        }
-        self.stop_if_done();
     }
 
     /// Off when nobody is connected any more.
@@ -463,13 +452,17 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens.
     pub fn next_deadline(&mut self) -> Option<Instant> {
-        let own = self.run.as_ref().and_then(|run| run.next_deadline(self.state));
+        let run = self.run.as_ref()?;
+        let load = match &run.table {
+            Table::Loading(loader) if self.state == State::Starting => loader.deadline(),
+            _ => None,
+        };
         let oldest = match self.state {
             State::Starting | State::Serving => self.conns.oldest_unauthenticated(self.memory.slots().1),
             State::Off | State::Stopping | State::Failed => None,
         };
-        let oldest = oldest.map(|(since, _)| since + GREETING_TIMEOUT);
-        earliest(&[self.quiet_at, own, oldest])
+        let handshake = oldest.map(|(since, _)| since + GREETING_TIMEOUT);
+        earliest(&[run.timers.next_deadline(self.state), load, handshake])
     }
 
     /// How far the server is.
@@ -493,7 +486,6 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// until W has passed. Holds only for a server that is off or has failed.
     pub fn is_off(&self) -> bool {
         matches!(self.state, State::Off | State::Failed)
-            && self.quiet_at.is_none()
             && self.conns.open_count() == 0
             && self.listener == Listener::Closed
             && !self.run.as_ref().is_some_and(Run::is_outstanding)
@@ -559,7 +551,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// more of them.
     pub fn voters_in_reach(&mut self, now: Instant) -> u16 {
         let Some(parts) = self.parts() else { return 0 };
-        if now < parts.run.full_until {
+        if parts.run.timers.is_running(Timer::TableFull, now) {
             return u16::MAX;
         }
         let full = parts.run.places.len() >= VOTERS_MAX;
@@ -578,7 +570,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Whether the unmount barrier has released everybody.
     pub fn has_released_all(&self) -> bool {
-        self.run.as_ref().is_some_and(|run| run.release.done)
+        self.run.as_ref().is_some_and(|run| run.released_all)
     }
 
     /// Whether the unmount barrier released everybody, and those released have fetched their answers or had

@@ -8,6 +8,7 @@ use super::members::index;
 use super::members::load::{Loader, Loading};
 use super::members::table::Layout;
 use super::memory::{ClientSlot, NONE, Role, Standing};
+use super::timers::{Timer, Timers};
 use crate::bounds::{BLOCK_BYTES, LISTEN_RETRY_WAIT, LISTEN_TRIES_MAX, PLACES_MAX, RENEW_WAIT};
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::{PackedEntry, SUPER_COPIES};
@@ -99,10 +100,7 @@ pub(super) struct Run {
     pub(super) places: heapless::Vec<u32, PLACES_MAX>,
     /// No slot below this one is free.
     pub(super) free_from: usize,
-    /// Until when a voter counts that found no free slot.
-    pub(super) full_until: Instant,
     pub(super) listen_tries: u32,
-    pub(super) listen_retry: Option<Instant>,
     /// Clients known from before that were not heard of yet.
     pub(super) expected: u32,
     pub(super) crowd: Crowd,
@@ -112,14 +110,10 @@ pub(super) struct Run {
     pub(super) farewells: Farewells,
     /// The moment from which clients could have returned: absence before it does not count.
     pub(super) absence_counts_from: Instant,
-    pub(super) next_sweep: Instant,
-    /// When a write of the table that failed has landed, or never will.
-    pub(super) settles_at: Instant,
-    /// When the table is written again: nothing of a predecessor can land any more, or a copy took no write.
-    pub(super) renew_at: Instant,
     pub(super) remote_seen: bool,
-    pub(super) release: Release,
-    pub(super) stop_by: Instant,
+    /// The unmount barrier has released all clients at least once.
+    pub(super) released_all: bool,
+    pub(super) timers: Timers,
 }
 
 /// How many clients are mounted.
@@ -169,15 +163,6 @@ impl Farewells {
     }
 }
 
-/// The release of all clients at once, by the unmount barrier.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Release {
-    /// The barrier has released everybody at least once.
-    pub(super) done: bool,
-    /// Until then the released clients may fetch their answers.
-    pub(super) drain_by: Option<Instant>,
-}
-
 impl Run {
     /// By what clients know this volume's servers, and servers its clients.
     pub(super) fn secret(&self) -> Secret<'_> {
@@ -206,9 +191,7 @@ impl Run {
             quorum_count: view.state.quorum_count,
             places: heapless::Vec::new(),
             free_from: 0,
-            full_until: Instant(0),
             listen_tries: 0,
-            listen_retry: None,
             expected: 0,
             crowd: Crowd {
                 now: 0,
@@ -223,12 +206,9 @@ impl Run {
                 asked: now,
             },
             absence_counts_from: now,
-            next_sweep: now,
-            settles_at: Instant::NEVER,
-            renew_at: Instant::NEVER,
             remote_seen: false,
-            release: Release::default(),
-            stop_by: now,
+            released_all: false,
+            timers: Timers::STOPPED,
         }
     }
 
@@ -250,7 +230,7 @@ impl Run {
 
     /// Whether the unmount barrier has released everybody, or is being raised.
     pub(super) fn releases_all(&self) -> bool {
-        self.release.done || self.update == Some(Update::Barrier)
+        self.released_all || self.update == Some(Update::Barrier)
     }
 
     pub(super) fn is_published(&self) -> bool {
@@ -261,40 +241,23 @@ impl Run {
     /// that one more fault could take away.
     pub(super) fn may_listen(&self, now: Instant) -> bool {
         let whole = matches!(&self.table, Table::Ready(committer) if committer.is_settled());
-        whole && self.listen_retry.is_none_or(|at| now >= at)
+        whole && !self.timers.is_running(Timer::Listen, now)
     }
 
     /// Counts a failure to listen; `Some` when it was the last one.
     pub(super) fn could_not_listen(&mut self, now: Instant) -> Option<SocketAddr> {
         self.listen_tries += 1;
-        self.listen_retry = Some(now + LISTEN_RETRY_WAIT);
+        self.timers.set(Timer::Listen, now + LISTEN_RETRY_WAIT);
         (self.listen_tries == LISTEN_TRIES_MAX).then_some(self.addr)
     }
 
-    /// When the next thing is due in this state.
-    pub(super) fn next_deadline(&self, state: State) -> Option<Instant> {
-        match state {
-            State::Off | State::Failed => None,
-            State::Starting => match &self.table {
-                Table::Loading(loader) => loader.deadline(),
-                Table::Ready(_) => self.listen_retry,
-            },
-            State::Serving => Some(
-                self.release
-                    .drain_by
-                    .map_or(self.next_sweep, |by| by.min(self.next_sweep)),
-            ),
-            State::Stopping => Some(self.stop_by),
-        }
-    }
-
-    /// Whether a disk request is under way.
+    /// Whether a disk request is under way, or a failed write may still land.
     pub(super) fn is_outstanding(&self) -> bool {
         let table = match &self.table {
             Table::Loading(loader) => loader.is_outstanding(),
             Table::Ready(committer) => committer.is_outstanding(),
         };
-        table || (self.supers.is_busy() && !self.supers.is_due())
+        table || (self.supers.is_busy() && !self.supers.is_due()) || self.timers.is_set(Timer::Quiet)
     }
 
     /// The client in `slot` changed and must be written.
@@ -344,8 +307,9 @@ impl<S: Service> Parts<'_, S> {
                 None => Completed::NotMine,
                 Some(Committing::More) => Completed::Fine,
                 Some(Committing::Refused(fault)) => {
-                    self.run.settles_at = now + self.config.write_time_max;
-                    self.run.renew_at = self.run.renew_at.min(self.run.settles_at + RENEW_WAIT);
+                    let (timers, quiet_at) = (&mut self.run.timers, now + self.config.write_time_max);
+                    timers.set(Timer::TableQuiet, quiet_at);
+                    timers.set_at_latest(Timer::TableRenewal, quiet_at + RENEW_WAIT);
                     self.tell_if_there_is_room(Event::Fault(fault));
                     Completed::Refused
                 }
@@ -416,7 +380,8 @@ impl<S: Service> Parts<'_, S> {
     /// The address is published: from now on absence counts.
     pub(super) fn begin_to_serve(&mut self, now: Instant) {
         self.run.absence_counts_from = now;
-        self.run.renew_at = now + self.config.write_time_max;
+        let predecessors_quiet_at = now + self.config.write_time_max;
+        self.run.timers.set(Timer::TableRenewal, predecessors_quiet_at);
         self.count_crowd(now);
         self.plan_sweep(now);
         self.run.farewells.changed = true;
@@ -453,23 +418,16 @@ impl<S: Service> Parts<'_, S> {
         let Table::Ready(committer) = &mut self.run.table else {
             return None;
         };
-        if now >= self.run.settles_at {
-            self.run.settles_at = Instant::NEVER;
+        if self.run.timers.expire(Timer::TableQuiet, now) {
             committer.settle(self.clients);
         }
         let blocks = (buffer.len() / BLOCK_BYTES).min(self.config.transfer_blocks as usize);
         committer.poll_disk(id, limit, self.clients, &mut buffer[..blocks * BLOCK_BYTES])
     }
 
-    pub(super) fn end_drain_time(&mut self, now: Instant) {
-        if self.run.release.drain_by.is_some_and(|by| now >= by) {
-            self.run.release.drain_by = None;
-        }
-    }
-
     pub(super) fn is_drained(&self) -> bool {
         let waiting = |conn: &super::ConnSlot| matches!(conn.role, Role::Client | Role::Departing);
-        self.run.release.done && (self.run.release.drain_by.is_none() || !self.slots.iter().any(waiting))
+        self.run.released_all && (!self.run.timers.is_set(Timer::Drain) || !self.slots.iter().any(waiting))
     }
 
     /// The slot of a client.

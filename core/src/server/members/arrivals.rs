@@ -13,6 +13,7 @@ use crate::server::Parts;
 use crate::server::connections::slots;
 use crate::server::memory::{NONE, Role, Standing};
 use crate::server::service::Service;
+use crate::server::timers::Timer;
 use crate::session::handshake::{Arrived, Broken};
 use crate::session::{Arrival, Violation, Window};
 
@@ -147,8 +148,8 @@ impl<S: Service> Parts<'_, S> {
         self.replace_earlier_boot(now, greeting);
         let Some(client) = self.free_slot() else {
             if greeting.voter {
-                // The voter tries again until then.
-                self.run.full_until = now + RECONNECT_WAIT_MAX.times(2) + COMING_TIME;
+                let back_by = now + RECONNECT_WAIT_MAX.times(2) + COMING_TIME;
+                self.run.timers.set(Timer::TableFull, back_by);
             }
             self.refuse(slot, Status::Full);
             return;

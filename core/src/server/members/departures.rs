@@ -12,6 +12,7 @@ use crate::server::connections::slots;
 use crate::server::memory::{ClientSlot, NONE, Role, Standing};
 use crate::server::run::Update;
 use crate::server::service::Service;
+use crate::server::timers::Timer;
 
 impl<S: Service> Parts<'_, S> {
     /// Closes a connection; its client, if it has one, is away from now on.
@@ -184,8 +185,8 @@ impl<S: Service> Parts<'_, S> {
 
     /// The barrier stands in the super block: every record below it is deleted, at once.
     pub(crate) fn released(&mut self, now: Instant) {
-        self.run.release.done = true;
-        self.run.release.drain_by = Some(now + DRAIN_TIME);
+        self.run.released_all = true;
+        self.run.timers.set(Timer::Drain, now + DRAIN_TIME);
         self.run.farewells.changed = true;
         for slot in 0..self.clients.len() {
             let client = &self.clients[slot];

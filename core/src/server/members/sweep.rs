@@ -8,6 +8,7 @@ use crate::server::Parts;
 use crate::server::memory::{ClientSlot, NONE, Role, Standing};
 use crate::server::run::Table;
 use crate::server::service::Service;
+use crate::server::timers::Timer;
 use crate::session::ping_times;
 
 /// Places in the queue of events that are kept free of what peers can cause.
@@ -58,7 +59,7 @@ impl<S: Service> Parts<'_, S> {
         if self.run.expected > 0 && end > now {
             next = next.min(end);
         }
-        self.run.next_sweep = next;
+        self.run.timers.set(Timer::Sweep, next);
     }
 
     /// Closes connections that have not shown in time that they know the key.
@@ -72,13 +73,14 @@ impl<S: Service> Parts<'_, S> {
     }
 
     pub(crate) fn sweep_if_due(&mut self, now: Instant, may_act: bool) {
-        if now < self.run.next_sweep {
+        let due_at = self.run.timers.due_at(Timer::Sweep);
+        if now < due_at {
             return;
         }
         // Nobody could return while this host slept, while it had no right to answer, or while
         // unauthenticated connections crowded out others. Absent clients then get the whole time
         // again that they get after a fail-over.
-        let overslept = now.since(self.run.next_sweep) > self.config.silence_max;
+        let overslept = now.since(due_at) > self.config.silence_max;
         if self.conns.was_crowded() || overslept || !may_act {
             self.run.absence_counts_from = now;
         }
@@ -94,16 +96,14 @@ impl<S: Service> Parts<'_, S> {
         }
         if may_act && !self.evict_absent(now) {
             // No room to tell of more: come again at once.
-            self.run.next_sweep = now;
+            self.run.timers.set(Timer::Sweep, now);
         }
     }
 
     fn renew_table_if_due(&mut self, now: Instant) {
-        if now < self.run.renew_at {
-            return;
-        }
-        self.run.renew_at = Instant::NEVER;
-        if let Table::Ready(committer) = &mut self.run.table {
+        if self.run.timers.expire(Timer::TableRenewal, now)
+            && let Table::Ready(committer) = &mut self.run.table
+        {
             committer.renew(self.clients);
         }
     }

@@ -1,0 +1,98 @@
+//! The deadlines of a server, in one table.
+//!
+//! Clients and connections have no timers. Each notes when it was last heard, and a sweep looks at
+//! all of them.
+
+use super::State;
+use crate::platform::time::Instant;
+
+/// The name of a deadline.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Timer {
+    /// The next attempt to listen.
+    Listen,
+    /// The next sweep over all clients and connections.
+    Sweep,
+    /// Clients that the unmount barrier released have had the time to fetch their answers.
+    Drain,
+    /// A stopping server closes the connections that are still open.
+    Stop,
+    /// No failed write can land any more (A3). The server is not off before that.
+    Quiet,
+    /// No failed write of the client table can land any more. Checked before the next write.
+    TableQuiet,
+    /// The client table is written again, because a late or failed write may have changed it.
+    /// Checked by the next sweep.
+    TableRenewal,
+    /// A voter that found the client table full has had the time to try again. Checked when voters
+    /// are counted.
+    TableFull,
+}
+
+impl Timer {
+    const COUNT: usize = Self::TableFull as usize + 1;
+
+    /// The timers that wake a server in this state.
+    const fn waking(state: State) -> &'static [Self] {
+        match state {
+            State::Starting => &[Self::Quiet, Self::Listen],
+            State::Serving => &[Self::Quiet, Self::Sweep, Self::Drain],
+            State::Stopping => &[Self::Quiet, Self::Stop],
+            State::Off | State::Failed => &[Self::Quiet],
+        }
+    }
+}
+
+/// The time at which each [`Timer`] is due.
+#[derive(Clone, Debug)]
+pub(super) struct Timers([Instant; Timer::COUNT]);
+
+impl Timers {
+    pub(super) const STOPPED: Self = Self([Instant::NEVER; Timer::COUNT]);
+
+    pub(super) const fn set(&mut self, timer: Timer, at: Instant) {
+        self.0[timer as usize] = at;
+    }
+
+    /// Sets the timer, unless it is due earlier already.
+    pub(super) fn set_at_latest(&mut self, timer: Timer, at: Instant) {
+        self.set(timer, at.min(self.due_at(timer)));
+    }
+
+    pub(super) const fn stop(&mut self, timer: Timer) {
+        self.set(timer, Instant::NEVER);
+    }
+
+    /// [`Instant::NEVER`] for a timer that is stopped.
+    pub(super) const fn due_at(&self, timer: Timer) -> Instant {
+        self.0[timer as usize]
+    }
+
+    pub(super) fn is_set(&self, timer: Timer) -> bool {
+        self.due_at(timer) != Instant::NEVER
+    }
+
+    pub(super) fn is_due(&self, timer: Timer, now: Instant) -> bool {
+        now >= self.due_at(timer)
+    }
+
+    /// Whether the timer is set and not due yet.
+    pub(super) fn is_running(&self, timer: Timer, now: Instant) -> bool {
+        self.is_set(timer) && !self.is_due(timer, now)
+    }
+
+    /// Stops the timer if it is due. Returns whether it was due.
+    pub(super) fn expire(&mut self, timer: Timer, now: Instant) -> bool {
+        let due = self.is_due(timer, now);
+        if due {
+            self.stop(timer);
+        }
+        due
+    }
+
+    /// The earliest of the timers that wake a server in this state.
+    pub(super) fn next_deadline(&self, state: State) -> Option<Instant> {
+        let times = Timer::waking(state).iter().map(|&timer| self.due_at(timer));
+        Some(times.fold(Instant::NEVER, Instant::min)).filter(|&at| at != Instant::NEVER)
+    }
+}
