@@ -6,12 +6,14 @@
 //! - `members`: who is mounted: the table, arrivals, departures, eviction.
 //! - `connections`: queues, the handshake, messages.
 //! - `run`: starting, serving, stopping.
+//! - `publisher`: what the server writes to the super block.
 //! - `timers`: the deadlines.
 //! - [`service`]: what a server does for its clients beyond that.
 
 mod connections;
 mod members;
 mod memory;
+mod publisher;
 mod run;
 pub mod service;
 #[cfg(test)]
@@ -25,7 +27,8 @@ use core::net::SocketAddr;
 
 use connections::slots::{self, Conns};
 use memory::{NONE, Role};
-use run::{Completed, Listener, Run, Table, Update};
+use publisher::Update;
+use run::{Completed, Listener, Run, Table};
 use timers::Timer;
 
 use crate::bounds::{EVENTS_MAX, GREETING_TIMEOUT, RESIGNING_TIME, VOTERS_MAX};
@@ -347,8 +350,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         if !matches!(parts.run.table, Table::Ready(_)) {
             return;
         }
-        let published = parts.run.is_published();
-        let addr = parts.run.addr;
+        let published = parts.run.publisher.is_published();
+        let addr = parts.run.publisher.addr;
         match self.listener {
             Listener::Closed => {
                 let run = self.run.as_mut();
@@ -363,7 +366,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             Listener::Open if published => self.begin_service(now, addr),
             Listener::Open => {
                 if let Some(run) = &mut self.run {
-                    run.update(Update::Publish);
+                    run.publisher.begin(Update::Publish);
                 }
             }
             Listener::OpenDue | Listener::Opening | Listener::CloseDue => {}
@@ -411,7 +414,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             }
             Listener::OpenDue => {
                 self.listener = Listener::Opening;
-                return Some(NetRequest::Listen(self.run.as_ref()?.addr));
+                return Some(NetRequest::Listen(self.run.as_ref()?.publisher.addr));
             }
             Listener::Closed | Listener::Opening | Listener::Open => {}
         }
@@ -494,7 +497,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// The super block as this server last wrote or was given it; `None` before it was ever started.
     #[cfg(test)]
     pub(crate) fn super_block(&self) -> Option<&crate::format::SuperBlock> {
-        self.run.as_ref().map(|run| run.supers.current())
+        self.run.as_ref().map(|run| run.publisher.writer.current())
     }
 
     /// Clients that are mounted: connected, away, or with a greeting under way.

@@ -8,6 +8,7 @@ use super::members::index;
 use super::members::load::{Loader, Loading};
 use super::members::table::Layout;
 use super::memory::{ClientSlot, NONE, Role, Standing};
+use super::publisher::{Publisher, Update};
 use super::timers::{Timer, Timers};
 use crate::bounds::{BLOCK_BYTES, LISTEN_RETRY_WAIT, LISTEN_TRIES_MAX, PLACES_MAX, RENEW_WAIT};
 use crate::format::ids::{Ballot, BlockNo, Rid};
@@ -17,8 +18,8 @@ use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::{Duration, Instant};
 use crate::server::service::Service;
-use crate::session::handshake::{KeyPair, Secret};
-use crate::superblock::{Refused, SuperView, SuperWriter};
+use crate::session::handshake::KeyPair;
+use crate::superblock::{Refused, SuperView};
 
 /// How far a server is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -55,15 +56,6 @@ impl Listener {
     }
 }
 
-/// The purpose of an update of the super block.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Update {
-    /// The server listens: clients may come.
-    Publish,
-    /// Everybody leaves: every record is deleted.
-    Barrier,
-}
-
 /// The client table, while it is read and afterwards.
 #[derive(Clone, Debug)]
 pub(super) enum Table {
@@ -86,16 +78,9 @@ pub(super) enum Completed {
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) ballot: Ballot,
-    pub(super) addr: SocketAddr,
-    /// By which this server proves that it is the one that the super block names.
-    pub(super) identity: KeyPair,
+    pub(super) publisher: Publisher,
     pub(super) layout: Layout,
-    pub(super) supers: SuperWriter,
-    pub(super) update: Option<Update>,
     pub(super) table: Table,
-    /// The barrier that new records carry. One ahead of the super block while that is being bumped.
-    pub(super) barrier: u64,
-    pub(super) quorum_count: u16,
     /// Slots with a voter's place.
     pub(super) places: heapless::Vec<u32, PLACES_MAX>,
     /// No slot below this one is free.
@@ -164,11 +149,6 @@ impl Farewells {
 }
 
 impl Run {
-    /// By what clients know this volume's servers, and servers its clients.
-    pub(super) fn secret(&self) -> Secret<'_> {
-        self.supers.current().into()
-    }
-
     pub(super) fn new(
         now: Instant,
         view: &SuperView,
@@ -181,14 +161,9 @@ impl Run {
         let barrier = view.state.unmount_barrier;
         Self {
             ballot,
-            addr,
-            identity,
+            publisher: Publisher::new(view, addr, identity),
             layout,
-            supers: SuperWriter::new(view),
-            update: None,
             table: Table::Loading(Loader::new(layout, barrier, config.transfer_blocks)),
-            barrier,
-            quorum_count: view.state.quorum_count,
             places: heapless::Vec::new(),
             free_from: 0,
             listen_tries: 0,
@@ -212,29 +187,9 @@ impl Run {
         }
     }
 
-    /// Begins an update of the super block, unless one is under way.
-    pub(super) fn update(&mut self, update: Update) {
-        if self.supers.is_busy() {
-            return;
-        }
-        let (addr, fingerprint) = (Some(self.addr), self.identity.fingerprint());
-        self.supers.start(|state| match update {
-            Update::Publish => (state.server_addr, state.server_fingerprint) = (addr, fingerprint),
-            Update::Barrier => state.unmount_barrier += 1,
-        });
-        if update == Update::Barrier {
-            self.barrier += 1;
-        }
-        self.update = Some(update);
-    }
-
     /// Whether the unmount barrier has released everybody, or is being raised.
     pub(super) fn releases_all(&self) -> bool {
-        self.released_all || self.update == Some(Update::Barrier)
-    }
-
-    pub(super) fn is_published(&self) -> bool {
-        self.update.is_none() && self.supers.current().server_addr == Some(self.addr)
+        self.released_all || self.publisher.is_raising_barrier()
     }
 
     /// Whether the listener may be opened: not before the table is whole, so that nothing is acknowledged upon a record
@@ -248,7 +203,7 @@ impl Run {
     pub(super) fn could_not_listen(&mut self, now: Instant) -> Option<SocketAddr> {
         self.listen_tries += 1;
         self.timers.set(Timer::Listen, now + LISTEN_RETRY_WAIT);
-        (self.listen_tries == LISTEN_TRIES_MAX).then_some(self.addr)
+        (self.listen_tries == LISTEN_TRIES_MAX).then_some(self.publisher.addr)
     }
 
     /// Whether a disk request is under way, or a failed write may still land.
@@ -257,7 +212,7 @@ impl Run {
             Table::Loading(loader) => loader.is_outstanding(),
             Table::Ready(committer) => committer.is_outstanding(),
         };
-        table || (self.supers.is_busy() && !self.supers.is_due()) || self.timers.is_set(Timer::Quiet)
+        table || self.publisher.is_outstanding() || self.timers.is_set(Timer::Quiet)
     }
 
     /// The client in `slot` changed and must be written.
@@ -270,7 +225,7 @@ impl Run {
 
 impl<S: Service> Parts<'_, S> {
     pub(super) fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) -> Completed {
-        match self.run.supers.handle_disk(id, outcome) {
+        match self.run.publisher.writer.handle_disk(id, outcome) {
             None => self.handle_table(now, id, outcome),
             Some(Ok(())) => {
                 self.updated(now);
@@ -287,7 +242,7 @@ impl<S: Service> Parts<'_, S> {
     fn updated(&mut self, now: Instant) {
         // The barrier may have had to wait for this update.
         self.run.farewells.changed = true;
-        if self.run.update.take() == Some(Update::Barrier) && self.state == State::Serving {
+        if self.run.publisher.finish() == Some(Update::Barrier) && self.state == State::Serving {
             self.released(now);
         }
     }
@@ -410,9 +365,9 @@ impl<S: Service> Parts<'_, S> {
         if !may_act {
             return None;
         }
-        if self.run.supers.is_due() {
+        if self.run.publisher.writer.is_due() {
             let leader = voter.map(|voter| PackedEntry::from(&voter.entry(self.config, self.run.ballot)));
-            let (supers, checksum) = (&mut self.run.supers, self.config.checksum);
+            let (supers, checksum) = (&mut self.run.publisher.writer, self.config.checksum);
             return supers.poll_disk(id, limit, checksum, leader.as_ref(), buffer);
         }
         let Table::Ready(committer) = &mut self.run.table else {

@@ -75,7 +75,7 @@ impl<S: Service> Parts<'_, S> {
 
     fn send_reply(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let line = &mut self.slots[slot as usize].line;
-        let (secret, identity) = (self.run.secret(), &self.run.identity);
+        let (secret, identity) = (self.run.publisher.secret(), &self.run.publisher.identity);
         let (length, strange) = line.reply(&secret, identity, Offer::OURS, self.entropy, buffer)?;
         if let Some(offer) = strange {
             self.tell_if_there_is_room(Event::Fault(Fault::PeerSpeaks(offer)));
@@ -129,7 +129,7 @@ impl<S: Service> Parts<'_, S> {
         };
         let welcome = Welcome {
             server: self.run.ballot,
-            barrier: record.map_or(self.run.barrier, |record| record.barrier),
+            barrier: record.map_or(self.run.publisher.barrier(), |record| record.barrier),
             voter,
             known: conn.known,
             ping_ms,

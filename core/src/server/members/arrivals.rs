@@ -26,7 +26,9 @@ impl<S: Service> Parts<'_, S> {
         bytes: &mut [u8],
     ) -> Result<usize, Violation> {
         let line = &mut self.slots[slot as usize].line;
-        let (arrived, length) = line.take(&self.run.secret(), bytes).map_err(|Broken| Violation)?;
+        let (arrived, length) = line
+            .take(&self.run.publisher.secret(), bytes)
+            .map_err(|Broken| Violation)?;
         match arrived {
             Arrived::Nothing => {}
             Arrived::Hello => self.take_in(now, slot),
@@ -158,7 +160,7 @@ impl<S: Service> Parts<'_, S> {
         let voter = greeting.voter && self.take_place(client as u32, own);
         let record = ClientRecord {
             rid: greeting.rid,
-            barrier: self.run.barrier,
+            barrier: self.run.publisher.barrier(),
             voter,
             evicted: false,
             host: greeting.host,

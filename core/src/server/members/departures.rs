@@ -10,7 +10,7 @@ use crate::platform::time::Instant;
 use crate::server::Parts;
 use crate::server::connections::slots;
 use crate::server::memory::{ClientSlot, NONE, Role, Standing};
-use crate::server::run::Update;
+use crate::server::publisher::Update;
 use crate::server::service::Service;
 use crate::server::timers::Timer;
 
@@ -62,7 +62,7 @@ impl<S: Service> Parts<'_, S> {
     /// Counts who is mounted and who wants to leave.
     pub(crate) fn census(&self) -> Census {
         let mut census = Census {
-            quorum_count: self.run.quorum_count,
+            quorum_count: self.run.publisher.quorum_count(),
             ..Census::default()
         };
         for client in self.clients.iter().filter(|client| client.is_mounted()) {
@@ -114,7 +114,7 @@ impl<S: Service> Parts<'_, S> {
         }
         if barrier {
             self.run.farewells.waiting = true;
-            self.run.update(Update::Barrier);
+            self.run.publisher.begin(Update::Barrier);
         }
     }
 
@@ -192,7 +192,7 @@ impl<S: Service> Parts<'_, S> {
             let client = &self.clients[slot];
             if client
                 .record
-                .is_some_and(|record| record.barrier < self.run.barrier)
+                .is_some_and(|record| record.barrier < self.run.publisher.barrier())
             {
                 self.depart(now, slot as u32);
             }
