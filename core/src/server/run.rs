@@ -4,8 +4,10 @@ use core::net::SocketAddr;
 
 use super::Parts;
 use super::members::commit::{Committer, Committing};
+use super::members::departures::Farewells;
 use super::members::index;
 use super::members::load::{Loader, Loading};
+use super::members::recovery::{Crowd, Recovery};
 use super::members::table::Layout;
 use super::memory::{ClientSlot, NONE, Role, Standing};
 use super::publisher::{Publisher, Update};
@@ -16,7 +18,7 @@ use crate::format::{PackedEntry, SUPER_COPIES};
 use crate::platform::config::{Basics, VoterConfig};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault};
-use crate::platform::time::{Duration, Instant};
+use crate::platform::time::Instant;
 use crate::server::service::Service;
 use crate::session::handshake::KeyPair;
 use crate::superblock::{Refused, SuperView};
@@ -86,66 +88,13 @@ pub(super) struct Run {
     /// No slot below this one is free.
     pub(super) free_from: usize,
     pub(super) listen_tries: u32,
-    /// Clients known from before that were not heard of yet.
-    pub(super) expected: u32,
+    pub(super) recovery: Recovery,
     pub(super) crowd: Crowd,
-    pub(super) recovered: bool,
-    /// A part of the table could not be read: clients whose record is missing may have stood there.
-    pub(super) records_lost: bool,
     pub(super) farewells: Farewells,
-    /// The moment from which clients could have returned: absence before it does not count.
-    pub(super) absence_counts_from: Instant,
     pub(super) remote_seen: bool,
     /// The unmount barrier has released all clients at least once.
     pub(super) released_all: bool,
     pub(super) timers: Timers,
-}
-
-/// How many clients are mounted.
-#[derive(Clone, Debug)]
-pub(super) struct Crowd {
-    /// As last counted.
-    pub(super) now: u32,
-    /// Not less than `now`. After a crowd has left, this falls slowly: a client may still ping as
-    /// rarely as the crowd made it.
-    pub(super) lately: u32,
-    /// When `lately` fell last.
-    fell: Instant,
-}
-
-impl Crowd {
-    /// Takes a new count. `lately` falls once in each `interval`, and not with each count, because a
-    /// mass eviction takes many sweeps at one moment.
-    pub(super) fn count(&mut self, now: Instant, mounted: u32, interval: Duration) {
-        let falls = now.since(self.fell) >= interval;
-        if falls {
-            self.fell = now;
-        }
-        let fall = if falls { self.lately / 64 + 1 } else { 0 };
-        self.now = mounted;
-        self.lately = mounted.max(self.lately.saturating_sub(fall));
-    }
-}
-
-/// Farewells that wait for their answers.
-#[derive(Clone, Debug)]
-pub(super) struct Farewells {
-    /// A farewell was said that is not answered.
-    pub(super) waiting: bool,
-    /// Something changed that the answers depend on.
-    pub(super) changed: bool,
-    /// When voters were last asked whether they are there, because one of them leaves.
-    pub(super) asked: Instant,
-}
-
-impl Farewells {
-    /// Whether farewells are to be judged now. Those that have to wait again set `waiting` anew.
-    pub(super) const fn begin(&mut self) -> bool {
-        let due = self.changed && self.waiting;
-        self.changed = false;
-        self.waiting &= !due;
-        due
-    }
 }
 
 impl Run {
@@ -167,20 +116,9 @@ impl Run {
             places: heapless::Vec::new(),
             free_from: 0,
             listen_tries: 0,
-            expected: 0,
-            crowd: Crowd {
-                now: 0,
-                lately: 0,
-                fell: now,
-            },
-            recovered: false,
-            records_lost: false,
-            farewells: Farewells {
-                waiting: false,
-                changed: false,
-                asked: now,
-            },
-            absence_counts_from: now,
+            recovery: Recovery::new(now),
+            crowd: Crowd::new(now),
+            farewells: Farewells::new(now),
             remote_seen: false,
             released_all: false,
             timers: Timers::STOPPED,
@@ -314,7 +252,7 @@ impl<S: Service> Parts<'_, S> {
     /// The table is read: counts who is expected back.
     fn loaded(&mut self, seq: u64, repair: bool, lost: Option<BlockNo>) -> Completed {
         if let Some(at) = lost {
-            self.run.records_lost = true;
+            self.run.recovery.records_lost = true;
             self.tell_if_there_is_room(Event::Fault(Fault::TableDamaged(at)));
         }
         let layout = self.run.layout;
@@ -322,7 +260,7 @@ impl<S: Service> Parts<'_, S> {
         index::build(self.clients);
         for (slot, client) in self.clients.iter().enumerate() {
             let slot = slot as u32;
-            self.run.expected += u32::from(client.expected);
+            self.run.recovery.count(client);
             if client.has_voters_place() {
                 // No server admitted the voters beyond that number, but their records count as
                 // voters'.
@@ -334,7 +272,7 @@ impl<S: Service> Parts<'_, S> {
 
     /// The address is published: from now on absence counts.
     pub(super) fn begin_to_serve(&mut self, now: Instant) {
-        self.run.absence_counts_from = now;
+        self.run.recovery.absence_counts_from = now;
         let predecessors_quiet_at = now + self.config.write_time_max;
         self.run.timers.set(Timer::TableRenewal, predecessors_quiet_at);
         self.count_crowd(now);

@@ -92,7 +92,7 @@ impl<S: Service> Parts<'_, S> {
         self.run.remote_seen |= slots::name(slot, self.slots.len()) != ConnId::LOCAL;
         let standing = client.map_or(Standing::Free, |client| self.clients[client as usize].standing);
         // One whose record was lost with its block is met for the first time, as long as nobody is evicted for being away.
-        let forgiven = self.run.records_lost && now < self.recovery_end();
+        let forgiven = self.run.recovery.records_lost && now < self.recovery_end();
         let met = greeting
             .server
             .filter(|&server| !forgiven || standing != Standing::Free || server == self.run.ballot);
@@ -196,9 +196,7 @@ impl<S: Service> Parts<'_, S> {
         // Also if its record is still under way: one that leaves must not take it for never made.
         self.slots[slot as usize].known = true;
         let client = &mut self.clients[client as usize];
-        if core::mem::take(&mut client.expected) {
-            self.run.expected -= 1;
-        }
+        self.run.recovery.stop_expecting(client);
         if client.standing != Standing::Arriving {
             self.welcome(slot, true);
         }

@@ -14,6 +14,35 @@ use crate::server::publisher::Update;
 use crate::server::service::Service;
 use crate::server::timers::Timer;
 
+/// Farewells that wait for their answers.
+#[derive(Clone, Debug)]
+pub(crate) struct Farewells {
+    /// A farewell was said that is not answered.
+    pub(crate) waiting: bool,
+    /// Something changed that the answers depend on.
+    pub(crate) changed: bool,
+    /// When voters were last asked whether they are there, because one of them leaves.
+    pub(crate) asked: Instant,
+}
+
+impl Farewells {
+    pub(crate) const fn new(now: Instant) -> Self {
+        Self {
+            waiting: false,
+            changed: false,
+            asked: now,
+        }
+    }
+
+    /// Whether farewells are to be judged now. Those that have to wait again set `waiting` anew.
+    const fn begin(&mut self) -> bool {
+        let due = self.changed && self.waiting;
+        self.changed = false;
+        self.waiting &= !due;
+        due
+    }
+}
+
 impl<S: Service> Parts<'_, S> {
     /// Closes a connection; its client, if it has one, is away from now on.
     pub(crate) fn close(&mut self, now: Instant, slot: u32) {
@@ -121,7 +150,7 @@ impl<S: Service> Parts<'_, S> {
     /// Deletes a client's record; what depends on it happens when that is durable.
     pub(crate) fn let_go(&mut self, slot: u32) {
         self.clients[slot as usize].standing = Standing::Leaving;
-        self.forget_expected(slot);
+        self.run.recovery.stop_expecting(&mut self.clients[slot as usize]);
         self.run.mark(slot, self.clients);
     }
 
@@ -130,12 +159,6 @@ impl<S: Service> Parts<'_, S> {
         let client = &mut self.clients[slot as usize];
         if let (true, Some(record)) = (core::mem::take(&mut client.in_service), client.record) {
             self.service.client_gone(record.rid);
-        }
-    }
-
-    fn forget_expected(&mut self, slot: u32) {
-        if core::mem::take(&mut self.clients[slot as usize].expected) {
-            self.run.expected -= 1;
         }
     }
 
@@ -151,7 +174,7 @@ impl<S: Service> Parts<'_, S> {
             record.evicted = true;
             self.clients[slot as usize].standing = Standing::EvictedVoter;
             self.clients[slot as usize].farewell = RequestId(0);
-            self.forget_expected(slot);
+            self.run.recovery.stop_expecting(&mut self.clients[slot as usize]);
             self.run.mark(slot, self.clients);
         } else {
             self.let_go(slot);
@@ -201,12 +224,12 @@ impl<S: Service> Parts<'_, S> {
 
     /// Says once that everybody known from before is back or evicted.
     pub(crate) fn tell_recovered(&mut self) {
-        if self.run.recovered || self.run.expected > 0 {
+        if self.run.recovery.reported || self.run.recovery.expects_clients() {
             return;
         }
         let clients = self.census().mounted;
         if self.events.push_back(Event::Recovered { clients }).is_ok() {
-            self.run.recovered = true;
+            self.run.recovery.reported = true;
         }
     }
 }

@@ -55,7 +55,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         };
         let Some(mut parts) = self
             .serving_parts()
-            .filter(|parts| parts.run.absence_counts_from <= since)
+            .filter(|parts| parts.run.recovery.absence_counts_from <= since)
         else {
             return;
         };

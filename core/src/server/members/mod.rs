@@ -3,15 +3,17 @@
 //! - `table`, `load`, `commit`: the durable records, and how they are read and written.
 //! - `index`: who has which place.
 //! - `greeting`, `farewell`: decisions; `arrivals`, `departures`, `sweep`: what follows from them.
+//! - `recovery`: the wait for the clients of the previous server.
 //! - `evicted_voters`: the places that they keep.
 
 mod arrivals;
 pub(crate) mod commit;
-mod departures;
+pub(crate) mod departures;
 mod evicted_voters;
 mod farewell;
 mod greeting;
 pub(crate) mod index;
 pub(crate) mod load;
+pub(crate) mod recovery;
 pub(crate) mod sweep;
 pub(crate) mod table;

@@ -29,7 +29,7 @@ impl<S: Service> Parts<'_, S> {
 
     /// When the recovery time of those known from before ends.
     pub(crate) fn recovery_end(&self) -> Instant {
-        self.run.absence_counts_from + self.return_time()
+        self.run.recovery.absence_counts_from + self.return_time()
     }
 
     fn return_time(&self) -> Duration {
@@ -56,7 +56,7 @@ impl<S: Service> Parts<'_, S> {
     pub(crate) fn plan_sweep(&mut self, now: Instant) {
         let mut next = now + self.sweep_interval();
         let end = self.recovery_end();
-        if self.run.expected > 0 && end > now {
+        if self.run.recovery.expects_clients() && end > now {
             next = next.min(end);
         }
         self.run.timers.set(Timer::Sweep, next);
@@ -82,7 +82,7 @@ impl<S: Service> Parts<'_, S> {
         // again that they get after a fail-over.
         let overslept = now.since(due_at) > self.config.silence_max;
         if self.conns.was_crowded() || overslept || !may_act {
-            self.run.absence_counts_from = now;
+            self.run.recovery.absence_counts_from = now;
         }
         self.count_crowd(now);
         self.plan_sweep(now);
@@ -158,8 +158,8 @@ impl<S: Service> Parts<'_, S> {
             if client.standing != Standing::Mounted || client.conn != NONE {
                 continue;
             }
-            let since = client.away_since.max(self.run.absence_counts_from);
-            let lost_here = client.away_since >= self.run.absence_counts_from;
+            let since = client.away_since.max(self.run.recovery.absence_counts_from);
+            let lost_here = client.away_since >= self.run.recovery.absence_counts_from;
             if now.since(since) < if lost_here { absence_max } else { return_time } {
                 continue;
             }
