@@ -119,7 +119,7 @@ impl Client {
             self.end_left(Unmounted::NeverMounted);
             return;
         }
-        if self.view.as_ref().is_some_and(|view| self.released_by(view)) {
+        if self.directory.view().is_some_and(|view| self.released_by(view)) {
             self.end_left(Unmounted::Barrier);
             return;
         }
@@ -138,8 +138,8 @@ impl Client {
             Some(EVICTED_FAREWELL_TIME)
         } else if self.welcome.is_none()
             && self
-                .view
-                .as_ref()
+                .directory
+                .view()
                 .is_some_and(|view| view.live_server().is_none())
         {
             // No server ever said that this mount is mounted, and none is there to ask. If it has a

@@ -1,12 +1,14 @@
 //! The client finds the server through the super block, greets it, keeps in touch, sends requests
 //! again, and leaves.
 //!
-//! - `seek`: which server to connect to, and when to try.
+//! - `directory`: which server to connect to.
+//! - `seek`: when to try.
 //! - `talk`: messages in both directions.
 //! - `leave`: the ways in which a mount ends.
 //!
 //! It does no I/O on the shared device: the mount reads the super block for it, and only while it looks for a server.
 
+mod directory;
 mod leave;
 mod seek;
 mod talk;
@@ -15,9 +17,10 @@ mod tests;
 
 use core::net::SocketAddr;
 
+use directory::{Directory, Target};
 use leave::Leaving;
 pub use seek::Parting;
-use seek::{Seek, Target};
+use seek::Seek;
 use talk::Talk;
 
 use crate::bounds::{EVENTS_MAX, WELCOME_LOOKS_MAX, WELCOME_TIMEOUT};
@@ -98,13 +101,7 @@ pub struct Client {
     /// By which this mount proves that its rid is its own. Drawn when it first connects: a mount is built where a firmware's stack has
     /// least room for that.
     identity: Option<KeyPair>,
-    waits_for_reading: bool,
-    view: Option<SuperView>,
-    /// When a view was shown that others had read.
-    view_shown_at: Instant,
-    /// The highest ballot that a super block named, or under which this mount served: never back to a lower one.
-    newest_server: Option<Ballot>,
-    local: Option<Ballot>,
+    directory: Directory,
     welcome: Option<Welcome>,
     /// A greeting was sent that may have made a record, and was not answered.
     may_have_record: bool,
@@ -129,11 +126,7 @@ impl Client {
             config,
             entropy,
             identity: None,
-            waits_for_reading: false,
-            view: None,
-            view_shown_at: now,
-            newest_server: None,
-            local: None,
+            directory: Directory::new(now),
             welcome: None,
             may_have_record: false,
             phase: Phase::Seeking,
@@ -170,9 +163,9 @@ impl Client {
     /// Takes a believed reading of the super block from another machine of this mount. The client
     /// makes no reading of its own while one comes at least every [`RECONNECT_WAIT_MIN`](crate::bounds::RECONNECT_WAIT_MIN).
     pub fn see_super(&mut self, now: Instant, view: &SuperView) {
-        self.waits_for_reading = false;
+        self.directory.awaits_reading = false;
         if self.adopt(now, view) {
-            self.view_shown_at = now;
+            self.directory.shared_at = now;
         }
         // A client goes to the successor of its server, whether that server has answered it or not.
         if let Some(to) = self.to()
@@ -187,15 +180,13 @@ impl Client {
 
     /// Takes a reading for the newest; `false` if a newer one is known.
     fn adopt(&mut self, now: Instant, view: &SuperView) -> bool {
-        if self.ended.is_some() || view.state.server < self.newest_server {
+        if self.ended.is_some() || !self.directory.adopt(view) {
             return false;
         }
-        self.newest_server = view.state.server;
-        self.view = Some(*view);
         self.seek.settled();
         if self.released_by(view) {
             self.end_left(Unmounted::Barrier);
-        } else if self.phase == Phase::Seeking && self.target() != self.seek.tried {
+        } else if self.phase == Phase::Seeking && self.directory.target(self.config.rid) != self.seek.tried {
             self.seek.hurry(now);
         }
         true
@@ -204,11 +195,10 @@ impl Client {
     /// Whether this mount's own server serves, and under which ballot. While it does, the client is connected to that
     /// one and to no other.
     pub fn set_local_server(&mut self, now: Instant, server: Option<Ballot>) {
-        if self.local == server || self.ended.is_some() {
+        if self.directory.local() == server || self.ended.is_some() {
             return;
         }
-        self.local = server;
-        self.newest_server = self.newest_server.max(server);
+        self.directory.set_local(server);
         // Wherever the connection goes, it is not the one that is wanted from now on.
         self.hang_up();
         self.lose(now, Parting::Broke);
@@ -244,12 +234,12 @@ impl Client {
     /// Whether it waits for a reading of the super block: it looks for a server, and nobody has shown it a reading lately.
     pub const fn wants_reading(&self) -> bool {
         let looking = !matches!(self.phase, Phase::Connecting { .. });
-        self.waits_for_reading && looking && self.ended.is_none()
+        self.directory.awaits_reading && looking && self.ended.is_none()
     }
 
     /// The reading that it waits for has ended.
     pub fn super_read(&mut self, now: Instant, result: Result<&SuperView, SuperError>) {
-        if !core::mem::take(&mut self.waits_for_reading) {
+        if !core::mem::take(&mut self.directory.awaits_reading) {
             // Somebody has shown it another one meanwhile.
             return;
         }
@@ -396,7 +386,7 @@ impl Client {
                     self.hang_up();
                     self.lose(now, Parting::Silent);
                 } else if self.talk.looks_around(now, ping_ms) && to.addr.is_some() {
-                    self.read_unless_fed(now);
+                    self.directory.refresh(now);
                 }
             }
         }
@@ -454,7 +444,7 @@ impl Client {
         }
         let phase = match self.phase {
             // A reading under way calls by itself when it ends.
-            Phase::Seeking if self.waits_for_reading => None,
+            Phase::Seeking if self.directory.awaits_reading => None,
             Phase::Seeking => Some(self.seek.deadline()),
             Phase::Connecting { until, .. } | Phase::Greeting { until, .. } => Some(until),
             Phase::Connected { .. } => Some(self.talk.deadline(self.config.silence_max, self.ping_ms())),
@@ -507,7 +497,7 @@ impl Client {
 
     /// The newest reading of the super block that the client knows of.
     pub const fn super_view(&self) -> Option<&SuperView> {
-        self.view.as_ref()
+        self.directory.view()
     }
 
     /// How it ended; `None` while it has not. The mount goes on polling the network until nothing is left to close.

@@ -1,7 +1,6 @@
 //! Which server to connect to, and when to try.
 
-use core::net::SocketAddr;
-
+use super::directory::Target;
 use super::{Client, Link, Phase};
 use crate::bounds::{
     CONNECT_TIMEOUT, LOST_TIME, LOST_WAIT_MAX, LOST_WAIT_MIN, LOST_WAIT_PART, RECONNECT_WAIT_MAX,
@@ -10,19 +9,8 @@ use crate::bounds::{
 use crate::format::ids::Ballot;
 use crate::format::wire::Status;
 use crate::platform::event::Fault;
-use crate::platform::net::ConnId;
 use crate::platform::time::{Duration, Instant};
 use crate::superblock::SuperError;
-
-/// A way to a server.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Target {
-    pub(super) conn: ConnId,
-    /// Whom the super block names there.
-    pub(super) server: Ballot,
-    /// `None` for the server of this mount.
-    pub(super) addr: Option<SocketAddr>,
-}
 
 /// The pace of the tries to reach a server, and what they found.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -257,13 +245,8 @@ impl Client {
         self.phase = Phase::Greeting { to, until, looks };
         self.seek.waited();
         if to.addr.is_some() {
-            self.read_unless_fed(now);
+            self.directory.refresh(now);
         }
-    }
-
-    /// Asks for a reading of the super block, unless the election of this mount has just shown one.
-    pub(super) fn read_unless_fed(&mut self, now: Instant) {
-        self.waits_for_reading |= now.since(self.view_shown_at) > RECONNECT_WAIT_MIN;
     }
 
     /// The next try to reach a server, if it is time for one.
@@ -271,10 +254,9 @@ impl Client {
         if !self.seek.is_due(now) {
             return;
         }
-        let shown = self.view.is_some() && now.since(self.view_shown_at) <= RECONNECT_WAIT_MIN;
-        let fresh = shown || self.seek.has_read() || self.seek.trusts_old_view();
-        if self.local.is_none() && !fresh {
-            if !core::mem::replace(&mut self.waits_for_reading, true) {
+        let fresh = self.directory.is_fresh(now) || self.seek.has_read() || self.seek.trusts_old_view();
+        if self.directory.local().is_none() && !fresh {
+            if !core::mem::replace(&mut self.directory.awaits_reading, true) {
                 self.seek.begin(now);
             }
             return;
@@ -282,7 +264,7 @@ impl Client {
         if !self.seek.has_read() {
             self.seek.begin(now);
         }
-        let target = self.target();
+        let target = self.directory.target(self.config.rid);
         self.seek.tried = target;
         let Some(to) = target.filter(|&to| !self.seek.has_just_failed(now, to)) else {
             self.seek.found_nobody(now);
@@ -291,26 +273,5 @@ impl Client {
         self.wires.connect = true;
         let until = now + CONNECT_TIMEOUT;
         self.phase = Phase::Connecting { to, until };
-    }
-
-    /// The server to connect to, as far as is known.
-    pub(super) fn target(&self) -> Option<Target> {
-        if let Some(server) = self.local {
-            return Some(Target {
-                conn: ConnId::LOCAL,
-                server,
-                addr: None,
-            });
-        }
-        let view = self.view.as_ref()?;
-        let server = view
-            .live_server()
-            .filter(|server| server.rid != self.config.rid)?;
-        let addr = view.state.server_addr?;
-        (Some(server) >= self.newest_server).then_some(Target {
-            conn: ConnId::CLIENT,
-            server,
-            addr: Some(addr),
-        })
     }
 }

@@ -118,7 +118,7 @@ impl Talk {
 impl Client {
     /// Takes what came in first and returns how many bytes it had; 0 if it is not whole.
     pub(super) fn take_first(&mut self, now: Instant, bytes: &mut [u8]) -> Result<usize, Violation> {
-        let Some(view) = &self.view else {
+        let Some(view) = self.directory.view() else {
             return Err(Violation);
         };
         let secret = Secret::from(&view.state);
@@ -208,7 +208,7 @@ impl Client {
         let welcome = Welcome::decode(message.body).map_err(|_| Violation)?;
         // Anybody who knows the key can claim any ballot: only the super block says who serves, and it is read again before
         // the next try. Nor does anybody go back to a server that was succeeded and does not know it yet.
-        if welcome.server != to.server || Some(welcome.server) < self.newest_server {
+        if welcome.server != to.server || self.directory.has_successor(welcome.server) {
             return Err(Violation);
         }
         self.may_have_record = false;
@@ -269,7 +269,7 @@ impl Client {
     pub(super) fn transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<usize> {
         let connected = matches!(self.phase, Phase::Greeting { .. } | Phase::Connected { .. });
         if connected && !self.talk.line.is_open() {
-            let view = self.view.as_ref()?;
+            let view = self.directory.view()?;
             let secret = Secret::from(&view.state);
             let identity = KeyPair::kept(&mut self.identity, &mut self.entropy);
             return self.talk.line.hello(&secret, identity, &mut self.entropy, buffer);
@@ -293,7 +293,7 @@ impl Client {
     }
 
     fn send_greeting(&mut self, buffer: &mut [u8]) -> Option<usize> {
-        let volume = self.view.as_ref()?.state.volume;
+        let volume = self.directory.view()?.state.volume;
         let leaving = self.leaving.is_some();
         self.talk.greeting_due = false;
         self.talk.greeted_leaving = leaving;
