@@ -71,7 +71,7 @@ impl Client {
     /// Whether a reading of the super block shows that this mount, which wants to leave, was released: its record is
     /// one of those that the barrier deleted.
     pub(super) fn released_by(&self, view: &SuperView) -> bool {
-        let barrier = self.welcome.map(|welcome| welcome.barrier);
+        let barrier = self.admission.welcome.map(|welcome| welcome.barrier);
         // Between the two writes of the barrier a successor may not know of it yet.
         let half_written = matches!(view.copies, Copies::Newer(_)) && !view.state.alone;
         let raised = barrier.is_some_and(|barrier| view.state.unmount_barrier > barrier);
@@ -94,7 +94,7 @@ impl Client {
     /// answer was lost, or its first greeting never made a record. Nothing is left to ask for.
     pub(super) fn is_forgotten(&mut self) {
         let asked = self.has_said_farewell();
-        self.end_left(match self.welcome {
+        self.end_left(match self.admission.welcome {
             Some(_) if !asked => Unmounted::Evicted,
             Some(_) => Unmounted::Farewell,
             None => Unmounted::NeverMounted,
@@ -114,8 +114,7 @@ impl Client {
             self.end_left(Unmounted::LeftRecord);
             return;
         }
-        // A greeting without an answer may have made a record, which must be taken back.
-        if self.welcome.is_none() && !self.may_have_record {
+        if !self.admission.may_have_record() {
             self.end_left(Unmounted::NeverMounted);
             return;
         }
@@ -136,7 +135,7 @@ impl Client {
         let leaving = self.leaving?;
         let time = if leaving.evicted {
             Some(EVICTED_FAREWELL_TIME)
-        } else if self.welcome.is_none()
+        } else if self.admission.welcome.is_none()
             && self
                 .directory
                 .view()

@@ -4,10 +4,12 @@
 //! - `directory`: which server to connect to.
 //! - `seek`: when to try.
 //! - `talk`: messages in both directions.
+//! - `admission`: what servers have granted to this mount.
 //! - `leave`: the ways in which a mount ends.
 //!
 //! It does no I/O on the shared device: the mount reads the super block for it, and only while it looks for a server.
 
+mod admission;
 mod directory;
 mod leave;
 mod seek;
@@ -17,6 +19,7 @@ mod tests;
 
 use core::net::SocketAddr;
 
+use admission::Admission;
 use directory::{Directory, Target};
 use leave::Leaving;
 pub use seek::Parting;
@@ -102,9 +105,7 @@ pub struct Client {
     /// least room for that.
     identity: Option<KeyPair>,
     directory: Directory,
-    welcome: Option<Welcome>,
-    /// A greeting was sent that may have made a record, and was not answered.
-    may_have_record: bool,
+    admission: Admission,
     phase: Phase,
     wires: Wires,
     seek: Seek,
@@ -114,7 +115,6 @@ pub struct Client {
     /// The mount still has, or may yet begin, a write to the quorum region.
     farewell_held: bool,
     ended: Option<Unmounted>,
-    told_plain: bool,
     events: heapless::Deque<Event, EVENTS_MAX>,
 }
 
@@ -127,8 +127,7 @@ impl Client {
             entropy,
             identity: None,
             directory: Directory::new(now),
-            welcome: None,
-            may_have_record: false,
+            admission: Admission::default(),
             phase: Phase::Seeking,
             wires: Wires::default(),
             seek: Seek::new(now, early),
@@ -137,7 +136,6 @@ impl Client {
             leaving: None,
             farewell_held: false,
             ended: None,
-            told_plain: false,
             events: heapless::Deque::new(),
         }
     }
@@ -352,7 +350,7 @@ impl Client {
         let was_connected = matches!(self.phase, Phase::Connected { .. });
         self.part();
         if was_connected {
-            let server = self.welcome.map_or(to.server, |welcome| welcome.server);
+            let server = self.admission.welcome.map_or(to.server, |welcome| welcome.server);
             self.seek
                 .lost(now, to.addr.map(|_| server), parting, self.talk.heard());
             self.tell(Event::Disconnected { server });
@@ -381,7 +379,7 @@ impl Client {
             }
             Phase::Connecting { .. } | Phase::Greeting { .. } => {}
             Phase::Connected { to } => {
-                let ping_ms = self.ping_ms();
+                let ping_ms = self.admission.ping_ms();
                 if !self.talk.keep_alive(now, self.config.silence_max, ping_ms) {
                     self.hang_up();
                     self.lose(now, Parting::Silent);
@@ -390,11 +388,6 @@ impl Client {
                 }
             }
         }
-    }
-
-    /// After how much silence the server wants a ping.
-    fn ping_ms(&self) -> u16 {
-        self.welcome.map_or(0, |welcome| welcome.ping_ms)
     }
 
     fn look_interval(&self) -> Duration {
@@ -447,7 +440,10 @@ impl Client {
             Phase::Seeking if self.directory.awaits_reading => None,
             Phase::Seeking => Some(self.seek.deadline()),
             Phase::Connecting { until, .. } | Phase::Greeting { until, .. } => Some(until),
-            Phase::Connected { .. } => Some(self.talk.deadline(self.config.silence_max, self.ping_ms())),
+            Phase::Connected { .. } => Some(
+                self.talk
+                    .deadline(self.config.silence_max, self.admission.ping_ms()),
+            ),
         };
         earliest(&[phase, self.leaving_deadline()])
     }
@@ -479,7 +475,7 @@ impl Client {
 
     /// Whom it is connected to, and where; no address for this mount's own server.
     pub fn connected_to(&self) -> Option<(Ballot, Option<SocketAddr>)> {
-        match (self.phase, self.welcome) {
+        match (self.phase, self.admission.welcome) {
             (Phase::Connected { to }, Some(welcome)) => Some((welcome.server, to.addr)),
             _ => None,
         }
@@ -492,7 +488,7 @@ impl Client {
 
     /// The newest welcome: whether the mount was ever admitted, and as what.
     pub const fn welcome(&self) -> Option<&Welcome> {
-        self.welcome.as_ref()
+        self.admission.welcome.as_ref()
     }
 
     /// The newest reading of the super block that the client knows of.

@@ -160,9 +160,7 @@ impl Client {
             (_, Command::PING, true) => {
                 let ping_ms = decode_pong(message.body).map_err(|_| Violation)?;
                 self.talk.heard = now;
-                self.welcome
-                    .iter_mut()
-                    .for_each(|welcome| welcome.ping_ms = ping_ms);
+                self.admission.set_ping_ms(ping_ms);
             }
             (_, Command::PING, false) => self.talk.pong_due = true,
             (_, Command::RESIGNING, false) => {
@@ -192,7 +190,7 @@ impl Client {
             status => {
                 // Not admitted: so there is no record either.
                 let no_record = matches!(status, Status::Full | Status::Stopping);
-                self.may_have_record &= !no_record;
+                self.admission.greeting_open &= !no_record;
                 self.hang_up();
                 let fault = self.seek.refused(status);
                 if no_record || status == Status::WrongVersion {
@@ -211,45 +209,29 @@ impl Client {
         if welcome.server != to.server || self.directory.has_successor(welcome.server) {
             return Err(Violation);
         }
-        self.may_have_record = false;
+        self.admission.greeting_open = false;
         if self.talk.greeted_leaving && !welcome.known {
             self.is_forgotten();
             return Ok(());
         }
         self.talk.heard = now;
-        self.welcome = Some(welcome);
         self.phase = Phase::Connected { to };
         self.requests.send_again();
         self.tell(Event::Connected {
             server: welcome.server,
             addr: to.addr,
         });
-        let turned_down = self.config.voter.is_some() && !welcome.voter && self.leaving.is_none();
-        if welcome.voter {
-            self.has_place();
-        } else if turned_down && !core::mem::replace(&mut self.told_plain, true) {
-            self.tell(Event::PlainClient);
+        let wants_place = self.config.voter.is_some() && self.leaving.is_none();
+        if let Some(event) = self.admission.welcomed(welcome, wants_place) {
+            self.tell(event);
         }
         Ok(())
     }
 
-    /// The server gave this mount a voter's place. The platform is told if it was told before that
-    /// there is none.
-    fn has_place(&mut self) {
-        if core::mem::take(&mut self.told_plain) {
-            self.tell(Event::VoterAfterAll);
-        }
-    }
-
-    /// A repeated greeting can be answered twice; or a voter that was turned down has a place now.
     fn take_welcome_again(&mut self, message: &Message<'_>) -> Result<(), Violation> {
         let again = Welcome::decode(message.body).map_err(|_| Violation)?;
-        if let Some(welcome) = &mut self.welcome
-            && again.server == welcome.server
-            && again.voter
-        {
-            welcome.voter = true;
-            self.has_place();
+        if let Some(event) = self.admission.welcomed_again(again) {
+            self.tell(event);
         }
         Ok(())
     }
@@ -298,14 +280,14 @@ impl Client {
         self.talk.greeting_due = false;
         self.talk.greeted_leaving = leaving;
         // A greeting makes a record unless the mount wants to leave.
-        self.may_have_record |= !leaving;
+        self.admission.greeting_open |= !leaving;
         let greeting = Greeting {
             volume,
             format: VERSION,
             rid: self.config.rid,
             voter: self.config.voter.is_some(),
             farewell: leaving,
-            server: self.welcome.map(|welcome| welcome.server),
+            server: self.admission.welcome.map(|welcome| welcome.server),
             host: self.config.host,
             boot: self.config.boot,
             addr: self.config.voter.as_ref().map(|voter| voter.server_addr),
