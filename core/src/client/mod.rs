@@ -170,8 +170,7 @@ impl Client {
             && view.live_server().is_some_and(|server| server > to.server)
             && to.addr.is_some()
         {
-            self.hang_up();
-            self.lose(now, Parting::Broke);
+            self.disconnect(now, Parting::Broke);
             self.seek.hurry(now);
         }
     }
@@ -198,8 +197,7 @@ impl Client {
         }
         self.directory.set_local(server);
         // Wherever the connection goes, it is not the one that is wanted from now on.
-        self.hang_up();
-        self.lose(now, Parting::Broke);
+        self.disconnect(now, Parting::Broke);
         if server.is_some() {
             self.seek.hurry(now);
         }
@@ -297,8 +295,7 @@ impl Client {
                 Ok(length) => used += length,
                 Err(Violation) => {
                     self.doubt(true);
-                    self.hang_up();
-                    self.lose(now, Parting::Broke);
+                    self.disconnect(now, Parting::Broke);
                     return bytes.len();
                 }
             }
@@ -335,6 +332,12 @@ impl Client {
             ConnId::LOCAL => self.wires.close_local = true,
             _ => self.wires.close_remote = true,
         }
+    }
+
+    /// Closes the connection, and looks for a server again.
+    fn disconnect(&mut self, now: Instant, parting: Parting) {
+        self.hang_up();
+        self.lose(now, parting);
     }
 
     /// No connection from here on, and nothing that was agreed on the one there was.
@@ -374,15 +377,13 @@ impl Client {
                 self.look_around(now, to, looks + 1)
             }
             Phase::Connecting { until, .. } | Phase::Greeting { until, .. } if now >= until => {
-                self.hang_up();
-                self.lose(now, Parting::Broke);
+                self.disconnect(now, Parting::Broke);
             }
             Phase::Connecting { .. } | Phase::Greeting { .. } => {}
             Phase::Connected { to } => {
                 let ping_ms = self.admission.ping_ms();
                 if !self.talk.keep_alive(now, self.config.silence_max, ping_ms) {
-                    self.hang_up();
-                    self.lose(now, Parting::Silent);
+                    self.disconnect(now, Parting::Silent);
                 } else if self.talk.looks_around(now, ping_ms) && to.addr.is_some() {
                     self.directory.refresh(now);
                 }

@@ -133,8 +133,7 @@ impl Client {
                 self.take(now, &message)?;
             }
             Heard::Death => {
-                self.hang_up();
-                self.lose(now, Parting::Died);
+                self.disconnect(now, Parting::Died);
             }
         }
         Ok(length)
@@ -164,8 +163,7 @@ impl Client {
             }
             (_, Command::PING, false) => self.talk.pong_due = true,
             (_, Command::RESIGNING, false) => {
-                self.hang_up();
-                self.lose(now, Parting::Resigned);
+                self.disconnect(now, Parting::Resigned);
             }
             (Phase::Connected { .. }, Command::FAREWELL, true) => self.take_farewell(message.id),
             (Phase::Connected { .. }, _, true) => self.take_answer(message),
@@ -182,8 +180,7 @@ impl Client {
             Status::Ok => {}
             // Nobody gives a record back to one whose rid is another mount's.
             Status::Evicted | Status::Taken => {
-                self.hang_up();
-                self.lose(now, Parting::Broke);
+                self.disconnect(now, Parting::Broke);
                 self.was_evicted(now);
                 return Ok(());
             }
@@ -260,8 +257,7 @@ impl Client {
         let encrypted = self.talk.line.encrypt(buffer, length);
         if encrypted.is_none() {
             // The keys of this connection are used up. A new connection has new keys.
-            self.hang_up();
-            self.lose(now, Parting::Broke);
+            self.disconnect(now, Parting::Broke);
         }
         encrypted
     }
