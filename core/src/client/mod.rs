@@ -3,6 +3,7 @@
 //!
 //! - `directory`: which server to connect to.
 //! - `seek`: when to try.
+//! - `faults`: which failed tries the platform hears of.
 //! - `talk`: messages in both directions.
 //! - `admission`: what servers have granted to this mount.
 //! - `leave`: the ways in which a mount ends.
@@ -11,6 +12,7 @@
 
 mod admission;
 mod directory;
+mod faults;
 mod leave;
 mod seek;
 mod talk;
@@ -180,7 +182,7 @@ impl Client {
         if self.ended.is_some() || !self.directory.adopt(view) {
             return false;
         }
-        self.seek.settled();
+        self.seek.faults.readable();
         if self.released_by(view) {
             self.end_left(Unmounted::Barrier);
         } else if self.phase == Phase::Seeking && self.directory.target(self.config.rid) != self.seek.tried {
@@ -316,7 +318,7 @@ impl Client {
         let greeting = matches!(self.phase, Phase::Greeting { .. });
         let addr = self.to().and_then(|to| to.addr).filter(|_| greeting);
         if let (Some(addr), false) = (addr, self.talk.line.is_open())
-            && self.seek.doubted(certain)
+            && self.seek.faults.unproven(certain)
         {
             self.tell(Event::Fault(Fault::Unproven(addr)));
         }
@@ -484,7 +486,7 @@ impl Client {
 
     /// Whether the server of this mount has answered it. A server without a place for it has answered, too.
     pub(crate) fn is_answered_here(&self) -> bool {
-        matches!(self.connected_to(), Some((_, None))) || self.seek.was_refused()
+        matches!(self.connected_to(), Some((_, None))) || self.seek.faults.was_refused()
     }
 
     /// The newest welcome: whether the mount was ever admitted, and as what.

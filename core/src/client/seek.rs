@@ -1,6 +1,7 @@
 //! Which server to connect to, and when to try.
 
 use super::directory::Target;
+use super::faults::Faults;
 use super::{Client, Link, Phase};
 use crate::bounds::{
     CONNECT_TIMEOUT, LOST_TIME, LOST_WAIT_MAX, LOST_WAIT_MIN, LOST_WAIT_PART, RECONNECT_WAIT_MAX,
@@ -40,11 +41,7 @@ pub(super) struct Seek {
     at_once: bool,
     /// The target of the newest try.
     pub(super) tried: Option<Target>,
-    /// The error that the platform was told of last, so that each is told once.
-    told_error: Option<SuperError>,
-    told_refusal: Option<Status>,
-    /// Tries whose server did not show that it knows the key, up to [`DOUBTS`], and whether that was told.
-    doubts: u8,
+    pub(super) faults: Faults,
 }
 
 /// How the connection to a server ended.
@@ -59,9 +56,6 @@ pub enum Parting {
     /// The server's host proved that its process has died.
     Died,
 }
-
-/// Connections that end before the server has shown that it knows the key, until that is told: one may just have stopped.
-const DOUBTS: u8 = 3;
 
 impl Seek {
     pub(super) const fn new(now: Instant, early: u32) -> Self {
@@ -80,9 +74,7 @@ impl Seek {
             early,
             at_once: false,
             tried: None,
-            told_error: None,
-            told_refusal: None,
-            doubts: 0,
+            faults: Faults::NONE,
         }
     }
 
@@ -126,11 +118,6 @@ impl Seek {
         self.lost == Some(to.server) && now < self.retry_lost_at
     }
 
-    /// The super block was read: an error that comes later is news.
-    pub(super) const fn settled(&mut self) {
-        self.told_error = None;
-    }
-
     // Out of line: it is called from everywhere, and times of 64 bits are long code on 32.
     #[inline(never)]
     fn later(&mut self, now: Instant) {
@@ -168,9 +155,7 @@ impl Seek {
     /// The super block could not be read. `Some` if that is news.
     pub(super) fn could_not_read(&mut self, now: Instant, error: SuperError) -> Option<Fault> {
         self.later(now);
-        let news = self.told_error != Some(error);
-        self.told_error = Some(error);
-        news.then_some(Fault::Super(error))
+        self.faults.unreadable(error)
     }
 
     /// A try to reach a server failed.
@@ -190,22 +175,7 @@ impl Seek {
     /// A server refused the greeting. `Some` if that is news.
     pub(super) fn refused(&mut self, status: Status) -> Option<Fault> {
         self.wait = RECONNECT_WAIT_MAX;
-        let news = self.told_refusal != Some(status);
-        self.told_refusal = Some(status);
-        news.then_some(Fault::Refused(status))
-    }
-
-    pub(super) const fn was_refused(&self) -> bool {
-        self.told_refusal.is_some()
-    }
-
-    /// A server did not show that it knows the key. `true` if that is worth being told, and was not yet.
-    pub(super) fn doubted(&mut self, certain: bool) -> bool {
-        if self.doubts == DOUBTS {
-            return false;
-        }
-        self.doubts = if certain { DOUBTS } else { self.doubts + 1 };
-        self.doubts == DOUBTS
+        self.faults.refused(status)
     }
 
     /// A server of this volume was reached and has no place for this mount: no reason to elect another one, which

@@ -1,0 +1,52 @@
+//! The faults that a client meets while it looks for a server. The platform hears of each once.
+
+use crate::format::wire::Status;
+use crate::platform::event::Fault;
+use crate::superblock::SuperError;
+
+/// Unfinished handshakes that make a fault. A single one may only mean that the server has stopped.
+const UNPROVEN_MAX: u8 = 3;
+
+/// The faults since the client started, or lost its server.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Faults {
+    error: Option<SuperError>,
+    refusal: Option<Status>,
+    unproven: u8,
+}
+
+impl Faults {
+    pub(super) const NONE: Self = Self {
+        error: None,
+        refusal: None,
+        unproven: 0,
+    };
+
+    /// The super block could not be read. Returns the fault if it is new.
+    pub(super) fn unreadable(&mut self, error: SuperError) -> Option<Fault> {
+        (self.error.replace(error) != Some(error)).then_some(Fault::Super(error))
+    }
+
+    /// The super block was read, so the next error is new.
+    pub(super) const fn readable(&mut self) {
+        self.error = None;
+    }
+
+    /// A server refused the greeting. Returns the fault if it is new.
+    pub(super) fn refused(&mut self, status: Status) -> Option<Fault> {
+        (self.refusal.replace(status) != Some(status)).then_some(Fault::Refused(status))
+    }
+
+    pub(super) const fn was_refused(&self) -> bool {
+        self.refusal.is_some()
+    }
+
+    /// A server did not prove that it knows the key. Returns whether to report that now.
+    pub(super) const fn unproven(&mut self, certain: bool) -> bool {
+        if self.unproven == UNPROVEN_MAX {
+            return false;
+        }
+        self.unproven = if certain { UNPROVEN_MAX } else { self.unproven + 1 };
+        self.unproven == UNPROVEN_MAX
+    }
+}
