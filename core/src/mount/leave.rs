@@ -41,8 +41,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         // A mount that was released and has stopped leading has already left.
         let how = match self.life {
             Life::Ended(how) => how,
-            Life::WindingUp(how) if self.served.is_none() && !self.ballot_counts() => how,
-            Life::Mounted | Life::WindingUp(_) => Unmounted::Forced,
+            Life::WindingUp { how, .. } if self.served.is_none() && !self.ballot_counts() => how,
+            Life::Mounted | Life::WindingUp { .. } => Unmounted::Forced,
         };
         self.client.force();
         self.server.abort();
@@ -65,16 +65,18 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 .or(abandoned.then_some(Unmounted::Superseded))
                 .or(helpless.then_some(Unmounted::LeftRecord));
             let Some(how) = how else { return };
-            self.life = Life::WindingUp(how);
             let config = self.client.config();
             // A leader that has just fenced another one must wait for W before it can stop cleanly.
-            self.wind_up_until = config
+            let until = config
                 .unmount_time_max
                 .map(|time| now + time + config.write_time_max);
+            self.life = Life::WindingUp { how, until };
             self.client.force();
         }
-        let Life::WindingUp(how) = self.life else { return };
-        if self.wind_up_until.is_some_and(|until| now >= until) {
+        let Life::WindingUp { how, until } = self.life else {
+            return;
+        };
+        if until.is_some_and(|until| now >= until) {
             self.server.abort();
             self.life = Life::Ended(self.end_of(how));
             return;
@@ -90,6 +92,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let election_off = self.election.as_ref().is_none_or(|election| election.is_off());
         if election_off && self.served.is_none() && self.server.is_off() {
             self.life = Life::Ended(self.end_of(how));
+        }
+    }
+
+    /// When a mount that winds up ends at the latest.
+    pub(super) const fn wind_up_due(&self) -> Option<Instant> {
+        match self.life {
+            Life::WindingUp { until, .. } => until,
+            Life::Mounted | Life::Ended(_) => None,
         }
     }
 

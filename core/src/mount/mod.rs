@@ -48,7 +48,11 @@ enum Life {
     /// Mounted or mounting.
     Mounted,
     /// The client has ended; the election and the server are still to be wound up.
-    WindingUp(Unmounted),
+    WindingUp {
+        how: Unmounted,
+        /// When the mount stops waiting for a device that does not answer.
+        until: Option<Instant>,
+    },
     /// Nothing is outstanding any more; after [`Mount::force`], nothing that this mount still answers for.
     Ended(Unmounted),
 }
@@ -83,8 +87,6 @@ pub struct Mount<M, S> {
     life: Life,
     /// The ballot under which the server was started, until it is off again and the platform has stepped down.
     served: Option<ServedBallot>,
-    /// When a mount that winds up stops waiting for a device that does not answer.
-    wind_up_until: Option<Instant>,
     polled_at: Instant,
     /// Client and server of this mount told one another something since the last poll, which has to go on.
     poll_again: bool,
@@ -143,7 +145,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
             server_ids: IoIds::new(Owner::Server),
             life: Life::Mounted,
             served: None,
-            wind_up_until: None,
             polled_at: now,
             poll_again: false,
             pinged: None,
@@ -414,13 +415,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .election
             .as_ref()
             .and_then(|election| election.next_deadline());
-        let due = self.election_due();
         earliest(&[
             election,
             self.server.next_deadline(),
             self.client.next_deadline(),
-            due,
-            self.wind_up_until,
+            self.election_due(),
+            self.wind_up_due(),
             self.platform_due(),
             self.settles_at().filter(|&at| at > self.polled_at),
         ])

@@ -110,7 +110,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         match self.life {
             Life::Ended(how) => Some(how),
-            Life::Mounted | Life::WindingUp(_) => None,
+            Life::Mounted | Life::WindingUp { .. } => None,
         }
     }
 

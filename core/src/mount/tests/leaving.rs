@@ -283,7 +283,7 @@ fn a_leader_that_cannot_stop_in_time_does_not_say_that_it_left_cleanly() {
             host.now = host.mount.next_deadline().expect("something is due");
         }
     }
-    assert_eq!(host.mount.life, Life::WindingUp(Unmounted::Farewell));
+    assert!(matches!(host.mount.life, Life::WindingUp { how, .. } if how == Unmounted::Farewell));
     host.hung = true;
     host.run_until(time + WRITE_TIME_MAX + SECOND, |event| {
         matches!(event, Event::Unmounted(_))
