@@ -213,7 +213,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// Leave cleanly: [`Event::Unmounted`](crate::platform::event::Event::Unmounted) ends the mount. Can be called at any time, also while it waits for
     /// a quorum. A leader steps down first, as for [`resign`](Self::resign), and serves meanwhile.
     pub fn unmount(&mut self, now: Instant) {
-        self.told.unmounting_due |= !self.is_leaving() && self.client.ended().is_none();
+        if !self.is_leaving() && self.client.ended().is_none() {
+            self.events.begin_unmounting();
+        }
         let by = now + self.client.config().step_down_time;
         match &mut self.served {
             Some(served) if served.platform_acts() => served.ask(by, Then::Unmount),

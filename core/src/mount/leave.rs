@@ -29,10 +29,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .as_ref()
             .and_then(|election| election.votes_while_asking());
         let waits = votes.filter(|&(votes, needed)| self.client.is_leaving() && votes < needed);
-        if waits.is_some() && waits != self.told.quorum {
-            self.told.quorum_due = true;
-        }
-        self.told.quorum = waits;
+        self.events.set_missing_quorum(waits);
     }
 
     /// Leave at once: no more votes, every connection is closed, and the platform drops the device. A ballot that leads

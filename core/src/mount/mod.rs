@@ -4,10 +4,12 @@
 //! - `run`: the loop around a mount, and the trait [`Platform`] that a port implements.
 //! - `leadership`: who leads, and what the platform may do because of it.
 //! - `leave`: how a mount comes to its end.
+//! - `events`: the events of the mount itself.
 //! - `absent`: what stands for the election in a build without voters.
 
 #[cfg(not(feature = "voter"))]
 mod absent;
+mod events;
 mod leadership;
 mod leave;
 mod run;
@@ -38,6 +40,7 @@ use crate::session::handshake::{Entropy, SEED_BYTES};
 use crate::superblock::{SuperReader, SuperView};
 #[cfg(not(feature = "voter"))]
 use absent::Election;
+use events::OwnEvents;
 use leadership::ServedBallot;
 pub use leadership::{Leadership, Remains};
 pub use run::Platform;
@@ -96,18 +99,7 @@ pub struct Mount<M, S> {
     views_shown: u32,
     /// Times in a row that the server of this mount could not start.
     start_failures: u32,
-    told: Told,
-}
-
-/// Events of the mount itself: which ones the platform was told, and which ones are due.
-#[derive(Clone, Copy, Debug, Default)]
-struct Told {
-    started: bool,
-    unmounting_due: bool,
-    /// Votes in sight and needed, as last told while this mount waits for a quorum to leave.
-    quorum: Option<(u16, u16)>,
-    quorum_due: bool,
-    ended: bool,
+    events: OwnEvents,
 }
 
 impl<M: Memory, S: Service> Mount<M, S> {
@@ -150,7 +142,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             pinged: None,
             views_shown: 0,
             start_failures: 0,
-            told: Told::default(),
+            events: OwnEvents::default(),
         }
     }
 
@@ -371,15 +363,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     fn next_event(&mut self) -> Option<Event> {
-        if self.client.super_view().is_some() && !core::mem::replace(&mut self.told.started, true) {
-            return Some(Event::Started);
-        }
-        if core::mem::take(&mut self.told.unmounting_due) {
-            return Some(Event::Unmounting);
-        }
-        if let (true, Some((votes, needed))) = (core::mem::take(&mut self.told.quorum_due), self.told.quorum)
-        {
-            return Some(Event::WaitingForQuorum { votes, needed });
+        if let Some(event) = self.events.next(self.client.super_view().is_some()) {
+            return Some(event);
         }
         let election = self.election.as_mut().and_then(|election| election.poll_event());
         let event = election
@@ -389,9 +374,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return event;
         }
         match self.life {
-            Life::Ended(how) if !core::mem::replace(&mut self.told.ended, true) => {
-                Some(Event::Unmounted(how))
-            }
+            Life::Ended(how) => self.events.last(how),
             _ => None,
         }
     }

@@ -1,0 +1,45 @@
+//! The events of the mount itself. Client, election and server each have their own queue.
+
+use core::mem::{replace, take};
+
+use crate::platform::event::{Event, Unmounted};
+
+/// Remembers which events are due, and gives each out once.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct OwnEvents {
+    started_told: bool,
+    unmounting_due: bool,
+    quorum: Option<(u16, u16)>,
+    quorum_due: bool,
+    unmounted_told: bool,
+}
+
+impl OwnEvents {
+    pub(super) const fn begin_unmounting(&mut self) {
+        self.unmounting_due = true;
+    }
+
+    /// Takes the votes in sight and the votes needed, while a leaving mount waits for a quorum.
+    pub(super) fn set_missing_quorum(&mut self, quorum: Option<(u16, u16)>) {
+        self.quorum_due |= quorum.is_some() && quorum != self.quorum;
+        self.quorum = quorum;
+    }
+
+    /// The next event. A mount has `started` when it has read the super block.
+    pub(super) fn next(&mut self, started: bool) -> Option<Event> {
+        if started && !replace(&mut self.started_told, true) {
+            return Some(Event::Started);
+        }
+        if take(&mut self.unmounting_due) {
+            return Some(Event::Unmounting);
+        }
+        let due = take(&mut self.quorum_due);
+        let (votes, needed) = self.quorum?;
+        due.then_some(Event::WaitingForQuorum { votes, needed })
+    }
+
+    /// The last event of a mount, unless it was given out already.
+    pub(super) fn last(&mut self, how: Unmounted) -> Option<Event> {
+        (!replace(&mut self.unmounted_told, true)).then_some(Event::Unmounted(how))
+    }
+}
