@@ -8,11 +8,11 @@ use crate::platform::net::ConnId;
 use crate::platform::time::Instant;
 use crate::superblock::SuperView;
 
-/// A way to a server.
+/// A server, and how to reach it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Target {
     pub(super) conn: ConnId,
-    /// Whom the super block names there.
+    /// The ballot of the server.
     pub(super) server: Ballot,
     /// `None` for the server of this mount.
     pub(super) addr: Option<SocketAddr>,

@@ -33,7 +33,7 @@ impl Client {
         });
     }
 
-    /// Leaves at once: closes the connection and says nothing.
+    /// Leaves at once: closes the connection without a farewell.
     pub fn force(&mut self) {
         if self.ended.is_none() {
             self.end(Unmounted::Forced);
@@ -51,7 +51,7 @@ impl Client {
         self.leaving.is_some()
     }
 
-    /// Whether its farewell may have reached a server.
+    /// Whether the farewell may have reached a server.
     fn has_said_farewell(&self) -> bool {
         self.leaving.is_some_and(|leaving| leaving.farewell.is_some())
     }
@@ -62,24 +62,23 @@ impl Client {
         self.ended = Some(how);
     }
 
-    /// Ends a mount that has left, if it was not evicted before.
+    /// Ends a mount that has left. An evicted mount ends as `Evicted`, whatever `how` says.
     pub(super) fn end_left(&mut self, how: Unmounted) {
         let evicted = self.leaving.is_some_and(|leaving| leaving.evicted);
         self.end(if evicted { Unmounted::Evicted } else { how });
     }
 
-    /// Whether a reading of the super block shows that this mount, which wants to leave, was released: its record is
-    /// one of those that the barrier deleted.
+    /// Whether this mount is leaving, and the reading shows that the barrier deleted its record.
     pub(super) fn released_by(&self, view: &SuperView) -> bool {
         let barrier = self.admission.welcome.map(|welcome| welcome.barrier);
-        // Between the two writes of the barrier a successor may not know of it yet.
+        // A successor may miss a barrier that is in only one copy so far.
         let half_written = matches!(view.copies, Copies::Newer(_)) && !view.state.alone;
         let raised = barrier.is_some_and(|barrier| view.state.unmount_barrier > barrier);
         self.leaving.is_some() && raised && !half_written
     }
 
-    /// The server says that this mount was evicted: nobody waits for it. All that is left is to give back the
-    /// voter's place that it may hold.
+    /// The server says that this mount was evicted. The mount only has to give back its voter's
+    /// place, if it has one.
     pub(super) fn was_evicted(&mut self, now: Instant) {
         if self.leaving.is_some_and(|leaving| leaving.evicted) {
             return;
@@ -130,7 +129,7 @@ impl Client {
         }
     }
 
-    /// When the mount stops waiting for a server that takes it out of its books.
+    /// When the mount stops waiting for a server to delete its record.
     pub(super) fn leaving_deadline(&self) -> Option<Instant> {
         let leaving = self.leaving?;
         let time = if leaving.evicted {

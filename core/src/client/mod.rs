@@ -8,7 +8,7 @@
 //! - `admission`: what servers have granted to this mount.
 //! - `leave`: the ways in which a mount ends.
 //!
-//! It does no I/O on the shared device: the mount reads the super block for it, and only while it looks for a server.
+//! The client does no disk I/O. The mount reads the super block for it while it looks for a server.
 
 mod admission;
 mod directory;
@@ -39,38 +39,38 @@ use crate::session::handshake::{Entropy, KeyPair};
 use crate::session::{Requests, Violation};
 use crate::superblock::{SuperError, SuperView};
 
-/// How a client stands towards a server.
+/// The state of a client's connection, as the mount sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Link {
     /// The client looks for a server.
     Seeking {
-        /// Since it began, or lost its server.
+        /// When the client started, or lost its server.
         since: Instant,
-        /// The server it was connected to when the connection broke. `None` if it never was connected, or if that
-        /// was the server of its own mount.
+        /// The server that the client lost. `None` if the client was never connected, or was
+        /// connected to the server of its own mount.
         lost: Option<Ballot>,
         /// How the connection to the lost server ended.
         parting: Parting,
-        /// Tries since then that failed: connects that failed, greetings without an answer or with a refusal.
+        /// Failed tries since then: failed connects, and unanswered or refused greetings.
         failures: u32,
     },
-    /// A server has welcomed it: see [`Client::connected_to`].
+    /// A server has welcomed the client: see [`Client::connected_to`].
     Connected,
     /// The client has ended.
     Ended,
 }
 
-/// Where the client is on its way.
+/// The state of the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
     /// No connection.
     Seeking,
-    /// Asked for a connection.
+    /// The client has asked the platform for a connection.
     Connecting { to: Target, until: Instant },
-    /// Connected; the greeting is not answered. At `until` it looks whether another server is named meanwhile, or, after so
-    /// many looks, gives up.
+    /// The client waits for the welcome. At `until` it checks whether the super block names another
+    /// server. It gives up after [`WELCOME_LOOKS_MAX`] such looks.
     Greeting { to: Target, until: Instant, looks: u8 },
-    /// Welcomed.
+    /// The server has welcomed the client.
     Connected { to: Target },
 }
 
@@ -87,11 +87,15 @@ struct Wires {
 ///
 /// # Order of calls
 ///
-/// Any input (`handle_*`, [`see_super`](Self::see_super), [`set_local_server`](Self::set_local_server),
-/// [`submit`](Self::submit), [`unmount`](Self::unmount), [`force`](Self::force)), then [`poll`](Self::poll) once, then
-/// [`poll_event`](Self::poll_event), [`poll_net`](Self::poll_net) and [`poll_transmit`](Self::poll_transmit) until each gives
-/// nothing, then [`next_deadline`](Self::next_deadline). Spurious calls do nothing. While [`wants_reading`](Self::wants_reading)
-/// holds, the mount reads the super block, and hands the result to [`super_read`](Self::super_read).
+/// 1. Any input: `handle_*`, [`Self::see_super`], [`Self::set_local_server`], [`Self::submit`],
+///    [`Self::unmount`] or [`Self::force`].
+/// 2. [`Self::poll`], once.
+/// 3. [`Self::poll_event`], [`Self::poll_net`] and [`Self::poll_transmit`], until each returns
+///    `None`.
+/// 4. [`Self::next_deadline`].
+///
+/// Spurious calls do nothing. While [`Self::wants_reading`] is true, the mount reads the super
+/// block and passes the result to [`Self::super_read`].
 ///
 /// The client's connection is [`ConnId::CLIENT`], or [`ConnId::LOCAL`] if the server belongs to the
 /// same mount. The mount itself carries out requests for the local connection: it asks its server
@@ -103,8 +107,8 @@ struct Wires {
 pub struct Client {
     config: Config,
     entropy: Entropy,
-    /// By which this mount proves that its rid is its own. Drawn when it first connects: a mount is built where a firmware's stack has
-    /// least room for that.
+    /// Proves that this mount owns its rid. The key is drawn at the first connect, because firmware
+    /// has little stack left while it builds a mount.
     identity: Option<KeyPair>,
     directory: Directory,
     admission: Admission,
@@ -147,21 +151,21 @@ impl Client {
         &self.config
     }
 
-    /// By what servers know this mount.
+    /// The fingerprint of the key that identifies this mount to servers.
     pub fn fingerprint(&mut self) -> Fingerprint {
         KeyPair::kept(&mut self.identity, &mut self.entropy).fingerprint()
     }
 
     fn tell(&mut self, event: Event) {
-        // A client that is told more than it fetches misses the oldest news, not the newest.
+        // A full queue drops its oldest event.
         if self.events.is_full() {
             let _ = self.poll_event();
         }
         let _ = self.events.push_back(event);
     }
 
-    /// Takes a believed reading of the super block from another machine of this mount. The client
-    /// makes no reading of its own while one comes at least every [`RECONNECT_WAIT_MIN`](crate::bounds::RECONNECT_WAIT_MIN).
+    /// Takes a valid reading of the super block from the election. The client asks for no reading
+    /// of its own while one comes every [`RECONNECT_WAIT_MIN`](crate::bounds::RECONNECT_WAIT_MIN).
     pub fn see_super(&mut self, now: Instant, view: &SuperView) {
         self.directory.awaits_reading = false;
         if self.adopt(now, view) {
@@ -177,7 +181,7 @@ impl Client {
         }
     }
 
-    /// Takes a reading for the newest; `false` if a newer one is known.
+    /// Acts on a reading. Returns `false` if the reading is ignored.
     fn adopt(&mut self, now: Instant, view: &SuperView) -> bool {
         if self.ended.is_some() || !self.directory.adopt(view) {
             return false;
@@ -191,26 +195,29 @@ impl Client {
         true
     }
 
-    /// Whether this mount's own server serves, and under which ballot. While it does, the client is connected to that
-    /// one and to no other.
+    /// Sets the ballot under which this mount's own server serves. While there is one, the client
+    /// connects only to that server.
     pub fn set_local_server(&mut self, now: Instant, server: Option<Ballot>) {
         if self.directory.local() == server || self.ended.is_some() {
             return;
         }
         self.directory.set_local(server);
-        // Wherever the connection goes, it is not the one that is wanted from now on.
+        // Any present connection goes to the wrong server now.
         self.disconnect(now, Parting::Broke);
         if server.is_some() {
             self.seek.hurry(now);
         }
     }
 
-    /// Sends a request to the server's service; [`Event::Answered`] follows, across any number of fail-overs.
-    /// `None` while [`REQUESTS_IN_FLIGHT_MAX`](crate::bounds::REQUESTS_IN_FLIGHT_MAX) are under way, if the body is
-    /// longer than [`REQUEST_KEPT_BYTES`](crate::bounds::REQUEST_KEPT_BYTES), or when the mount is leaving.
+    /// Sends a request to the server's service. [`Event::Answered`] follows, across any number of
+    /// fail-overs. Returns `None` in these cases:
+    ///
+    /// - [`crate::bounds::REQUESTS_IN_FLIGHT_MAX`] requests are under way.
+    /// - The body is longer than [`crate::bounds::REQUEST_KEPT_BYTES`].
+    /// - The mount is leaving.
     ///
     /// # Panics
-    /// If `command` is below [`Command::SERVICE`]: those are not for services.
+    /// If `command` is below [`Command::SERVICE`]. Lower commands belong to the protocol.
     pub fn submit(&mut self, command: Command, body: &[u8]) -> Option<RequestId> {
         assert!(
             command >= Command::SERVICE,
@@ -229,20 +236,20 @@ impl Client {
         self.requests.answered(id)
     }
 
-    /// Whether it waits for a reading of the super block: it looks for a server, and nobody has shown it a reading lately.
+    /// Whether the mount should read the super block for the client.
     pub const fn wants_reading(&self) -> bool {
         let looking = !matches!(self.phase, Phase::Connecting { .. });
         self.directory.awaits_reading && looking && self.ended.is_none()
     }
 
-    /// The reading that it waits for has ended.
+    /// Takes the result of the reading that the client asked for.
     pub fn super_read(&mut self, now: Instant, result: Result<&SuperView, SuperError>) {
         if !core::mem::take(&mut self.directory.awaits_reading) {
-            // Somebody has shown it another one meanwhile.
+            // The election has shared another reading meanwhile.
             return;
         }
         match result {
-            // A client that keeps its place at a server only looked around.
+            // The client still has a connection, and only looked for a successor.
             Ok(view) if self.phase != Phase::Seeking => self.see_super(now, view),
             Err(_) if self.phase != Phase::Seeking => {}
             Ok(view) if self.adopt(now, view) => self.seek.read(now),
@@ -255,7 +262,7 @@ impl Client {
         }
     }
 
-    /// The connection that was asked for stands.
+    /// The requested connection is established.
     pub fn handle_connected(&mut self, now: Instant, conn: ConnId) {
         if let Phase::Connecting { to, .. } = self.phase
             && to.conn == conn
@@ -269,7 +276,7 @@ impl Client {
         }
     }
 
-    /// A connection is gone, or could not be made; its name is free again.
+    /// A connection has closed, or could not be made. Its id is free again.
     pub fn handle_closed(&mut self, now: Instant, conn: ConnId) {
         let closing = match conn {
             ConnId::LOCAL => &mut self.wires.close_local,
@@ -283,8 +290,8 @@ impl Client {
         }
     }
 
-    /// Bytes that came in, from the first one not yet consumed. Returns how many were consumed: whole messages only, which
-    /// are opened where they lie.
+    /// Takes received bytes, starting at the first unconsumed one, and returns how many it
+    /// consumed. It consumes only whole messages, and decrypts them in place.
     pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         let mut used = 0;
         loop {
@@ -304,7 +311,7 @@ impl Client {
         }
     }
 
-    /// Where the connection goes, if there is one or one was asked for.
+    /// The target of the connection that is open or requested.
     const fn to(&self) -> Option<Target> {
         match self.phase {
             Phase::Seeking => None,
@@ -312,8 +319,8 @@ impl Client {
         }
     }
 
-    /// Closes the connection. If the peer has not shown that it knows the key, the platform is
-    /// told: at once if that is `certain`, otherwise when it happens again and again.
+    /// Reports a peer that has not proved that it knows the key. The report comes at once if the
+    /// failure is `certain`, and otherwise after several such connections.
     fn doubt(&mut self, certain: bool) {
         let greeting = matches!(self.phase, Phase::Greeting { .. });
         let addr = self.to().and_then(|to| to.addr).filter(|_| greeting);
@@ -324,7 +331,7 @@ impl Client {
         }
     }
 
-    /// Has the platform close the connection, if it knows of one.
+    /// Asks the platform to close the connection, or cancels a connect that it has not taken yet.
     fn hang_up(&mut self) {
         let Some(to) = self.to() else { return };
         if core::mem::take(&mut self.wires.connect) {
@@ -342,13 +349,13 @@ impl Client {
         self.lose(now, parting);
     }
 
-    /// No connection from here on, and nothing that was agreed on the one there was.
+    /// Forgets the connection and its keys.
     fn part(&mut self) {
         self.phase = Phase::Seeking;
         self.talk.forget_keys();
     }
 
-    /// The connection is gone, or could not be made: looks for a server again.
+    /// Looks for a server again, after a connection has closed or could not be made.
     fn lose(&mut self, now: Instant, parting: Parting) {
         let Some(to) = self.to() else { return };
         self.doubt(false);
@@ -364,7 +371,7 @@ impl Client {
         }
     }
 
-    /// Lets time pass.
+    /// Acts on the deadlines that have passed.
     pub fn poll(&mut self, now: Instant) {
         if self.ended.is_some() {
             return;
@@ -397,7 +404,7 @@ impl Client {
         self.config.silence_max.min(WELCOME_TIMEOUT)
     }
 
-    /// The next thing to do with the network.
+    /// The next network request.
     pub fn poll_net(&mut self) -> Option<NetRequest> {
         if core::mem::take(&mut self.wires.close_remote) {
             return Some(NetRequest::Close(ConnId::CLIENT));
@@ -418,13 +425,13 @@ impl Client {
         Some((conn, length))
     }
 
-    /// As after four billion frames on one connection.
+    /// Uses up the keys of the connection, as four billion frames would.
     #[cfg(test)]
     pub(crate) fn wear_out(&mut self) {
         self.talk.line.wear_out();
     }
 
-    /// The next thing to tell.
+    /// The next event.
     pub fn poll_event(&mut self) -> Option<Event> {
         let event = self.events.pop_front()?;
         if let Event::Answered { id, .. } = event {
@@ -439,7 +446,7 @@ impl Client {
             return None;
         }
         let phase = match self.phase {
-            // A reading under way calls by itself when it ends.
+            // The end of the reading wakes the mount.
             Phase::Seeking if self.directory.awaits_reading => None,
             Phase::Seeking => Some(self.seek.deadline()),
             Phase::Connecting { until, .. } | Phase::Greeting { until, .. } => Some(until),
@@ -451,7 +458,7 @@ impl Client {
         earliest(&[phase, self.leaving_deadline()])
     }
 
-    /// How it stands towards a server.
+    /// The state of the connection.
     pub fn link(&self) -> Link {
         if self.ended.is_some() {
             return Link::Ended;
@@ -462,13 +469,13 @@ impl Client {
         }
     }
 
-    /// The server of another mount that it is connected to and does not hear.
+    /// The remote server that is still connected, but has not answered a ping in time.
     pub fn silent_server(&self) -> Option<Ballot> {
         let (server, _) = self.connected_to().filter(|(_, addr)| addr.is_some())?;
         self.talk.is_doubted.then_some(server)
     }
 
-    /// When it last heard the server that it is connected to, or that it lost.
+    /// When the client last heard its present or lost server.
     pub const fn heard(&self) -> Instant {
         match self.phase {
             Phase::Connected { .. } => self.talk.heard(),
@@ -476,7 +483,7 @@ impl Client {
         }
     }
 
-    /// Whom it is connected to, and where; no address for this mount's own server.
+    /// The ballot and address of the connected server. This mount's own server has no address.
     pub fn connected_to(&self) -> Option<(Ballot, Option<SocketAddr>)> {
         match (self.phase, self.admission.welcome) {
             (Phase::Connected { to }, Some(welcome)) => Some((welcome.server, to.addr)),
@@ -484,7 +491,7 @@ impl Client {
         }
     }
 
-    /// Whether the server of this mount has answered it. A server without a place for it has answered, too.
+    /// Whether this mount's own server has answered the greeting. A refusal counts as an answer.
     pub(crate) fn is_answered_here(&self) -> bool {
         matches!(self.connected_to(), Some((_, None))) || self.seek.faults.was_refused()
     }
@@ -499,7 +506,7 @@ impl Client {
         self.directory.view()
     }
 
-    /// How it ended; `None` while it has not. The mount goes on polling the network until nothing is left to close.
+    /// How the client ended, if it has. The mount still polls the network until all is closed.
     pub const fn ended(&self) -> Option<Unmounted> {
         self.ended
     }

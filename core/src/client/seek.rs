@@ -1,4 +1,4 @@
-//! Which server to connect to, and when to try.
+//! When the client tries to reach a server.
 
 use super::directory::Target;
 use super::faults::Faults;
@@ -18,24 +18,25 @@ use crate::superblock::SuperError;
 pub(super) struct Seek {
     since: Instant,
     lost: Option<Ballot>,
-    /// How the connection to that server ended.
+    /// How the connection to the lost server ended.
     parting: Parting,
-    /// When that server was heard last.
+    /// When the lost server was last heard.
     pub(super) heard: Instant,
     failures: u32,
     /// When the next try is due, and the shortest wait after that.
     next_try: Instant,
     wait: Duration,
-    /// Since when somebody is about to serve: since a server was lost, or something else was seen.
+    /// When the client lost its server, or last learned of a change. A server is likely to appear
+    /// soon after that.
     pace_since: Instant,
     /// When the newest try began.
     try_began: Instant,
-    /// Before this the lost server is not tried again.
+    /// The earliest time of the next try to reach the lost server.
     retry_lost_at: Instant,
     /// The super block was read for the try that is due.
     has_read: bool,
-    /// Drawn once: how much sooner than others this mount reads the device. Otherwise thousands of
-    /// mounts that lose one server together would read the device together, again and again.
+    /// A random number that shortens this mount's waits. Without it, thousands of mounts that lose
+    /// one server would all read the device at the same moments.
     early: u32,
     /// The first try after a loss goes where the last connection went, without reading.
     at_once: bool,
@@ -90,18 +91,18 @@ impl Seek {
         self.at_once
     }
 
-    /// There is news: the next try is due now, and the pace begins anew.
+    /// Makes the next try due now, and resets the pace.
     pub(super) const fn hurry(&mut self, now: Instant) {
         (self.next_try, self.pace_since) = (now, now);
         self.wait = Duration::ZERO;
     }
 
-    /// A try begins, with a reading of its own.
+    /// Notes the start of a try.
     pub(super) const fn begin(&mut self, now: Instant) {
         self.try_began = now;
     }
 
-    /// A reading of its own ended: what it says is used now.
+    /// The client's own reading has ended, so the try goes on at once.
     pub(super) const fn read(&mut self, now: Instant) {
         self.next_try = now;
         self.has_read = true;
@@ -112,13 +113,13 @@ impl Seek {
         self.has_read
     }
 
-    /// Whether this server is not worth a try now: it is the one that was lost, and was tried in vain a moment ago. There
-    /// is time meanwhile to look for its successor.
+    /// Whether `to` is the lost server, and a try to reach it has just failed. The client then
+    /// looks for a successor first.
     pub(super) fn has_just_failed(&self, now: Instant, to: Target) -> bool {
         self.lost == Some(to.server) && now < self.retry_lost_at
     }
 
-    // Out of line: it is called from everywhere, and times of 64 bits are long code on 32.
+    // Not inlined: it has many callers, and 64-bit arithmetic is long code on 32-bit processors.
     #[inline(never)]
     fn later(&mut self, now: Instant) {
         self.at_once = false;
@@ -130,7 +131,7 @@ impl Seek {
         }
     }
 
-    /// Somebody is about to serve if a server was lost just now.
+    /// Whether the loss is so recent that a successor is likely to appear soon.
     fn has_just_lost(&self, now: Instant) -> bool {
         self.lost.is_some() && now.since(self.since) < LOST_TIME
     }
@@ -147,12 +148,12 @@ impl Seek {
         lasts.max(took).clamp(LOST_WAIT_MIN, LOST_WAIT_MAX)
     }
 
-    /// Nobody serves, as far as is known.
+    /// The try found no server to connect to.
     pub(super) fn found_nobody(&mut self, now: Instant) {
         self.later(now);
     }
 
-    /// The super block could not be read. `Some` if that is news.
+    /// The super block could not be read. Returns the fault if it is new.
     pub(super) fn could_not_read(&mut self, now: Instant, error: SuperError) -> Option<Fault> {
         self.later(now);
         self.faults.unreadable(error)
@@ -161,32 +162,32 @@ impl Seek {
     /// A try to reach a server failed.
     pub(super) fn failed(&mut self, now: Instant) {
         self.waited();
-        // Bounded: a clock that jumped is not a server that is slow.
+        // The wait is bounded, because a jump of the clock looks like a slow server.
         let took = Duration(now.since(self.try_began).0 / 2);
         self.retry_lost_at = now + took.clamp(RECONNECT_WAIT_MIN, RECONNECT_WAIT_MAX);
         self.later(now);
     }
 
-    /// A server lets its answer to a greeting wait: for all that is known it is not reached, though the try goes on.
+    /// Counts a failure. A late welcome counts too, although its try goes on.
     pub(super) fn waited(&mut self) {
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// A server refused the greeting. `Some` if that is news.
+    /// A server refused the greeting. Returns the fault if it is new.
     pub(super) fn refused(&mut self, status: Status) -> Option<Fault> {
         self.wait = RECONNECT_WAIT_MAX;
         self.faults.refused(status)
     }
 
-    /// A server of this volume was reached and has no place for this mount: no reason to elect another one, which
-    /// would have none either.
+    /// A server of this volume answered, but does not admit this mount. This is no reason for an
+    /// election, because another server would do the same.
     pub(super) fn turned_away(&mut self, now: Instant) {
         (self.since, self.lost, self.failures) = (now, None, 0);
         self.parting = Parting::Broke;
         self.later(now);
     }
 
-    /// The connection to a server ended: tries at once to reach it again if it may be there.
+    /// The connection to a server has ended. If the server may still run, it is tried at once.
     pub(super) fn lost(&mut self, now: Instant, server: Option<Ballot>, parting: Parting, heard: Instant) {
         *self = Self {
             lost: server,
@@ -209,7 +210,7 @@ impl Seek {
 }
 
 impl Client {
-    /// The greeting was not answered for a while. The server may be busy with a crowd, or be no server any more.
+    /// Checks for a successor while the welcome is late. The server may be busy, or deposed.
     pub(super) fn look_around(&mut self, now: Instant, to: Target, looks: u8) {
         let until = now + self.look_interval();
         self.phase = Phase::Greeting { to, until, looks };

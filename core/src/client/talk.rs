@@ -12,12 +12,12 @@ use crate::platform::time::{Duration, Instant};
 use crate::session::handshake::{Broken, Heard, Initiator, KeyPair, Secret};
 use crate::session::{Violation, ping_times};
 
-/// Messages that are due on the connection, apart from requests.
+/// The state of one connection: keys, keep-alive, and the due messages other than requests.
 #[derive(Clone, Debug)]
 pub(super) struct Talk {
     /// Encrypts and decrypts the messages of this connection.
     pub(super) line: Initiator,
-    /// When the server last answered. What it says by itself proves nothing: it may have been on its way for long.
+    /// When the server last answered. Other messages do not count, because they may be old.
     heard: Instant,
     pinged: Instant,
     /// The server did not answer the newest ping in time.
@@ -46,7 +46,7 @@ impl Talk {
         }
     }
 
-    /// A connection stands: the greeting is due as soon as it may be said.
+    /// Starts a new connection. The greeting is sent after the handshake.
     pub(super) fn begin(&mut self, now: Instant, local: bool) {
         *self = Self {
             greeting_due: true,
@@ -62,12 +62,12 @@ impl Talk {
         self.heard
     }
 
-    /// The connection is gone, and its keys go with it, not with the next one: they would open what was said on it.
+    /// Drops the keys as soon as the connection ends, because they could decrypt its messages.
     pub(super) fn forget_keys(&mut self) {
         self.line = Initiator::new(Offer::OURS);
     }
 
-    /// Asks now and then whether the server is there. `false` if it was silent for too long.
+    /// Schedules a ping when one is due. Returns `false` if the server was silent for too long.
     pub(super) fn keep_alive(&mut self, now: Instant, silence_max: Duration, ping_ms: u16) -> bool {
         if now >= self.ping_at(ping_ms) {
             self.pinged = now;
@@ -90,15 +90,16 @@ impl Talk {
     pub(super) fn looks_around(&mut self, now: Instant, ping_ms: u16) -> bool {
         let due = self.is_doubted && now >= self.look_at;
         if due {
-            // Of a crowd each client pings rarely. The crowd must not read the device all at once either.
+            // Many clients must not read the device all at once. The ping interval grows with their
+            // number, so the pause follows it.
             let pause = Duration::from_millis(ping_ms.into()).divided(4);
             self.look_at = now + pause.max(LOST_WAIT_MAX);
         }
         due
     }
 
-    /// The next ping waits for the answer to this one. So a server that is not heard hears nothing
-    /// either, though only one direction may be cut, and looks at the doorbell.
+    /// When the next ping is due. It waits for the answer to the previous one. So if only the
+    /// direction to the client is cut, the server hears nothing either, and looks at the doorbell.
     fn ping_at(&self, ping_ms: u16) -> Instant {
         if self.heard < self.pinged {
             return Instant::NEVER;
@@ -116,7 +117,7 @@ impl Talk {
 }
 
 impl Client {
-    /// Takes what came in first and returns how many bytes it had; 0 if it is not whole.
+    /// Handles the first message in `bytes`. Returns its length, or 0 if it is incomplete.
     pub(super) fn take_first(&mut self, now: Instant, bytes: &mut [u8]) -> Result<usize, Violation> {
         let Some(view) = self.directory.view() else {
             return Err(Violation);
@@ -139,7 +140,8 @@ impl Client {
         Ok(length)
     }
 
-    /// The server proved who it is. If the two cannot talk, it knows that too, and waits for nothing.
+    /// Hangs up if the server shares no protocol version with this client. The server knows both
+    /// offers, so it needs no explanation.
     fn take_offer(&mut self, now: Instant, offer: Offer) {
         if Offer::OURS.agree(offer).is_some() {
             return;
@@ -178,14 +180,14 @@ impl Client {
         };
         match message.status {
             Status::Ok => {}
-            // Nobody gives a record back to one whose rid is another mount's.
+            // `Taken` means that another mount has this rid. That is as final as an eviction.
             Status::Evicted | Status::Taken => {
                 self.disconnect(now, Parting::Broke);
                 self.was_evicted(now);
                 return Ok(());
             }
             status => {
-                // Not admitted: so there is no record either.
+                // With these refusals the server has made no record.
                 let no_record = matches!(status, Status::Full | Status::Stopping);
                 self.admission.greeting_open &= !no_record;
                 self.hang_up();
@@ -201,8 +203,8 @@ impl Client {
             }
         }
         let welcome = Welcome::decode(message.body).map_err(|_| Violation)?;
-        // Anybody who knows the key can claim any ballot: only the super block says who serves, and it is read again before
-        // the next try. Nor does anybody go back to a server that was succeeded and does not know it yet.
+        // A peer that knows the key can claim any ballot, so the super block decides who serves.
+        // The client also rejects a server that has a successor and does not know it yet.
         if welcome.server != to.server || self.directory.has_successor(welcome.server) {
             return Err(Violation);
         }
@@ -234,7 +236,7 @@ impl Client {
     }
 
     fn take_answer(&mut self, message: &Message<'_>) {
-        // An answer to what was answered already is one that was sent again.
+        // A repeated answer is ignored.
         if let Some(length) = self.requests.answer(message.id, message.body) {
             self.tell(Event::Answered {
                 id: message.id,
