@@ -1,4 +1,5 @@
-//! Memory of a server, supplied by the platform: firmware picks eight clients, Linux tens of thousands.
+//! The memory of a server, which the platform supplies. Firmware may have room for eight clients,
+//! and Linux for tens of thousands.
 
 use crate::bounds::{UNAUTHENTICATED_LIMIT, UNAUTHENTICATED_MAX};
 use crate::format::ClientRecord;
@@ -10,19 +11,19 @@ use crate::session::handshake::Responder;
 /// No slot.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// Where a client stands.
+/// The state of a client's record.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) enum Standing {
     /// The slot is free.
     #[default]
     Free,
-    /// Greeted; its record is not durable yet.
+    /// The client has greeted. Its record is not durable yet.
     Arriving,
     /// The client's record is durable. The client may be connected or away.
     Mounted,
-    /// Evicted, but its voter's place stays taken.
+    /// The client was evicted, but keeps its voter's place.
     EvictedVoter,
-    /// Gone; that its record is gone is not durable yet.
+    /// The record is deleted, but the deletion is not durable yet.
     Leaving,
 }
 
@@ -31,14 +32,14 @@ pub(super) enum Standing {
 pub struct ClientSlot {
     pub(super) record: Option<ClientRecord>,
     pub(super) window: Window,
-    /// The number of its farewell; 0 while it has not said it.
+    /// The request id of the client's farewell, or 0 before the farewell.
     pub(super) farewell: RequestId,
-    /// Since when it has no connection.
+    /// When the client lost its connection.
     pub(super) away_since: Instant,
     /// The slot of the client's connection, or [`NONE`].
     pub(super) conn: u32,
     pub(super) standing: Standing,
-    /// Known from before this server began, and not heard of yet.
+    /// The client was mounted at the previous server, and has not returned yet.
     pub(super) expected: bool,
     /// The service was not told that the client is gone.
     pub(super) in_service: bool,
@@ -48,16 +49,17 @@ pub struct ClientSlot {
     pub(super) in_next_group: bool,
     /// Marks of the table block that begins with this slot; unused in the other slots.
     pub(super) block: BlockMarks,
-    /// Where the search for a client begins: see `index`.
+    /// The links of the hash table in `index`.
     pub(super) links: Links,
 }
 
 /// The links of the index of clients by rid.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Links {
-    /// First client whose rid falls on this slot, or [`NONE`]. It belongs to the slot, not to the client in it.
+    /// The first client whose rid hashes to this slot, or [`NONE`]. This link belongs to the slot,
+    /// not to the client in it.
     pub(super) bucket: u32,
-    /// The next client that falls on the same slot as this one, or [`NONE`].
+    /// The next client in the same bucket, or [`NONE`].
     pub(super) next: u32,
 }
 
@@ -77,18 +79,18 @@ pub(super) struct BlockMarks {
     pub(super) in_this_group: bool,
     /// The block waits for the next group.
     pub(super) in_next_group: bool,
-    /// The copy to write first is the second one: the first one is the newer.
+    /// The second copy is written first, because the first copy is the newer one.
     pub(super) second_first: bool,
-    /// A copy took no write of the group that is being written.
+    /// A write of this group to one copy has failed.
     pub(super) refused: bool,
-    /// So the other copy is left alone: the group holds no change of this block.
+    /// The other copy is not written after that failure, because the block has no change.
     pub(super) spared: bool,
     /// Copies on which a write that failed may still land.
     pub(super) late: [bool; 2],
 }
 
 impl ClientSlot {
-    /// Whether it counts as mounted, for everyone who unmounts.
+    /// Whether the client counts as mounted when farewells are judged.
     pub(super) const fn is_mounted(&self) -> bool {
         matches!(self.standing, Standing::Arriving | Standing::Mounted)
     }
@@ -101,7 +103,7 @@ impl ClientSlot {
         }
     }
 
-    /// Takes up a record; a block that begins here keeps its marks, and the index its links.
+    /// Resets the slot to this record. The block marks and the index links stay.
     pub(super) fn fill(&mut self, record: Option<ClientRecord>, standing: Standing) {
         *self = Self {
             record,
@@ -119,13 +121,14 @@ impl ClientSlot {
         self.fill(None, Standing::Free);
     }
 
-    /// Whether it takes part in an election when it loses this server: as a voter, or, if it was turned down, after the entry wait.
+    /// Whether the client takes part in an election when it loses this server. A voter that was
+    /// turned down does so after the entry wait.
     pub(super) fn is_elector(&self) -> bool {
         self.record
             .is_some_and(|record| record.voter || record.addr.is_some())
     }
 
-    /// Wanted to be a voter, and found no place: only greetings of voters have an address.
+    /// Whether the client is connected and waits for a voter's place. Only voters have an address.
     pub(super) fn was_turned_down(&self) -> bool {
         let plain = self
             .record
@@ -133,8 +136,8 @@ impl ClientSlot {
         plain && self.standing == Standing::Mounted && self.conn != NONE && self.farewell == RequestId(0)
     }
 
-    /// Whether it may be told that it is a voter: not while the place that it was given is not durable yet. If the power failed,
-    /// the next server would give it to somebody else.
+    /// Whether the client may be told that it is a voter. Its place must be durable first.
+    /// Otherwise the next server could give the place to another voter after a power cut.
     pub(super) fn may_vote(&self) -> bool {
         let changing = self.in_this_group || self.in_next_group;
         self.has_voters_place() && !(changing && self.standing == Standing::Mounted)
@@ -148,22 +151,22 @@ impl ClientSlot {
 /// The part that a connection plays for the server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) enum Role {
-    /// None.
+    /// The slot is free.
     #[default]
     Free,
-    /// Has not shown that it knows the volume's key.
+    /// The peer has not proved that it knows the volume's key.
     Unauthenticated,
-    /// Knows the key; has not greeted, or was refused.
+    /// The peer knows the key. It has not greeted yet, or was refused.
     Authenticated,
-    /// Belongs to a client.
+    /// The connection belongs to a client.
     Client,
-    /// Belonged to a client that is gone; it may fetch its answer.
+    /// The client has no record any more, and may fetch the answer to its farewell.
     Departing,
-    /// To be closed.
+    /// The connection waits to be closed.
     Closing,
 }
 
-/// The queues that a connection can stand in, one at a time.
+/// The queue that a connection is in.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) enum Queue {
     #[default]
@@ -178,7 +181,7 @@ pub(super) enum Queue {
     Closing,
 }
 
-/// Messages that are due on a connection. Each kind at most once, so that nobody can make the server keep more.
+/// Messages that are due on a connection. Each kind is a flag, so a peer cannot use up memory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Due {
     pub(super) challenge: bool,
@@ -195,13 +198,13 @@ pub(super) struct Due {
 /// The server's memory for one connection.
 #[derive(Clone, Debug, Default)]
 pub struct ConnSlot {
-    /// Since when it is open; of an authenticated connection, when it was last heard.
+    /// When the peer was last heard. For an unauthenticated connection, when it was opened.
     pub(super) heard: Instant,
-    /// The number of the farewell that is answered on it.
+    /// The request id of the farewell to answer.
     pub(super) farewell: RequestId,
     /// The slot of the connection's client, or [`NONE`].
     pub(super) client: u32,
-    /// The neighbours in `queue`, where this connection stands.
+    /// The neighbours of this connection in `queue`.
     pub(super) queue_previous: u32,
     /// See `queue_previous`.
     pub(super) queue_next: u32,
@@ -214,11 +217,11 @@ pub struct ConnSlot {
     pub(super) due: Due,
     /// The status of a refusal.
     pub(super) refusal: Option<Status>,
-    /// Whether its welcome says that the client was known.
+    /// Whether the welcome says that the client was known.
     pub(super) known: bool,
-    /// Whether the platform was given the proof of death for it.
+    /// Whether the platform has the proof of death for this connection.
     pub(super) has_proof: bool,
-    /// After how much silence it was told to ping; 0 before it was told.
+    /// The ping interval that the client was given, or 0 before the welcome.
     pub(super) ping_ms: u16,
     /// Encrypts and decrypts the messages of this connection.
     pub(super) line: Responder,
@@ -229,11 +232,13 @@ const _: () = assert!(
     "the memory of one client stays within half a kilobyte"
 );
 
-/// Memory of a server. A volume formatted for more clients than there are slots is refused when it starts.
+/// The memory of a server. The server does not start on a volume that was formatted for more
+/// clients than there are slots.
 pub trait Memory {
-    /// The slots for clients and for connections. Neither their lengths nor their contents ever change but
-    /// through the server. The last slot for a connection is kept for the server's own mount. Not called before this
-    /// mount leads for the first time: memory may be found then.
+    /// The slots for clients and for connections. Their lengths must stay the same, and only the
+    /// server may change their contents. The last connection slot is for the server's own mount.
+    ///
+    /// The first call comes when this mount first leads, so the platform may allocate then.
     fn slots(&mut self) -> (&mut [ClientSlot], &mut [ConnSlot]);
 }
 
@@ -354,7 +359,7 @@ mod tests {
                 ..client(true, true)
             };
             assert_eq!(given.may_vote(), told, "{this} {next}");
-            // That one goes takes no place from it: it may still vote.
+            // An evicted voter keeps its place, so it may still vote.
             let goes = ClientSlot {
                 standing: Standing::EvictedVoter,
                 ..given

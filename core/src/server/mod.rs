@@ -44,17 +44,18 @@ use crate::session::Violation;
 use crate::session::handshake::{Entropy, KeyPair};
 use crate::superblock::SuperView;
 
-/// The server of one mount: off, until the mount's ballot is recorded in the super block.
+/// The server of one mount. It is off until the super block names the mount's ballot.
 ///
 /// # Order of calls
 ///
-/// Any input (`handle_*`, [`stop`](Self::stop), [`abort`](Self::abort), [`ping_voters`](Self::ping_voters)), then
-/// [`poll`](Self::poll) once, then [`poll_event`](Self::poll_event), [`poll_net`](Self::poll_net),
-/// [`poll_transmit`](Self::poll_transmit) and [`poll_disk`](Self::poll_disk) until
-/// each gives nothing, then [`next_deadline`](Self::next_deadline). Spurious calls do nothing.
+/// 1. Any input: `handle_*`, [`Self::stop`], [`Self::abort`] or [`Self::ping_voters`].
+/// 2. [`Self::poll`], once.
+/// 3. [`Self::poll_event`], [`Self::poll_net`], [`Self::poll_transmit`] and [`Self::poll_disk`],
+///    until each returns `None`.
+/// 4. [`Self::next_deadline`].
 ///
-/// `may_act` says whether the leader has the right to act at this moment. Without it nothing is written, answered or
-/// decided: it is held back until the right returns, or until [`abort`](Self::abort).
+/// Spurious calls do nothing. `may_act` says whether the leader has the right to act. Without it,
+/// the server holds back all writes, answers and decisions.
 pub struct Server<M, S> {
     config: Basics,
     memory: M,
@@ -71,7 +72,7 @@ pub struct Server<M, S> {
 
 type Events = heapless::Deque<Event, EVENTS_MAX>;
 
-/// The parts of a server that is not off, apart from one another, so that they can be changed together.
+/// Separate borrows of the fields of a server that was started.
 struct Parts<'a, S> {
     config: &'a Basics,
     service: &'a mut S,
@@ -86,7 +87,7 @@ struct Parts<'a, S> {
 
 impl<M: Memory, S: Service> Server<M, S> {
     /// A server that is off. Keys and challenges for its connections are drawn from `entropy`.
-    // Built where it is wanted, not moved there: a stack of firmware has no room for it twice.
+    // Inlined to build the value in place. A firmware's stack has no room for a second copy.
     #[inline(always)]
     pub fn new(config: &Config, memory: M, service: S, entropy: Entropy) -> Self {
         Self {
@@ -129,11 +130,12 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     fn tell(&mut self, event: Event) {
-        // There is room: each kind comes at most once between two polls. What peers can cause leaves `EVENTS_SPARE` free.
+        // The queue has room. Each kind of event comes at most once between two polls, and events
+        // that peers cause leave `EVENTS_SPARE` places free.
         let _ = self.events.push_back(event);
     }
 
-    /// Begins to serve, after rule R8: `view` is a reading in which both copies of the super block name `ballot`.
+    /// Starts the server after the claim (R8). `view` is the super block that names `ballot`.
     ///
     /// # Panics
     /// If the server is not off.
@@ -153,8 +155,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Begins to stop on purpose: takes no more connections and no more requests. With `announce` every client
-    /// hears of it first. Give it only while the leader has the right to act.
+    /// Begins an orderly stop, and takes no more connections or requests. With `announce`, every
+    /// client is told first. Set `announce` only while the leader has the right to act.
     pub fn stop(&mut self, now: Instant, announce: bool) {
         if !matches!(self.state, State::Starting | State::Serving) {
             return;
@@ -177,8 +179,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Stops at once, because the disk fails or the right to act is lost: closes the listener and every connection and
-    /// says nothing more. What was written last may or may not be on the device.
+    /// Stops at once, because the disk fails or the right to act is lost. Closes the listener and
+    /// all connections without a message. The last write may or may not be on the device.
     pub fn abort(&mut self) {
         if self.state == State::Off {
             return;
@@ -207,7 +209,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// A disk request ended. Completions of others are ignored.
+    /// Takes a completion. Ignores it if the request was not the server's.
     pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         let Some(mut parts) = self.parts() else { return };
         let completed = parts.handle_disk(now, id, outcome);
@@ -222,7 +224,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// The listener stands, or could not be made.
+    /// Takes the result of [`NetRequest::Listen`].
     pub fn handle_listening(&mut self, now: Instant, listens: Result<(), Closed>) {
         if self.state != State::Starting || self.listener != Listener::Opening {
             return;
@@ -251,12 +253,12 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.listener != Listener::Open || self.conns.has_room(now, slots)
     }
 
-    /// Connections wait that were not accepted yet. Absent clients may be among them, and are given more time.
+    /// Notes that connections wait to be accepted. Absent clients then get more time to return.
     pub const fn others_wait(&mut self) {
         self.conns.crowded = true;
     }
 
-    /// A connection came in. `None`: no room, close it.
+    /// Accepts a connection. On `None` there is no room, and the platform closes the connection.
     pub fn handle_accept(&mut self, now: Instant) -> Option<ConnId> {
         if self.listener != Listener::Open {
             return None;
@@ -266,8 +268,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         Some(slots::name(slot, slots.len()))
     }
 
-    /// The mount's own client connects, as [`ConnId::LOCAL`]; other servers know it by this fingerprint. `None` while the server is
-    /// not serving.
+    /// Accepts the mount's own client, whose fingerprint is `own`. `None` unless the server serves.
     pub fn handle_accept_local(&mut self, now: Instant, own: Fingerprint) -> Option<ConnId> {
         if self.state != State::Serving {
             return None;
@@ -277,7 +278,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         Some(ConnId::LOCAL)
     }
 
-    /// A connection is gone; its name is free again.
+    /// A connection has closed. Its id is free again.
     pub fn handle_closed(&mut self, now: Instant, conn: ConnId) {
         if self.run.is_none() {
             return;
@@ -293,8 +294,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.conns.closed(slots, slot);
     }
 
-    /// Bytes that came in, from the first one not yet consumed. Returns how many were consumed: whole messages only, which
-    /// are opened where they lie.
+    /// Takes received bytes, starting at the first unconsumed one, and returns how many it
+    /// consumed. It consumes only whole messages, and decrypts them in place.
     pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         let running = matches!(self.state, State::Starting | State::Serving);
         let Some(mut parts) = self.parts().filter(|_| running) else {
@@ -319,7 +320,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Lets time pass, and decides what may be decided. Looks at each client and connection at most a few times.
+    /// Acts on inputs and deadlines. Visits each client and connection at most a few times.
     pub fn poll(&mut self, now: Instant, may_act: bool) {
         let Some(mut parts) = self.parts() else { return };
         parts.run.timers.expire(Timer::Quiet, now);
@@ -382,15 +383,15 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.tell(Event::Serving { ballot, addr });
     }
 
-    /// Off when nobody is connected any more.
+    /// Turns a stopping server off when its last connection has closed.
     fn stop_if_done(&mut self) {
         if self.state == State::Stopping && self.conns.open_count() == 0 {
             self.state = State::Off;
         }
     }
 
-    /// The next disk request, named `id`. The bytes of a write are put into `buffer`. `voter` is what this mount's log
-    /// entries promise.
+    /// The next disk request, which gets this `id`. The bytes of a write are put into `buffer`.
+    /// `voter` supplies the leader's log entry for the super block.
     pub fn poll_disk(
         &mut self,
         now: Instant,
@@ -405,7 +406,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.parts()?.poll_disk(now, may_act, id, voter, buffer)
     }
 
-    /// The next thing to do with the network.
+    /// The next network request.
     pub fn poll_net(&mut self) -> Option<NetRequest> {
         match self.listener {
             Listener::CloseDue => {
@@ -440,7 +441,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.parts()?.transmit(now, buffer)
     }
 
-    /// As after four billion frames on this connection.
+    /// Uses up the keys of the connection, as four billion frames would.
     #[cfg(test)]
     pub(crate) fn wear_out(&mut self, conn: ConnId) {
         let (_, slots) = self.memory.slots();
@@ -448,7 +449,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         slots[slot as usize].line.wear_out();
     }
 
-    /// The next thing to tell.
+    /// The next event.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
@@ -468,25 +469,25 @@ impl<M: Memory, S: Service> Server<M, S> {
         earliest(&[run.timers.next_deadline(self.state), load, handshake])
     }
 
-    /// How far the server is.
+    /// The state of the server.
     pub const fn state(&self) -> State {
         self.state
     }
 
-    /// The ballot under which it serves; `None` unless its address is published.
+    /// The ballot of the server, while it serves.
     #[cfg(test)]
     pub(crate) fn serving(&self) -> Option<Ballot> {
         let run = self.run.as_ref().filter(|_| self.state == State::Serving);
         run.map(|run| run.ballot)
     }
 
-    /// Whether it was found that the volume has room for more clients than there is memory for: it never serves.
+    /// Whether the volume allows more clients than fit into memory. Such a server never serves.
     pub const fn is_too_small(&self) -> bool {
         self.too_small
     }
 
-    /// Whether nothing is outstanding: no write, no connection, no listener. Writes that failed are outstanding
-    /// until W has passed. Holds only for a server that is off or has failed.
+    /// Whether the server has stopped or failed, and has no disk request, connection or listener
+    /// left. A failed write counts as outstanding until W has passed.
     pub fn is_off(&self) -> bool {
         matches!(self.state, State::Off | State::Failed)
             && self.conns.open_count() == 0
@@ -494,13 +495,13 @@ impl<M: Memory, S: Service> Server<M, S> {
             && !self.run.as_ref().is_some_and(Run::is_outstanding)
     }
 
-    /// The super block as this server last wrote or was given it; `None` before it was ever started.
+    /// The server's copy of the super block. `None` before the first start.
     #[cfg(test)]
     pub(crate) fn super_block(&self) -> Option<&crate::format::SuperBlock> {
         self.run.as_ref().map(|run| run.publisher.writer.current())
     }
 
-    /// Clients that are mounted: connected, away, or with a greeting under way.
+    /// The number of clients that are connected, away or being admitted.
     pub fn mounted(&mut self) -> u32 {
         self.parts().map_or(0, |parts| parts.census().mounted)
     }
@@ -516,7 +517,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// The next connection of a voter elsewhere whose [`ProofOfDeath`] the platform was not given.
+    /// The next [`ProofOfDeath`] for the platform, with the remote voter's connection.
     pub fn poll_proof_of_death(&mut self) -> Option<(ConnId, ProofOfDeath)> {
         let parts = self.serving_parts()?;
         let conns = parts
@@ -535,8 +536,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         None
     }
 
-    /// Voters that are connected, were heard at `since` or later, and `wrote` to the region; this mount counts while it is
-    /// connected. A greeting alone makes no voter: whoever cannot write elects nobody.
+    /// Counts the connected voters that were heard at `since` or later and `wrote` to the region. A
+    /// voter that cannot write cannot elect. This mount counts whenever it is connected.
     pub fn voters_heard(&mut self, since: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
         let own = self.config.rid;
         let Some(parts) = self.parts() else { return 0 };
@@ -549,9 +550,11 @@ impl<M: Memory, S: Service> Server<M, S> {
         heard.count() as u16
     }
 
-    /// Voters that are connected, whether they wrote or not. Voters that were turned down count, because they take part in the
-    /// next election. While voters come that find the table full, nobody knows how many there are, and another server would have no
-    /// more of them.
+    /// Counts the connected voters, whether they wrote or not. Voters that were turned down count,
+    /// because they take part in the next election.
+    ///
+    /// Returns `u16::MAX` while voters find the table full. Their number is unknown, and another
+    /// server could not admit more of them.
     pub fn voters_in_reach(&mut self, now: Instant) -> u16 {
         let Some(parts) = self.parts() else { return 0 };
         if parts.run.timers.is_running(Timer::TableFull, now) {
@@ -576,8 +579,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.run.as_ref().is_some_and(|run| run.released_all)
     }
 
-    /// Whether the unmount barrier released everybody, and those released have fetched their answers or had
-    /// [`DRAIN_TIME`](crate::bounds::DRAIN_TIME) to do it: nobody needs this server any more on their account.
+    /// Whether the unmount barrier has released all clients, and they no longer need this server.
+    /// They have fetched their answers, or [`DRAIN_TIME`](crate::bounds::DRAIN_TIME) has passed.
     pub fn is_drained(&mut self) -> bool {
         self.parts().is_some_and(|parts| parts.is_drained())
     }

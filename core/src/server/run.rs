@@ -23,23 +23,24 @@ use crate::server::service::Service;
 use crate::session::handshake::KeyPair;
 use crate::superblock::{Refused, SuperView};
 
-/// How far a server is.
+/// The state of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum State {
-    /// Not started, or stopped. Something may still be outstanding: see [`Server::is_off`](super::Server::is_off).
+    /// The server is not started, or has stopped. Requests may still be outstanding: see
+    /// [`Server::is_off`](super::Server::is_off).
     Off,
-    /// Reads the client table, listens, publishes its address.
+    /// The server reads the client table, listens, and publishes its address.
     Starting,
     /// The server's address is published.
     Serving,
-    /// Closes its connections.
+    /// The server closes its connections.
     Stopping,
     /// The server could not start, or the device failed under it. An event said why. The server
     /// says nothing more.
     Failed,
 }
 
-/// The listener.
+/// The state of the listening socket.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Listener {
     Closed,
@@ -72,11 +73,11 @@ pub(super) enum Completed {
     Fine,
     ReadFailed(Fault),
     WriteFailed(Fault),
-    /// One copy of a block of the table took no write. The other one does.
+    /// A write to one copy of a table block failed. The block relies on the other copy.
     Refused,
 }
 
-/// Everything that a server knows while it is not off, apart from its clients and connections.
+/// The state of a server under one ballot, apart from its clients and connections.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) ballot: Ballot,
@@ -130,14 +131,14 @@ impl Run {
         self.released_all || self.publisher.is_raising_barrier()
     }
 
-    /// Whether the listener may be opened: not before the table is whole, so that nothing is acknowledged upon a record
-    /// that one more fault could take away.
+    /// Whether the listener may be opened. The table must be repaired first, so that the server
+    /// acknowledges no record that one more fault could destroy.
     pub(super) fn may_listen(&self, now: Instant) -> bool {
         let whole = matches!(&self.table, Table::Ready(committer) if committer.is_settled());
         whole && !self.timers.is_running(Timer::Listen, now)
     }
 
-    /// Counts a failure to listen; `Some` when it was the last one.
+    /// Counts a failure to listen. Returns the address if that was the last attempt.
     pub(super) fn could_not_listen(&mut self, now: Instant) -> Option<SocketAddr> {
         self.listen_tries += 1;
         self.timers.set(Timer::Listen, now + LISTEN_RETRY_WAIT);
@@ -208,7 +209,7 @@ impl<S: Service> Parts<'_, S> {
                 }
                 Some(Committing::Failed(fault)) => Completed::WriteFailed(fault),
                 Some(Committing::Done) => {
-                    // Nobody is there any more whom it concerns, once the connections are closed.
+                    // A server that stops has no client left to answer.
                     if matches!(self.state, State::Starting | State::Serving) {
                         self.committed(now);
                     }
@@ -249,7 +250,7 @@ impl<S: Service> Parts<'_, S> {
         self.run.farewells.changed = true;
     }
 
-    /// The table is read: counts who is expected back.
+    /// Indexes the loaded table, and counts the clients that are expected back.
     fn loaded(&mut self, seq: u64, repair: bool, lost: Option<BlockNo>) -> Completed {
         if let Some(at) = lost {
             self.run.recovery.records_lost = true;
@@ -262,15 +263,15 @@ impl<S: Service> Parts<'_, S> {
             let slot = slot as u32;
             self.run.recovery.count(client);
             if client.has_voters_place() {
-                // No server admitted the voters beyond that number, but their records count as
-                // voters'.
+                // No server admits more voters than fit here. Any further record still counts as a
+                // voter's.
                 let _ = self.run.places.push(slot);
             }
         }
         Completed::Fine
     }
 
-    /// The address is published: from now on absence counts.
+    /// Starts the timers of a server whose address is published. Absence counts from now on.
     pub(super) fn begin_to_serve(&mut self, now: Instant) {
         self.run.recovery.absence_counts_from = now;
         let predecessors_quiet_at = now + self.config.write_time_max;

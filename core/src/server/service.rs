@@ -12,13 +12,13 @@ use crate::format::wire::{Command, RequestId, Status};
 /// A request that reached the server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request<'a> {
-    /// Who asks.
+    /// The client that sent the request.
     pub client: Rid,
     /// Number of the request in its session.
     pub id: RequestId,
     /// The command.
     pub command: Command,
-    /// The rest.
+    /// The payload.
     pub body: &'a [u8],
     /// The ballot under which this server acts: its term is the fencing token.
     pub server: Ballot,
@@ -27,8 +27,9 @@ pub struct Request<'a> {
 /// The answer of a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// Done: this many bytes of the buffer. Up to [`crate::bounds::ANSWER_KEPT_BYTES`] are kept and never
-    /// computed again for this session; with more, the request must be one that may be executed again.
+    /// The status, and the length of the answer in the buffer. The server keeps an answer of up to
+    /// [`crate::bounds::ANSWER_KEPT_BYTES`], and repeats it in this session. A request with a
+    /// longer answer must be safe to execute again.
     Now(Status, usize),
     /// Not a command of this service.
     Unknown,
@@ -38,11 +39,11 @@ pub enum Reply {
 pub trait Service {
     /// This mount leads and has recovered its table; the service may begin.
     fn started(&mut self, server: Ballot);
-    /// This mount leads no longer; nothing of the service may go on.
+    /// This mount no longer leads. The service must stop all its work.
     fn stopped(&mut self);
     /// Executes a request and writes the answer into `answer`.
     fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply;
-    /// A client left or was evicted: what it held is free.
+    /// A client left or was evicted. The service may free what the client held.
     fn client_gone(&mut self, client: Rid);
 }
 

@@ -1,4 +1,4 @@
-//! The connections of a server: who has which slot, who has something to say, who is to be closed.
+//! Assigns connections to slots, and queues them for sending and closing.
 
 use crate::bounds::{UNAUTHENTICATED_GRACE, UNAUTHENTICATED_GRACE_MAX, UNAUTHENTICATED_MAX};
 use crate::format::ids::Fingerprint;
@@ -25,28 +25,29 @@ impl Ends {
 #[derive(Clone, Debug)]
 pub(crate) struct Conns {
     free: Ends,
-    /// Connections that were welcomed.
+    /// Welcomed connections with a message to send.
     inside: Ends,
-    /// Those at the door.
+    /// New connections with a message to send.
     ready: Ends,
-    /// Those whose turn is costly: they have shown the key, and wait for keys of their own.
+    /// New connections that wait for their session keys, which are costly to compute.
     keyless: Ends,
-    /// Of the turns at the door the next one is one of theirs, if anybody of them waits.
+    /// Among the new connections, `keyless` has the next turn.
     keyless_next: bool,
-    /// The next turn is one at the door, if anybody waits there.
+    /// A new connection has the next turn, if one waits.
     door_next: bool,
     closing: Ends,
-    /// Strangers by age: linked apart from the queues, in which they stand too when they have something to hear.
+    /// Unauthenticated connections by age. This list has its own links, because its members can be
+    /// in a queue too.
     unauthenticated: Ends,
     unauthenticated_count: u32,
     unauthenticated_max: u32,
-    /// Since it was last asked, a connection had to make room for another one.
+    /// Connections had to wait or were pushed out since the last call of `was_crowded`.
     pub(in crate::server) crowded: bool,
     /// Slots that are not free.
     open: u32,
 }
 
-/// The name of a slot's connection: the last slot is kept for the server's own mount.
+/// The id of a slot's connection. The last slot is kept for the server's own mount.
 pub(crate) const fn name(slot: u32, slots: usize) -> ConnId {
     if slot as usize + 1 == slots {
         ConnId::LOCAL
@@ -55,7 +56,7 @@ pub(crate) const fn name(slot: u32, slots: usize) -> ConnId {
     }
 }
 
-/// The slot of a connection's name.
+/// The slot of a connection id.
 pub(crate) fn slot(name: ConnId, slots: usize) -> Option<u32> {
     let last = u32::try_from(slots).ok()?.checked_sub(1)?;
     match name {
@@ -81,8 +82,8 @@ impl Conns {
         open: 0,
     };
 
-    /// No connection anywhere. Slots beyond those that `clients` clients take are for unauthenticated connections: were there more of them
-    /// than that, the oldest would not make room before clients find none.
+    /// Frees all slots. Unauthenticated connections may take only as many slots as exceed the
+    /// number of `clients`, so they cannot keep clients out.
     pub(crate) fn new(slots: &mut [ConnSlot], clients: usize) -> Self {
         let unauthenticated_max = slots.len().saturating_sub(clients).max(1);
         let mut conns = Self {
@@ -108,7 +109,7 @@ impl Conns {
         }
     }
 
-    /// Puts a slot that stands in no queue at the end of one.
+    /// Appends a slot to a queue. The slot must not be in any queue.
     fn push(&mut self, slots: &mut [ConnSlot], slot: u32, queue: Queue) {
         let Some(ends) = self.ends(queue) else { return };
         let last = core::mem::replace(&mut ends.tail, slot);
@@ -121,7 +122,7 @@ impl Conns {
         (conn.queue_previous, conn.queue_next, conn.queue) = (last, NONE, queue);
     }
 
-    /// Takes a slot out of whatever queue it stands in.
+    /// Removes a slot from its queue, if it is in one.
     fn unlink(&mut self, slots: &mut [ConnSlot], slot: u32) {
         let conn = &mut slots[slot as usize];
         let (previous, next) = (conn.queue_previous, conn.queue_next);
@@ -140,7 +141,8 @@ impl Conns {
         }
     }
 
-    /// Takes a free slot for an unauthenticated connection; the oldest of them makes room, which can take until it is closed.
+    /// Takes a free slot for an unauthenticated connection. If there are too many of these, the
+    /// oldest is closed. Its slot is free only when the platform has taken that request.
     pub(crate) fn open(&mut self, now: Instant, slots: &mut [ConnSlot]) -> Option<u32> {
         if self.unauthenticated_count >= self.unauthenticated_max {
             self.crowded = true;
@@ -160,8 +162,8 @@ impl Conns {
         Some(slot)
     }
 
-    /// Closes the connection whose peer has shown the key and said nothing for the longest time
-    /// since. So whoever has the key, but has no place among the clients, cannot keep clients out.
+    /// Closes the authenticated connection without a client that has been silent longest. So a peer
+    /// that has the key but no record cannot keep clients out.
     fn close_idle(&mut self, slots: &mut [ConnSlot]) {
         let remote = slots.iter().take(slots.len() - 1).zip(0..);
         let idle = remote.filter(|(conn, _)| {
@@ -179,7 +181,8 @@ impl Conns {
         core::mem::replace(&mut self.crowded, false)
     }
 
-    /// Whether another connection may come in without pushing out one that had no time to greet yet.
+    /// Whether another connection may come in without pushing out one that had no time to greet
+    /// yet.
     pub(crate) fn has_room(&self, now: Instant, slots: &[ConnSlot]) -> bool {
         let oldest = self.oldest_unauthenticated(slots);
         self.unauthenticated_count < self.unauthenticated_max
@@ -208,7 +211,8 @@ impl Conns {
         self.unauthenticated_count += 1;
     }
 
-    /// Takes the slot of the server's own mount. It is not unauthenticated: a flood of those must not push it out.
+    /// Takes the slot of the server's own mount. The connection counts as authenticated, so that a
+    /// flood cannot push it out.
     pub(crate) fn open_local(
         &mut self,
         now: Instant,
@@ -236,7 +240,7 @@ impl Conns {
         self.open += 1;
     }
 
-    /// An unauthenticated connection showed that it knows the key, or goes.
+    /// Removes a connection from the unauthenticated ones, when it has proved the key or closes.
     pub(crate) fn introduced(&mut self, slots: &mut [ConnSlot], slot: u32) {
         let conn = &mut slots[slot as usize];
         if conn.role != Role::Unauthenticated {
@@ -257,7 +261,7 @@ impl Conns {
         self.unauthenticated_count -= 1;
     }
 
-    /// Closes a connection as soon as the platform asks what to do.
+    /// Queues a connection for closing.
     pub(crate) fn close(&mut self, slots: &mut [ConnSlot], slot: u32) {
         if matches!(slots[slot as usize].role, Role::Free | Role::Closing) {
             return;
@@ -269,7 +273,7 @@ impl Conns {
         self.push(slots, slot, Queue::Closing);
     }
 
-    /// A connection is closed: its name is free again.
+    /// Frees the slot of a closed connection.
     pub(crate) fn closed(&mut self, slots: &mut [ConnSlot], slot: u32) {
         if slots[slot as usize].role == Role::Free {
             return;
@@ -283,7 +287,7 @@ impl Conns {
         }
     }
 
-    /// The next connection to close; its name is free from now on.
+    /// The next connection to close. Its id is free from now on.
     pub(crate) fn next_to_close(&mut self, slots: &mut [ConnSlot]) -> Option<ConnId> {
         let slot = self.closing.head;
         if slot == NONE {
@@ -293,7 +297,7 @@ impl Conns {
         Some(name(slot, slots.len()))
     }
 
-    /// Something is due on a connection.
+    /// Marks a message as due, and queues the connection for sending.
     pub(crate) fn mark(&mut self, slots: &mut [ConnSlot], slot: u32, change: impl FnOnce(&mut Due)) {
         let conn = &mut slots[slot as usize];
         if matches!(conn.role, Role::Free | Role::Closing) {
@@ -316,9 +320,8 @@ impl Conns {
     }
 
     /// The connection whose turn it is to send. Welcomed connections and new ones take turns. Among
-    /// the new ones, those with keys and those without take turns too. So the answer to a ping does
-    /// not wait for the handshakes of thousands, which would lose clients that are already
-    /// welcomed.
+    /// the new ones, those with keys and those without take turns too. Otherwise thousands of
+    /// handshakes could delay the answer to a ping until its client gives up.
     pub(crate) const fn first_ready(&self) -> Option<u32> {
         let door = in_turn(self.ready.head, self.keyless.head, self.keyless_next);
         match in_turn(self.inside.head, door, self.door_next) {
@@ -340,7 +343,7 @@ impl Conns {
         }
     }
 
-    /// Since when the oldest of them is there, and its slot.
+    /// The opening time and the slot of the oldest unauthenticated connection.
     pub(crate) fn oldest_unauthenticated(&self, slots: &[ConnSlot]) -> Option<(Instant, u32)> {
         match self.unauthenticated.head {
             NONE => None,
@@ -354,7 +357,7 @@ impl Conns {
     }
 }
 
-/// The first of two that are there: the one or, if it has the turn, the other.
+/// Chooses the head of the queue that has the turn. If that queue is empty, chooses the other head.
 const fn in_turn(one: u32, other: u32, others_turn: bool) -> u32 {
     if one == NONE || (others_turn && other != NONE) {
         other
@@ -406,7 +409,7 @@ mod tests {
         conns
             .open_local(Instant(0), &mut slots, Fingerprint::default())
             .unwrap();
-        // One after the other comes in among unauthenticated connections, of whom there are never more than the memory is meant for.
+        // Each client arrives in a flood of unauthenticated connections.
         for client in 1..CLIENTS as u64 {
             for _ in 0..STRANGERS {
                 let _ = conns.open(Instant(client), &mut slots);
@@ -447,7 +450,7 @@ mod tests {
         let grown_old = Instant(0) + UNAUTHENTICATED_GRACE.times(3);
         assert!(!conns.has_room(Instant(grown_old.0 - 1), &slots));
         assert!(conns.has_room(grown_old, &slots), "it had its time");
-        // One in the middle is known now: its neighbours go on standing next to one another.
+        // A connection in the middle authenticates. Its neighbours stay linked.
         conns.introduced(&mut slots, 1);
         assert!(conns.has_room(Instant(MAX as u64), &slots));
         conns.closed(&mut slots, 0);
@@ -515,7 +518,7 @@ mod tests {
         for slot in 0..9 {
             assert_eq!(conns.open(Instant(0), &mut slots), Some(slot));
             if slot < 3 {
-                // It has its welcome before it.
+                // This client is not welcomed yet.
                 conns.had_its_turn(&mut slots, slot, false);
                 conns.introduced(&mut slots, slot);
                 (slots[slot as usize].role, slots[slot as usize].due) = (Role::Client, Due::default());
@@ -527,7 +530,7 @@ mod tests {
         let mut turns = heapless::Vec::<u32, 12>::new();
         while let Some(slot) = conns.first_ready() {
             turns.push(slot).unwrap();
-            // Who is answered asks again.
+            // The client that got an answer asks again.
             conns.had_its_turn(&mut slots, slot, slot == 2 && turns.len() < 8);
         }
         assert_eq!(turns, [1, 3, 2, 4, 2, 5, 2, 6, 2, 7, 8, 0]);

@@ -1,4 +1,5 @@
-//! Messages to clients, and the calls of the service: a request is executed when its answer may go out.
+//! Writes messages to clients, and calls the service. A request is executed only when its answer
+//! can be sent.
 
 use super::slots;
 use crate::format::hello::Offer;
@@ -50,7 +51,8 @@ impl<S: Service> Parts<'_, S> {
         None
     }
 
-    /// Writes what is due first on a connection. The costly part of a greeting is done here, when the others had their turn.
+    /// Writes the first due message of a connection. The costly half of the handshake runs here, so
+    /// that it waits for its turn.
     fn send_from(&mut self, now: Instant, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let conn = &mut self.slots[slot as usize];
         if core::mem::take(&mut conn.due.challenge) {
@@ -163,7 +165,8 @@ impl<S: Service> Parts<'_, S> {
                 let (status, length) = if mounted {
                     execute(self.service, &request, &mut out)
                 } else {
-                    // What it held is free: nothing may be taken or changed in its name.
+                    // The service has freed what this client held, so the client may change
+                    // nothing.
                     (Status::Evicted, 0)
                 };
                 client.window.answered(id, status, &out[..length]);

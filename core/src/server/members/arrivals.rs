@@ -18,7 +18,7 @@ use crate::session::handshake::{Arrived, Broken};
 use crate::session::{Arrival, Violation, Window};
 
 impl<S: Service> Parts<'_, S> {
-    /// Takes what came in first on the connection in `slot`, and returns how many bytes it had; 0 if it is not whole.
+    /// Handles the first message in `bytes`. Returns its length, or 0 if it is incomplete.
     pub(crate) fn take_first(
         &mut self,
         now: Instant,
@@ -40,7 +40,7 @@ impl<S: Service> Parts<'_, S> {
         Ok(length)
     }
 
-    /// An unauthenticated connection has shown that it knows the key: floods of others do not push it out any more.
+    /// Marks a connection as authenticated. A flood of new connections no longer pushes it out.
     fn take_in(&mut self, now: Instant, slot: u32) {
         let conn = &mut self.slots[slot as usize];
         conn.heard = now;
@@ -88,10 +88,11 @@ impl<S: Service> Parts<'_, S> {
             self.refuse(slot, Status::Taken);
             return Ok(());
         }
-        // Also if it is refused: the address of this server is right, and another server would have no more room.
+        // A refused client counts too. It shows that this server's address is right, and another
+        // server would have no more room.
         self.run.remote_seen |= slots::name(slot, self.slots.len()) != ConnId::LOCAL;
         let standing = client.map_or(Standing::Free, |client| self.clients[client as usize].standing);
-        // One whose record was lost with its block is met for the first time, as long as nobody is evicted for being away.
+        // During the recovery, a client whose record may have been lost counts as new.
         let forgiven = self.run.recovery.records_lost && now < self.recovery_end();
         let met = greeting
             .server
@@ -117,8 +118,8 @@ impl<S: Service> Parts<'_, S> {
         Ok(())
     }
 
-    /// Whether a newcomer would be alone with its record: everybody was released, and nobody stays who came after that. This
-    /// server's own mount may, and comes first.
+    /// Whether the barrier releases all clients, and no later client stays. A new remote client
+    /// would then be left without a server. The server's own mount is always admitted.
     fn leaves_nobody_behind(&self, slot: u32) -> bool {
         let local = slots::name(slot, self.slots.len()) == ConnId::LOCAL;
         let nobody_stays = || {
@@ -139,13 +140,13 @@ impl<S: Service> Parts<'_, S> {
         })
     }
 
-    /// Says no. The peer closes the connection, or it goes with the authenticated connections.
+    /// Refuses a greeting. The connection ends when the peer closes it, or when it times out.
     fn refuse(&mut self, slot: u32, status: Status) {
         self.slots[slot as usize].refusal = Some(status);
         self.conns.mark(self.slots, slot, |due| due.refusal = true);
     }
 
-    /// First contact: the record is made durable, and only then is the greeting answered.
+    /// Admits a new client. The welcome waits until its record is durable.
     fn admit(&mut self, now: Instant, slot: u32, greeting: &Greeting, fingerprint: Fingerprint) {
         self.replace_earlier_boot(now, greeting);
         let Some(client) = self.free_slot() else {
@@ -183,17 +184,17 @@ impl<S: Service> Parts<'_, S> {
         found
     }
 
-    /// Takes one of the P places for a voter. The leader's own mount took part in the election that made it the
-    /// leader, and is one of the P whether or not a place is free.
+    /// Takes one of the P places for a voter. The leader's own mount always gets a place, because
+    /// it already takes part in the election.
     pub(crate) fn take_place(&mut self, client: u32, own: bool) -> bool {
         let free = own || self.run.places.len() < VOTERS_MAX;
         free && self.run.places.push(client).is_ok()
     }
 
-    /// A client that has a record, or will have one, is here again.
+    /// Reconnects a client whose record exists, or is being written.
     fn welcome_back(&mut self, now: Instant, slot: u32, client: u32) {
         self.meet(now, slot, client);
-        // Also if its record is still under way: one that leaves must not take it for never made.
+        // A record that is still being written counts, because a leaving client must delete it.
         self.slots[slot as usize].known = true;
         let client = &mut self.clients[client as usize];
         self.run.recovery.stop_expecting(client);
@@ -237,7 +238,7 @@ impl<S: Service> Parts<'_, S> {
             }
             _ => {}
         }
-        // Nothing is asked before the welcome, and nothing but a ping is answered by a client.
+        // A client sends no request before its welcome, and answers only pings.
         let welcomed = client.standing != Standing::Arriving;
         if message.answer || message.id == RequestId(0) || !welcomed {
             return Err(Violation);
@@ -247,7 +248,8 @@ impl<S: Service> Parts<'_, S> {
             if client.window.admits(message.id).map_err(|_| Violation)? {
                 let is_first = core::mem::replace(&mut client.farewell, message.id) == RequestId(0);
                 (self.run.farewells.changed, self.run.farewells.waiting) = (true, true);
-                // This visits every client. A client may repeat its farewell as fast as it can, and a crowd may leave at one moment.
+                // `ask_who_stays` visits every client. So it must not run for each repeated
+                // farewell, or for each of many farewells at one moment.
                 if is_first && client.is_elector() && self.run.farewells.asked != now {
                     self.ask_who_stays(now);
                 }
@@ -264,7 +266,7 @@ impl<S: Service> Parts<'_, S> {
         Ok(())
     }
 
-    /// A greeting on a connection that has greeted is success, if it comes from the same client.
+    /// Answers a repeated greeting. It must come from the same client.
     fn greet_again(&mut self, slot: u32, client: u32, body: &[u8]) -> Result<(), Violation> {
         let greeting = Greeting::decode(body).map_err(|_| Violation)?;
         let client = &self.clients[client as usize];
@@ -277,7 +279,7 @@ impl<S: Service> Parts<'_, S> {
         Ok(())
     }
 
-    /// A client without a record: its farewell is answered at once, and that is all it may ask.
+    /// Handles a client without a record. It may only ping and say farewell.
     fn take_from_departing(&mut self, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
         match message.command {
             Command::FAREWELL if !message.answer && message.id != RequestId(0) => {

@@ -1,11 +1,13 @@
 //! Writing the client table, in groups.
 //!
-//! A group takes every change there is. First the older copies of all blocks it touches are written and flushed, then
-//! the other copies, and only then is anything of it acknowledged. So whatever write is the last before a crash, one copy of
-//! each block is whole and holds every record that was acknowledged. Changes that come meanwhile go with the
-//! next group; that a later write of this group may hold them already does no harm: nobody was told.
+//! A group takes all waiting changes. First the older copies of its blocks are written and flushed,
+//! then the other copies. Only then are the changes acknowledged. So after any crash, one copy of
+//! each block is valid and holds every acknowledged record.
 //!
-//! A copy that takes no write is left out, and the block rests on the other one. The server tries the copy again later.
+//! Changes that arrive meanwhile wait for the next group. A write of this group may already contain
+//! them. That is harmless, because they are not acknowledged.
+//!
+//! If a write to one copy fails, the block relies on the other copy. The server tries again later.
 
 use core::ops::Range;
 
@@ -41,16 +43,16 @@ struct Issued {
     blocks: Range<u32>,
 }
 
-/// How a group stands.
+/// The progress of a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Committing {
     /// There is more to write.
     More,
     /// Every change of the group is durable.
     Done,
-    /// One copy took no write. Nothing is lost.
+    /// The write to one copy failed. Nothing is lost.
     Refused(Fault),
-    /// A change stands in neither copy for certain.
+    /// A change may be missing from both copies.
     Failed(Fault),
 }
 
@@ -58,18 +60,19 @@ pub(crate) enum Committing {
 #[derive(Clone, Debug)]
 pub(crate) struct Committer {
     layout: Layout,
-    /// Highest sequence number in the table; each pass counts one further.
+    /// The highest sequence number in the table. Each pass adds one.
     seq: u64,
     step: Step,
     issued: Option<Issued>,
     /// Blocks wait for the next group.
     waiting: bool,
-    /// Blocks before this one are written one at a time, because one of them took no write.
+    /// Blocks before this one are written one at a time, because a write of several failed.
     single_before: u32,
 }
 
 impl Committer {
-    /// Continues a table whose highest sequence number is `seq`; with `repair`, blocks are marked for the first group.
+    /// Continues a table whose highest sequence number is `seq`. `repair` says that blocks are
+    /// already marked for the first group.
     pub(crate) const fn new(layout: Layout, seq: u64, repair: bool) -> Self {
         Self {
             layout,
@@ -86,7 +89,7 @@ impl Committer {
         self.step == Step::Idle && !self.waiting
     }
 
-    /// The client in `slot` changed; the group that takes the change up acknowledges it.
+    /// Adds the change of the client in `slot` to the next group.
     pub(crate) fn mark(&mut self, slot: u32, clients: &mut [ClientSlot]) {
         clients[slot as usize].in_next_group = true;
         self.layout
@@ -96,8 +99,8 @@ impl Committer {
         self.waiting = true;
     }
 
-    /// Writes every block again. A late write of a fenced predecessor may have changed a block that this server has relied
-    /// on, and has had no reason to write. It may also have brought a record into a block without any.
+    /// Writes every block again. A late write of a fenced predecessor may have changed any block,
+    /// even an empty one.
     pub(crate) fn renew(&mut self, clients: &mut [ClientSlot]) {
         for block in 0..self.layout.blocks() {
             self.layout.head(clients, block).block.in_next_group = true;
@@ -109,7 +112,7 @@ impl Committer {
         self.issued.is_some()
     }
 
-    /// Gives out the next request; the bytes of a write go into `buffer`, whose whole blocks limit its length.
+    /// The next request. The bytes of a write go into `buffer`, which limits its length.
     pub(crate) fn poll_disk(
         &mut self,
         id: IoId,
@@ -148,7 +151,7 @@ impl Committer {
                 if !marks.in_next_group {
                     continue;
                 }
-                // Older states may still land on both copies. Until then nobody can rely on what is written.
+                // Failed writes may still land on both copies, and would undo the change.
                 if changes && marks.late == [true; 2] {
                     self.waiting = true;
                     continue;
@@ -172,7 +175,7 @@ impl Committer {
         clients[self.layout.slots(block)].iter().any(in_group)
     }
 
-    /// The next blocks of the group whose copies of this pass stand side by side: first, count, which copy.
+    /// The next adjacent blocks to write in this pass: first block, count and copy.
     fn next_run(
         &self,
         pass: u64,
@@ -222,7 +225,7 @@ impl Committer {
         }
     }
 
-    /// Takes a completion; `None` if it is not for this machine.
+    /// Takes a completion. Returns `None` if it belongs to another request.
     pub(crate) fn handle_disk(
         &mut self,
         id: IoId,
@@ -250,8 +253,8 @@ impl Committer {
         Some(Committing::More)
     }
 
-    /// A write failed. It may still land, so the copy that it was for is the first to be written the next time. A failed flush says
-    /// nothing of a single block.
+    /// Handles a failed write. The write may still land, so its copy is written first next time. A
+    /// failed flush fails the group, because any block may be affected.
     fn refused(&mut self, issued: &Issued, error: DiskError, clients: &mut [ClientSlot]) -> Committing {
         let fault = Fault::Disk {
             first: issued.at,
@@ -270,10 +273,10 @@ impl Committer {
             let marks = &mut self.layout.head(clients, block).block;
             let copy = usize::from(marks.second_first) ^ pass as usize;
             marks.second_first ^= pass == 1;
-            // No block rests on a copy over which an older state may still land.
+            // A block must not rely on a copy on which a failed write may still land.
             let other_too = core::mem::replace(&mut marks.refused, true) || marks.late[1 - copy];
             marks.late[copy] = true;
-            // The only copy that takes a write is not put at risk for nothing.
+            // Without a change, do not risk a torn write on the only good copy.
             marks.spared = !changes && issued.blocks.len() == 1;
             if other_too && changes {
                 return Committing::Failed(fault);
@@ -290,7 +293,8 @@ impl Committer {
         }
     }
 
-    /// The order of the copies stays: a late write of a predecessor can only land on the copy that is written first.
+    /// Ends the group. The order of the copies stays, because a late write of a predecessor can
+    /// land only on the copy that is written first.
     fn end(&mut self, clients: &mut [ClientSlot]) {
         self.step = Step::Idle;
         for block in 0..self.layout.blocks() {

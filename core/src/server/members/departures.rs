@@ -17,7 +17,7 @@ use crate::server::timers::Timer;
 /// Farewells that wait for their answers.
 #[derive(Clone, Debug)]
 pub(crate) struct Farewells {
-    /// A farewell was said that is not answered.
+    /// A farewell is still unanswered.
     pub(crate) waiting: bool,
     /// Something changed that the answers depend on.
     pub(crate) changed: bool,
@@ -34,7 +34,7 @@ impl Farewells {
         }
     }
 
-    /// Whether farewells are to be judged now. Those that have to wait again set `waiting` anew.
+    /// Whether to judge the farewells now. The caller sets `waiting` again if any has to wait.
     const fn begin(&mut self) -> bool {
         let due = self.changed && self.waiting;
         self.changed = false;
@@ -44,13 +44,13 @@ impl Farewells {
 }
 
 impl<S: Service> Parts<'_, S> {
-    /// Closes a connection; its client, if it has one, is away from now on.
+    /// Closes a connection, and marks its client as away.
     pub(crate) fn close(&mut self, now: Instant, slot: u32) {
         self.part_from_client(now, slot);
         self.conns.close(self.slots, slot);
     }
 
-    /// A connection is going: its client, if it has one, is away from now on.
+    /// Marks the client of a closing connection as away.
     pub(crate) fn part_from_client(&mut self, now: Instant, slot: u32) {
         let conn = &mut self.slots[slot as usize];
         if conn.role != Role::Client {
@@ -64,7 +64,8 @@ impl<S: Service> Parts<'_, S> {
         client.away_since = now;
     }
 
-    /// A voter leaves: asks the others whether they are there. The connection of one that lost its power still stands.
+    /// Pings all voters because one leaves. An open connection proves nothing: its host may have
+    /// lost power.
     pub(crate) fn ask_who_stays(&mut self, now: Instant) {
         self.run.farewells.asked = now;
         for client in &*self.clients {
@@ -74,7 +75,8 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Whether the client of this connection was heard at `since` or later. The server's own mount is always there.
+    /// Whether the client of this connection was heard at `since` or later. The server's own mount
+    /// is always there.
     pub(crate) fn is_heard(&self, conn: u32, since: Instant) -> bool {
         let local = || slots::name(conn, self.slots.len()) == ConnId::LOCAL;
         conn != NONE && (self.slots[conn as usize].heard >= since || local())
@@ -98,7 +100,7 @@ impl<S: Service> Parts<'_, S> {
             let leaving = client.farewell != RequestId(0);
             census.mounted += 1;
             census.leaving += u32::from(leaving);
-            // A quorum is counted only of voters that have shown that they are there to elect.
+            // Only voters that were heard since the ping count towards a quorum.
             let there = self.is_heard(client.conn, self.run.farewells.asked);
             let votes = there && client.is_elector();
             census.voters_there += u32::from(votes);
@@ -147,14 +149,15 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Deletes a client's record; what depends on it happens when that is durable.
+    /// Begins to delete a client's record. `depart` follows when the deletion is durable.
     pub(crate) fn let_go(&mut self, slot: u32) {
         self.clients[slot as usize].standing = Standing::Leaving;
         self.run.recovery.stop_expecting(&mut self.clients[slot as usize]);
         self.run.mark(slot, self.clients);
     }
 
-    /// What the client held is free, now that no later server takes it for mounted.
+    /// Tells the service once that a client is gone. The change must be durable, so that no later
+    /// server counts the client as mounted.
     pub(crate) fn tell_service(&mut self, slot: u32) {
         let client = &mut self.clients[slot as usize];
         if let (true, Some(record)) = (core::mem::take(&mut client.in_service), client.record) {
@@ -180,11 +183,11 @@ impl<S: Service> Parts<'_, S> {
             self.let_go(slot);
         }
         self.run.farewells.changed = true;
-        // The caller made sure of the room.
+        // The caller has checked that the queue has room.
         let _ = self.events.push_back(Event::ClientEvicted(rid));
     }
 
-    /// A client has no record any more: answers its farewell and frees its slot.
+    /// Answers the farewell of a client whose record is deleted, and frees its slot.
     pub(crate) fn depart(&mut self, now: Instant, slot: u32) {
         self.tell_service(slot);
         let client = &self.clients[slot as usize];
@@ -206,7 +209,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// The barrier stands in the super block: every record below it is deleted, at once.
+    /// Releases all clients with an older barrier, now that the new one is in the super block.
     pub(crate) fn released(&mut self, now: Instant) {
         self.run.released_all = true;
         self.run.timers.set(Timer::Drain, now + DRAIN_TIME);
@@ -222,7 +225,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Says once that everybody known from before is back or evicted.
+    /// Reports once that all clients of the previous server are back or evicted.
     pub(crate) fn tell_recovered(&mut self) {
         if self.run.recovery.reported || self.run.recovery.expects_clients() {
             return;

@@ -1,6 +1,7 @@
 //! Evicted voters. Each keeps its place until it is known to write no more.
 //!
-//! Nobody is fenced for a place: a record says what its client claimed, and a claim must not switch off a host.
+//! The server never fences a host to free a place. A record holds only what its client claimed, and
+//! such a claim must not switch off a host.
 
 use crate::bounds::EVICTED_SILENT_TIME;
 use crate::format::ids::Rid;
@@ -12,8 +13,9 @@ use crate::server::service::Service;
 use crate::server::{Memory, Parts, Server};
 
 impl<S: Service> Parts<'_, S> {
-    /// The record and the place of an evicted voter go to a voter that comes from a later boot of the same host: no process outlives
-    /// its boot. The boot is a claim, so that it frees no place for anybody else.
+    /// Gives the place of an evicted voter to a voter from another boot of the same host. No
+    /// process outlives its boot. The server cannot verify the boot id, so only this newcomer gets
+    /// the place.
     pub(crate) fn replace_earlier_boot(&mut self, now: Instant, newcomer: &Greeting) {
         let gone = self.run.places.iter().copied().find(|&slot| {
             let client = &self.clients[slot as usize];
@@ -28,7 +30,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Gives places that have become free to voters that were turned down before. They are told when it is durable.
+    /// Gives free places to voters that were turned down. Each is told when its record is durable.
     pub(crate) fn offer_places(&mut self) {
         for slot in 0..self.clients.len() {
             if !self.clients[slot].was_turned_down() {
@@ -46,8 +48,9 @@ impl<S: Service> Parts<'_, S> {
 }
 
 impl<M: Memory, S: Service> Server<M, S> {
-    /// Frees the place of an evicted voter that was neither heard nor seen to write for [`EVICTED_SILENT_TIME`] and W. A process that
-    /// was frozen for so long does not write when it thaws: see [`COLLECT_AGE_MAX`](crate::bounds::COLLECT_AGE_MAX).
+    /// Frees the place of an evicted voter that was neither heard nor seen to write for
+    /// [`EVICTED_SILENT_TIME`] plus W. A process that was frozen so long drops its pending write:
+    /// see [`COLLECT_AGE_MAX`](crate::bounds::COLLECT_AGE_MAX).
     pub fn release_silent_evicted(&mut self, now: Instant, wrote_since: impl Fn(Rid, Instant) -> bool) {
         let silent = EVICTED_SILENT_TIME + self.config.write_time_max;
         let Some(since) = now.0.checked_sub(silent.0).map(Instant) else {
@@ -71,13 +74,13 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// The fence of a predecessor was confirmed before this server started: its record goes at once, and its voter's
-    /// place with it. Call it while the server is [`State::Serving`](crate::server::State::Serving).
+    /// Deletes the record of a predecessor whose fence was confirmed, and frees its voter's place.
+    /// Call this while the server is [`State::Serving`](crate::server::State::Serving).
     pub fn remove_fenced(&mut self, rid: Rid) {
         let Some(mut parts) = self.serving_parts() else {
             return;
         };
-        // Without room to tell of it, the record goes with the other absent ones when their time is over.
+        // If the event queue is full, a later sweep evicts the predecessor like any absent client.
         if !parts.events.is_full()
             && let Some(slot) = parts.find(rid)
             && parts.clients[slot as usize].conn == NONE

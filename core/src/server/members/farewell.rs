@@ -1,28 +1,28 @@
-//! When a farewell may be answered. A pure decision: who counts is counted elsewhere.
+//! Decides when a farewell may be answered. `departures.rs` counts the clients, and acts.
 
 /// Counts of mounted and of leaving clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Census {
-    /// Mounted clients of every kind: connected, away, or with a greeting under way. The evicted do not count.
+    /// Clients that are connected, away or being admitted. Evicted clients do not count.
     pub(crate) mounted: u32,
-    /// Of these, those that said farewell.
+    /// Mounted clients that said farewell.
     pub(crate) leaving: u32,
     /// Connected voters that did not say farewell.
     pub(crate) voters_staying: u32,
     /// Connected voters, whether they said farewell or not.
     pub(crate) voters_there: u32,
-    /// Votes that elect.
+    /// The number of votes that elect a leader.
     pub(crate) quorum_count: u16,
 }
 
 /// The client that says farewell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Who {
-    /// Somebody without a vote.
+    /// A plain client.
     Plain,
     /// A voter.
     Voter,
-    /// Somebody who was evicted already.
+    /// An evicted voter.
     Evicted,
 }
 
@@ -39,8 +39,8 @@ pub(crate) enum Decision {
     Hold,
 }
 
-/// A voter stays while it is needed to elect a server for those who have not left. It also votes while it waits for the
-/// answer to its farewell, so of more voters than a quorum one can always go.
+/// A voter stays while the remaining clients need it to elect a server. A voter still votes while
+/// its farewell waits. So if there are more voters than a quorum, one can always go.
 pub(crate) const fn decide(census: &Census, who: Who) -> Decision {
     match who {
         Who::Plain | Who::Evicted => Decision::Now,

@@ -1,4 +1,4 @@
-//! What a greeting means. A pure decision; what follows from it is done in `arrivals.rs`.
+//! Decides what a greeting means. `arrivals.rs` acts on the decision.
 
 use crate::format::ids::Ballot;
 use crate::server::memory::Standing;
@@ -20,8 +20,8 @@ pub(crate) enum Verdict {
     Later,
 }
 
-/// Judges a greeting by where its rid stands here, the server that answered it last (`met`), this server, and
-/// whether it wants to leave. A repeated greeting is success.
+/// Judges a greeting. `met` is the server that last welcomed the client, and `farewell` says
+/// whether the client wants to leave. A repeated greeting succeeds.
 pub(crate) fn decide(standing: Standing, met: Option<Ballot>, this: Ballot, farewell: bool) -> Verdict {
     let known = match met {
         Some(server) if server != this => Verdict::Renew,

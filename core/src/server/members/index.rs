@@ -1,11 +1,10 @@
-//! Clients by rid: a hash table with chains, linked through the slots themselves, so that it takes no memory that
-//! depends on anything but their number. A greeting storm of ten thousand would otherwise look at ten thousand slots for
-//! each of ten thousand greetings.
+//! Finds clients by rid. This is a hash table whose chains run through the client slots, so it
+//! needs no other memory. Without it, each greeting would search all slots.
 
 use crate::format::ids::Rid;
 use crate::server::memory::{ClientSlot, Links, NONE, Standing};
 
-/// The slot on which a rid falls. Rids are random, and only those who hold the volume's secret choose them.
+/// The bucket of a rid. Rids are random, and only peers with the volume's key can choose them.
 fn bucket(rid: Rid, slots: usize) -> Option<usize> {
     // In 32 bits, because a division of 64 bits takes a kilobyte of code on many processors.
     let folded = (rid.value() ^ (rid.value() >> 32)) as u32;
@@ -131,7 +130,7 @@ mod tests {
         let mut clients: [ClientSlot; SLOTS] = core::array::from_fn(|_| ClientSlot::default());
         arrive(&mut clients, 2, 30);
         arrive(&mut clients, 6, 31);
-        // What stood there before the table was read again means nothing.
+        // Links from before the table was read must be ignored.
         clients[2].links.next = 2;
         build(&mut clients);
         assert_eq!(found(&clients, 30), Some(2));

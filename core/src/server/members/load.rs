@@ -9,10 +9,10 @@ use crate::platform::event::Fault;
 use crate::platform::time::{Duration, Instant};
 use crate::server::memory::{BlockMarks, ClientSlot, Standing};
 
-/// A copy that was not valid; otherwise 1 more than the copy's sequence number.
+/// The rank of an invalid copy. The rank of a valid copy is its sequence number plus 1.
 const INVALID: u64 = 0;
 
-/// How a reading stands.
+/// The progress of loading.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Loading {
     /// There is more to read.
@@ -21,16 +21,16 @@ pub(crate) enum Loading {
     Done {
         /// The highest sequence number that was seen.
         seq: u64,
-        /// Some blocks are to be written again before anything is acknowledged upon them.
+        /// Some blocks must be written again before the server relies on them.
         repair: bool,
-        /// The first block of which neither copy can be believed: it counts as empty.
+        /// The first block without a usable copy. Such a block counts as empty.
         lost: Option<BlockNo>,
     },
     /// The table cannot be read.
     Failed(Fault),
 }
 
-/// How far one copy of a part is.
+/// The progress of reading one copy of a part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Part {
     Due,
@@ -38,8 +38,8 @@ enum Part {
     Taken,
 }
 
-/// Reads both copies of every block, in parts of as many blocks as one request may span, and believes the newest valid copy
-/// of each.
+/// Reads both copies of every block, and keeps the newer valid one. A part is as many blocks as one
+/// request may span.
 #[derive(Clone, Debug)]
 pub(crate) struct Loader {
     layout: Layout,
@@ -50,9 +50,9 @@ pub(crate) struct Loader {
     /// Both copies of this part are read at once.
     copies: [Part; 2],
     tries: u32,
-    /// No request before this moment: the last one failed.
+    /// The earliest time of the next request, after a read has failed.
     wait_until: Option<Instant>,
-    /// Blocks before this one are read one at a time, because a part with them has bad medium.
+    /// Blocks before this one are read one at a time, because their part had a medium error.
     single_before: u32,
     seq_max: u64,
     repair: bool,
@@ -78,7 +78,7 @@ impl Loader {
         loader
     }
 
-    /// Begins the part at `first`, and decides how long it is. What is still being read is not used.
+    /// Begins the part at `first`, and chooses its length. Outstanding reads are ignored.
     fn measure(&mut self, transfer_blocks: u32) {
         self.copies = [Part::Due; 2];
         let left = self.layout.blocks() - self.first;
@@ -114,7 +114,7 @@ impl Loader {
         })
     }
 
-    /// Takes a completion; `None` if it is not for this machine.
+    /// Takes a completion. Returns `None` if it belongs to another request.
     pub(crate) fn handle_disk(
         &mut self,
         now: Instant,
@@ -154,7 +154,7 @@ impl Loader {
         Loading::More
     }
 
-    /// Takes the bytes of one copy of this part; `None` if the medium is bad there.
+    /// Takes the bytes of one copy of this part, or `None` after a medium error.
     fn take(
         &mut self,
         copy: usize,
@@ -200,8 +200,8 @@ impl Loader {
         *self.earlier_seq(block, clients) = self.note_seq(found.as_ref());
     }
 
-    /// Takes the other copy, if it is the better one. There is nothing to believe if neither is valid, or if they are of one
-    /// age and say different things.
+    /// Takes the other copy if it is newer. The block is lost if neither copy is valid, or if they
+    /// have the same sequence number and different records.
     fn take_later(&mut self, copy: usize, index: u32, bytes: &[u8], clients: &mut [ClientSlot]) {
         let block = self.first + index;
         let layout = self.layout;
@@ -234,8 +234,8 @@ impl Loader {
         self.repair |= !agree;
     }
 
-    /// The number of the copy that was read first, until the other one is. It stands where a client's absence is
-    /// noted later, so that it needs no memory of its own.
+    /// The rank of the copy that was read first. To save memory it is kept in `away_since`, which
+    /// is unused until the table is loaded.
     fn earlier_seq<'a>(&self, block: u32, clients: &'a mut [ClientSlot]) -> &'a mut u64 {
         &mut self.layout.head(clients, block).away_since.0
     }

@@ -1,8 +1,8 @@
 //! The mounted clients: their records, how they arrive, and how they leave.
 //!
 //! - `table`, `load`, `commit`: the durable records, and how they are read and written.
-//! - `index`: who has which place.
-//! - `greeting`, `farewell`: decisions; `arrivals`, `departures`, `sweep`: what follows from them.
+//! - `index`: finds a client by its rid.
+//! - `greeting`, `farewell`: pure decisions. `arrivals`, `departures` and `sweep` act on them.
 //! - `recovery`: the wait for the clients of the previous server.
 //! - `evicted_voters`: the places that they keep.
 

@@ -45,10 +45,10 @@ impl Recovery {
 /// How many clients are mounted.
 #[derive(Clone, Debug)]
 pub(crate) struct Crowd {
-    /// As last counted.
+    /// The newest count.
     pub(crate) now: u32,
-    /// Not less than `now`. After a crowd has left, this falls slowly: a client may still ping as
-    /// rarely as the crowd made it.
+    /// The recent peak of the count. It falls slowly, because clients may still use the long ping
+    /// interval of a larger crowd.
     pub(crate) lately: u32,
     /// When `lately` fell last.
     fell: Instant,
@@ -63,8 +63,8 @@ impl Crowd {
         }
     }
 
-    /// Takes a new count. `lately` falls once in each `interval`, and not with each count, because a
-    /// mass eviction takes many sweeps at one moment.
+    /// Takes a new count. `lately` falls once in each `interval`, and not with each count, because
+    /// a mass eviction takes many sweeps at one moment.
     pub(crate) fn count(&mut self, now: Instant, mounted: u32, interval: Duration) {
         let falls = now.since(self.fell) >= interval;
         if falls {

@@ -1,4 +1,4 @@
-//! What time does to clients and connections. There are no timers per client: one sweep looks at all of them.
+//! Time-outs of clients and connections. One periodic sweep checks all of them.
 
 use crate::bounds::{AUTHENTICATED_TIMEOUT, EVENTS_MAX, GREETING_TIMEOUT, RECONNECT_WAIT_MAX};
 use crate::format::wire::RequestId;
@@ -11,7 +11,7 @@ use crate::server::service::Service;
 use crate::server::timers::Timer;
 use crate::session::ping_times;
 
-/// Places in the queue of events that are kept free of what peers can cause.
+/// Room in the event queue that is reserved for the server's own events.
 pub(crate) const EVENTS_SPARE: usize = 3;
 
 impl<S: Service> Parts<'_, S> {
@@ -27,7 +27,7 @@ impl<S: Service> Parts<'_, S> {
         Duration(self.config.silence_max.0 / 4)
     }
 
-    /// When the recovery time of those known from before ends.
+    /// When the wait for the clients of the previous server ends.
     pub(crate) fn recovery_end(&self) -> Instant {
         self.run.recovery.absence_counts_from + self.return_time()
     }
@@ -36,13 +36,13 @@ impl<S: Service> Parts<'_, S> {
         ping_times::return_time(self.config.recovery_time, self.run.crowd.lately)
     }
 
-    /// Counts the crowd, for times that grow with it.
+    /// Counts the mounted clients. Several time-outs grow with their number.
     pub(crate) fn count_crowd(&mut self, now: Instant) {
         let (mounted, interval) = (self.census().mounted, self.sweep_interval());
         self.run.crowd.count(now, mounted, interval);
     }
 
-    /// After how much silence the client on this connection is to ping, as it is told now.
+    /// Chooses the ping interval to send on this connection, and remembers it.
     pub(crate) fn next_ping(&mut self, slot: u32) -> u16 {
         let elector = match self.slots[slot as usize].client {
             NONE => false,
@@ -77,9 +77,8 @@ impl<S: Service> Parts<'_, S> {
         if now < due_at {
             return;
         }
-        // Nobody could return while this host slept, while it had no right to answer, or while
-        // unauthenticated connections crowded out others. Absent clients then get the whole time
-        // again that they get after a fail-over.
+        // Clients could not return while this host slept, had no right to answer, or was flooded
+        // with connections. Absent clients then get the whole recovery time again.
         let overslept = now.since(due_at) > self.config.silence_max;
         if self.conns.was_crowded() || overslept || !may_act {
             self.run.recovery.absence_counts_from = now;
@@ -95,7 +94,7 @@ impl<S: Service> Parts<'_, S> {
             self.renew_table_if_due(now);
         }
         if may_act && !self.evict_absent(now) {
-            // No room to tell of more: come again at once.
+            // The event queue is full. Sweep again at once to evict the others.
             self.run.timers.set(Timer::Sweep, now);
         }
     }
@@ -132,15 +131,15 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Whether only absent clients keep those that are here from leaving.
+    /// Whether all connected clients want to leave, and wait only for absent ones.
     fn all_here_leave(&self) -> bool {
         let here = |client: &&ClientSlot| client.is_mounted() && client.conn != NONE;
         let mut here = self.clients.iter().filter(here);
         self.run.farewells.waiting && here.all(|client| client.farewell != RequestId(0))
     }
 
-    /// How long a client that this server has lost may stay away. While all others wait to leave, that is only the
-    /// time in which a client notices the loss and connects again.
+    /// How long a client may stay away after it lost its connection to this server. While all
+    /// others wait to leave, it gets only the time to notice the loss and reconnect.
     fn absence_max(&self) -> Duration {
         let usual = self.return_time();
         if !self.all_here_leave() {
@@ -150,7 +149,7 @@ impl<S: Service> Parts<'_, S> {
         usual.min(Duration::from_millis(ping_ms.into()) + RECONNECT_WAIT_MAX)
     }
 
-    /// Evicts clients that have been away too long. `false` if there are more than can be told.
+    /// Evicts clients that were away too long. Returns `false` if the event queue filled up first.
     fn evict_absent(&mut self, now: Instant) -> bool {
         let (return_time, absence_max) = (self.return_time(), self.absence_max());
         for slot in 0..self.clients.len() {

@@ -1,4 +1,4 @@
-//! Where the records of the client table lie: slot `i` of the server's memory is place `i` of the table.
+//! The layout of the client table. Slot `i` of the server's memory is record `i` of the table.
 
 use core::ops::Range;
 
@@ -24,17 +24,17 @@ impl Layout {
         }
     }
 
-    /// Places of the table.
+    /// The number of records that the table can hold.
     pub(crate) const fn clients(&self) -> u32 {
         self.geometry.clients_max
     }
 
-    /// Logical blocks that have places.
+    /// The number of logical blocks in use.
     pub(crate) const fn blocks(&self) -> u32 {
         self.geometry.clients_max.div_ceil(CLIENTS_PER_BLOCK as u32)
     }
 
-    /// Where a copy of a logical block stands.
+    /// The position of one copy of a logical block.
     pub(crate) const fn at(&self, block: u32, copy: usize) -> BlockNo {
         let skipped = if copy == 0 {
             0
