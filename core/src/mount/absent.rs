@@ -9,7 +9,7 @@ use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::time::Instant;
 use crate::superblock::{SuperReader, SuperView};
 
-/// Never exists; has the calls of [`crate::election::Election`] that a mount makes.
+/// An empty type with the methods of [`crate::election::Election`] that a mount calls.
 pub(super) enum Election {}
 
 macro_rules! never {

@@ -1,4 +1,4 @@
-//! Leadership: the platform is told when to act as leader and when to stop, and answers when nothing of that is left.
+//! Tells the platform when to lead and when to step down, and takes its answer.
 //!
 //! Several functions say whether this mount leads. Each answers another question:
 //!
@@ -23,9 +23,9 @@ use crate::server::{Memory, State};
 /// What this host has to do as leader. This is a state, not an event: read it after each poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Leadership {
-    /// This host does not lead, and nothing of an earlier leadership is to be stopped.
+    /// This host does not lead, and has nothing to stop.
     None,
-    /// Act as leader under this ballot. Its term only grows: a fencing token.
+    /// Act as leader under this ballot. Terms only grow, so the term serves as a fencing token.
     Lead {
         /// The ballot.
         ballot: Ballot,
@@ -40,7 +40,8 @@ pub enum Leadership {
         ballot: Ballot,
         /// When the answer is due. It may become earlier, if a successor appears meanwhile.
         by: Instant,
-        /// The end of the right to act, as for `Lead`: a leader that resigns or leaves goes on prolonging it.
+        /// The end of the right to act, as for `Lead`. A leader that resigns or leaves still renews
+        /// its right.
         until: Instant,
     },
 }
@@ -48,13 +49,15 @@ pub enum Leadership {
 /// What is left on this host of a leadership that ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Remains {
-    /// No process, no mounted filesystem, no address, and no write that is still to reach the device.
+    /// No process, no mounted filesystem, no address, and no write that is still to reach the
+    /// device.
     Nothing,
     /// Something that cannot be stopped.
     Something,
 }
 
-/// A ballot of this mount, from the start of its server until the server is off and the platform has stepped down.
+/// A ballot of this mount, from the start of its server until the server is off and the platform
+/// has stepped down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ServedBallot {
     pub(super) ballot: Ballot,
@@ -64,28 +67,28 @@ pub(super) struct ServedBallot {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ServerPart {
-    /// Does not serve yet.
+    /// The server does not serve yet.
     Starts,
-    /// Serves, or has served and was not told to stop.
+    /// The server has begun to serve, and was not told to stop.
     Serves,
-    /// Was told to stop.
+    /// The server was told to stop.
     Stops,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PlatformPart {
-    /// Was not told to lead yet, or has stepped down.
+    /// The platform was not told to lead yet, or has stepped down.
     Waits,
-    /// May have read that it leads.
+    /// The platform may have read that it leads.
     Leads,
-    /// Is to answer by then.
+    /// The platform must answer by this time.
     StepsDown { by: Instant, then: Then },
 }
 
 /// The next step when the platform has stepped down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Then {
-    /// Nothing else: the election has decided already.
+    /// The election has already ended the leadership.
     Stop,
     /// The next election is left to others.
     Resign,
@@ -109,13 +112,13 @@ impl ServedBallot {
         )
     }
 
-    /// Whether the end of its server is all that is waited for.
+    /// Whether the leadership ends as soon as the server is off.
     pub(super) fn is_over(&self) -> bool {
         let stepped_down = !self.platform_acts() || safety::left_out(Rule::StopAfterPlatform);
         self.server == ServerPart::Stops && stepped_down
     }
 
-    /// The platform, if it leads, is to step down by then, or sooner if it was told so before.
+    /// Tells a leading platform to step down. An earlier deadline stays in force.
     fn ask(&mut self, by: Instant, then: Then) {
         let (by, then) = match self.platform {
             PlatformPart::Waits => return,
@@ -133,15 +136,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// Says what this host has to do as leader at this moment. Read it after each
     /// [`poll`](Self::poll).
     ///
-    /// After this was `Lead`, nobody takes this host for stopped before
-    /// [`stepped_down`](Self::stepped_down) was called. Until then its clean stop (R9) is not
-    /// written, and no other ballot of this mount serves.
+    /// After `Lead`, this host counts as leading until the platform calls
+    /// [`stepped_down`](Self::stepped_down). Until then its clean stop (R9) is not written, and no
+    /// other ballot of this mount serves.
     pub fn leadership(&self, now: Instant) -> Leadership {
         let (Some(served), Some(election), false) = (&self.served, &self.election, self.has_ended()) else {
             return Leadership::None;
         };
         let ballot = served.ballot;
-        // A successor serves already: nothing that runs because this host led may write any more.
+        // Once a successor has silenced this ballot, the platform must stop writing at once.
         let replaced = served.platform_acts() && election.is_replaced(ballot);
         let until = if replaced { now } else { election.right_until() };
         match served.platform {
@@ -161,11 +164,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// The platform's answer to [`Leadership::StepDown`]: what is left of the leadership under this ballot.
+    /// The platform's answer to [`Leadership::StepDown`]: what is left of the leadership under this
+    /// ballot.
     ///
-    /// With [`Remains::Something`], or without an answer until [`STEP_DOWN_LATE_MAX`] after it was due, the mount ends as
-    /// [`Unmounted::NotSteppedDown`]. The next leader then has this host fenced, or waits for the end of its lease. If only the
-    /// lease has run out, the mount does not wait for an answer: the next look may give the right back.
+    /// The mount ends as [`Unmounted::NotSteppedDown`] if the answer is [`Remains::Something`], or
+    /// is [`STEP_DOWN_LATE_MAX`] late. The next leader then fences this host, or waits for the end
+    /// of its lease.
+    ///
+    /// If only the lease has run out, the mount needs no answer. The next look may renew the right.
     pub fn stepped_down(&mut self, now: Instant, ballot: Ballot, remains: Remains) {
         let asked = self.leadership(now);
         let Some(served) = self.served.as_mut() else {
@@ -190,11 +196,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Stops leading, cleanly, and leaves the next election to others for a while; the mount goes on. Does nothing
-    /// without a ballot that leads.
+    /// Stops leading cleanly, and leaves the next election to others for a while. The mount goes
+    /// on. Does nothing if this mount does not lead.
     ///
-    /// The platform is told to step down within [`Config::step_down_time`](crate::platform::config::Config::step_down_time). The server
-    /// serves until it has answered.
+    /// The platform must step down within [`step_down_time`](crate::Config::step_down_time). The
+    /// server serves until the platform has answered.
     pub fn resign(&mut self, now: Instant) {
         let Some(served) = self
             .served
@@ -210,8 +216,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Leave cleanly: [`Event::Unmounted`](crate::platform::event::Event::Unmounted) ends the mount. Can be called at any time, also while it waits for
-    /// a quorum. A leader steps down first, as for [`resign`](Self::resign), and serves meanwhile.
+    /// Leaves cleanly. [`Event::Unmounted`](crate::Event::Unmounted) reports the end.
+    ///
+    /// Call this at any time, also while the mount waits for a quorum. A leader steps down first,
+    /// as for [`resign`](Self::resign), and serves meanwhile.
     pub fn unmount(&mut self, now: Instant) {
         if !self.is_leaving() && self.client.ended().is_none() {
             self.events.begin_unmounting();
@@ -243,11 +251,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// The server serves. Then the platform may act as well, with four exceptions:
+    /// Lets the platform lead once the server serves. Returns whether the server has just begun to
+    /// serve. The platform does not lead in these cases:
     ///
     /// - This mount serves only to leave.
-    /// - The own server has not answered this mount yet. The mount may have been evicted while another server led.
-    /// - The last write of a fenced predecessor may still land, and hit what this platform writes.
+    /// - The own server has not answered this mount yet. Another server may have evicted it.
+    /// - The last write of a fenced predecessor may still land over the platform's data.
     /// - The right has run out.
     pub(super) fn lead_if_serving(&mut self, now: Instant) -> bool {
         let may_lead = self.life == Life::Mounted
@@ -269,7 +278,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         begins
     }
 
-    /// When the last write of a fenced predecessor has landed or never will, while the platform waits for that.
+    /// When the last write of a fenced predecessor can no longer land. `None` unless the platform
+    /// waits to lead.
     pub(super) fn settles_at(&self) -> Option<Instant> {
         let waits = self
             .served
@@ -278,7 +288,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         Some(election.settles_at())
     }
 
-    /// The election does not want this ballot to lead any more. Says whether the server hears of it now.
+    /// Tells the platform to step down, and marks the server as stopping. Returns `false` if that
+    /// was done before.
     pub(super) fn depose(&mut self, now: Instant) -> bool {
         let Some(served) = self
             .served
@@ -301,7 +312,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Something of this leadership is left, or nobody says that nothing is: the ballot stays live, and the mount ends.
+    /// Ends the mount because the platform has not stepped down. The ballot stays live.
     pub(super) fn leave_behind(&mut self) {
         self.force();
         self.life = Life::Ended(Unmounted::NotSteppedDown);

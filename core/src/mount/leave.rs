@@ -17,8 +17,8 @@ use crate::platform::time::Instant;
 use crate::server::Memory;
 use crate::server::service::Service;
 
-/// Starts of its own server that fail before a mount that leaves goes without an answer to its farewell; the next
-/// server evicts its record.
+/// A leaving mount gives up its farewell when its own server has failed this often. The next server
+/// evicts it.
 const STARTS_BEFORE_LEAVING: u32 = 2;
 
 impl<M: Memory, S: Service> Mount<M, S> {
@@ -32,8 +32,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.events.set_missing_quorum(waits);
     }
 
-    /// Leave at once: no more votes, every connection is closed, and the platform drops the device. A ballot that leads
-    /// stays live, and is fenced by the next leader.
+    /// Leaves at once. The mount stops voting and closes every connection, and the platform drops
+    /// the device. A leading ballot stays live, so the next leader fences it.
     pub fn force(&mut self) {
         // A mount that was released and has stopped leading has already left.
         let how = match self.life {
@@ -46,15 +46,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.life = Life::Ended(how);
     }
 
-    /// When the client has ended, the server stops (after a barrier: when those released have heard of it), the
-    /// election resigns, and then the mount has ended.
+    /// Stops the server and the election after the client has ended, and then ends the mount. After
+    /// an unmount barrier, the server first answers the released clients.
     pub(super) fn wind_up(&mut self, now: Instant) {
         if self.life == Life::Mounted {
             let abandoned = self
                 .election
                 .as_ref()
                 .is_some_and(|election| election.is_abandoned());
-            // Nobody else serves, and this mount's own server cannot: its farewell will not be answered.
+            // No server will answer the farewell: there is no other one, and the own one fails.
             let helpless = self.client.is_leaving() && self.start_failures >= STARTS_BEFORE_LEAVING;
             let how = self
                 .client
@@ -114,7 +114,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Whether a ballot of its own is neither void nor stopped cleanly, as far as it knows: a stop that is under way may fail.
+    /// Whether this mount has a ballot that is neither void nor stopped cleanly. A clean stop that
+    /// is under way may still fail.
     fn ballot_counts(&self) -> bool {
         let election = self.election.as_ref();
         election.is_some_and(|election| election.own().is_some())

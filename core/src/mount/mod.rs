@@ -45,40 +45,41 @@ use leadership::ServedBallot;
 pub use leadership::{Leadership, Remains};
 pub use run::Platform;
 
-/// How far a mount is.
+/// The state of a mount.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Life {
     /// Mounted or mounting.
     Mounted,
-    /// The client has ended; the election and the server are still to be wound up.
+    /// The client has ended. The election and the server still have to stop.
     WindingUp {
         how: Unmounted,
         /// When the mount stops waiting for a device that does not answer.
         until: Option<Instant>,
     },
-    /// Nothing is outstanding any more; after [`Mount::force`], nothing that this mount still answers for.
+    /// The mount has ended. After [`Mount::force`], the platform drops the outstanding requests.
     Ended(Unmounted),
 }
 
 /// One mount of a volume.
 ///
-/// A platform implements [`Platform`], and lets [`run`](Self::run) or [`turn`](Self::turn) make the calls below. C, and a loop that
-/// cannot be built so, make them by themselves.
+/// A platform implements [`Platform`], and lets [`run`](Self::run) or [`turn`](Self::turn) make the
+/// calls below. A platform that cannot use the trait, such as one in C, makes the calls itself.
 ///
 /// # Order of calls
 ///
 /// After any input (`handle_*`, [`unmount`](Self::unmount), [`submit`](Self::submit)) and whenever
 /// [`next_deadline`](Self::next_deadline) has come, the platform calls, in this order:
 ///
-/// 1. [`poll`](Self::poll), once;
-/// 2. [`poll_event`](Self::poll_event), [`poll_net`](Self::poll_net), [`poll_transmit`](Self::poll_transmit),
-///    [`poll_fence`](Self::poll_fence) and [`poll_disk`](Self::poll_disk), each until it gives nothing;
-/// 3. [`leadership`](Self::leadership), and acts on it; answers with [`stepped_down`](Self::stepped_down) when that is due;
-/// 4. [`next_deadline`](Self::next_deadline), and waits for that or for an input.
+/// 1. [`Self::poll`], once.
+/// 2. [`Self::poll_event`], [`Self::poll_net`], [`Self::poll_transmit`], [`Self::poll_fence`] and
+///    [`Self::poll_disk`], until each returns `None`.
+/// 3. [`Self::leadership`]. The platform acts on it, and answers with [`Self::stepped_down`].
+/// 4. [`Self::next_deadline`]. The platform waits for that time, or for an input.
 ///
-/// Spurious calls do nothing. Drain what has arrived before a `poll` that may judge a time-out.
+/// Spurious calls do nothing. Pass all pending input to the mount before `poll`, or it may find a
+/// false time-out.
 pub struct Mount<M, S> {
-    /// Keeps the configuration too, once for all.
+    /// The client also holds the configuration of the whole mount.
     client: Client,
     /// Voters only.
     election: Option<Election>,
@@ -88,16 +89,17 @@ pub struct Mount<M, S> {
     reader_ids: IoIds,
     server_ids: IoIds,
     life: Life,
-    /// The ballot under which the server was started, until it is off again and the platform has stepped down.
+    /// The ballot under which the server was started, until it is off again and the platform has
+    /// stepped down.
     served: Option<ServedBallot>,
     polled_at: Instant,
-    /// Client and server of this mount told one another something since the last poll, which has to go on.
+    /// The last poll left work to do, so the next one is due at once.
     poll_again: bool,
-    /// The bell for which the voters were pinged.
+    /// The start of the ringing for which the server last pinged its voters.
     pinged: Option<Instant>,
-    /// Readings of the super block by the election that the client was shown.
+    /// The number of the election's last reading of the super block that the client got.
     views_shown: u32,
-    /// Times in a row that the server of this mount could not start.
+    /// How often in a row the server of this mount has failed.
     start_failures: u32,
     events: OwnEvents,
 }
@@ -108,8 +110,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// `voter` every mount is a plain client.
     ///
     /// # Panics
-    /// If [`Config::check`] finds something that cannot work.
-    // Built where it is wanted, not moved there: a stack of firmware has no room for it twice.
+    /// If [`Config::check`] rejects the configuration.
+    // Inlined to build the value in place. A firmware's stack has no room for a second copy.
     #[inline(always)]
     pub fn new(now: Instant, config: Config, seed: [u8; SEED_BYTES], memory: M, service: S) -> Self {
         assert!(config.check().is_ok(), "a configuration that works");
@@ -166,7 +168,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// The listener asked for by [`NetRequest::Listen`] stands, or could not be made.
+    /// Takes the result of [`NetRequest::Listen`].
     pub fn handle_listening(&mut self, now: Instant, listens: Result<(), Closed>) {
         self.server.handle_listening(now, listens);
     }
@@ -178,19 +180,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.server.may_accept(now)
     }
 
-    /// A connection came in. `None`: no room, close it.
+    /// Accepts a connection. On `None` there is no room, and the platform closes the connection.
     pub fn handle_accept(&mut self, now: Instant) -> Option<ConnId> {
         self.server.handle_accept(now)
     }
 
-    /// The connection asked for by [`NetRequest::Connect`] stands.
+    /// The connection that [`NetRequest::Connect`] asked for is established.
     pub fn handle_connected(&mut self, now: Instant, conn: ConnId) {
         if conn == ConnId::CLIENT {
             self.client.handle_connected(now, conn);
         }
     }
 
-    /// A connection is gone, or could not be made; its name is free again.
+    /// A connection has closed, or could not be made. Its id is free again.
     pub fn handle_closed(&mut self, now: Instant, conn: ConnId) {
         if conn == ConnId::CLIENT {
             self.client.handle_closed(now, conn);
@@ -199,9 +201,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Bytes that came in on a connection, from the first one not yet consumed. Returns how many were consumed:
-    /// whole messages only, which are opened where they lie. Offer at least [`crate::bounds::MESSAGE_BYTES_MAX`] if that much has come in, and none
-    /// while more than that much of this connection's output waits to be sent.
+    /// Takes received bytes, starting at the first unconsumed one, and returns how many it
+    /// consumed. It consumes only whole messages, and decrypts them in place.
+    ///
+    /// Offer at least [`crate::bounds::MESSAGE_BYTES_MAX`] bytes if that many have arrived. Offer
+    /// nothing while more than that many bytes wait to be sent on this connection.
     pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         if conn == ConnId::CLIENT {
             self.client.handle_bytes(now, conn, bytes)
@@ -217,12 +221,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Sends a request to the server's service; [`Event::Answered`] follows, across any number of fail-overs.
-    /// `None` while [`crate::bounds::REQUESTS_IN_FLIGHT_MAX`] are under way, if the body is longer than
-    /// [`crate::bounds::REQUEST_KEPT_BYTES`], or when the mount is leaving.
+    /// Sends a request to the server's service. [`Event::Answered`] follows, across any number of
+    /// fail-overs. Returns `None` in these cases:
+    ///
+    /// - [`crate::bounds::REQUESTS_IN_FLIGHT_MAX`] requests are under way.
+    /// - The body is longer than [`crate::bounds::REQUEST_KEPT_BYTES`].
+    /// - The mount is leaving.
     ///
     /// # Panics
-    /// If `command` is below [`Command::SERVICE`]: those are not for services.
+    /// If `command` is below [`Command::SERVICE`]. Lower commands belong to the protocol.
     pub fn submit(&mut self, command: Command, body: &[u8]) -> Option<RequestId> {
         if self.is_leaving() {
             return None;
@@ -235,7 +242,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.client.answer(id)
     }
 
-    /// Lets time pass. Does a bounded amount of work.
+    /// Acts on inputs, and on the deadlines that have passed. Does a bounded amount of work.
     pub fn poll(&mut self, now: Instant) {
         if !self.has_ended() {
             self.poll_again = false;
@@ -252,7 +259,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// [`Config::transfer_blocks`] blocks and stays untouched until the write completes.
     ///
     /// # Panics
-    /// If it holds fewer: a request may span as many.
+    /// If `buffer` holds fewer blocks.
     pub fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<DiskRequest> {
         let blocks = self.client.config().transfer_blocks;
         assert!(
@@ -291,10 +298,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.reader.poll_disk(id, self.client.config().write_time_max)
     }
 
-    /// The next thing to do with the network.
+    /// The next network request.
     pub fn poll_net(&mut self, now: Instant) -> Option<NetRequest> {
         while let Some(request) = self.server.poll_net() {
-            // The last of them turns the server off, and nothing else calls to find that out.
+            // The last close turns the server off, and only another poll notices that.
             self.poll_again |= !matches!(self.server.state(), State::Starting | State::Serving);
             if request == NetRequest::Close(ConnId::LOCAL) {
                 self.poll_again = true;
@@ -326,7 +333,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return None;
         }
         loop {
-            // The client first: it has little to say. Others can have the server say something all the time.
+            // The client goes first. It sends little, while peers can keep the server busy forever.
             let from_client = self.client.poll_transmit(now, buffer);
             let may_act = self.may_act(now);
             match from_client.or_else(|| self.server.poll_transmit(now, may_act, buffer))? {
@@ -353,7 +360,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.election.as_mut()?.poll_fence(now)
     }
 
-    /// The next thing to tell. [`Event::Unmounted`] is the last. With the features `log` and `defmt` it is told to these, too.
+    /// The next event. [`Event::Unmounted`] is the last. The features `log` and `defmt` also log
+    /// each event.
     pub fn poll_event(&mut self) -> Option<Event> {
         let event = self.next_event();
         if let Some(event) = &event {
@@ -409,15 +417,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
         ])
     }
 
-    /// Whether the mount has ended: nothing more will be asked. Nothing is outstanding either but reads, and, after
-    /// [`force`](Self::force), what the platform drops with the device.
+    /// Whether the mount has ended, and makes no more requests. Reads may still be outstanding.
+    /// After [`force`](Self::force), the platform drops all outstanding requests with the device.
     pub const fn has_ended(&self) -> bool {
         matches!(self.life, Life::Ended(_))
     }
 
-    /// Under which ballot this mount itself writes outside the quorum region at this moment, and until when. This is for a
-    /// watchdog, which has to end a host that stands still for longer. What else runs on this host follows
-    /// [`leadership`](Self::leadership).
+    /// The ballot under which this mount may write outside the quorum region, and the end of that
+    /// right. A watchdog must reset a host that hangs beyond this time. Everything else on this
+    /// host follows [`leadership`](Self::leadership).
     pub fn writes_until(&self, now: Instant) -> Option<(Ballot, Instant)> {
         let election = self.election.as_ref().filter(|_| !self.has_ended())?;
         election.right(now).map(|ballot| (ballot, election.right_until()))
@@ -429,12 +437,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.served.is_some_and(|served| right == Some(served.ballot))
     }
 
-    /// Whom this mount is connected to, and where; no address for this mount's own server.
+    /// The ballot and address of the connected server. This mount's own server has no address.
     pub fn connected_to(&self) -> Option<(Ballot, Option<SocketAddr>)> {
         self.client.connected_to()
     }
 
-    /// The next connection of a voter to this mount's server whose proof was not given out. See
+    /// The next proof of death to entrust, with the voter's connection that it is for. See
     /// [`Platform::entrust`].
     pub fn poll_proof_of_death(&mut self) -> Option<(ConnId, ProofOfDeath)> {
         self.server.poll_proof_of_death()
@@ -445,7 +453,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.client.super_view()
     }
 
-    /// Clients mounted at this mount's server, while it serves.
+    /// The number of clients that are mounted at this mount's server, or 0 without a server.
     pub fn clients_mounted(&mut self) -> u32 {
         if self.served.is_some() {
             self.server.mounted()
@@ -459,7 +467,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.client.config().rid
     }
 
-    /// The service, for platforms that look into it.
+    /// The service of this mount's server.
     pub fn service(&mut self) -> &mut S {
         self.server.service()
     }

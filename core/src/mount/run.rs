@@ -1,4 +1,5 @@
-//! The loop around a mount: [`Platform`] is what a port implements, and [`Mount::turn`] calls it in the right order.
+//! The loop around a mount. A port implements [`Platform`], and [`Mount::turn`] calls it in the
+//! right order.
 
 use super::{Leadership, Life, Mount, Remains};
 use crate::bounds::MESSAGES_PER_TURN;
@@ -15,47 +16,54 @@ pub trait Platform {
     /// Microseconds of one monotonic clock that goes on while the machine is suspended.
     fn now(&self) -> Instant;
 
-    /// Waits until something comes in, or until `deadline`; `None` is for ever. Then hands the mount everything that has come
-    /// in, by its `handle_*` calls: the mount may judge next that a time has passed. Bound this if a peer can flood you.
+    /// Waits for input, or until `deadline`. `None` means no deadline.
+    ///
+    /// Then passes all pending input to the mount's `handle_*` methods, so that the mount finds no
+    /// false time-out. Limit the amount if a peer can flood you.
     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>);
 
-    /// Acts as leader or stops to, and says what is left of the leadership once that is known.
+    /// Starts or stops acting as leader. After stepping down, returns what is left running.
     fn follow(&mut self, leadership: Leadership) -> Option<Remains>;
 
-    /// Until when this mount itself may write under a ballot of its own; `None` while it may not. For a watchdog, which ends a host
-    /// that stands still for longer. Without a lease there is nothing to guard.
+    /// Sets a watchdog, which must reset a host that hangs beyond this time. The time is the end of
+    /// this mount's right to write, or `None` without that right. Only a lease needs a watchdog.
     fn guard(&mut self, _until: Option<Instant>) {}
 
-    /// Something happened. [`Event::Unmounted`] is the last.
+    /// Reports an event. [`Event::Unmounted`] is the last.
     fn tell(&mut self, event: Event);
 
-    /// Listens, begins to connect, or closes. An error says that nobody can listen there, or that no connection was begun.
+    /// Listens, begins to connect, or closes. Returns an error if it cannot listen or connect.
     fn net(&mut self, request: NetRequest) -> Result<(), Closed>;
 
-    /// The buffer of the next message, with room for [`MESSAGE_BYTES_MAX`](crate::bounds::MESSAGE_BYTES_MAX) bytes.
+    /// The buffer of the next message, with room for
+    /// [`MESSAGE_BYTES_MAX`](crate::bounds::MESSAGE_BYTES_MAX) bytes.
     fn message_buffer(&mut self) -> &mut [u8];
 
-    /// Sends the first `length` bytes of the message buffer. An error says that the connection is gone.
+    /// Sends the first `length` bytes of the message buffer. An error says that the connection is
+    /// gone.
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed>;
 
-    /// Entrusts the proof for a voter's connection to something that outlives this process. That sends it on the connection when the
-    /// process has died, however it died, and never before. Without this, voters elect some seconds later.
+    /// Gives the proof for a voter's connection to a keeper that outlives this process. The keeper
+    /// sends the proof on the connection when the process has died, and never before. Without a
+    /// keeper, voters elect some seconds later.
     fn entrust(&mut self, _conn: ConnId, _proof: &ProofOfDeath) {}
 
-    /// Begins to fence a victim. Returns the outcome if it is known at once; otherwise `handle_fence` takes it later.
+    /// Begins to fence a victim. Returns the outcome if it is known at once; otherwise
+    /// `handle_fence` takes it later.
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome>;
 
-    /// The buffer of the next disk request, with room for `transfer_blocks` blocks. `None` while every buffer is in use.
+    /// The buffer of the next disk request, with room for `transfer_blocks` blocks. `None` while
+    /// every buffer is in use.
     fn disk_buffer(&mut self) -> Option<&mut [u8]>;
 
-    /// Begins a disk request with the buffer that [`disk_buffer`](Self::disk_buffer) gave out last. The buffer holds the bytes of a
-    /// write, and is free again when the request has ended.
+    /// Begins a disk request with the buffer that [`disk_buffer`](Self::disk_buffer) gave out last.
+    /// The buffer holds the bytes of a write, and is free again when the request has ended.
     fn disk(&mut self, request: DiskRequest);
 }
 
 impl<M: Memory, S: Service> Mount<M, S> {
-    /// Drives this mount until it has ended, and says how. A platform with duties of its own calls [`turn`](Self::turn) in a loop
-    /// like this one.
+    /// Drives this mount until it has ended, and returns how it ended. A platform with other duties
+    /// calls [`turn`](Self::turn) in its own loop.
     pub fn run(&mut self, platform: &mut impl Platform) -> Unmounted {
         let mut deadline = Some(platform.now());
         loop {
@@ -67,9 +75,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// One round, after everything that has come in was handed over: lets time pass, then gives the platform all that is to be
-    /// done. The next round is due at [`next_deadline`](Self::next_deadline), or when something comes in. Says how the mount has
-    /// ended, once it has.
+    /// Polls the mount, and gives all its requests to the platform. Returns how the mount ended,
+    /// once it has.
+    ///
+    /// Pass all pending input first. The next turn is due at
+    /// [`next_deadline`](Self::next_deadline), or when input arrives.
     pub fn turn(&mut self, platform: &mut impl Platform) -> Option<Unmounted> {
         self.poll(platform.now());
         self.give_leadership(platform);

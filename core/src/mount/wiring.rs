@@ -8,14 +8,15 @@ use crate::platform::time::{Duration, Instant};
 use crate::server::service::Service;
 use crate::server::{Memory, State};
 
-/// Failed tries to reach a server after which a voter that was never connected to it joins the election. One
-/// failed connect is not a death certificate.
+/// A voter that was never connected to the server joins the election after this many failed tries.
+/// One failed connect does not show that the server is dead.
 const FAILURES_BEFORE_ASKING: u32 = 2;
 
-/// A server that lives is reached again within this time after a connection broke; asking costs disk I/O.
+/// The time to reconnect after a connection broke. The voter waits this long before it joins the
+/// election, which costs disk I/O.
 const RECONNECT_TIME: Duration = Duration::from_millis(200);
 
-/// How long a server may be named without an address before a voter that finds it so joins the election.
+/// A voter joins the election if the named server publishes no address for this long.
 const UNPUBLISHED_TIME: Duration = Duration::from_secs(1);
 
 impl<M: Memory, S: Service> Mount<M, S> {
@@ -39,8 +40,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let quiet = self.election.as_ref().is_none_or(|election| election.is_off());
         self.client.hold_farewell(!quiet && self.served.is_none());
         self.client.poll(now);
-        // The client may just have lost its server, or have reached one. Without this second look the
-        // voter would join or leave the election only after the next deadline.
+        // The client may just have lost its server, or have reached one. Without this second look
+        // the voter would join or leave the election only after the next deadline.
         self.join_or_leave_election(now);
         if let Some(election) = &mut self.election {
             election.poll(now);
@@ -61,7 +62,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 died: parting == Parting::Died,
             }),
             Link::Connected => {
-                // Somebody serves: what went wrong with this mount's own server before is no reason to leave in a hurry.
+                // A server answers, so earlier failures of the own server no longer matter.
                 self.start_failures = 0;
                 silent.map(|server| Lost {
                     server,
@@ -73,7 +74,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         };
         let admitted = self.client.welcome().is_some_and(|welcome| welcome.voter);
         if let Some(election) = &mut self.election {
-            // A voter that was turned down has the entry wait again, like one that was never admitted.
+            // A voter that was turned down has the entry wait again, like one that was never
+            // admitted.
             election.set_admitted(admitted);
             if let (Some((_, Some(_))), None) = (self.client.connected_to(), lost) {
                 election.reached_server();
@@ -82,7 +84,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Whether this voter takes part in the election: it truly cannot reach a server, or leads itself.
+    /// Whether this voter takes part in the election: it cannot reach a server, or it leads.
     fn wants_election(&self, now: Instant) -> bool {
         if self.life != Life::Mounted {
             return false;
@@ -112,7 +114,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// The places of evicted voters come back by silence.
+    /// Frees the places of evicted voters that have stopped writing.
     fn release_evicted(&mut self, now: Instant, may_act: bool) {
         if let (true, Some(election)) = (may_act, &self.election) {
             self.server
@@ -189,7 +191,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return;
         };
         if begins {
-            // Nobody waits for the return of a mount that was fenced.
+            // The recovery does not wait for a mount that was fenced.
             for rid in election.fenced_predecessors() {
                 self.server.remove_fenced(rid);
             }
@@ -204,7 +206,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             voters: self
                 .server
                 .voters_heard(bell.unwrap_or(now), |rid| election.wrote_since(rid, Instant(0))),
-            // Nobody asks for this number while the doorbell is silent, and the count may visit every client.
+            // The count may visit every client, and is needed only while the doorbell rings.
             in_reach: if bell.is_some() {
                 self.server.voters_in_reach(now)
             } else {
