@@ -154,7 +154,7 @@ impl Election {
     ) -> Option<DiskRequest> {
         if let Step::SuperDue { after } = self.step {
             reader.start();
-            self.voter.super_began = now;
+            self.voter.super_writes.reading_begins(now);
             self.step = Step::Super { after };
         }
         let limit = self.voter.config.write_time_max;
@@ -219,13 +219,13 @@ impl Election {
     /// Issues the next write to the super block, if this mount has the right to act now.
     fn request_super_write(&mut self, now: Instant, buffer: &mut [u8]) -> Option<DiskRequest> {
         let voter = &mut self.voter;
-        if !voter.update.as_ref()?.is_due() {
+        if !voter.super_writes.update.as_ref()?.is_due() {
             return None;
         }
         let stops = matches!(self.stage, Stage::Stop(_)) && safety::left_out(Rule::StopWithinRight);
         if !voter.lease_holds(now) && !stops {
             // If a later look renews the right, the update begins again from a fresh reading.
-            voter.update = None;
+            voter.super_writes.update = None;
             self.pause(now, Duration::ZERO);
             return None;
         }
@@ -235,7 +235,7 @@ impl Election {
             .ballot()
             .map(|own| PackedEntry::from(&voter.entry(own)));
         let (limit, checksum) = (voter.config.write_time_max, voter.config.checksum);
-        let update = voter.update.as_mut()?;
+        let update = voter.super_writes.update.as_mut()?;
         let request = update.poll_disk(id, limit, checksum, leader.as_ref(), buffer);
         if let Stage::Claim(claim) = &mut self.stage {
             claim.issued = true;
@@ -289,7 +289,7 @@ impl Election {
                 self.bell_read(now, outcome);
             }
             Step::SuperWrite => {
-                let update = self.voter.update.as_mut();
+                let update = self.voter.super_writes.update.as_mut();
                 let Some(result) = update.and_then(|update| update.handle_disk(id, outcome)) else {
                     return;
                 };
@@ -322,7 +322,7 @@ impl Election {
 
     /// The update of the super block has completed.
     fn super_written(&mut self, now: Instant) {
-        if let Some(update) = self.voter.update.take() {
+        if let Some(update) = self.voter.super_writes.update.take() {
             self.voter.seen.show(update.view());
         }
         self.stage = match self.take_stage() {
@@ -431,10 +431,8 @@ impl Election {
     /// write cannot land.
     fn super_write_failed(&mut self, now: Instant, Refused { copy, error }: Refused) {
         self.disk_fault(SUPER_COPIES[copy], true, error);
-        self.voter.update = None;
-        let is_first = now >= self.voter.supers_quiet_at;
-        self.voter.refused_copy = is_first.then_some(copy);
-        self.voter.supers_quiet_at = self.over_at(now);
+        let quiet_at = self.over_at(now);
+        self.voter.super_writes.failed(now, copy, quiet_at);
         // Keep writing to the region, or the others elect a new leader.
         self.pause(now, Duration::ZERO);
         if matches!(self.stage, Stage::Claim(_)) && safety::left_out(Rule::NoVoidAfterClaim) {
@@ -569,7 +567,7 @@ impl Voter {
         }
         let lonely = |since| Duration(now.since(since).0 / 64).clamp(short, LONELY_PAUSE_MAX);
         match stage {
-            Stage::Claim(_) if self.awaits_super_write() => short,
+            Stage::Claim(_) if self.super_writes.may_outdate_reading() => short,
             Stage::Seal(_) | Stage::Claim(_) => Duration::ZERO,
             Stage::Silence(silence) if silence.is_over(self) => Duration::ZERO,
             Stage::Stop(_) => RETRY_PAUSE,

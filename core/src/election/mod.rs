@@ -7,6 +7,7 @@
 //! - `seen`: what was read from the device.
 //! - `voter`: the state that all stages share.
 //! - `encode`: the blocks that a voter writes.
+//! - `super_writes`: the update of the super block, and writes to it that failed.
 //! - `right_to_act`: whether a leader may act, and until when.
 //! - [`rules`]: the decisions that safety rests on, without I/O.
 
@@ -17,6 +18,7 @@ mod right_to_act;
 pub mod rules;
 mod seen;
 mod stages;
+mod super_writes;
 mod voter;
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use super::stages::Stage;
 use super::stages::clean_stop::Stop;
 use super::stages::fence_predecessors::Victims;
 use super::stages::follow::{Timer, TimerKind};
+use super::super_writes::SuperWrites;
 use super::{LeaderFacts, Lost};
 use crate::bounds::{
     ASKING_TIME, HAD_AGAIN_MAX, ONLY_VOTES_MAX, ONLY_VOTES_MIN, STALLED_MIN, UNREACHABLE_FORGOTTEN,
@@ -19,7 +20,6 @@ use crate::format::{LogEntry, PackedEntry};
 use crate::platform::config::{Basics, VoterConfig};
 use crate::platform::event::{Event, GaveUp};
 use crate::platform::time::{Duration, Instant};
-use crate::superblock::SuperWriter;
 
 /// The most events that one input can cause.
 pub(super) const EVENTS_MAX: usize = 12;
@@ -111,15 +111,7 @@ pub(super) struct Voter {
     pub(super) dead: Option<(Ballot, Instant)>,
     /// When the right to act ends. Used only under a lease.
     pub(super) right_until: Instant,
-    /// The update of the super block that is due or under way. The stages `Claim` and `Stop` begin
-    /// it; the cycle carries it out.
-    pub(super) update: Option<SuperWriter>,
-    /// The copy of the super block to which a write failed. The next update rests on the other one.
-    pub(super) refused_copy: Option<usize>,
-    /// The time after which no failed write to the super block can land (A3).
-    pub(super) supers_quiet_at: Instant,
-    /// When the newest reading of the super block began.
-    pub(super) super_began: Instant,
+    pub(super) super_writes: SuperWrites,
     /// The time after which no write of a fenced predecessor can land (A4). It also covers the
     /// writes that this host made while its disk failed.
     pub(super) victims_quiet_at: Instant,
@@ -174,10 +166,7 @@ impl Voter {
             victims: Victims::new(),
             dead: None,
             right_until: Instant(0),
-            update: None,
-            refused_copy: None,
-            supers_quiet_at: Instant(0),
-            super_began: Instant(0),
+            super_writes: SuperWrites::new(),
             victims_quiet_at: Instant(0),
             disk_failing: false,
             events: heapless::Deque::new(),
@@ -230,11 +219,6 @@ impl Voter {
     pub(super) fn recently(&self, now: Instant) -> Instant {
         let recent = ASKING_TIME.max(self.pace.cycle().times(8));
         Instant(now.0.saturating_sub(recent.0))
-    }
-
-    /// Whether a failed write to the super block could still land when the newest reading began.
-    pub(super) fn awaits_super_write(&self) -> bool {
-        self.super_began < self.supers_quiet_at
     }
 
     /// Whether another voter takes part.

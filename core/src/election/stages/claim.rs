@@ -27,14 +27,14 @@ impl Claim {
     pub(super) fn go_on(self, now: Instant, reading: Reading, voter: &mut Voter) -> Turn {
         let ballot = self.ballot;
         voter.extend_right(succession::look_gives_right(&voter.seen.log, &reading, ballot));
-        let waits = match voter.refused_copy {
+        let waits = match voter.super_writes.refused_copy {
             // The claim will stand in one copy alone. A late write of a fenced predecessor would
             // destroy it.
             Some(_) if self.issued => now < voter.victims_quiet_at,
             // A copy that refused a write of an earlier ballot is tried again.
             Some(_) => false,
             // Two writes failed. The second one may still land over what the server writes.
-            None => voter.awaits_super_write(),
+            None => voter.super_writes.may_outdate_reading(),
         };
         if reading.state.server == Some(ballot) && reading.is_complete() && !waits {
             return (Lead::begin(now, ballot, voter), Next::AT_ONCE);
@@ -51,8 +51,8 @@ impl Claim {
         if waits {
             return (Stage::Claim(self), Next::Vote);
         }
-        let refused = voter.refused_copy.take().filter(|_| self.issued);
-        voter.update = Some(reading.update(refused, |state| succession::claim(state, ballot)));
+        let refused = voter.super_writes.refused_copy.take().filter(|_| self.issued);
+        voter.super_writes.update = Some(reading.update(refused, |state| succession::claim(state, ballot)));
         (Stage::Claim(self), Next::Update)
     }
 }

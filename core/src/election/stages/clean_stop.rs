@@ -81,7 +81,7 @@ impl Stop {
         // writes are over. That includes a failed write of the stop itself: if it lands late, the
         // stop is complete, and nobody fences this mount. Meanwhile, writes to the region show that
         // this mount lives.
-        if !self.fresh || voter.awaits_super_write() {
+        if !self.fresh || voter.super_writes.may_outdate_reading() {
             return (Stage::Stop(self), if after { Next::Vote } else { Next::Collect });
         }
         match succession::stopping(&reading, ballot) {
@@ -103,8 +103,9 @@ impl Stop {
     }
 
     fn write(self, reading: Reading, voter: &mut Voter) -> Turn {
-        let refused = voter.refused_copy.take();
-        voter.update = Some(reading.update(refused, |state| succession::stop(state, self.ballot)));
+        let refused = voter.super_writes.refused_copy.take();
+        voter.super_writes.update =
+            Some(reading.update(refused, |state| succession::stop(state, self.ballot)));
         (Stage::Stop(self), Next::Update)
     }
 
