@@ -15,8 +15,8 @@ use ostrakon_core::server::service::Service;
 
 use super::disk::Area;
 use super::host::{ProcId, SPIN_MAX};
-use super::net::{ConnKey, NetStep};
-use super::world::{Happening, World};
+use super::net::ConnKey;
+use super::world::World;
 
 /// A process during one turn of its mount. Virtual time stands still.
 pub(super) struct Port<'a> {
@@ -115,8 +115,6 @@ impl Platform for Port<'_> {
         let message = std::mem::take(&mut self.world.message);
         self.world.transmit(key, end, &message[..length]);
         self.world.message = message;
-        // Sending has made room, so the mount may now accept input that it refused before.
-        self.world.after(0, Happening::Net(NetStep::Offer(key, end)));
         Ok(())
     }
 

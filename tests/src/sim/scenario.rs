@@ -233,6 +233,8 @@ impl World {
     /// Waits until the condition holds. Fails if that takes more than `ms` milliseconds.
     pub fn expect_within(&mut self, ms: u64, what: &str, holds: impl Fn(&Self) -> bool) {
         let start = self.now;
+        // `expect` skips steps, and the next step may come much later.
+        while !holds(self) && self.now <= start + ms * 1_000 && self.step() {}
         self.expect(what, holds);
         let took = (self.now - start) / 1_000;
         assert!(took <= ms, "{what} took {took} ms, not {ms}");
