@@ -179,7 +179,7 @@ impl Election {
             Step::Collect => {
                 let id = self.ids.draw();
                 let transfer = self.voter.config.transfer_blocks as usize;
-                let (first, count) = self.collect.request(id, transfer)?;
+                let (first, count) = self.collect.request(now, id, transfer)?;
                 Some(read(id, self.voter.seen.region_block(first)?, count as u32))
             }
             // This voter was frozen since its collect, and may have lost its place (A5).

@@ -33,6 +33,8 @@ pub(super) struct Collect {
     /// The number of next blocks among which one is unreadable.
     suspects: u8,
     issued: Option<(IoId, usize, usize)>,
+    /// When the newest read was issued.
+    issued_at: Instant,
     /// Damaged blocks that were reported. Each is reported once.
     told: Blocks,
 }
@@ -58,6 +60,7 @@ impl Collect {
             round: 0,
             suspects: 0,
             issued: None,
+            issued_at: Instant(0),
             told: Blocks::NONE,
         }
     }
@@ -78,7 +81,7 @@ impl Collect {
     }
 
     /// The next run of blocks to read: first block of the region, and count.
-    pub(super) fn request(&mut self, id: IoId, transfer: usize) -> Option<(usize, usize)> {
+    pub(super) fn request(&mut self, now: Instant, id: IoId, transfer: usize) -> Option<(usize, usize)> {
         if self.issued.is_some() {
             return None;
         }
@@ -93,6 +96,7 @@ impl Collect {
             .take_while(|&index| self.due.has(index) && (index == first || !self.alone.has(index)))
             .count();
         self.issued = Some((id, first, count));
+        self.issued_at = now;
         Some((first, count))
     }
 
@@ -216,7 +220,10 @@ impl Collect {
     fn block_is_invalid(&mut self, now: Instant, index: usize, fingerprint: u32, voter: &mut Voter) {
         self.bad.set(index, true);
         let write_time_max = voter.config.write_time_max;
-        let damaged = voter.seen.seal.invalid(index, fingerprint, now, write_time_max);
+        let damaged = voter
+            .seen
+            .seal
+            .invalid(index, fingerprint, self.issued_at..now, write_time_max);
         if damaged
             && !self.told.has(index)
             && let Some(at) = voter.seen.region_block(index)
@@ -286,7 +293,11 @@ mod tests {
         }
         assert!(reads < 110, "{reads}");
         let all = Some((0, REGION_BLOCKS));
-        assert_eq!(collect.request(IoId(1), REGION_BLOCKS), all, "in one read");
+        assert_eq!(
+            collect.request(Instant(0), IoId(1), REGION_BLOCKS),
+            all,
+            "in one read"
+        );
     }
 
     #[test]
@@ -312,7 +323,9 @@ mod tests {
         loop {
             reads += 1;
             let id = IoId(reads as u32);
-            let (first, count) = collect.request(id, REGION_BLOCKS).expect("more is due");
+            let (first, count) = collect
+                .request(Instant(0), id, REGION_BLOCKS)
+                .expect("more is due");
             assert_eq!(collect.completed(id), Some((first, count)));
             match (first..first + count).contains(&bad) {
                 true if count > 1 => collect.halve(first, count),

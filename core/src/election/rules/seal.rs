@@ -1,6 +1,8 @@
 //! What two consecutive collects saw of each block, and whether a ballot is sealed (rules R4 and
 //! R10).
 
+use core::ops::Range;
+
 use crate::bounds::{REGION_BLOCKS, SEAL_BLOCKS, TORN_MAX};
 use crate::format::ids::{Ballot, Rid, WriteNr};
 use crate::platform::time::{Duration, Instant};
@@ -186,15 +188,18 @@ impl SealCheck {
 
     /// Records that block `index` is invalid. Returns whether it is damaged, that is, unchanged for
     /// longer than `write_time_max`.
+    ///
+    /// The device was read at some moment in `read`, which is long if this process was frozen. So
+    /// only the time from the end of the first read to the start of this one counts.
     pub fn invalid(
         &mut self,
         index: usize,
         fingerprint: u32,
-        now: Instant,
+        read: Range<Instant>,
         write_time_max: Duration,
     ) -> bool {
-        let since = self.seen.spoil(index, fingerprint, now);
-        let damaged = now.since(since) > write_time_max;
+        let since = self.seen.spoil(index, fingerprint, read.end);
+        let damaged = read.start.since(since) > write_time_max;
         self.damaged.set(index, damaged);
         damaged
     }
@@ -351,7 +356,7 @@ mod tests {
             let mut seal = SealCheck::new();
             collect(&mut seal, first(SEAL_BLOCKS));
             if spoil {
-                seal.invalid(0, 11, Instant(0), Duration::from_secs(1));
+                seal.invalid(0, 11, at(Instant(0)), Duration::from_secs(1));
             } else {
                 seal.empty(0);
             }
@@ -488,19 +493,37 @@ mod tests {
         assert_eq!(seal.refused().count(), 0, "it is the device");
     }
 
+    /// A read that takes no time.
+    fn at(now: Instant) -> Range<Instant> {
+        now..now
+    }
+
+    #[test]
+    fn r10_the_time_in_which_a_reader_was_frozen_proves_no_damage() {
+        let w = Duration::from_secs(1);
+        let thawed = Instant(0) + w.times(5);
+        for reads in [
+            [at(Instant(0)), Instant(1)..thawed],
+            [Instant(0)..thawed, at(thawed)],
+        ] {
+            let mut seal = SealCheck::new();
+            assert_eq!(reads.map(|read| seal.invalid(3, 11, read, w)), [false; 2]);
+        }
+    }
+
     #[test]
     fn r10_bytes_that_stay_invalid_longer_than_a_write_takes_are_damage() {
         let w = Duration::from_secs(1);
         let mut seal = SealCheck::new();
-        assert!(!seal.invalid(3, 11, Instant(0), w));
-        assert!(!seal.invalid(3, 11, Instant(0) + w, w), "not longer than W");
+        assert!(!seal.invalid(3, 11, at(Instant(0)), w));
+        assert!(!seal.invalid(3, 11, at(Instant(0) + w), w), "not longer than W");
         assert!(
-            !seal.invalid(3, 12, Instant(1) + w, w),
+            !seal.invalid(3, 12, at(Instant(1) + w), w),
             "other bytes start afresh"
         );
         seal.begin(None);
         assert!(
-            seal.invalid(3, 12, Instant(2) + w.times(2), w),
+            seal.invalid(3, 12, at(Instant(2) + w.times(2)), w),
             "the memory outlives the collect"
         );
         assert!(seal.damage().has(3));
