@@ -289,3 +289,25 @@ fn a_slow_voter_has_the_time_to_vote_and_to_stand() {
             });
     }
 }
+
+/// The records of dead voters are freed only by a leader that stays for two minutes.
+#[test]
+fn two_groups_that_find_the_table_full_do_not_take_turns() {
+    let small = |options: &mut Options| options.clients_max = 4;
+    voters(4).quorum(2).with(small).seeds(4).play(|world| {
+        world.expect_server();
+        world.expect_connected_all();
+        for (one, other) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
+            world.cut_link(one, other);
+        }
+        for host in 0..4 {
+            world.crash(host);
+            world.restart(host);
+        }
+        world.run_for(30_000);
+        let before = elections(world);
+        world.run_for(150_000);
+        assert_eq!(elections(world), before, "elections while nothing changed");
+        assert_eq!((0..4).filter(|&host| world.is_connected(host)).count(), 2);
+    });
+}

@@ -201,17 +201,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.pinged = bell;
             self.server.ping_voters();
         }
+        let wrote = |rid| election.wrote_since(rid, Instant(0));
+        // These counts may visit every client, and are needed only while the doorbell rings.
+        let (refused, in_reach) = match bell {
+            Some(_) => (
+                self.server.voters_refused(now, wrote),
+                self.server.voters_in_reach(now),
+            ),
+            None => (0, 0),
+        };
         let facts = LeaderFacts {
             serving,
-            voters: self
-                .server
-                .voters_heard(bell.unwrap_or(now), |rid| election.wrote_since(rid, Instant(0))),
-            // The count may visit every client, and is needed only while the doorbell rings.
-            in_reach: if bell.is_some() {
-                self.server.voters_in_reach(now)
-            } else {
-                0
-            },
+            voters: self.server.voters_heard(bell.unwrap_or(now), wrote) + refused,
+            in_reach,
             remote_seen: serving && self.server.remote_client_seen(),
         };
         election.set_facts(now, facts);

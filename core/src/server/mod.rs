@@ -31,9 +31,8 @@ use publisher::Update;
 use run::{Completed, Listener, Run, Table};
 use timers::Timer;
 
-use crate::bounds::{EVENTS_MAX, GREETING_TIMEOUT, RESIGNING_TIME, VOTERS_MAX};
-use crate::format::ClientRecord;
-use crate::format::ids::{Ballot, Fingerprint, Rid};
+use crate::bounds::{EVENTS_MAX, GREETING_TIMEOUT, RESIGNING_TIME};
+use crate::format::ids::{Ballot, Fingerprint};
 use crate::platform::config::{Basics, Config, VoterConfig};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault};
@@ -534,39 +533,6 @@ impl<M: Memory, S: Service> Server<M, S> {
             }
         }
         None
-    }
-
-    /// Counts the connected voters that were heard at `since` or later and `wrote` to the region. A
-    /// voter that cannot write cannot elect. This mount counts whenever it is connected.
-    pub fn voters_heard(&mut self, since: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
-        let own = self.config.rid;
-        let Some(parts) = self.parts() else { return 0 };
-        let heard = parts.run.places.iter().filter(|&&place| {
-            let client = &parts.clients[place as usize];
-            let votes = |record: ClientRecord| record.rid == own || wrote(record.rid);
-            client.is_mounted() && parts.is_heard(client.conn, since) && client.record.is_some_and(votes)
-        });
-        // At most VOTERS_MAX.
-        heard.count() as u16
-    }
-
-    /// Counts the connected voters, whether they wrote or not. Voters that were turned down count,
-    /// because they take part in the next election.
-    ///
-    /// Returns `u16::MAX` while voters find the table full. Their number is unknown, and another
-    /// server could not admit more of them.
-    pub fn voters_in_reach(&mut self, now: Instant) -> u16 {
-        let Some(parts) = self.parts() else { return 0 };
-        if parts.run.timers.is_running(Timer::TableFull, now) {
-            return u16::MAX;
-        }
-        let full = parts.run.places.len() >= VOTERS_MAX;
-        let connected = parts.voters().filter(|client| client.conn != NONE);
-        let turned_down = parts
-            .clients
-            .iter()
-            .filter(|client| full && client.was_turned_down());
-        u16::try_from(connected.count() + turned_down.count()).unwrap_or(u16::MAX)
     }
 
     /// Whether another mount has greeted since the server started.

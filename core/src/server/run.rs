@@ -7,6 +7,7 @@ use super::members::commit::{Committer, Committing};
 use super::members::departures::Farewells;
 use super::members::index;
 use super::members::load::{Loader, Loading};
+use super::members::reach::RefusedVoters;
 use super::members::recovery::{Crowd, Recovery};
 use super::members::table::Layout;
 use super::memory::{ClientSlot, NONE, Role, Standing};
@@ -88,6 +89,7 @@ pub(super) struct Run {
     pub(super) places: heapless::Vec<u32, PLACES_MAX>,
     /// No slot below this one is free.
     pub(super) free_from: usize,
+    pub(super) refused: RefusedVoters,
     pub(super) listen_tries: u32,
     pub(super) recovery: Recovery,
     pub(super) crowd: Crowd,
@@ -116,6 +118,7 @@ impl Run {
             table: Table::Loading(Loader::new(layout, barrier, config.transfer_blocks)),
             places: heapless::Vec::new(),
             free_from: 0,
+            refused: RefusedVoters::NONE,
             listen_tries: 0,
             recovery: Recovery::new(now),
             crowd: Crowd::new(now),

@@ -24,13 +24,10 @@ pub(super) enum Timer {
     /// The client table is written again, because a late or failed write may have changed it.
     /// Checked by the next sweep.
     TableRenewal,
-    /// A voter that found the client table full has had the time to try again. Checked when voters
-    /// are counted.
-    TableFull,
 }
 
 impl Timer {
-    const COUNT: usize = Self::TableFull as usize + 1;
+    const COUNT: usize = Self::TableRenewal as usize + 1;
 
     /// The timers that wake a server in this state.
     const fn waking(state: State) -> &'static [Self] {

@@ -2,7 +2,7 @@
 
 use super::greeting::{self, Verdict};
 use super::index;
-use crate::bounds::{COMING_TIME, RECONNECT_WAIT_MAX, VOTERS_MAX};
+use crate::bounds::VOTERS_MAX;
 use crate::format::ids::{Fingerprint, Rid};
 use crate::format::wire::{Command, Greeting, Message, RequestId, Status};
 use crate::format::{ClientRecord, VERSION};
@@ -13,7 +13,6 @@ use crate::server::Parts;
 use crate::server::connections::slots;
 use crate::server::memory::{NONE, Role, Standing};
 use crate::server::service::Service;
-use crate::server::timers::Timer;
 use crate::session::handshake::{Arrived, Broken};
 use crate::session::{Arrival, Violation, Window};
 
@@ -151,12 +150,12 @@ impl<S: Service> Parts<'_, S> {
         self.replace_earlier_boot(now, greeting);
         let Some(client) = self.free_slot() else {
             if greeting.voter {
-                let back_by = now + RECONNECT_WAIT_MAX.times(2) + COMING_TIME;
-                self.run.timers.set(Timer::TableFull, back_by);
+                self.run.refused.note(now, greeting.rid);
             }
             self.refuse(slot, Status::Full);
             return;
         };
+        self.run.refused.forget(greeting.rid);
         let own = slots::name(slot, self.slots.len()) == ConnId::LOCAL;
         let voter = greeting.voter && self.take_place(client as u32, own);
         let record = ClientRecord {

@@ -5,6 +5,7 @@
 //! - `greeting`, `farewell`: pure decisions. `arrivals`, `departures` and `sweep` act on them.
 //! - `recovery`: the wait for the clients of the previous server.
 //! - `evicted_voters`: the places that they keep.
+//! - `reach`: how many voters reach this server.
 
 mod arrivals;
 pub(crate) mod commit;
@@ -14,6 +15,7 @@ mod farewell;
 mod greeting;
 pub(crate) mod index;
 pub(crate) mod load;
+pub(crate) mod reach;
 pub(crate) mod recovery;
 pub(crate) mod sweep;
 pub(crate) mod table;

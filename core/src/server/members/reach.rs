@@ -1,0 +1,83 @@
+//! Counts the voters that reach this server. The election compares leaders by these numbers.
+
+use crate::bounds::{COMING_TIME, RECONNECT_WAIT_MAX, VOTERS_MAX};
+use crate::format::ClientRecord;
+use crate::format::ids::Rid;
+use crate::platform::time::Instant;
+use crate::server::memory::NONE;
+use crate::server::service::Service;
+use crate::server::{Memory, Server};
+
+/// The voters that found the client table full, each with the time by which it tries again.
+#[derive(Clone, Debug)]
+pub(crate) struct RefusedVoters([(Option<Rid>, Instant); VOTERS_MAX]);
+
+impl RefusedVoters {
+    pub(crate) const NONE: Self = Self([(None, Instant(0)); VOTERS_MAX]);
+
+    /// Records a refusal, unless [`VOTERS_MAX`] other voters wait already.
+    pub(super) fn note(&mut self, now: Instant, rid: Rid) {
+        self.forget(rid);
+        if let Some(free) = self.0.iter_mut().find(|(_, back_by)| *back_by <= now) {
+            *free = (Some(rid), now + RECONNECT_WAIT_MAX.times(2) + COMING_TIME);
+        }
+    }
+
+    pub(super) fn forget(&mut self, rid: Rid) {
+        for (voter, back_by) in &mut self.0 {
+            if *voter == Some(rid) {
+                *back_by = Instant(0);
+            }
+        }
+    }
+
+    fn waiting(&self, now: Instant) -> impl Iterator<Item = Rid> {
+        self.0
+            .iter()
+            .filter_map(move |&(rid, back_by)| rid.filter(|_| now < back_by))
+    }
+}
+
+impl<M: Memory, S: Service> Server<M, S> {
+    /// Counts the connected voters that were heard at `since` or later and `wrote` to the region. A
+    /// voter that cannot write cannot elect. This mount counts whenever it is connected.
+    pub fn voters_heard(&mut self, since: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
+        let own = self.config.rid;
+        let Some(parts) = self.parts() else { return 0 };
+        let heard = parts.run.places.iter().filter(|&&place| {
+            let client = &parts.clients[place as usize];
+            let votes = |record: ClientRecord| record.rid == own || wrote(record.rid);
+            client.is_mounted() && parts.is_heard(client.conn, since) && client.record.is_some_and(votes)
+        });
+        // At most VOTERS_MAX.
+        heard.count() as u16
+    }
+
+    /// Counts the connected voters, whether they wrote or not. Voters that were turned down count,
+    /// because they take part in the next election.
+    ///
+    /// Returns `u16::MAX` while voters find the table full. Their number is unknown, and another
+    /// server could not admit more of them.
+    pub fn voters_in_reach(&mut self, now: Instant) -> u16 {
+        let Some(parts) = self.parts() else { return 0 };
+        if parts.run.refused.waiting(now).next().is_some() {
+            return u16::MAX;
+        }
+        let full = parts.run.places.len() >= VOTERS_MAX;
+        let connected = parts.voters().filter(|client| client.conn != NONE);
+        let turned_down = parts
+            .clients
+            .iter()
+            .filter(|client| full && client.was_turned_down());
+        u16::try_from(connected.count() + turned_down.count()).unwrap_or(u16::MAX)
+    }
+
+    /// Counts the voters that find the table full and `wrote` to the region. They reach this
+    /// server, and another server would refuse them too.
+    pub fn voters_refused(&self, now: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
+        let Some(run) = &self.run else { return 0 };
+        let votes = |&rid: &Rid| rid == self.config.rid || wrote(rid);
+        // At most VOTERS_MAX.
+        run.refused.waiting(now).filter(votes).count() as u16
+    }
+}
