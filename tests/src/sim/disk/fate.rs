@@ -40,6 +40,7 @@ impl World {
         let area = self.device.area(flight.target, flight.count);
         let begun = flight.pieces.iter().any(|piece| piece.done);
         let in_region = matches!(area, Area::Region(_));
+        let only_copy = self.writes_only_copy(flight);
         let fenced = self.procs[flight.proc].fenced;
         let kept = fenced && self.dice.chance(self.options.fence.late_ppm);
         let wanted = match (self.supply.fate(&mut self.dice), self.dice.below(10)) {
@@ -58,6 +59,7 @@ impl World {
         };
         let fate = match wanted {
             Fate::Torn if in_region && !self.spend_torn() => Fate::Landed,
+            Fate::Torn if only_copy => Fate::Landed,
             Fate::Late if in_region && !self.spend_late() => Fate::Landed,
             fate => fate,
         };
@@ -75,6 +77,17 @@ impl World {
             Fate::Torn => self.land_some(id),
             Fate::Late => self.land_late(id, in_region),
         }
+    }
+
+    /// Whether this write goes to a table block whose other copy is unwritable. Two copies do not
+    /// survive a fault in each, so such a write is never torn.
+    fn writes_only_copy(&self, flight: &Flight) -> bool {
+        let Area::Table { block, copy } = self.device.area(flight.target, flight.count) else {
+            return false;
+        };
+        let layout = self.device.geometry();
+        let other = layout.clients.0 + (block + (1 - copy) * layout.clients_blocks as usize) as u64;
+        self.device.refuses(other, flight.count)
     }
 
     /// The device has lost its power, so no request survives.
