@@ -108,6 +108,8 @@ pub struct Proc {
     pub was_connected: bool,
     /// Whether the server had no place for another voter.
     pub turned_down: bool,
+    /// Whether the process was started with too little memory to serve.
+    pub small_memory: bool,
     /// Whether a server has reported that it evicted the mount.
     pub evicted: bool,
     /// Whether the mount knows that. All that it still does is to say farewell.
@@ -304,6 +306,7 @@ impl World {
             connected: None,
             was_connected: false,
             turned_down: false,
+            small_memory: small,
             evicted: false,
             told_evicted: false,
             requests: 0,

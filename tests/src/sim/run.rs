@@ -461,6 +461,14 @@ impl World {
         }
     }
 
+    /// Whether this host has a lasting fault. A process keeps the memory that it was started with.
+    fn is_weak(&self, host: usize) -> bool {
+        let small = self
+            .process_on(host)
+            .is_some_and(|proc| self.procs[proc].small_memory);
+        small || self.options.weak.is_some_and(|(weak, _)| weak == host)
+    }
+
     pub(crate) fn expect_everybody_leaves(&mut self) {
         if self.wrong.is_some() {
             return;
@@ -475,11 +483,11 @@ impl World {
         let mut hosts: Vec<usize> = (0..self.hosts.len()).collect();
         self.dice.shuffle(&mut hosts);
         // The last mount that stays must be able to serve, and the others must reach it.
-        let weak = self.options.weak.map(|(host, _)| host);
+        let weak: Vec<usize> = (0..self.hosts.len()).filter(|&host| self.is_weak(host)).collect();
+        let pause = if weak.is_empty() { 1_000_000 } else { 30_000_000 };
         for host in self.options.unreachable.into_iter().chain(weak) {
             self.unmount(host);
-            let left = self.now + if weak.is_some() { 30_000_000 } else { 1_000_000 };
-            self.run_until(left);
+            self.run_until(self.now + pause);
         }
         let hurry = self.dice.scattered(1, 500_000);
         for host in hosts {
