@@ -39,12 +39,12 @@ fn random_runs_end_well() {
 
 /// Runs that once failed, for as long as these seeds still draw the same worlds:
 ///
-/// - 153001364: the server's own mount came after everybody had been released. When it wanted to leave, newcomers were turned
-///   away, without whom it could not.
-/// - 152003847: a voter that had become slow was waited for for ever.
+/// - 153001364: a server that had released everybody refused the newcomers that it needed to leave.
+/// - 152003847: the others waited for ever for a voter that had become slow.
+/// - 3000072022: voters were released because a newcomer would stay, which was never welcomed.
 #[test]
 fn runs_that_once_failed_end_well() {
-    for seed in [153_001_364, 152_003_847] {
+    for seed in [153_001_364, 152_003_847, 3_000_072_022] {
         assert_eq!(
             random_run(seed, Listen::Nobody).verdict,
             Verdict::Fine,

@@ -102,7 +102,8 @@ impl<S: Service> Parts<'_, S> {
             census.leaving += u32::from(leaving);
             // Only voters that were heard since the ping count towards a quorum.
             let there = self.is_heard(client.conn, self.run.farewells.asked);
-            let votes = there && client.is_elector();
+            // A voter that was not welcomed yet does not know of its record, and may just leave.
+            let votes = there && client.is_elector() && client.standing == Standing::Mounted;
             census.voters_there += u32::from(votes);
             census.voters_staying += u32::from(votes && !leaving);
         }
