@@ -20,6 +20,9 @@ const PLUG_KEYS: [&str; 3] = ["plug", "port", "nodename"];
 /// The default action. The operator may choose `reboot`.
 const OFF: &str = "off";
 
+/// The method of a reboot in which the agent checks that the victim is off.
+const OFF_THEN_ON: &str = "onoff";
+
 /// Checks a parameter before it is published.
 ///
 /// # Errors
@@ -112,6 +115,12 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
             "{text:?}: exit code 0 would then not mean that the victim is off; expected action=off, action=reboot, or nothing"
         ));
     }
+    // A power cycle is confirmed when it begins. A missing virtual machine may run elsewhere.
+    if (key == "method" && value != OFF_THEN_ON) || key.replace('-', "_") == "missing_as_off" {
+        return Err(format!(
+            "{text:?}: exit code 0 would then not mean that the victim is off; leave it out"
+        ));
+    }
     if ["port_as_ip", "port-as-ip"].contains(&key) {
         return Err(format!(
             "{text:?}: the agent would send its password to the address that a victim names as its plug. Write ip=ADDRESS \
@@ -154,6 +163,10 @@ pub(super) fn agent_input(volume: VolumeId, victim: &LogEntry, operator: &Pairs)
     }
     if !pairs.iter().any(|(key, _)| key == "action") {
         pairs.insert(0, pair_of("action", OFF));
+    }
+    // Some agents have another default. Agents without methods ignore this line.
+    if pairs.contains(&pair_of("action", "reboot")) {
+        pairs.push(pair_of("method", OFF_THEN_ON));
     }
     pairs.extend([
         pair_of("ostrakon_volume", &volume.to_string()),
@@ -273,7 +286,11 @@ mod tests {
             );
         }
         let told = input(b"plug=3", &["action=reboot", "ip=a=b"]);
-        assert_eq!(told, format!("action=reboot\nip=a=b\nplug=3\n{TAIL}"));
+        assert_eq!(
+            told,
+            format!("action=reboot\nip=a=b\nplug=3\nmethod=onoff\n{TAIL}")
+        );
+        pair("method=onoff").unwrap();
         for text in ["", "a", "=b", "a=b\nc=d"] {
             assert!(pair(text).unwrap_err().contains("expected key=value"));
         }
@@ -287,6 +304,10 @@ mod tests {
             "action=monitor",
             "option=off",
             "o=status",
+            "method=cycle",
+            "method=Cycle",
+            "missing_as_off=1",
+            "missing-as-off=yes",
         ] {
             assert!(pair(text).unwrap_err().contains("exit code 0"), "{text}");
         }
