@@ -82,24 +82,29 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Sends a command with `data` for the device.
-pub(super) fn send(
-    device: &File,
-    command: &[u8; COMMAND_BYTES],
-    data: &mut [u8],
-    limit: Duration,
-) -> Result<(), Refusal> {
-    carry_out(device, command, data, TO_DEVICE, limit)
+/// A device that takes SCSI commands.
+pub(super) trait Device: fmt::Debug + Send + Sync {
+    /// Sends a command with `data` for the device.
+    fn send(&self, command: &[u8; COMMAND_BYTES], data: &mut [u8], limit: Duration) -> Result<(), Refusal>;
+
+    /// Sends a command, and stores the device's answer in `data`.
+    fn receive(&self, command: &[u8; COMMAND_BYTES], data: &mut [u8], limit: Duration)
+    -> Result<(), Refusal>;
 }
 
-/// Sends a command, and stores the device's answer in `data`.
-pub(super) fn receive(
-    device: &File,
-    command: &[u8; COMMAND_BYTES],
-    data: &mut [u8],
-    limit: Duration,
-) -> Result<(), Refusal> {
-    carry_out(device, command, data, FROM_DEVICE, limit)
+impl Device for File {
+    fn send(&self, command: &[u8; COMMAND_BYTES], data: &mut [u8], limit: Duration) -> Result<(), Refusal> {
+        carry_out(self, command, data, TO_DEVICE, limit)
+    }
+
+    fn receive(
+        &self,
+        command: &[u8; COMMAND_BYTES],
+        data: &mut [u8],
+        limit: Duration,
+    ) -> Result<(), Refusal> {
+        carry_out(self, command, data, FROM_DEVICE, limit)
+    }
 }
 
 fn carry_out(

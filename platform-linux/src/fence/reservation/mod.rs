@@ -13,6 +13,8 @@
 //! voters that leave keep their keys. The next mounts of their hosts replace these.
 
 mod command;
+#[cfg(test)]
+pub(super) mod fake;
 mod generic;
 
 use std::fs::File;
@@ -23,7 +25,7 @@ use std::time::Duration;
 use ostrakon_core::format::ids::Rid;
 
 use command::{Ask, Held, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
-use generic::Refusal;
+use generic::{Device, Refusal};
 
 use crate::complain::complain;
 
@@ -49,11 +51,13 @@ pub(super) enum Barred {
 /// The registration of one mount.
 #[derive(Debug)]
 pub struct Reservation {
-    device: File,
+    device: Box<dyn Device>,
     path: PathBuf,
     key: u64,
     limit: Duration,
     aborts: bool,
+    /// Whether the device can keep reservations through a loss of power.
+    persists: bool,
 }
 
 impl Reservation {
@@ -64,12 +68,17 @@ impl Reservation {
     /// The reason why the device was refused, and what to do.
     pub fn take(path: &Path, rid: Rid, limit: Duration) -> Result<Self, String> {
         let device = open(path).map_err(|why| format!("--fence scsi: {}: {why}", path.display()))?;
+        Self::take_on(Box::new(device), path, rid, limit)
+    }
+
+    fn take_on(device: Box<dyn Device>, path: &Path, rid: Rid, limit: Duration) -> Result<Self, String> {
         let mut reservation = Self {
             device,
             path: path.to_owned(),
             key: rid.value(),
             limit,
             aborts: false,
+            persists: false,
         };
         let able = reservation.set_up();
         let path = path.display();
@@ -80,7 +89,7 @@ impl Reservation {
     }
 
     fn set_up(&mut self) -> Result<(), String> {
-        let persists = match self.ask(Ask::Capabilities) {
+        self.persists = match self.ask(Ask::Capabilities) {
             Ok(answer) => {
                 let able = command::capabilities(&answer)
                     .ok_or_else(|| "it does not report its capabilities".to_owned())?;
@@ -103,8 +112,7 @@ impl Reservation {
                 other.scope_and_type, other.key
             ));
         }
-        let key = self.key;
-        self.tell(Tell::RegisterIgnoringExisting { key, keep: persists })
+        self.register(self.key)
             .map_err(|error| during("registering", &error))?;
         let able = self.reserve().and_then(|()| self.try_out());
         match (&able, held) {
@@ -199,9 +207,14 @@ impl Reservation {
         }
     }
 
+    /// Sets the key of this host, or removes it (0). In both cases `keep` counts for all hosts.
+    fn register(&self, key: u64) -> Result<(), Refusal> {
+        let keep = self.persists;
+        self.tell(Tell::RegisterIgnoringExisting { key, keep })
+    }
+
     fn withdraw(&self) {
-        let nothing = Tell::RegisterIgnoringExisting { key: 0, keep: false };
-        if let Err(error) = self.tell(nothing) {
+        if let Err(error) = self.register(0) {
             // The next mount of this host replaces the key.
             complain(format_args!(
                 "{}: this host's key stays: {error}",
@@ -228,13 +241,13 @@ impl Reservation {
     fn ask(&self, ask: Ask) -> Result<Vec<u8>, Refusal> {
         let mut answer = vec![0; usize::from(ANSWER_BYTES)];
         let bytes = ask.bytes(ANSWER_BYTES);
-        patiently(|| generic::receive(&self.device, &bytes, &mut answer, self.limit))?;
+        patiently(|| self.device.receive(&bytes, &mut answer, self.limit))?;
         Ok(answer)
     }
 
     fn tell(&self, tell: Tell) -> Result<(), Refusal> {
         let (bytes, mut list) = tell.bytes();
-        patiently(|| generic::send(&self.device, &bytes, &mut list, self.limit))
+        patiently(|| self.device.send(&bytes, &mut list, self.limit))
     }
 }
 
@@ -304,6 +317,14 @@ mod tests {
                 "{said}"
             );
         }
+    }
+
+    #[test]
+    fn the_keys_of_others_stay_persistent_when_a_voter_leaves() {
+        let (reservation, disk) = fake::register_beside(Rid::new(9).unwrap());
+        reservation.leave();
+        let disk = disk.lock().unwrap();
+        assert_eq!((disk.keys, disk.persists), ([0, 9], true));
     }
 
     #[test]
