@@ -205,6 +205,7 @@ impl Fencer {
             // This agent kills processes, so it knows at once. Otherwise the answer takes W.
             Known::Dead if self.means.agents.iter().any(FenceAgent::is_kill) => vec![watch, ask_agents],
             Known::Dead => vec![watch],
+            Known::EarlierBoot if self.means.reservation.is_some() => vec![bar],
             Known::EarlierBoot => vec![outwait],
             Known::Alive if asks => vec![watch, ask_agents],
             Known::Alive => vec![watch],
@@ -315,15 +316,8 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     Tried::done(How::DeadProcess)
 }
 
-/// Silences an earlier boot of this host. Bars it if its key is still registered. Otherwise waits
-/// until it is known to be silent.
+/// Waits until an earlier boot of this host is known to be silent.
 fn outwait(means: &Means, victim: &LogEntry) -> Tried {
-    if means.reservation.is_some() {
-        let barred = bar(means, victim);
-        if barred.how.is_some() {
-            return barred;
-        }
-    }
     match known::await_silence(means, victim) {
         Ok(()) => Tried::done(How::EarlierBoot),
         Err(why) => Tried::failed(why),
@@ -340,6 +334,9 @@ fn bar(means: &Means, victim: &LogEntry) -> Tried {
     if barred == Barred::Unregistered && victim.host == means.own.host {
         // The device knows hosts and not processes, so the key of this mount may have replaced the
         // victim's.
+        if known::look(means, victim) == Known::EarlierBoot {
+            return outwait(means, victim);
+        }
         return Tried::failed(
             "the victim ran on this host, which cannot bar itself, or on a host with the same machine id: give each \
              host its own /etc/machine-id",

@@ -1,7 +1,9 @@
 use ostrakon_core::format::ids::{BootId, Rid};
 
 use super::super::bench::{means, victim};
+use super::super::reservation::fake;
 use super::*;
+use crate::offline::format::{FormatOptions, format};
 
 /// A request to fence another host.
 fn request() -> FenceRequest {
@@ -197,4 +199,35 @@ fn requests_for_one_victim_are_answered_once_and_may_be_repeated() {
     assert_eq!(fencer.next_report(), None);
     fencer.start(&request());
     assert_eq!(answer(&mut fencer).outcome(), FenceOutcome::Done);
+}
+
+/// A host with a volume, and a request to fence its earlier boot.
+fn rebooted(folder: &std::path::Path) -> (Means, FenceRequest) {
+    let mut means = means(&[], folder);
+    means.device = folder.join("image");
+    let options = FormatOptions {
+        quorum_count: 1,
+        clients_max: 8,
+        size: Some(8 << 20),
+        force: false,
+    };
+    format(&means.device, &options).unwrap();
+    let victim = LogEntry {
+        boot: BootId([2; 16]),
+        ..means.own
+    };
+    (means, FenceRequest { victim, attempt: 1 })
+}
+
+#[test]
+fn an_earlier_boot_is_not_silent_while_it_has_its_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut means, request) = rebooted(folder.path());
+    let (reservation, disk) = fake::register_beside(request.victim.ballot.rid);
+    means.reservation = Some(Arc::new(reservation));
+    disk.lock().unwrap().fails = true;
+    assert_eq!(fence(means.clone(), &request).how, None);
+    disk.lock().unwrap().fails = false;
+    assert_eq!(fence(means.clone(), &request).how, Some(How::Barred));
+    assert_eq!(fence(means, &request).how, Some(How::EarlierBoot), "no key");
 }
