@@ -187,6 +187,20 @@ impl RuntimeDir {
         check(&dir).is_ok() && term().is_some_and(|term: u64| leader.term.0 <= term)
     }
 
+    /// Whether [`confirm`](Self::confirm) was called for any leader less than `time` ago.
+    pub(crate) fn has_confirmed_within(&self, volume: VolumeId, time: std::time::Duration) -> bool {
+        let age = |note: &Path| fs::metadata(note).ok()?.modified().ok()?.elapsed().ok();
+        self.files(volume, "fenced")
+            .any(|note| age(&note).is_none_or(|age| age < time))
+    }
+
+    /// The files of a volume with this extension.
+    fn files(&self, volume: VolumeId, extension: &str) -> impl Iterator<Item = PathBuf> {
+        let files = fs::read_dir(self.volume_dir(volume)).into_iter().flatten();
+        let paths = files.flatten().map(|file| file.path());
+        paths.filter(move |path| path.extension().is_some_and(|found| found == extension))
+    }
+
     /// A file that exists while effects of a mount's --on-elected command may be left on this host.
     pub fn hooked(&self, volume: VolumeId, rid: Rid) -> PathBuf {
         self.volume_dir(volume).join(format!("{rid}.hooked"))
@@ -205,13 +219,8 @@ impl RuntimeDir {
     /// Another mount of this volume that lives on this host.
     pub fn neighbour(&self, volume: VolumeId, own: Rid) -> Option<String> {
         let own = format!("{own}.lock");
-        let locks = fs::read_dir(self.volume_dir(volume))
-            .into_iter()
-            .flatten()
-            .flatten();
-        locks
-            .map(|lock| lock.path())
-            .filter(|path| path.extension().is_some_and(|kind| kind == "lock") && !path.ends_with(&own))
+        self.files(volume, "lock")
+            .filter(|path| !path.ends_with(&own))
             .find(|path| matches!(look_at(path), Found::Alive(_)))
             .and_then(|path| path.file_stem().map(|stem| stem.to_string_lossy().into_owned()))
     }

@@ -252,3 +252,27 @@ fn a_service_manager_is_told_of_readiness_life_and_the_end() {
     heard("STOPPING=1");
     assert_eq!(host.end().code(), Some(0));
 }
+
+/// The killed leader may have been waiting for the last write of its own victim.
+#[test]
+fn a_kill_skips_the_wait_only_if_nothing_else_has_confirmed_a_fence() {
+    let waits = |more: &[&str], by_operator: bool| {
+        let bench = Bench::formatted("1");
+        let hooks = ["--on-elected", "true", "--on-deposed", "true"];
+        let options = [&hooks[..], &["--io-timeout-ms", "20000"], more].concat();
+        let serve = || {
+            let mut host = bench.voter(&options);
+            host.wait("serving");
+            host
+        };
+        if by_operator {
+            let rid = serve().rid();
+            bench.expect(0, &["fence", "IMAGE", &rid, "--confirmed"]);
+        }
+        drop(serve());
+        serve().so_far().iter().any(|event| event["event"] == "settling")
+    };
+    let agent = ["--fence", "agent:true"];
+    let found = [waits(&[], false), waits(&agent, false), waits(&[], true)];
+    assert_eq!(found, [false, true, true]);
+}

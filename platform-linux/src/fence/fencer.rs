@@ -65,7 +65,7 @@ pub enum How {
     DeadProcess,
     /// This agent has confirmed. The storage may still carry out a last write within W.
     Agent(String),
-    /// `ostrakon fence-kill` has confirmed. No write is under way any more.
+    /// `ostrakon fence-kill` has confirmed. No write of any earlier leader is under way any more.
     Killed(String),
     /// The device refuses writes of the victim's host.
     Barred,
@@ -97,11 +97,12 @@ pub struct FenceReport {
 }
 
 impl FenceReport {
-    /// The answer for core.
+    /// The answer for core. `Drained` must also cover the leaders that the victim has fenced. A
+    /// dead process and an earlier boot have been silent for W, so those writes are over too.
     pub const fn outcome(&self) -> FenceOutcome {
         match self.how {
-            Some(How::Agent(_) | How::Operator) => FenceOutcome::Done,
-            Some(_) => FenceOutcome::Drained,
+            Some(How::Agent(_) | How::Barred | How::Operator) => FenceOutcome::Done,
+            Some(How::DeadProcess | How::EarlierBoot | How::Killed(_)) => FenceOutcome::Drained,
             None => FenceOutcome::Failed,
         }
     }
@@ -377,7 +378,11 @@ fn ask_agents(means: &Means, victim: &LogEntry) -> Tried {
         let share = left / (means.agents.len() - index) as u32;
         match agent.fence(means.volume, victim, &told, share) {
             Ok(()) => {
-                let how = if agent.is_kill() { How::Killed } else { How::Agent };
+                let how = if only_kills(means) {
+                    How::Killed
+                } else {
+                    How::Agent
+                };
                 let how = Some(how(agent.to_string()));
                 return Tried { how, failures };
             }
@@ -389,6 +394,15 @@ fn ask_agents(means: &Means, victim: &LogEntry) -> Tried {
         failures.push(format!("the plug of the victim is not known: {remedy}"));
     }
     Tried { how: None, failures }
+}
+
+/// Whether all fences of the last W were kills. Otherwise the victim may have been waiting for the
+/// last write of its own victim. All voters have the same agents.
+fn only_kills(means: &Means) -> bool {
+    means.agents.iter().all(FenceAgent::is_kill)
+        && !means
+            .runtime
+            .has_confirmed_within(means.volume, means.write_time_max)
 }
 
 /// Whether an agent with these parameters for the victim would switch off this host.

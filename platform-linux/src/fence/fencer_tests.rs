@@ -231,3 +231,12 @@ fn an_earlier_boot_is_not_silent_while_it_has_its_key() {
     assert_eq!(fence(means.clone(), &request).how, Some(How::Barred));
     assert_eq!(fence(means, &request).how, Some(How::EarlierBoot), "no key");
 }
+
+#[test]
+fn a_reservation_does_not_drain_the_writes_of_the_victims_predecessor() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut means = means(&[], folder.path());
+    let (reservation, _) = fake::register_beside(request().victim.ballot.rid);
+    means.reservation = Some(Arc::new(reservation));
+    assert_eq!(fence(means, &request()).outcome(), FenceOutcome::Done);
+}
