@@ -206,6 +206,12 @@ impl RuntimeDir {
         self.volume_dir(volume).join(format!("{rid}.hooked"))
     }
 
+    /// A file that exists if this mount was seen to run on a copy of this machine. Its folder is
+    /// made if it does not exist.
+    pub(crate) fn copy_note(&self, volume: VolumeId, rid: Rid) -> io::Result<PathBuf> {
+        Ok(self.make_dir(volume)?.join(format!("{rid}.copy")))
+    }
+
     /// The devices noted by [`MountLock::note_mounted`].
     pub fn mounted(&self, volume: VolumeId, rid: Rid) -> Option<String> {
         fs::read_to_string(self.volume_dir(volume).join(format!("{rid}.mounted"))).ok()

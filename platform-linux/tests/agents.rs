@@ -427,7 +427,7 @@ fn an_earlier_boot_that_still_acts_as_leader_elsewhere_is_not_believed_to_be_gon
     // The copy goes on acting as leader while its second command runs.
     let acts = ["--on-elected", "true", "--on-deposed", "exec sleep 60"];
     let mut copy = Mount::start(on_another_boot(&bench, &traced_voter(&bench, &addr, &acts)));
-    copy.wait("serving");
+    copy.wait("hook");
     copy.signal(Signal::STOP);
     // The frozen copy still holds its port. On another machine it would be no problem.
     let (ip, _) = addr.rsplit_once(':').unwrap();
@@ -444,6 +444,13 @@ fn an_earlier_boot_that_still_acts_as_leader_elsewhere_is_not_believed_to_be_gon
         report["failures"][0].as_str().unwrap().contains("still writes"),
         "{report}"
     );
+    // The copy writes no block any more, but nobody has undone its first command.
+    copy.signal(Signal::KILL);
+    for _ in 0..2 {
+        assert_eq!(second.wait("fence_report")["done"], json!(false));
+    }
+    bench.expect(0, &["fence", "IMAGE", &copy.rid(), "--confirmed"]);
+    second.wait("serving");
     assert!(
         !bench.image().with_file_name("asked").exists(),
         "an agent was asked"

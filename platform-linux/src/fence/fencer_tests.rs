@@ -240,3 +240,16 @@ fn a_reservation_does_not_drain_the_writes_of_the_victims_predecessor() {
     means.reservation = Some(Arc::new(reservation));
     assert_eq!(fence(means, &request()).outcome(), FenceOutcome::Done);
 }
+
+#[test]
+fn an_earlier_boot_is_not_silent_because_the_region_became_unreadable() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut means, request) = rebooted(folder.path());
+    means.write_time_max = Duration::from_secs(5);
+    let image = means.device.clone();
+    let mut fencer = Fencer::new(means, Arc::new(|| {}));
+    fencer.start(&request);
+    std::thread::sleep(Duration::from_millis(500));
+    std::fs::write(image, "").unwrap();
+    assert_eq!(answer(&mut fencer).how, None);
+}

@@ -7,7 +7,7 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use ostrakon_core::bounds::DEAD_AFTER_MIN;
+use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{BootId, HostId, Rid, WriteNr};
 
@@ -15,7 +15,7 @@ use super::{FenceAgent, Means};
 use crate::clock;
 use crate::disk::Access;
 use crate::host::hooks;
-use crate::offline::{Region, Volume};
+use crate::offline::{Damage, Region, Volume};
 use crate::program;
 use crate::runtime::{self, Found};
 
@@ -70,20 +70,30 @@ pub(super) fn is_here(ip: IpAddr, own: IpAddr) -> bool {
 /// doorbell when it asked for votes.
 ///
 /// # Errors
-/// If the victim writes. It then runs elsewhere.
+/// If the region cannot be read. Also if the victim writes, or wrote during an earlier call. It
+/// then runs elsewhere, and its filesystems may stay mounted there after its last write.
 pub(super) fn await_silence(means: &Means, victim: &LogEntry) -> Result<(), String> {
+    let rid = victim.ballot.rid;
+    let runs_elsewhere = format!(
+        "the victim says that it ran on an earlier boot of this host, but it still writes, or wrote after this boot: a copy \
+         of this machine runs elsewhere. Switch that copy off, then confirm it with `ostrakon fence DEVICE {rid} --confirmed`"
+    );
+    let note = means.runtime.copy_note(means.volume, rid);
+    let note = note.map_err(|error| error.to_string())?;
+    if note.exists() {
+        return Err(runs_elsewhere);
+    }
     let time = clock::std_duration(DEAD_AFTER_MIN) + means.write_time_max;
-    let begun = Instant::now();
     let volume = Volume::open(&means.device, Access::Read).map_err(|error| error.to_string())?;
-    let first = last_write(&volume, victim.ballot.rid);
+    let first = last_write(&volume, rid)?;
+    let begun = Instant::now();
     while begun.elapsed() < time {
         std::thread::sleep(LOOK_INTERVAL.min(time));
-        if last_write(&volume, victim.ballot.rid) > first {
-            return Err(format!(
-                "the victim says that it ran on an earlier boot of this host, but it still writes: a copy of this machine runs \
-                 elsewhere. End that copy, then confirm it with `ostrakon fence DEVICE {} --confirmed`",
-                victim.ballot.rid
-            ));
+        if last_write(&volume, rid)? > first {
+            return Err(match std::fs::write(&note, "") {
+                Ok(()) => runs_elsewhere,
+                Err(error) => format!("{runs_elsewhere}; this cannot be noted: {error}"),
+            });
         }
     }
     Ok(())
@@ -144,9 +154,18 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
     Ok(())
 }
 
-/// Number of a mount's newest write in the region.
-fn last_write(volume: &Volume, rid: Rid) -> Option<WriteNr> {
-    Region::read(volume).voters().get(&rid).map(|head| head.write_nr)
+/// Number of a mount's newest write in the region. Like a collect, it may leave out a few blocks.
+fn last_write(volume: &Volume, rid: Rid) -> Result<Option<WriteNr>, String> {
+    let region = Region::read(volume);
+    let mut unreadable = region
+        .damaged()
+        .filter(|(_, damage)| matches!(damage, Damage::Unreadable(_)));
+    match unreadable.nth(LEFT_OUT_MAX) {
+        Some((_, damage)) => Err(format!(
+            "the victim may still write, because the quorum region is {damage}"
+        )),
+        None => Ok(region.voters().get(&rid).map(|head| head.write_nr)),
+    }
 }
 
 #[cfg(test)]
