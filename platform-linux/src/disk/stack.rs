@@ -36,6 +36,8 @@ pub struct Disk {
     pub volatile_cache: bool,
     /// Empty if the kernel tells nothing.
     waits: Vec<Wait>,
+    /// Number of paths that a write may try in turn. This disk is one of them.
+    paths: u64,
 }
 
 /// One thing that the kernel waits for before it gives up a write.
@@ -90,7 +92,7 @@ impl Disk {
     /// kernel does not tell.
     pub fn write_time(&self) -> Option<Duration> {
         let times = self.waits.iter().map(|wait| wait.time.map(|time| time.0));
-        times.sum::<Option<u64>>().map(Duration)
+        Some(Duration(times.sum::<Option<u64>>()? * self.paths))
     }
 
     /// The same, in words.
@@ -107,7 +109,7 @@ impl Disk {
     /// Settings with which a write ends in time, and the time limit that they need. The limit is
     /// longer than `limit` if whole seconds do not fit into it.
     pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
-        let count = self.waits.iter().map(Wait::times).sum::<u64>().max(1);
+        let count = self.waits.iter().map(Wait::times).sum::<u64>().max(1) * self.paths;
         let share = (limit.0 / count / SECOND.0).max(1) * SECOND.0;
         let fits = |wait: &&Wait| wait.time.is_some_and(|time| time.0 <= share * wait.times());
         let long = self.waits.iter().filter(|wait| !fits(wait));
@@ -139,11 +141,9 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, disk
     };
     let mut waits = above.to_vec();
     waits.extend(multipath(folder, table));
-    let below = fs::read_dir(folder.join("slaves"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    let below: Vec<_> = below.map(|entry| entry.path()).collect();
+    let mut below = nvme_paths(folder);
+    let are_paths = !below.is_empty() || is_multipath(folder);
+    below.extend(entries(&folder.join("slaves")));
     if depth == 0 || below.is_empty() {
         // The path that people know.
         let known = Path::new("/sys/block").join(name(folder));
@@ -163,18 +163,42 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, disk
             volatile_cache: text(&folder.join("queue/write_cache"))
                 .is_some_and(|cache| cache == "write back"),
             waits,
+            paths: 1,
         });
         return;
     }
-    for disk in below {
-        descend(&disk, &waits, table, depth - 1, disks);
+    let first = disks.len();
+    for disk in &below {
+        descend(disk, &waits, table, depth - 1, disks);
     }
+    if are_paths {
+        for disk in &mut disks[first..] {
+            disk.paths *= below.len() as u64;
+        }
+    }
+}
+
+/// The paths of a disk with NVMe's own multipath. Only they have time-outs. The path to `nvme0n1`
+/// through controller 2 is `nvme0c2n1`.
+fn nvme_paths(folder: &Path) -> Vec<PathBuf> {
+    let disk = name(folder);
+    let Some((subsystem, number)) = disk.strip_prefix("nvme").and_then(|rest| rest.split_once('n')) else {
+        return Vec::new();
+    };
+    let (start, end) = (format!("nvme{subsystem}c"), format!("n{number}"));
+    entries(&folder.join("device"))
+        .flat_map(|controller| entries(&controller))
+        .filter(|path| name(path).starts_with(&start) && name(path).ends_with(&end))
+        .collect()
+}
+
+fn is_multipath(folder: &Path) -> bool {
+    text(&folder.join("dm/uuid")).is_some_and(|uuid| uuid.starts_with("mpath-"))
 }
 
 /// A multipath device that has lost its last path may keep writes until a path returns.
 fn multipath(folder: &Path, table: TableOf<'_>) -> Option<Wait> {
-    text(&folder.join("dm/uuid")).filter(|uuid| uuid.starts_with("mpath-"))?;
-    let name = text(&folder.join("dm/name"))?;
+    let name = text(&folder.join("dm/name")).filter(|_| is_multipath(folder))?;
     let words = match table(&name) {
         Some(table) if !table.contains("queue_if_no_path") => return None,
         Some(_) => format!(
@@ -199,12 +223,8 @@ fn scsi(folder: &Path) -> Vec<Wait> {
     let Some(seconds) = number(&timeout) else {
         return Vec::new();
     };
-    let tries = fs::read_dir(device.join("scsi_disk"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    let tries = tries
-        .map(|entry| entry.path().join("max_retries"))
+    let tries = entries(&device.join("scsi_disk"))
+        .map(|disk| disk.join("max_retries"))
         .find(|file| file.exists());
     // -1 means without a limit.
     let retries = match tries.as_deref().map(number) {
@@ -283,17 +303,15 @@ fn nvme(folder: &Path) -> Vec<Wait> {
         return Vec::new();
     }
     let retries = PathBuf::from("/sys/module/nvme_core/parameters/max_retries");
-    let times = 2 * (number(&retries).map_or(RETRIES, i64::unsigned_abs) + 1);
-    let (timeout, unit) = (folder.join("queue/io_timeout"), Duration::from_millis(1));
+    let times = number(&retries).map_or(RETRIES, i64::unsigned_abs) + 1;
+    // Each millisecond of the time-out passes twice.
+    let (timeout, unit) = (folder.join("queue/io_timeout"), Duration::from_millis(2));
     let command = number(&timeout).map(|ms| Wait {
         time: Some(Duration(ms.unsigned_abs() * times * unit.0)),
         settings: vec![Setting::Time(timeout, unit), Setting::Tries(retries)],
     });
     let device = folder.join("device");
-    let controllers = fs::read_dir(&device).into_iter().flatten().flatten();
-    let controllers = controllers
-        .map(|entry| entry.path())
-        .filter(|path| name(path).starts_with("nvme"));
+    let controllers = entries(&device).filter(|path| name(path).starts_with("nvme"));
     let lost = [device].into_iter().chain(controllers).filter_map(|controller| {
         let fast = timer(controller.join("fast_io_fail_tmo")).filter(|wait| wait.time.is_some());
         fast.or_else(|| timer(controller.join("ctrl_loss_tmo")))
@@ -308,6 +326,11 @@ fn timer(file: PathBuf) -> Option<Wait> {
         time: seconds.parse().ok().map(Duration::from_secs),
         settings: vec![Setting::Time(file, SECOND)],
     })
+}
+
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path())
 }
 
 fn name(folder: &Path) -> String {

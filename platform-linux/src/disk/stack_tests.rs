@@ -199,3 +199,36 @@ fn a_disk_of_which_the_kernel_knows_nothing_is_not_called_slow() {
     assert_eq!(stack.disks[0].write_time(), Some(Duration::ZERO));
     assert!(!stack.disks[0].volatile_cache);
 }
+
+#[test]
+fn a_write_may_hang_on_each_path_in_turn_but_on_all_mirrors_at_once() {
+    for (uuid, seconds) in [("LVM-x", 190), ("mpath-36001405", 380)] {
+        let sys = Sys::new();
+        let device = sys.dm(1, uuid, &sys.scsi("pci/host2", "sda"));
+        symlink(sys.scsi("pci/host3", "sdb"), device.join("slaves/sdb")).unwrap();
+        let read = || Stack::read_with(&device, &|_| Some("0 2048 multipath 0".to_owned()));
+        let time = read().slower_than(W).unwrap().write_time();
+        assert_eq!(time, Some(Duration::from_secs(seconds)));
+        for disk in read().disks {
+            follow(&disk.advice(W).0);
+        }
+        assert_eq!(read().slower_than(W), None);
+    }
+}
+
+#[test]
+fn nvme_with_its_own_multipath_has_the_time_outs_of_its_paths() {
+    let sys = Sys::new();
+    sys.write("subsys/nvme0n1/ro", "0");
+    symlink(sys.path("subsys"), sys.path("subsys/nvme0n1/device")).unwrap();
+    for path in ["nvme0/nvme0c0n1", "nvme1/nvme0c1n1", "nvme1/nvme0c1n11"] {
+        sys.write(&format!("subsys/{path}/queue/io_timeout"), "30000");
+    }
+    let stack = Stack::read_with(&sys.path("subsys/nvme0n1"), &nothing);
+    let disk = stack.slower_than(W).expect("30 s on each path");
+    assert_eq!(stack.disks.len(), 2, "the third path leads to another disk");
+    // The time-out passes twice on each path.
+    let (advice, limit) = disk.advice(W);
+    assert!(advice[0].starts_with("echo 1000 >"), "{advice:?}");
+    assert_eq!(limit, W);
+}
