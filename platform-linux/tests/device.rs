@@ -55,6 +55,10 @@ fn a_lease_that_the_time_outs_of_the_disk_outlast_is_refused_until_they_are_set(
     assert_eq!(commands.len(), 3, "{error}");
     assert!(error.contains("--io-timeout-ms 190000"), "{error}");
 
+    // If the agent fails, the next leader relies on the lease.
+    let both = [&lease[..], &["--fence", "agent:true"]].concat();
+    assert_eq!(Mount::start(bench.command(&both)).end().code(), Some(1));
+
     // A fence covers this disk, and the operator gets an event.
     let agent = [&voter[..], &["--fence", "agent:true"]].concat();
     let mut host = Mount::start(bench.command(&agent));

@@ -54,8 +54,9 @@ pub(super) fn check(path: &Path, stack: &Stack, plan: &Plan) -> Result<Vec<Notic
     }
     let limit = plan.config.write_time_max;
     let slow = stack.slower_than(limit);
-    // A write that hangs outlives the lease. Only a reset of its host or a fence ends it.
-    let time_alone = voter.lease.is_some() && voter.linger == Duration::ZERO && !voter.can_fence;
+    // A write that hangs outlives the lease. A reset of its host ends it. An agent does not count,
+    // because the next leader relies on the lease when the agent fails.
+    let time_alone = voter.lease.is_some() && voter.linger == Duration::ZERO;
     if let Some(disk) = slow.filter(|_| time_alone) {
         return Err(Exit::Failed.because(refusal(disk, limit)));
     }
@@ -85,5 +86,5 @@ fn refusal(disk: &Disk, limit: Duration) -> String {
     if let Some(time) = disk.write_time() {
         text += &format!("or --io-timeout-ms {} on all hosts, ", time.as_millis_ceil());
     }
-    text + "or give --watchdog or a fence agent too"
+    text + "or give --watchdog too, or use a fence agent without a lease"
 }
