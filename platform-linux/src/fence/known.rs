@@ -113,7 +113,7 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
     let noted = means.runtime.mounted(means.volume, victim.ballot.rid);
     if let Some(held) = noted.and_then(|note| program::still_in_use(&note)) {
         return Err(format!(
-            "the victim died on this host, but a device that its program mounted is left: {held}"
+            "the victim died on this host, but a device that its program or hook mounted is left: {held}"
         ));
     }
     let hooked = means.runtime.hooked(means.volume, victim.ballot.rid);
@@ -140,7 +140,7 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
         std::thread::sleep(LOOK_INTERVAL);
     }
     let error = match &means.on_deposed {
-        Some(command) => program::unmount(Some(&hooked), || {
+        Some(command) => program::unmount(Some(&hooked), &program::Added::read(&hooked), || {
             hooks::run(command, environment, Some(&hooked), true)
         }),
         None => Some("not given".to_owned()),

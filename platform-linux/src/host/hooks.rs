@@ -12,7 +12,8 @@ use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::config::Config;
 
 use crate::fence::Means;
-use crate::{program, runtime};
+use crate::program::{self, Added};
+use crate::runtime;
 
 /// The hooks, as command lines for the shell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -103,9 +104,10 @@ impl Hooks {
             let (jobs, due) = mpsc::channel::<Job>();
             let (hooked, send, wake) = (hooked.clone(), send.clone(), Arc::clone(&wake));
             let run_all = move || {
+                let mut added = Added::default();
                 for job in due {
                     let occasion = job.occasion;
-                    let error = run_noted(job, hooked.as_deref());
+                    let error = run_noted(job, hooked.as_deref(), &mut added);
                     if send.send(HookReport { occasion, error }).is_err() {
                         return;
                     }
@@ -166,17 +168,19 @@ impl Hooks {
 }
 
 /// Runs a hook, and notes what a later mount of this host must undo if this process is killed.
-fn run_noted(job: Job, hooked: Option<&Path>) -> Option<String> {
-    if job.occasion == Occasion::Elected {
-        program::refresh_disks();
+fn run_noted(job: Job, hooked: Option<&Path>, added: &mut Added) -> Option<String> {
+    let command = |note, undoes| run(&job.command, job.environment, note, undoes);
+    match job.occasion {
+        Occasion::Connected => command(None, false),
+        Occasion::Elected => {
+            program::refresh_disks();
+            added.watch(hooked, || command(hooked, false))
+        }
+        Occasion::Deposed => program::unmount(hooked, added, || command(hooked, true)).or_else(|| {
+            *added = Added::default();
+            program::write_out_disks()
+        }),
     }
-    let hooked = hooked.filter(|_| job.occasion != Occasion::Connected);
-    let undoes = job.occasion == Occasion::Deposed;
-    let command = || run(&job.command, job.environment, hooked, undoes);
-    if !undoes {
-        return command();
-    }
-    program::unmount(hooked, command).or_else(program::write_out_disks)
 }
 
 /// Runs a command line with the shell, and returns its error. The pid is written to the file `note`

@@ -27,7 +27,9 @@
 //! - `wire`: the messages between them.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 //! - `remains`: devices and addresses that a program leaves behind.
+//! - [`Added`]: mounts and addresses that an --on-elected command has added.
 
+mod added;
 pub mod namespace;
 mod remains;
 mod runner;
@@ -43,6 +45,7 @@ use ostrakon_core::platform::time;
 use rustix::fs::Access;
 use rustix::process::Signal;
 
+pub use added::Added;
 pub use remains::{refresh_disks, unmount, write_out_disks};
 pub use runner::{End, Limit, Runner, RunnerEvent, Wants};
 pub use wire::Ending;

@@ -15,6 +15,7 @@ use rustix::fs::{Advice, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
+use super::Added;
 use super::namespace::{self, Device};
 use super::wire::Report;
 use crate::kernel;
@@ -60,9 +61,9 @@ impl Addresses {
         })
     }
 
-    /// An address that was added since `before`. Addresses on new interfaces do not count, because
+    /// Addresses that were added since `before`. Addresses on new interfaces do not count, because
     /// containers and virtual machines make such interfaces at any time.
-    pub(super) fn added_since(&self, before: &Self) -> Option<IpAddr> {
+    pub(super) fn added_since(&self, before: &Self) -> Vec<IpAddr> {
         let added = |address: &&(u32, IpAddr)| {
             before.interfaces.contains(&address.0) && !before.addresses.contains_key(address)
         };
@@ -70,7 +71,11 @@ impl Addresses {
             .addresses
             .iter()
             .filter_map(|(address, counts)| counts.then_some(address));
-        counting.into_iter().find(added).map(|&(_, address)| address)
+        counting.filter(added).map(|&(_, address)| address).collect()
+    }
+
+    pub(super) fn contains(&self, address: IpAddr) -> bool {
+        self.addresses.keys().any(|&(_, found)| found == address)
     }
 }
 
@@ -94,16 +99,20 @@ pub(super) fn held(devices: &BTreeSet<Device>) -> Option<String> {
 
 /// Runs an --on-deposed command, and returns its error. Also describes a device that the command
 /// has unmounted, but that is still in use. A container may keep it mounted, and so may any user
-/// whose mount namespace is a copy of the host's.
+/// whose mount namespace is a copy of the host's. What --on-elected has `added` must be gone too.
 ///
 /// The file `hooked` exists until the command has succeeded. A second file then lists the unmounted
 /// devices. So a later mount can check them without running the command again, which would fail.
-pub fn unmount(hooked: Option<&Path>, command: impl FnOnce() -> Option<String>) -> Option<String> {
+pub fn unmount(
+    hooked: Option<&Path>,
+    added: &Added,
+    command: impl FnOnce() -> Option<String>,
+) -> Option<String> {
     let before = namespace::mounted_here();
-    if let Some(error) = command() {
+    if let Some(error) = command().or_else(|| added.address_left()) {
         return Some(error);
     }
-    let unmounted = &before - &namespace::mounted_here();
+    let unmounted = &(&before - &namespace::mounted_here()) | &added.devices;
     let note = hooked.filter(|_| !unmounted.is_empty());
     let noted = note.map_or(Ok(()), |hooked| {
         let devices = Report::Mounted(unmounted.clone()).to_string();
@@ -112,6 +121,7 @@ pub fn unmount(hooked: Option<&Path>, command: impl FnOnce() -> Option<String>) 
     if noted.is_ok() {
         // If the file stays, the command runs once more than needed.
         let _ = hooked.map(fs::remove_file);
+        let _ = hooked.map(Added::note).map(fs::remove_file);
     }
     let Some(held) = held(&unmounted) else {
         // A later leadership of this mount may mount the device again.
@@ -371,17 +381,21 @@ mod tests {
     fn the_kernel_tells_addresses_and_those_that_were_added_stand_out() {
         let now = Addresses::now().unwrap();
         assert!(!now.interfaces.is_empty());
-        assert_eq!(now.added_since(&now), None);
+        assert_eq!(now.added_since(&now).pop(), None);
         let added = IpAddr::from([10, 9, 8, 7]);
         let with = |interface, counts| Addresses {
             interfaces: now.interfaces.clone(),
             addresses: [((interface, added), counts)].into(),
         };
         let known = *now.interfaces.first().unwrap();
-        assert_eq!(with(known, true).added_since(&now), Some(added));
-        assert_eq!(with(known, false).added_since(&now), None, "it expires");
-        assert_eq!(with(u32::MAX, true).added_since(&now), None, "a container's");
-        let renewed = with(known, true).added_since(&with(known, false));
+        assert_eq!(with(known, true).added_since(&now).pop(), Some(added));
+        assert_eq!(with(known, false).added_since(&now).pop(), None, "it expires");
+        assert_eq!(
+            with(u32::MAX, true).added_since(&now).pop(),
+            None,
+            "a container's"
+        );
+        let renewed = with(known, true).added_since(&with(known, false)).pop();
         assert_eq!(renewed, None, "it was there, and does not expire any more");
     }
 

@@ -515,7 +515,7 @@ impl Attended {
                 "the process that watches the program was killed, so nobody knows what is still mounted";
             return Ok(End::Left(what.to_owned()));
         }
-        if let Some(address) = Addresses::now()?.added_since(before) {
+        if let Some(address) = Addresses::now()?.added_since(before).first() {
             return left(format!("address {address}"));
         }
         if let Some(written) = remains::write_out_disks() {

@@ -1,0 +1,68 @@
+//! The mounts and addresses that an --on-elected command has added to this host.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use super::namespace::{self, Device};
+use super::remains::Addresses;
+
+/// What appeared while an --on-elected command ran. The kernel does not tell who added it.
+#[derive(Debug, Default)]
+pub struct Added {
+    pub(super) devices: BTreeSet<Device>,
+    addresses: BTreeSet<IpAddr>,
+}
+
+impl Added {
+    /// Runs an --on-elected command, and returns its error. Keeps what the command has added, also
+    /// if it failed. A note beside the file `hooked` tells this to later mounts.
+    pub fn watch(
+        &mut self,
+        hooked: Option<&Path>,
+        command: impl FnOnce() -> Option<String>,
+    ) -> Option<String> {
+        let watch = || {
+            let (devices, addresses) = (namespace::mounted_here(), Addresses::now()?);
+            let error = command();
+            self.devices.extend(&namespace::mounted_here() - &devices);
+            self.addresses.extend(Addresses::now()?.added_since(&addresses));
+            hooked.map_or(Ok(()), |hooked| self.write(hooked))?;
+            io::Result::Ok(error)
+        };
+        watch().unwrap_or_else(|error| Some(format!("its mounts and addresses cannot be noted: {error}")))
+    }
+
+    pub(super) fn note(hooked: &Path) -> PathBuf {
+        hooked.with_extension("added")
+    }
+
+    fn write(&self, hooked: &Path) -> io::Result<()> {
+        let devices = self
+            .devices
+            .iter()
+            .map(|(major, minor)| format!("{major}:{minor}\n"));
+        let addresses = self.addresses.iter().map(|address| format!("{address}\n"));
+        fs::write(Self::note(hooked), String::from_iter(devices.chain(addresses)))
+    }
+
+    /// Reads the note of a dead mount. There is none if the mount died while its command ran.
+    pub fn read(hooked: &Path) -> Self {
+        let note = fs::read_to_string(Self::note(hooked)).unwrap_or_default();
+        Self {
+            devices: note.lines().filter_map(namespace::number).collect(),
+            addresses: note.lines().filter_map(|line| line.parse().ok()).collect(),
+        }
+    }
+
+    /// Describes one of the addresses that this host may still have.
+    pub(super) fn address_left(&self) -> Option<String> {
+        self.addresses.iter().find_map(|&address| match Addresses::now() {
+            Ok(now) => now
+                .contains(address)
+                .then(|| format!("address {address} is left")),
+            Err(error) => Some(format!("address {address} may be left: {error}")),
+        })
+    }
+}

@@ -1,0 +1,95 @@
+//! Hooks must leave nothing behind, whatever their exit code says.
+
+mod common;
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use common::{Bench, Mount, free_addr};
+use ostrakon_harness::skipped;
+use rustix::process::Signal;
+use serde_json::json;
+
+/// A host with its own mounts and addresses. Its folder has a device `disk` and a mount point
+/// `data`.
+struct Host {
+    bench: Bench,
+    /// Keeps the namespaces until its input is closed.
+    keeper: Child,
+}
+
+impl Host {
+    fn new(test: &str) -> Option<Self> {
+        let bench = Bench::formatted("1");
+        let script = "exec unshare --mount --net sh -ec 'ip link set lo up; mkfs.ext4 -q image.ext4 16M >&2; \
+                      mkdir data; loop=$(losetup --find --show image.ext4); ln -s $loop disk; \
+                      trap \"losetup --detach $loop\" EXIT; echo ready; cat'";
+        let mut keeper = Command::new("sh")
+            .args(["-c", script])
+            .current_dir(bench.image().parent().unwrap())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let ready = BufReader::new(keeper.stdout.take().unwrap()).lines().next();
+        if ready.is_none() {
+            skipped::note(test, "no namespaces or no loop devices, which take root");
+        }
+        ready.and(Some(Self { bench, keeper }))
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mut shell = Command::new("nsenter");
+        shell.args(["--target", &self.keeper.id().to_string()]);
+        shell.args(["--mount", "--net", "--wd", "sh", "-ec", script, "sh"]);
+        shell
+    }
+
+    /// Starts a voter, whose process first runs the script `before`.
+    fn voter(&self, before: &str, elected: &str, deposed: &str) -> Mount {
+        let voter = self.bench.command(&["mount", "IMAGE", "--json"]);
+        let mut shell = self.shell(&format!("{before}\nexec \"$@\""));
+        shell
+            .envs(voter.get_envs().filter_map(|(name, value)| Some((name, value?))))
+            .arg(voter.get_program())
+            .args(voter.get_args())
+            .args(["--server-addr", &free_addr(), "--fence", "agent:false"])
+            .args(["--on-elected", elected, "--on-deposed", deposed]);
+        Mount::start(shell)
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        let _ = self.keeper.wait();
+    }
+}
+
+/// --on-deposed succeeds, but does nothing. The host is not silent before `undo` has run.
+fn must_be_undone(elected: &str, undo: &str, named: &str) {
+    for signal in [Signal::TERM, Signal::KILL] {
+        let Some(host) = Host::new(elected) else { return };
+        let mut first = host.voter("", elected, "true");
+        assert_eq!(first.wait("hook")["error"], json!(null));
+        first.signal(signal);
+        assert_eq!(first.end().code(), (signal == Signal::TERM).then_some(5));
+        let mut again = host.voter("", elected, "true");
+        let report = again.wait("fence_report");
+        assert!(report["failures"].to_string().contains(named), "{report}");
+        assert!(host.shell(undo).status().unwrap().success());
+        assert_eq!(again.wait("hook")["error"], json!(null));
+        assert!(host.shell(undo).status().unwrap().success());
+        again.expect_unchallenged_end();
+    }
+}
+
+#[test]
+fn a_filesystem_that_is_still_mounted_is_no_clean_stop() {
+    must_be_undone("mount disk data", "umount data", "is still in use");
+}
+
+#[test]
+fn an_address_that_is_still_there_is_no_clean_stop() {
+    let [add, del] = ["add", "del"].map(|verb| format!("ip address {verb} 10.9.8.7/32 dev lo"));
+    must_be_undone(&add, &del, "10.9.8.7");
+}
