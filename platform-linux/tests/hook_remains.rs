@@ -93,3 +93,18 @@ fn an_address_that_is_still_there_is_no_clean_stop() {
     let [add, del] = ["add", "del"].map(|verb| format!("ip address {verb} 10.9.8.7/32 dev lo"));
     must_be_undone(&add, &del, "10.9.8.7");
 }
+
+#[test]
+fn the_cache_of_a_network_filesystem_is_written_before_a_clean_stop() {
+    let Some(host) = Host::new("a network filesystem") else {
+        return;
+    };
+    // A forged mount table shows the local filesystem as NFS.
+    let share = "mount disk data; grep '/data ' /proc/self/mountinfo | sed 's/ - ext4 / - nfs4 /' >table; \
+                 mount --bind table /proc/$$/mountinfo";
+    let mut voter = host.voter(share, "echo the last write >data/file", "true");
+    assert_eq!(voter.wait("hook")["error"], json!(null));
+    voter.expect_unchallenged_end();
+    let found = host.shell("grep -q 'the last write' image.ext4").status();
+    assert!(found.unwrap().success(), "the write is still in the cache");
+}

@@ -25,6 +25,12 @@ const HARMLESS: [&str; 7] = ["full", "null", "ptmx", "random", "tty", "urandom",
 /// source.
 const NUMBERED: [&str; 2] = ["btrfs", "bcachefs"];
 
+/// Filesystems that several hosts mount at once. FUSE is left out, because any user can mount one
+/// that never answers.
+const SHARED: [&str; 10] = [
+    "9p", "ceph", "cifs", "gfs2", "lustre", "nfs", "nfs4", "ocfs2", "smb3", "virtiofs",
+];
+
 /// Capabilities to mount a filesystem, and to create a node for a block device.
 const TO_MOUNT: [CapabilitySet; 2] = [CapabilitySet::SYS_ADMIN, CapabilitySet::MKNOD];
 
@@ -187,6 +193,21 @@ impl Mounts {
 /// Devices that are mounted in the mount namespace of this process.
 pub(super) fn mounted_here() -> BTreeSet<Device> {
     mounted_in(Path::new("/proc/self"))
+}
+
+/// Mount points of the writable network and cluster filesystems of this process.
+pub(super) fn shares() -> BTreeSet<PathBuf> {
+    let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let share = |line: &str| {
+        let (mount, filesystem) = line.split_once(" - ")?;
+        let mut fields = filesystem.split(' ');
+        let counts = SHARED.contains(&fields.next()?) && fields.nth(1)?.starts_with("rw");
+        mount.split(' ').nth(4).filter(|_| counts).map(unescape)
+    };
+    String::from_utf8_lossy(&table)
+        .lines()
+        .filter_map(share)
+        .collect()
 }
 
 fn mounted_in(process: &Path) -> BTreeSet<Device> {

@@ -183,24 +183,29 @@ fn numbers(device: u64) -> Device {
 /// have it open. A flush that takes too long is ignored: this host writes to that disk, so it is
 /// not the disk of another leader.
 pub fn refresh_disks() {
-    flush_all(Instant::now() + REFRESH_TIME);
+    flush_all(free_disks(), flush, Instant::now() + REFRESH_TIME);
 }
 
-/// Makes the kernel write its cache of all disks. It also does so when the last process closes a
-/// disk. Describes a disk that takes too long.
+/// Makes the kernel write its cache of all disks and network filesystems. Describes one that takes
+/// too long.
 pub fn write_out_disks() -> Option<String> {
     let deadline = Instant::now() + WRITE_TIME;
     // Twice, because a loop device writes to another disk.
-    (0..2).find_map(|_| flush_all(deadline))
+    let late = (0..2).find_map(|_| flush_all(free_disks(), flush, deadline));
+    late.or_else(|| flush_all(namespace::shares(), flush_share, deadline))
 }
 
 /// Flushes all disks at once, so that a disk that hangs does not delay the others. Describes a disk
 /// that is not flushed at the deadline.
-fn flush_all(deadline: Instant) -> Option<String> {
-    let mut disks = Vec::from_iter(free_disks());
+fn flush_all(
+    disks: impl IntoIterator<Item = PathBuf>,
+    flush: fn(&Path),
+    deadline: Instant,
+) -> Option<String> {
+    let mut disks = Vec::from_iter(disks);
     let mut begun = BTreeSet::new();
     loop {
-        disks.retain(|disk| !is_flushed(disk, &mut begun));
+        disks.retain(|disk| !is_flushed(disk, flush, &mut begun));
         let late = disks.first()?;
         if Instant::now() >= deadline {
             return Some(format!(
@@ -214,7 +219,7 @@ fn flush_all(deadline: Instant) -> Option<String> {
 
 /// Starts a flush of this disk unless `begun` lists it, and returns whether that flush is over. The
 /// start is put off while an earlier flush runs, or while the system grants no thread.
-fn is_flushed(disk: &Path, begun: &mut BTreeSet<PathBuf>) -> bool {
+fn is_flushed(disk: &Path, flush: fn(&Path), begun: &mut BTreeSet<PathBuf>) -> bool {
     let mut flushes = FLUSHES.lock().expect("no holder panics");
     if flushes.get(disk).is_some_and(|flush| !flush.is_finished()) {
         return false;
@@ -260,6 +265,14 @@ fn flush(disk: &Path) {
     });
     // Fails for a drive without a medium.
     let _ = flushed;
+}
+
+/// Writes the cache of a network filesystem.
+fn flush_share(root: &Path) {
+    // A file server may forbid root to open the folder. Then all filesystems are written.
+    if open(root, OFlags::empty()).and_then(rustix::fs::syncfs).is_err() {
+        rustix::fs::sync();
+    }
 }
 
 // The kernel's format for interfaces and addresses: linux/netlink.h, linux/rtnetlink.h,
@@ -464,13 +477,13 @@ mod tests {
     fn a_disk_that_hangs_gets_no_second_flush_until_it_recovers() {
         let disk = Path::new("/dev/hangs");
         let (recover, hang) = mpsc::channel::<()>();
-        let flush = thread::spawn(move || assert!(hang.recv().is_err()));
-        FLUSHES.lock().unwrap().insert(disk.to_owned(), flush);
+        let hanging = thread::spawn(move || assert!(hang.recv().is_err()));
+        FLUSHES.lock().unwrap().insert(disk.to_owned(), hanging);
         let mut begun = BTreeSet::new();
-        assert!(!is_flushed(disk, &mut begun));
+        assert!(!is_flushed(disk, flush, &mut begun));
         assert!(begun.is_empty());
         drop(recover);
-        while !is_flushed(disk, &mut begun) {
+        while !is_flushed(disk, flush, &mut begun) {
             thread::yield_now();
         }
         assert!(begun.contains(disk));
