@@ -934,7 +934,7 @@ ostrakon_error ostrakon_unmount(struct ostrakon_mount *mount, uint64_t now_us);
 // As for `ostrakon_unmount`.
 ostrakon_error ostrakon_force(struct ostrakon_mount *mount);
 
-// Gives the memory of a mount back to the caller. Returns NOT_ENDED if the mount has not ended.
+// Wipes the memory of a mount, and gives it back. Returns NOT_ENDED if the mount has not ended.
 //
 // As for `ostrakon_unmount`.
 ostrakon_error ostrakon_release(struct ostrakon_mount *mount);

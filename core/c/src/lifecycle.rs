@@ -127,7 +127,7 @@ pub unsafe extern "C" fn ostrakon_force(mount: *mut ostrakon_mount) -> ostrakon_
     }
 }
 
-/// Gives the memory of a mount back to the caller. Returns NOT_ENDED if the mount has not ended.
+/// Wipes the memory of a mount, and gives it back. Returns NOT_ENDED if the mount has not ended.
 ///
 /// # Safety
 /// As for `ostrakon_unmount`.

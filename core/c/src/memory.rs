@@ -52,6 +52,8 @@ pub(crate) struct Inside {
     magic: u64,
     /// A call is under way.
     entered: u32,
+    /// Number of clients that the memory was sized for.
+    clients: u32,
     body: Body,
 }
 
@@ -204,6 +206,7 @@ pub(crate) unsafe fn start(
         (&raw mut (*body).message).write_bytes(0, 1);
         (&raw mut (*body).mount).write(Mount::new(now, config, seed, slots, service));
         (&raw mut (*inside).entered).write(0);
+        (&raw mut (*inside).clients).write(clients);
         (&raw mut (*inside).magic).write_volatile(magic(memory));
     }
     Ok(())
@@ -250,7 +253,7 @@ pub(crate) unsafe fn enter(
     outcome.flatten().err().unwrap_or(ostrakon_error::None)
 }
 
-/// Gives the memory of a mount that has ended back to the caller.
+/// Wipes the memory of a mount that has ended, and gives it back to the caller.
 ///
 /// # Safety
 /// As for [`enter`].
@@ -262,9 +265,15 @@ pub(crate) unsafe fn release(mount: *mut ostrakon_mount) -> ostrakon_error {
         })
     };
     if error == ostrakon_error::None {
-        // No destructor runs.
-        // SAFETY: `enter` found a mount here.
-        unsafe { mount.cast::<u64>().write_volatile(0) };
+        // Destructors would miss the volume's key, and the copies that moves leave behind. A mount
+        // owns nothing outside this memory. The magic is wiped first.
+        // SAFETY: `enter` found a mount here, and `start` has checked that it has these bytes.
+        unsafe {
+            let clients = (*mount.cast::<Inside>()).clients as usize;
+            for at in 0..OSTRAKON_MOUNT_BASE_BYTES + clients * OSTRAKON_MOUNT_CLIENT_BYTES {
+                mount.cast::<u8>().add(at).write_volatile(0);
+            }
+        }
     }
     error
 }

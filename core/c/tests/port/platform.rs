@@ -51,6 +51,20 @@ fn a_platform_without_one_of_its_functions_is_refused_before_any_is_called() {
 }
 
 #[test]
+fn released_memory_holds_nothing_of_its_mount() {
+    let (mut memory, mut board) = (Memory::new(), Board::new());
+    board.leaves = true;
+    let (_, mount) = memory.start(&voter());
+    let mut how = ostrakon_detail::None;
+    // SAFETY: the mount lives, and its memory is read only after the release.
+    unsafe {
+        assert_eq!(ostrakon_run(mount, &board.platform(), &mut how), E::None);
+        assert_eq!(ostrakon_release(mount), E::None);
+    }
+    assert_eq!(memory.0.iter().position(|&word| word != 0), None);
+}
+
+#[test]
 fn a_leader_that_leaves_has_ended_when_its_platform_has_stepped_down() {
     let (mut memory, mut board) = (Memory::new(), Board::new());
     (board.leaves, board.stepped_down_after) = (true, 5);
