@@ -17,7 +17,7 @@
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -58,6 +58,15 @@ struct Conn {
     stream: Option<TcpStream>,
     /// Input that core has not consumed.
     input: Vec<u8>,
+}
+
+impl Drop for Conn {
+    /// The reader thread has a copy of the socket, so only a shutdown ends the connection.
+    fn drop(&mut self) {
+        if let Some(stream) = &self.stream {
+            let _ = stream.shutdown(Shutdown::Both);
+        }
+    }
 }
 
 /// One controller.

@@ -2,7 +2,7 @@
 
 #![forbid(unsafe_code)]
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -59,9 +59,9 @@ fn free_port() -> u16 {
     listener.local_addr().unwrap().port()
 }
 
-#[test]
-fn the_second_controller_is_active_when_the_first_was_killed() {
-    let image = std::env::temp_dir().join(format!("ostrakon-example-{}", std::process::id()));
+/// Formats a new image, and returns its path.
+fn formatted(name: &str) -> String {
+    let image = std::env::temp_dir().join(format!("ostrakon-example-{name}-{}", std::process::id()));
     let image = image.to_str().unwrap();
     let _ = std::fs::remove_file(image);
     assert!(
@@ -71,6 +71,24 @@ fn the_second_controller_is_active_when_the_first_was_killed() {
             .unwrap()
             .success()
     );
+    image.to_owned()
+}
+
+#[test]
+fn a_peer_that_core_turns_away_sees_the_end_of_its_connection() {
+    let (image, port) = (formatted("closed"), free_port());
+    let controller = Controller::start(&image, port);
+    controller.expect("ACTIVE");
+    std::fs::remove_file(image).unwrap();
+    let mut peer = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
+    peer.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    peer.write_all(&[0xff; 64]).unwrap();
+    peer.read_to_end(&mut Vec::new()).unwrap();
+}
+
+#[test]
+fn the_second_controller_is_active_when_the_first_was_killed() {
+    let image = &formatted("killed");
     let first = Controller::start(image, free_port());
     first.expect("ACTIVE");
     let second = Controller::start(image, free_port());
