@@ -1,4 +1,4 @@
-//! Hooks must leave nothing behind, whatever their exit code says.
+//! Hooks and programs must leave nothing behind, whatever their exit code says.
 
 mod common;
 
@@ -45,17 +45,22 @@ impl Host {
         shell
     }
 
-    /// Starts a voter, whose process first runs the script `before`.
-    fn voter(&self, before: &str, elected: &str, deposed: &str) -> Mount {
-        let voter = self.bench.command(&["mount", "IMAGE", "--json"]);
+    /// The command of a voter, whose process first runs the script `before`.
+    fn command(&self, before: &str, verb: &str) -> Command {
+        let voter = self.bench.command(&[verb, "IMAGE", "--json"]);
         let mut shell = self.shell(&format!("{before}\nexec \"$@\""));
         shell
             .envs(voter.get_envs().filter_map(|(name, value)| Some((name, value?))))
             .arg(voter.get_program())
             .args(voter.get_args())
-            .args(["--server-addr", &free_addr(), "--fence", "agent:false"])
-            .args(["--on-elected", elected, "--on-deposed", deposed]);
-        Mount::start(shell)
+            .args(["--server-addr", &free_addr(), "--fence", "agent:false"]);
+        shell
+    }
+
+    fn voter(&self, before: &str, elected: &str, deposed: &str) -> Mount {
+        let mut voter = self.command(before, "mount");
+        voter.args(["--on-elected", elected, "--on-deposed", deposed]);
+        Mount::start(voter)
     }
 }
 
@@ -107,4 +112,27 @@ fn the_cache_of_a_network_filesystem_is_written_before_a_clean_stop() {
     voter.expect_unchallenged_end();
     let found = host.shell("grep -q 'the last write' image.ext4").status();
     assert!(found.unwrap().success(), "the write is still in the cache");
+}
+
+/// Mounts FUSE without a server. Its root is a pipe, so that opening and flushing need no answer.
+/// The file `table` shows it as NFS.
+const DEAD_SHARE: &str = "touch share; exec 3<>/dev/fuse; echo \"1 1 0:1 / $PWD/share rw - nfs4 x rw\" >table; \
+                          mount -i -t fuse -o fd=3,rootmode=10000,user_id=0,group_id=0 x share";
+
+#[test]
+fn a_file_server_that_does_not_answer_is_no_clean_stop() {
+    let forge = |pid| format!("mount --bind table /proc/{pid}/mountinfo");
+    let mut found = Vec::new();
+    for (by_host, by_program) in [(forge("$$"), String::new()), (String::new(), forge("1"))] {
+        let Some(host) = Host::new("a dead file server") else {
+            return;
+        };
+        if std::fs::File::open("/dev/fuse").is_err() {
+            return skipped::note("a dead file server", "no FUSE");
+        }
+        let mut run = host.command(&format!("{DEAD_SHARE}; {by_host}"), "run");
+        run.args(["--on-exit", "leave", "--", "sh", "-c", &by_program]);
+        found.push(Mount::start_run(run).end().code());
+    }
+    assert_eq!(found, [Some(5); 2]);
 }

@@ -116,6 +116,8 @@ pub(super) struct Mounts {
     seen: BTreeSet<Device>,
     /// How many of them [`look`](Self::look) has returned.
     told: usize,
+    /// Network filesystems that were mounted before the program started.
+    pub(super) shares_before: BTreeSet<PathBuf>,
 }
 
 /// One line of the mount table.
@@ -134,6 +136,7 @@ impl Mounts {
             before: BTreeSet::new(),
             seen: BTreeSet::new(),
             told: 0,
+            shares_before: shares(),
         };
         mounts.before = mounts.all()?.into_iter().map(|mounted| mounted.device).collect();
         Ok(mounts)

@@ -195,6 +195,17 @@ pub fn write_out_disks() -> Option<String> {
     late.or_else(|| flush_all(namespace::shares(), flush_share, deadline))
 }
 
+/// Flushes the network filesystems that were mounted since `before`. Returns whether that ended in
+/// time.
+pub(super) fn write_out_new_shares(before: &BTreeSet<PathBuf>) -> bool {
+    flush_all(
+        &namespace::shares() - before,
+        flush_share,
+        Instant::now() + WRITE_TIME,
+    )
+    .is_none()
+}
+
 /// Flushes all disks at once, so that a disk that hangs does not delay the others. Describes a disk
 /// that is not flushed at the deadline.
 fn flush_all(
@@ -267,12 +278,15 @@ fn flush(disk: &Path) {
     let _ = flushed;
 }
 
-/// Writes the cache of a network filesystem.
+/// Writes the cache of a network filesystem, and waits for an answer of its server.
 fn flush_share(root: &Path) {
     // A file server may forbid root to open the folder. Then all filesystems are written.
     if open(root, OFlags::empty()).and_then(rustix::fs::syncfs).is_err() {
         rustix::fs::sync();
     }
+    // No flush waits for the direct write of a killed process. This request is sent after it, and
+    // hangs as long as the kernel tries to reach the server.
+    let _ = rustix::fs::statfs(root);
 }
 
 // The kernel's format for interfaces and addresses: linux/netlink.h, linux/rtnetlink.h,

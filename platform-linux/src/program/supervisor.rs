@@ -27,6 +27,7 @@ use rustix::thread::ClockId;
 use signal_hook::consts;
 
 use super::namespace::{self, Mounts};
+use super::remains;
 use super::wire::{Ending, Lines, Order, Report, Right};
 use crate::{clock, kernel, runtime};
 
@@ -67,7 +68,8 @@ struct Supervisor {
     signals: UnixStream,
     /// `None` if the program has no namespaces, or may not mount block devices.
     mounts: Option<Mounts>,
-    /// Whether the program may have mounted a device that `mounts` does not know.
+    /// Whether the program may have mounted a device that `mounts` does not know, or a network
+    /// filesystem that does not answer.
     unseen: bool,
     right: Right,
     /// The program's first process, which leads its process group. `None` once it was collected.
@@ -218,7 +220,12 @@ impl Supervisor {
                 Err(errno) => return Err(errno.into()),
             }
         }
-        self.report_mounts()
+        self.report_mounts()?;
+        // Only this process sees the network filesystems that the program has mounted.
+        if let Some(mounts) = &self.mounts {
+            self.unseen |= !remains::write_out_new_shares(&mounts.shares_before);
+        }
+        Ok(())
     }
 
     /// Reports what the program has mounted so far, if there is something new.
