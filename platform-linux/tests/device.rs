@@ -108,3 +108,32 @@ fn a_voter_on_a_read_only_device_or_a_taken_port_is_refused_at_its_start() {
     let (_, error) = bench.expect(1, &foreign);
     assert!(error.contains("no such address"), "{error}");
 }
+
+#[test]
+fn a_voter_is_refused_on_a_layer_that_may_hide_the_writes_of_other_hosts() {
+    for (file, text, refused) in [
+        ("md/level", "raid0", false),
+        ("dm/name", "san-votes", false),
+        ("md/level", "raid1", true),
+        ("bcache/cache_mode", "[writethrough]", true),
+        ("dm/name", "san-votes_rimage_0", true),
+        ("dm/name", "san-pool_tdata", true),
+        ("loop/backing_file", "/etc/passwd", false),
+        (
+            "loop/backing_file",
+            "/dev/loop0",
+            fs::exists("/dev/loop0").unwrap(),
+        ),
+    ] {
+        let bench = Bench::formatted("1");
+        let top = bench.image().with_file_name("dm-0");
+        let path = top.join("slaves/layer").join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+        let mut host = bench.voter(&["--pretend-sysfs", top.to_str().unwrap()]);
+        match refused {
+            true => assert_eq!(host.end().code(), Some(3), "{text}"),
+            false => drop(host.wait("serving")),
+        }
+    }
+}

@@ -52,6 +52,12 @@ pub(super) fn check(path: &Path, stack: &Stack, plan: &Plan) -> Result<Vec<Notic
              out --server-addr for a plain client"
         )));
     }
+    if let Some(layer) = &stack.private_layer {
+        return Err(Exit::Refused.because(format_args!(
+            "{path} uses {layer}, which belongs to a RAID, cache, thin pool or loop device of this host. Hosts could \
+             then see different data, and two could lead. Use the shared disk itself"
+        )));
+    }
     let limit = plan.config.write_time_max;
     let slow = stack.slower_than(limit);
     // A write that hangs outlives the lease. A reset of its host ends it. An agent does not count,

@@ -5,6 +5,7 @@
 //! multipath try for minutes, or for ever.
 
 use std::fs;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -18,6 +19,9 @@ const SECOND: Duration = Duration::from_secs(1);
 /// How often the kernel repeats a SCSI or NVMe command, if it does not tell.
 const RETRIES: u64 = 5;
 
+/// Names that LVM reserves for the parts of RAIDs, mirrors, thin pools, VDO pools and caches.
+const LVM_PARTS: [&str; 6] = ["_rimage", "_mimage", "_tdata", "_vdata", "_corig", "_wcorig"];
+
 /// A block device, and the disks that it consists of.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Stack {
@@ -25,6 +29,8 @@ pub struct Stack {
     pub read_only: bool,
     /// The disks that writes go to.
     pub disks: Vec<Disk>,
+    /// The name of a layer that may hide the writes of other hosts, against assumption A1.
+    pub private_layer: Option<String>,
 }
 
 /// A disk, and everything that a write to it may wait for.
@@ -71,12 +77,12 @@ impl Stack {
     }
 
     fn read_with(folder: &Path, table: TableOf<'_>) -> Self {
-        let mut disks = Vec::new();
-        descend(folder, &[], table, DEPTH_MAX, &mut disks);
-        Self {
+        let mut stack = Self {
             read_only: number(&folder.join("ro")) == Some(1),
-            disks,
-        }
+            ..Self::default()
+        };
+        descend(folder, &[], table, DEPTH_MAX, &mut stack);
+        stack
     }
 
     /// The disk with the longest possible write, if that is longer than `limit`.
@@ -131,14 +137,17 @@ impl Wait {
     }
 }
 
-/// Adds the disks below a device to `disks`, each with the waits of the layers above it.
-fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, disks: &mut Vec<Disk>) {
+/// Adds the disks below a device to `stack`, each with the waits of the layers above it.
+fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stack: &mut Stack) {
     let folder = fs::canonicalize(folder).unwrap_or_else(|_| folder.to_owned());
     // A partition uses the queue of its disk.
     let folder = match (folder.join("partition").exists(), folder.parent()) {
         (true, Some(disk)) => disk,
         _ => &folder,
     };
+    if is_private(folder) {
+        stack.private_layer = Some(name(folder));
+    }
     let mut waits = above.to_vec();
     waits.extend(multipath(folder, table));
     let mut below = nvme_paths(folder);
@@ -158,7 +167,7 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, disk
                 .chain(scsi(&known))
                 .chain(nvme(&known)),
         );
-        disks.push(Disk {
+        stack.disks.push(Disk {
             name: name(folder),
             volatile_cache: text(&folder.join("queue/write_cache"))
                 .is_some_and(|cache| cache == "write back"),
@@ -167,15 +176,26 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, disk
         });
         return;
     }
-    let first = disks.len();
+    let first = stack.disks.len();
     for disk in &below {
-        descend(disk, &waits, table, depth - 1, disks);
+        descend(disk, &waits, table, depth - 1, stack);
     }
     if are_paths {
-        for disk in &mut disks[first..] {
+        for disk in &mut stack.disks[first..] {
             disk.paths *= below.len() as u64;
         }
     }
+}
+
+/// Whether each host has its own state for this layer: a cache, a map of blocks, or a list of the
+/// mirrors that work.
+fn is_private(folder: &Path) -> bool {
+    let has = |file, test: fn(&str) -> bool| text(&folder.join(file)).is_some_and(|text| test(&text));
+    let is_disk = |path: &str| fs::metadata(path).is_ok_and(|found| found.file_type().is_block_device());
+    has("md/level", |level| !["raid0", "linear"].contains(&level))
+        || has("dm/name", |name| LVM_PARTS.iter().any(|part| name.contains(part)))
+        || has("loop/backing_file", is_disk)
+        || folder.join("bcache/cache_mode").exists()
 }
 
 /// The paths of a disk with NVMe's own multipath. Only they have time-outs. The path to `nvme0n1`
