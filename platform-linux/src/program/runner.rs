@@ -1,7 +1,7 @@
 //! The mount's side of a program: starts a supervisor when the mount leads, and gives it the
 //! orders. The supervisor starts and ends the program.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -373,6 +373,7 @@ impl Runner {
             ballot,
             lock: Arc::clone(&self.lock),
             namespaces: self.options.namespaces,
+            disk_errors: self.options.block_devices.then(remains::disk_errors),
             tell: Arc::clone(&self.tell),
         };
         std::thread::Builder::new()
@@ -418,6 +419,8 @@ struct Attended {
     ballot: Ballot,
     lock: Arc<MountLock>,
     namespaces: bool,
+    /// The error counters before the program's start. `None` if it has no block devices.
+    disk_errors: Option<BTreeMap<PathBuf, String>>,
     tell: Tell,
 }
 
@@ -521,9 +524,10 @@ impl Attended {
         if let Some(written) = remains::write_out_disks() {
             return left(written);
         }
-        if failed {
-            // The program may have ended because a write failed. The disk may still carry out that
-            // write.
+        let errors = self.disk_errors.as_ref();
+        if failed || errors.is_some_and(|before| *before != remains::disk_errors()) {
+            // A write may have failed, even if a signal ended the program before it could tell. The
+            // disk may still carry out that write.
             std::thread::sleep(clock::std_duration(self.write_time_max));
         }
         Ok(match code {
