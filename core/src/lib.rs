@@ -43,6 +43,9 @@ pub mod election;
 pub mod session;
 #[doc(hidden)]
 pub mod superblock;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod testing;
 
 pub use format::ids::{Ballot, BlockNo, Rid, VolumeId, VolumeKey};
 pub use format::{FenceParam, Geometry, NewVolume, SuperBlock};

@@ -9,12 +9,14 @@ use std::vec::Vec;
 
 use super::{Link, Parting};
 use crate::bounds::{LOST_TIME, LOST_WAIT_MAX, LOST_WAIT_MIN, LOST_WAIT_PART, MESSAGE_BYTES_MAX};
-use crate::format::ids::{Ballot, Mark, Term};
+use crate::format::ids::{Ballot, Mark, Term, VolumeKey};
 use crate::platform::disk::DiskError;
 use crate::platform::event::{Event, Fault, Unmounted};
 use crate::platform::net::{ConnId, NetRequest};
 use crate::platform::time::Duration;
-use crate::session::testing::world::{World, addr, identity};
+use crate::testing::insider::identity;
+use crate::testing::sessions::{ADD, World};
+use crate::testing::{Io, KEY, Trouble, addr};
 
 const fn ballot(term: u64) -> Ballot {
     let Some(rid) = crate::format::ids::Rid::new(1) else {
@@ -289,18 +291,18 @@ fn a_welcome_from_a_server_that_was_succeeded_is_not_believed() {
     world.settle();
     assert!(!world.is_connected(plain));
     let connected = |event: &Event| matches!(event, Event::Connected { .. });
-    assert!(!world.nodes[plain].events.iter().any(connected));
+    assert!(!world.hosts[plain].events.iter().any(connected));
 }
 
 #[test]
 fn a_newer_ballot_is_believed_from_the_super_block_alone() {
     let mut world = World::with_voters(1, 1);
-    let named = world.super_block();
+    let named = world.disk.super_block();
     // Whoever answers at the server's address knows the key, and says that it was elected a thousand terms later.
     world.kill_server(0);
     world.serve(0, 1_000);
     world.settle();
-    world.change_super(|state| {
+    world.disk.change_super(|state| {
         (state.server, state.silent_up_to) = (named.server, named.silent_up_to);
         state.server_addr = named.server_addr;
     });
@@ -325,12 +327,12 @@ fn a_newer_ballot_is_believed_from_the_super_block_alone() {
 fn an_old_server_at_the_address_of_a_new_one_is_not_believed() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
-    world.change_super(|state| {
+    world.disk.change_super(|state| {
         state.silent_up_to = Mark::below(ballot(5));
         state.server = Some(ballot(5));
     });
     world.pass(Duration::from_secs(2));
-    assert_eq!(world.nodes[plain].events, []);
+    assert_eq!(world.hosts[plain].events, []);
     assert!(matches!(
         world.nodes[plain].client.link(),
         Link::Seeking {
@@ -402,7 +404,7 @@ fn a_super_block_that_cannot_be_read_is_told_once() {
     }
     let plain = world.plain();
     world.pass(Duration::from_secs(5));
-    let faults = world.nodes[plain]
+    let faults = world.hosts[plain]
         .events
         .iter()
         .filter(|event| matches!(event, Event::Fault(Fault::Super(_))));
@@ -414,12 +416,12 @@ fn a_super_block_that_cannot_be_read_again_is_news_again() {
     let mut world = World::new(1);
     let plain = world.plain();
     for _ in 0..2 {
-        world.disk.bad_reads = Some(DiskError::Failed);
+        world.fault = Trouble::Fails(DiskError::Failed).on(Io::is_read);
         world.pass(Duration::from_secs(5));
-        world.disk.bad_reads = None;
+        world.fault = None;
         world.pass(Duration::from_secs(5));
     }
-    let news = &world.nodes[plain].events;
+    let news = &world.hosts[plain].events;
     assert!(matches!(
         news[..],
         [Event::Fault(Fault::Super(_)), Event::Fault(Fault::Super(_))]
@@ -432,7 +434,7 @@ fn the_farewell_is_not_said_before_everything_else_is_answered() {
     let plain = world.plain();
     world.settle();
     for _ in 0..2 {
-        world.submit(plain, crate::session::testing::world::ADD, &[1]);
+        world.submit(plain, ADD, &[1]);
     }
     world.unmount(plain);
     let now = world.now;
@@ -444,17 +446,16 @@ fn the_farewell_is_not_said_before_everything_else_is_answered() {
 }
 
 /// A client that has connected to a server whose part the test plays.
-fn greeted_by(world: &mut World, offer: crate::format::hello::Offer, key: u8) -> usize {
+fn greeted_by(world: &mut World, offer: crate::format::hello::Offer, key: VolumeKey) -> usize {
     let plain = world.informed();
     answered_by(world, plain, offer, key);
     plain
 }
 
 /// A client connects to a server that offers this and has this key.
-fn answered_by(world: &mut World, plain: usize, offer: crate::format::hello::Offer, key: u8) {
+fn answered_by(world: &mut World, plain: usize, offer: crate::format::hello::Offer, key: VolumeKey) {
     use crate::session::handshake::{Arrived, Entropy, Responder, Secret};
-    let state = world.super_block();
-    let key = crate::format::ids::VolumeKey([key; 32]);
+    let state = world.disk.super_block();
     let secret = Secret {
         key: &key,
         ..Secret::from(&state)
@@ -485,7 +486,7 @@ fn answered_by(world: &mut World, plain: usize, offer: crate::format::hello::Off
         }
     }
     let news: Vec<_> = core::iter::from_fn(|| client.poll_event()).collect();
-    world.nodes[plain].events.extend(news);
+    world.hosts[plain].events.extend(news);
 }
 
 #[test]
@@ -496,10 +497,12 @@ fn a_server_of_another_release_is_told_of_and_no_reason_to_elect_another() {
         newest: 9,
         ..crate::format::hello::Offer::OURS
     };
-    world.change_super(|state| state.server_fingerprint = identity(7).fingerprint());
-    let plain = greeted_by(&mut world, newer, 0);
+    world
+        .disk
+        .change_super(|state| state.server_fingerprint = identity(7).fingerprint());
+    let plain = greeted_by(&mut world, newer, KEY);
     let told = Event::Fault(Fault::ServerSpeaks(newer));
-    assert_eq!(world.nodes[plain].events, [told]);
+    assert_eq!(world.hosts[plain].events, [told]);
     for again in 0..3 {
         assert!(matches!(
             world.nodes[plain].client.link(),
@@ -513,9 +516,9 @@ fn a_server_of_another_release_is_told_of_and_no_reason_to_elect_another() {
         assert_eq!(client.poll_net(), Some(NetRequest::Close(ConnId::CLIENT)));
         world.now = client.next_deadline().unwrap();
         world.inform(plain);
-        answered_by(&mut world, plain, newer, 0);
+        answered_by(&mut world, plain, newer, KEY);
         assert_eq!(
-            world.nodes[plain].events.len(),
+            world.hosts[plain].events.len(),
             1,
             "told once, and not {again} times more"
         );
@@ -525,12 +528,13 @@ fn a_server_of_another_release_is_told_of_and_no_reason_to_elect_another() {
 #[test]
 fn whoever_answers_and_is_not_the_server_is_believed_nothing() {
     // Without the volume's key, and with it.
-    for key in [0x77, 0] {
+    for key in [VolumeKey([0x77; 32]), KEY] {
         let mut world = World::with_voters(1, 1);
         let plain = greeted_by(&mut world, crate::format::hello::Offer::OURS, key);
         assert!(
             world.told(plain, &Event::Fault(Fault::Unproven(addr(0)))),
-            "{key}"
+            "right key: {}",
+            key == KEY
         );
         // A voter whose connections end like this joins the election.
         let link = world.nodes[plain].client.link();

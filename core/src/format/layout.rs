@@ -93,12 +93,14 @@ mod tests {
 
     use super::*;
     use crate::bounds::BLOCK_BYTES;
-    use crate::format::ids::VolumeId;
+    use crate::format::ids::{VolumeId, VolumeKey};
     use crate::format::{BlockError, Geometry, RegionBlock, TableBlock};
     use crate::platform::checksum::portable;
 
     fn volume() -> NewVolume {
-        NewVolume::sample(VolumeId([9; 16]), 1, Geometry::plan(256, 70).unwrap())
+        let geometry = Geometry::plan(256, 70).unwrap();
+        let state = SuperBlock::of_new_volume(VolumeId([9; 16]), VolumeKey([1; 32]), 1, geometry);
+        NewVolume { state }
     }
 
     #[test]

@@ -11,8 +11,6 @@
 pub mod handshake;
 pub mod ping_times;
 mod requests;
-#[cfg(test)]
-pub(crate) mod testing;
 mod window;
 
 pub(crate) use requests::Requests;

@@ -18,8 +18,9 @@ use crate::platform::event::{Event, Fault, Unmounted};
 use crate::platform::net::{ConnId, NetRequest};
 use crate::platform::time::{Duration, Instant};
 use crate::session::handshake::Entropy;
-use crate::session::testing::world::{ADD, World, addr, rid};
 use crate::superblock::SuperView;
+use crate::testing::sessions::{ADD, World};
+use crate::testing::{addr, rid};
 
 /// A voter that has read the super block, and its own server, which the test plays: between the two nothing is encrypted.
 struct Pair {
@@ -289,7 +290,7 @@ fn nobody_is_told_that_it_is_a_plain_client_who_wants_to_be_nothing_else_or_to_l
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
-    assert_eq!(world.nodes[plain].events, [connected(Some(addr(0)))]);
+    assert_eq!(world.hosts[plain].events, [connected(Some(addr(0)))]);
 }
 
 #[test]

@@ -15,7 +15,8 @@ use crate::platform::disk::DiskError;
 use crate::platform::event::{Event, Fault};
 use crate::platform::net::{ConnId, NetRequest};
 use crate::platform::time::{Duration, Instant};
-use crate::session::testing::world::{World, addr, rid};
+use crate::testing::sessions::World;
+use crate::testing::{Io, Trouble, addr, rid};
 
 /// So many voters, and a client that has greeted the first, which has not the right to answer it; the disk is there to be read.
 fn waiting(voters: usize) -> (World, usize) {
@@ -54,11 +55,11 @@ fn whoever_waits_in_a_crowd_keeps_its_place_and_looks_around() {
 fn whoever_waits_at_a_server_and_looks_around_in_vain_says_nothing_of_it() {
     let (mut world, plain) = waiting(1);
     let reads = world.disk.reads;
-    world.disk.bad_reads = Some(DiskError::Failed);
+    world.fault = Trouble::Fails(DiskError::Failed).on(Io::is_read);
     world.pass(WELCOME_TIMEOUT.times(2));
     assert!(world.disk.reads > reads);
-    assert_eq!(world.nodes[plain].events, []);
-    world.disk.bad_reads = None;
+    assert_eq!(world.hosts[plain].events, []);
+    world.fault = None;
     world.nodes[0].may_act = true;
     world.settle();
     assert!(world.is_connected(plain));
@@ -76,7 +77,7 @@ fn whoever_waits_at_a_server_reads_once_at_a_time_and_not_while_it_is_fed() {
     world.disk.hung = true;
     world.pass(WELCOME_TIMEOUT.times(3));
     assert_eq!(
-        world.disk.outstanding(plain),
+        world.hosts[plain].ios.len(),
         SUPER_COPIES.len(),
         "both copies, once"
     );
@@ -283,7 +284,7 @@ fn whoever_is_connected_to_a_server_that_it_does_not_hear_finds_the_next_one_bef
     let mut world = World::with_voters(1, 2);
     let plain = world.plain();
     world.settle();
-    world.nodes[0].asleep = true;
+    world.hosts[0].frozen = true;
     world.serve(1, 2);
     world.pass(Duration::from_secs(2));
     let connected_to = world.nodes[plain].client.connected_to();

@@ -1,22 +1,20 @@
 //! What voters and leaders make of what stands in the region, and what they put there.
 
-use super::device::{ballot, geometry, in_region};
+use super::device::ballot;
 use super::*;
 use crate::bounds::{BELL_INTERVAL, COLLECT_AGE_MAX, SCRUB_INTERVAL};
 use crate::election::cycle::Step;
 use crate::election::voter::EVENTS_MAX;
 use crate::format::ids::{Term, WriteNr};
-use crate::format::{QuorumHead, RegionBlock, VoteKind};
+use crate::format::{QuorumHead, VoteKind};
 use crate::platform::event::Fault;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_leader_stops_for_a_higher_ballot_when_its_owner_says_that_it_is_sealed() {
-    let mut world = World::new(1);
+    let mut world = World::voters(1, 0);
     world.add(|voter| voter.lease = Some(SECOND.times(3)));
     let leader = world.expect_leader(SECOND.times(3));
-    let own = world.voters[leader].served.expect("it serves");
+    let own = world.nodes[leader].served.expect("it serves");
     let (theirs, rest) = (ballot(own.term.0 + 1, 40), ballot(own.term.0 + 2, 40));
     // Whoever has it in its log is not its owner, and an owner that is at another ballot by now says nothing of this one.
     for claims in [None, Some(rest)] {
@@ -34,12 +32,12 @@ fn a_leader_stops_for_a_higher_ballot_when_its_owner_says_that_it_is_sealed() {
         |head| (head.own, head.won, head.sealed, head.write_nr) = (Some(theirs), true, true, WriteNr(2)),
         &[theirs],
     );
-    assert!(world.run_until(SECOND.times(2), |world| world.leaders().is_empty()));
+    world.expect(SECOND.times(2), |world| world.leaders().is_empty());
     let superseded = Event::Superseded {
         ballot: own,
         by: theirs,
     };
-    assert!(world.saw(leader, |event| *event == superseded));
+    assert!(world.told(leader, &superseded));
 }
 
 #[test]
@@ -47,7 +45,7 @@ fn a_leader_does_not_yield_to_a_ballot_that_is_lower_however_many_vote_for_it() 
     let mut world = World::voters(1, 1);
     world.write_as(9, rid(50), |head| head.term = Term(7), &[]);
     let leader = world.expect_leader(SECOND.times(3));
-    let own = world.voters[leader].served.expect("it serves");
+    let own = world.nodes[leader].served.expect("it serves");
     let lower = ballot(own.term.0 - 1, 40);
     let now = world.now;
     // It looks at the region as long as somebody rings.
@@ -69,8 +67,8 @@ fn a_leader_does_not_yield_to_a_ballot_that_is_lower_however_many_vote_for_it() 
             ring: nr,
             term: lower.term,
         };
-        bell.encode(at, VOLUME, portable, world.block(at));
-        world.run(Duration::from_millis(100));
+        bell.encode(at, VOLUME, portable, world.disk.block(at));
+        world.pass(Duration::from_millis(100));
     }
     assert!(world.now.since(now) > BELL_INTERVAL.times(2));
     assert_eq!(world.leaders(), [leader]);
@@ -80,7 +78,7 @@ fn a_leader_does_not_yield_to_a_ballot_that_is_lower_however_many_vote_for_it() 
 fn votes_of(world: &World, writer: Rid, term: Term) -> Vec<Rid> {
     let of_block = |index| {
         let at = in_region(index);
-        let bytes = &world.blocks[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES];
+        let bytes = world.disk.view(at);
         match RegionBlock::decode(bytes, at, VOLUME, portable) {
             Ok(RegionBlock::Written(head, _)) if head.writer == writer && head.term == term => {
                 head.vote_for.filter(|_| head.kind == VoteKind::Vote)
@@ -94,7 +92,7 @@ fn votes_of(world: &World, writer: Rid, term: Term) -> Vec<Rid> {
 #[test]
 fn hole_01_a_voter_votes_once_a_term_whoever_stands_later() {
     let mut world = World::voters(2, 1);
-    world.run(SECOND);
+    world.pass(SECOND);
     let term = Term(9);
     let [first, later] = [40, 50].map(|rid| Rid::new(rid).unwrap());
     for nr in 1..60 {
@@ -105,7 +103,7 @@ fn hole_01_a_voter_votes_once_a_term_whoever_stands_later() {
             };
             world.write_as(index, rid, stands, &[]);
         }
-        world.run(Duration::from_millis(50));
+        world.pass(Duration::from_millis(50));
     }
     let votes = votes_of(&world, rid(0), term);
     assert!(votes.contains(&first));
@@ -116,12 +114,12 @@ fn hole_01_a_voter_votes_once_a_term_whoever_stands_later() {
 fn a_leader_makes_its_seal_whole_every_ten_minutes_and_is_quiet_in_between() {
     let mut world = World::voters(1, 1);
     let leader = world.expect_leader(SECOND);
-    let own = world.voters[leader].served.expect("it serves");
-    world.run(SECOND.times(5));
+    let own = world.nodes[leader].served.expect("it serves");
+    world.pass(SECOND.times(5));
     let carriers = |world: &World| {
         let carries = |&index: &u64| {
             let at = in_region(index);
-            let bytes = &world.blocks[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES];
+            let bytes = world.disk.view(at);
             match RegionBlock::decode(bytes, at, VOLUME, portable) {
                 Ok(RegionBlock::Written(_, mut log)) => log.any(|entry| entry.ballot == own),
                 _ => false,
@@ -132,37 +130,37 @@ fn a_leader_makes_its_seal_whole_every_ten_minutes_and_is_quiet_in_between() {
     assert!(carriers(&world) >= SEAL_BLOCKS);
     for index in 0..56 {
         let at = in_region(index);
-        encode_empty(at, VOLUME, portable, world.block(at));
+        encode_empty(at, VOLUME, portable, world.disk.block(at));
     }
-    let writes = world.voters[leader].writes;
-    world.run(SCRUB_INTERVAL - SECOND.times(20));
-    assert_eq!(world.voters[leader].writes, writes, "quiet");
+    let writes = world.hosts[leader].writes;
+    world.pass(SCRUB_INTERVAL - SECOND.times(20));
+    assert_eq!(world.hosts[leader].writes, writes, "quiet");
     // A block a look, so that nobody else has to wait for the disk.
-    world.run(SECOND.times(20) + BELL_INTERVAL.times(SEAL_BLOCKS as u64));
+    world.pass(SECOND.times(20) + BELL_INTERVAL.times(SEAL_BLOCKS as u64));
     assert!(carriers(&world) >= SEAL_BLOCKS, "{} carry it", carriers(&world));
-    let writes = world.voters[leader].writes;
-    world.run(SECOND.times(60));
-    assert_eq!(world.voters[leader].writes, writes, "quiet again");
+    let writes = world.hosts[leader].writes;
+    world.pass(SECOND.times(60));
+    assert_eq!(world.hosts[leader].writes, writes, "quiet again");
 }
 
 #[test]
 fn a_leader_that_rests_looks_at_once_when_it_begins_to_serve() {
     let mut world = World::voters(1, 1);
     let leader = world.expect_leader(SECOND);
-    let quiet = world.voters[leader].facts;
+    let quiet = world.nodes[leader].facts;
     let starts = LeaderFacts {
         serving: false,
         ..quiet
     };
     for (facts, looks) in [(quiet, false), (starts, true)] {
-        world.voters[leader].election.set_facts(world.now, quiet);
+        world.nodes[leader].election.set_facts(world.now, quiet);
         let rests = |world: &World| {
-            let due = world.voters[leader].election.next_deadline();
+            let due = world.nodes[leader].election.next_deadline();
             due.is_some_and(|due| due > world.now)
         };
-        assert!(world.run_until(SECOND.times(9), rests), "{:#?}", world.stages());
+        world.expect(SECOND.times(9), rests);
         let now = world.now;
-        let election = &mut world.voters[leader].election;
+        let election = &mut world.nodes[leader].election;
         election.set_facts(now, facts);
         assert_eq!(election.next_deadline() == Some(now), looks, "{facts:?}");
     }
@@ -171,7 +169,7 @@ fn a_leader_that_rests_looks_at_once_when_it_begins_to_serve() {
 #[test]
 fn of_more_news_than_there_is_room_for_the_newest_are_kept() {
     let mut world = World::voters(1, 1);
-    let election = &mut world.voters[0].election;
+    let election = &mut world.nodes[0].election;
     for block in 0..EVENTS_MAX as u64 + 5 {
         election
             .voter
@@ -190,18 +188,13 @@ fn a_voter_that_froze_between_its_collect_and_its_write_reads_again() {
         (COLLECT_AGE_MAX - Duration::from_secs(1), true),
         (COLLECT_AGE_MAX, false),
     ] {
-        let mut world = World::new(2);
-        world.add(|_| {});
-        world.voters[0].election.set_admitted(true);
-        let collects = |world: &World| world.voters[0].election.step == Step::Collect;
-        assert!(world.run_until(Duration::from_secs(1), collects));
-        let (_, request, _) = world.voters[0].pending.pop().expect("it reads the region");
-        let DiskRequest::Read { id, first, count, .. } = request else {
-            panic!("{request:?}");
-        };
-        let bytes = &world.blocks[first.0 as usize * BLOCK_BYTES..][..count as usize * BLOCK_BYTES];
-        let Voter { election, reader, .. } = &mut world.voters[0];
-        election.handle_disk(world.now, reader, id, DiskOutcome::Read(bytes));
+        let mut world = World::voters(2, 1);
+        world.nodes[0].election.set_admitted(true);
+        let collects = |world: &World| world.nodes[0].election.step == Step::Collect;
+        world.expect(Duration::from_secs(1), collects);
+        assert!(world.hosts[0].ios[0].reads(in_region(0)));
+        world.complete(0, 0);
+        let Voter { election, reader, .. } = &mut world.nodes[0];
         assert!(matches!(election.step, Step::WriteDue(_)));
         let later = world.now + frozen;
         election.poll(later);

@@ -1,19 +1,19 @@
+//! Elections and fail-overs from beginning to end.
+
 use super::*;
 use crate::bounds::{DEAD_AFTER_MIN, UNREACHABLE_FORGOTTEN};
 use crate::election::stages::Stage;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_single_voter_elects_itself_and_then_only_looks_at_the_doorbell() {
     let mut world = World::voters(1, 1);
     let leader = world.expect_leader(SECOND);
-    world.run(SECOND);
-    let writes = world.voters[leader].writes;
+    world.pass(SECOND);
+    let writes = world.hosts[leader].writes;
     assert!(writes > SEAL_BLOCKS as u64);
-    world.run(SECOND.times(20));
+    world.pass(SECOND.times(20));
     assert_eq!(
-        world.voters[leader].writes, writes,
+        world.hosts[leader].writes, writes,
         "a quiet leader writes nothing"
     );
 }
@@ -21,32 +21,28 @@ fn a_single_voter_elects_itself_and_then_only_looks_at_the_doorbell() {
 #[test]
 fn three_voters_elect_one_and_the_others_go_quiet() {
     let mut world = World::voters(2, 3);
-    let leader = world.expect_leader(SECOND.times(3));
-    world.connect_all(leader);
-    world.run(SECOND);
+    let leader = world.establish_leader();
     for n in (0..3).filter(|&n| n != leader) {
-        assert!(world.voters[n].election.is_off(), "{:#?}", world.stages());
-        assert_eq!(world.voters[n].election.next_deadline(), None, "nothing is due");
+        assert!(world.nodes[n].election.is_off(), "{:#?}", world.stages());
+        assert_eq!(world.nodes[n].election.next_deadline(), None, "nothing is due");
     }
-    assert!(world.voters[leader].election.next_deadline().is_some());
+    assert!(world.nodes[leader].election.next_deadline().is_some());
 }
 
 #[test]
 fn one_vote_of_two_is_not_enough() {
     let mut world = World::voters(2, 1);
-    assert_eq!(world.voters[0].election.votes_while_asking(), None);
-    world.run(SECOND.times(5));
+    assert_eq!(world.nodes[0].election.votes_while_asking(), None);
+    world.pass(SECOND.times(5));
     assert!(world.leaders().is_empty());
-    assert_eq!(world.voters[0].election.votes_while_asking(), Some((1, 2)));
+    assert_eq!(world.nodes[0].election.votes_while_asking(), Some((1, 2)));
 }
 
 #[test]
 fn a_leader_that_was_killed_is_fenced_and_succeeded_at_once() {
     let mut world = World::voters(2, 3);
-    let first = world.expect_leader(SECOND.times(3));
-    world.connect_all(first);
-    world.run(SECOND);
-    world.voters[first].alive = false;
+    let first = world.establish_leader();
+    world.hosts[first].alive = false;
     world.lose(first, true);
     let began = world.now;
     let second = world.expect_leader(SECOND);
@@ -64,21 +60,21 @@ fn a_leader_that_was_killed_is_fenced_and_succeeded_at_once() {
 fn voters_that_lose_their_server_at_one_moment_do_not_vote_past_one_another() {
     for io_us in [50, 100, 300, 700, 1_000, 2_000, 3_000, 7_000, 20_000, 40_000] {
         let mut world = World::voters(2, 3);
-        world.io = Duration(io_us);
+        world.latency = Duration(io_us);
         let first = world.expect_leader(SECOND.times(60));
         world.connect_all(first);
-        world.run(SECOND.times(10));
-        world.voters[first].alive = false;
+        world.pass(SECOND.times(10));
+        world.hosts[first].alive = false;
         world.lose(first, true);
-        let before: Vec<usize> = world.voters.iter().map(|voter| voter.events.len()).collect();
+        let before: Vec<usize> = world.hosts.iter().map(|host| host.events.len()).collect();
         let began = world.now;
-        assert!(world.run_until(SECOND.times(60), |world| {
+        world.expect(SECOND.times(60), |world| {
             world.leaders().iter().any(|&n| n != first)
-        }));
+        });
         std::println!("{io_us} us an I/O: {} us", world.now.since(began).0);
-        for (voter, before) in world.voters.iter().zip(before) {
+        for (host, before) in world.hosts.iter().zip(before) {
             let in_vain = |event: &&Event| matches!(event, Event::GaveUp { .. });
-            let given_up: Vec<_> = voter.events[before..].iter().filter(in_vain).collect();
+            let given_up: Vec<_> = host.events[before..].iter().filter(in_vain).collect();
             assert!(given_up.is_empty(), "{io_us} us an I/O: {given_up:?}");
         }
     }
@@ -87,34 +83,25 @@ fn voters_that_lose_their_server_at_one_moment_do_not_vote_past_one_another() {
 #[test]
 fn hole_03_a_frozen_leader_is_fenced_before_the_next_one_serves() {
     let mut world = World::voters(2, 3);
-    let first = world.expect_leader(SECOND.times(3));
-    world.connect_all(first);
-    world.run(SECOND);
-    world.voters[first].paused = true;
+    let first = world.establish_leader();
+    world.hosts[first].frozen = true;
     world.lose(first, false);
     assert!(!world.run_until(
         DEAD_AFTER_MIN - Duration::from_millis(200),
         |world| world.leaders().len() != 1
     ));
-    assert!(
-        world.run_until(SECOND.times(4), |world| world
-            .leaders()
-            .iter()
-            .any(|&n| n != first)),
-        "{:#?}",
-        world.stages()
-    );
-    assert!(!world.voters[first].alive, "it was fenced");
+    world.expect(SECOND.times(4), |world| {
+        world.leaders().iter().any(|&n| n != first)
+    });
+    assert!(!world.hosts[first].alive, "it was fenced");
 }
 
 #[test]
 fn a_leader_that_answers_the_doorbell_stays_while_the_network_may_only_be_slow() {
     let mut world = World::voters(2, 3);
-    let leader = world.expect_leader(SECOND.times(3));
-    world.connect_all(leader);
-    world.run(SECOND);
+    let leader = world.establish_leader();
     // The leader hears nobody, and neither side has given the other up.
-    world.voters[leader].facts = LeaderFacts {
+    world.nodes[leader].facts = LeaderFacts {
         voters: 1,
         in_reach: 3,
         serving: true,
@@ -124,8 +111,8 @@ fn a_leader_that_answers_the_doorbell_stays_while_the_network_may_only_be_slow()
     let silence = SECOND.times(3);
     assert!(!world.run_until(silence, |world| world.leaders() != [leader]));
     let another = |world: &World| world.leaders().iter().any(|&n| n != leader);
-    assert!(world.run_until(SECOND.times(3), another), "{:#?}", world.stages());
-    assert!(world.voters[leader].alive, "it was not fenced");
+    world.expect(SECOND.times(3), another);
+    assert!(world.hosts[leader].alive, "it was not fenced");
 }
 
 #[test]
@@ -138,15 +125,13 @@ fn a_voter_that_lacks_a_quorum_does_not_ask_in_haste_for_ever() {
 /// The only other voter has frozen, or it is proven that it has died.
 fn lack_a_quorum(died: bool) {
     let mut world = World::voters(2, 2);
-    let first = world.expect_leader(SECOND.times(3));
-    world.connect_all(first);
-    world.run(SECOND);
-    world.voters[first].alive = false;
+    let first = world.establish_leader();
+    world.hosts[first].alive = false;
     world.lose(first, died);
-    world.run(SECOND.times(60));
-    let before = world.voters[1 - first].writes;
-    world.run(SECOND.times(10));
-    let writes = world.voters[1 - first].writes - before;
+    world.pass(SECOND.times(60));
+    let before = world.hosts[1 - first].writes;
+    world.pass(SECOND.times(10));
+    let writes = world.hosts[1 - first].writes - before;
     // One in 200 ms to the region, and one in 500 ms to the doorbell.
     assert!(writes <= 80, "{writes} in ten seconds");
 }
@@ -154,11 +139,9 @@ fn lack_a_quorum(died: bool) {
 #[test]
 fn two_controllers_with_a_severed_link_keep_their_leader() {
     let mut world = World::voters(1, 2);
-    let leader = world.expect_leader(SECOND.times(3));
-    world.connect_all(leader);
-    world.run(SECOND);
+    let leader = world.establish_leader();
     world.lose(leader, false);
-    world.voters[leader].facts = LeaderFacts {
+    world.nodes[leader].facts = LeaderFacts {
         voters: 1,
         in_reach: 1,
         serving: true,
@@ -170,29 +153,29 @@ fn two_controllers_with_a_severed_link_keep_their_leader() {
         "at {:?}: {:#?} {:#?}",
         world.now,
         world.stages(),
-        [&world.voters[0].events, &world.voters[1].events]
+        [&world.hosts[0].events, &world.hosts[1].events]
     );
-    assert!(world.voters.iter().all(|voter| voter.alive));
+    assert!(world.hosts.iter().all(|host| host.alive));
 }
 
 #[test]
 fn a_leader_on_a_slow_path_is_given_the_time_to_answer() {
     for (always, for_a_while) in [(10, 0), (200, 0), (300, 0), (0, 1_500)] {
         let mut world = World::voters(1, 1);
-        let takes = |world: &mut World, ms| world.voters[0].slower = Duration::from_millis(ms);
+        let takes = |world: &mut World, ms| world.hosts[0].slower = Duration::from_millis(ms);
         takes(&mut world, always);
         world.expect_leader(SECOND.times(60));
         takes(&mut world, always + for_a_while);
-        world.run(SECOND.times(8));
+        world.pass(SECOND.times(8));
         takes(&mut world, always);
         world.add(|_| {});
         world.add(|_| {});
         world.connect_all(0);
-        world.run(SECOND);
+        world.pass(SECOND);
         world.lose(0, false);
-        world.run(SECOND.times(20));
+        world.pass(SECOND.times(20));
         assert!(
-            world.voters[0].alive,
+            world.hosts[0].alive,
             "an I/O takes {always} ms, {for_a_while} ms more for a while: {:#?}",
             world.stages()
         );
@@ -209,29 +192,27 @@ fn a_leader_that_has_lost_one_voter_long_ago_answers_the_next_one_as_fast() {
 /// Voters lose a leader that lives, one long after the other; the leader knows so much sooner.
 fn lose_one_after_the_other(sooner: Duration) {
     let mut world = World::voters(1, 3);
-    let leader = world.expect_leader(SECOND.times(3));
-    world.connect_all(leader);
-    world.run(SECOND);
-    let server = world.voters[leader].served.expect("it serves");
+    let leader = world.establish_leader();
+    let server = world.nodes[leader].served.expect("it serves");
     let lost = Lost {
         server,
         heard: world.now,
         died: false,
     };
     for (away, other) in (1..).zip((0..3).filter(|&n| n != leader)) {
-        world.voters[leader].facts = LeaderFacts {
+        world.nodes[leader].facts = LeaderFacts {
             voters: 3 - away,
             in_reach: 3 - away,
             serving: true,
             remote_seen: true,
         };
-        world.run(sooner);
-        let election = &mut world.voters[other].election;
+        world.pass(sooner);
+        let election = &mut world.nodes[other].election;
         election.set_wanted(world.now, true, Some(lost));
-        world.run(SECOND.times(4));
+        world.pass(SECOND.times(4));
     }
     assert!(
-        world.voters[leader].alive,
+        world.hosts[leader].alive,
         "it was shot though it answers, {sooner:?}: {:#?}",
         world.stages()
     );
@@ -240,25 +221,18 @@ fn lose_one_after_the_other(sooner: Duration) {
 #[test]
 fn a_leader_cut_off_from_the_majority_yields_without_a_fence() {
     let mut world = World::voters(2, 3);
-    let first = world.expect_leader(SECOND.times(3));
-    world.connect_all(first);
-    world.run(SECOND);
+    let first = world.establish_leader();
     world.lose(first, false);
-    world.voters[first].facts = LeaderFacts {
+    world.nodes[first].facts = LeaderFacts {
         voters: 1,
         in_reach: 1,
         serving: true,
         remote_seen: true,
     };
-    assert!(
-        world.run_until(SECOND.times(10), |world| world
-            .leaders()
-            .iter()
-            .any(|&n| n != first)),
-        "{:#?}",
-        world.stages()
-    );
-    assert!(world.voters[first].alive, "it was asked, not shot");
+    world.expect(SECOND.times(10), |world| {
+        world.leaders().iter().any(|&n| n != first)
+    });
+    assert!(world.hosts[first].alive, "it was asked, not shot");
     assert!(world.saw(first, |event| matches!(
         event,
         Event::StoppedServing { clean: true, .. }
@@ -269,45 +243,35 @@ fn a_leader_cut_off_from_the_majority_yields_without_a_fence() {
 fn hole_13_a_bad_server_address_yields_once_to_whom_it_keeps_out() {
     let mut world = World::voters(1, 2);
     let first = world.expect_leader(SECOND.times(3));
-    world.voters[first].facts.remote_seen = false;
+    world.nodes[first].facts.remote_seen = false;
     let other = 1 - first;
-    assert!(
-        world.run_until(SECOND.times(10), |world| world.leaders() == [other]),
-        "{:#?}",
-        world.stages()
-    );
-    assert!(world.voters[first].alive);
-    world.voters[other].facts.remote_seen = false;
-    world.run(UNREACHABLE_FORGOTTEN - SECOND.times(5));
+    world.expect(SECOND.times(10), |world| world.leaders() == [other]);
+    assert!(world.hosts[first].alive);
+    world.nodes[other].facts.remote_seen = false;
+    world.pass(UNREACHABLE_FORGOTTEN - SECOND.times(5));
     assert_eq!(
         world.leaders(),
         [other],
         "the unreachable one does not get it back: no fence loop"
     );
-    assert!(world.voters[first].alive && world.voters[other].alive);
+    assert!(world.hosts[first].alive && world.hosts[other].alive);
 }
 
 #[test]
 fn a_voter_that_left_an_answering_leader_alone_goes_on_as_soon_as_that_one_leaves() {
     let mut world = World::voters(1, 2);
-    let leader = world.expect_leader(SECOND.times(3));
-    world.connect_all(leader);
-    world.run(SECOND);
+    let leader = world.establish_leader();
     world.lose(leader, false);
     let other = 1 - leader;
-    let rests = |world: &World| matches!(world.voters[other].election.stage, Stage::BackOff(_));
+    let rests = |world: &World| matches!(world.nodes[other].election.stage, Stage::BackOff(_));
     // Until its pauses are long.
-    world.run(SECOND.times(40));
-    assert!(world.run_until(SECOND.times(20), rests), "{:#?}", world.stages());
+    world.pass(SECOND.times(40));
+    world.expect(SECOND.times(20), rests);
     let now = world.now;
-    world.voters[leader].election.resign(now);
-    world.voters[leader].election.set_wanted(now, false, None);
-    assert!(
-        world.run_until(SECOND.times(4), |world| world.leaders() == [other]),
-        "{:#?}",
-        world.stages()
-    );
-    assert!(world.voters[leader].alive);
+    world.nodes[leader].election.resign(now);
+    world.nodes[leader].election.set_wanted(now, false, None);
+    world.expect(SECOND.times(4), |world| world.leaders() == [other]);
+    assert!(world.hosts[leader].alive);
 }
 
 #[test]
@@ -315,84 +279,68 @@ fn a_unreachable_voter_that_nobody_took_over_from_asks_again_after_a_minute() {
     let mut world = World::voters(2, 2);
     let first = world.expect_leader(SECOND.times(3));
     let other = 1 - first;
-    world.voters[first].facts.remote_seen = false;
-    let yielded = |world: &World| world.voters[first].election.voter.yielded.was_alone();
-    assert!(
-        world.run_until(SECOND.times(10), yielded),
-        "{:#?}",
-        world.stages()
-    );
-    world.voters[other].alive = false;
-    world.run(UNREACHABLE_FORGOTTEN + SECOND.times(2));
+    world.nodes[first].facts.remote_seen = false;
+    let yielded = |world: &World| world.nodes[first].election.voter.yielded.was_alone();
+    world.expect(SECOND.times(10), yielded);
+    world.hosts[other].alive = false;
+    world.pass(UNREACHABLE_FORGOTTEN + SECOND.times(2));
     assert!(world.leaders().is_empty());
-    assert!(!world.voters[first].election.voter.yielded.was_alone());
+    assert!(!world.nodes[first].election.voter.yielded.was_alone());
 }
 
 #[test]
 fn a_clock_that_jumps_before_the_seal_does_not_put_the_fence_off() {
     let mut world = World::voters(2, 3);
     let elected = |world: &World, but: Option<usize>| {
-        let seals = |&n: &usize| matches!(world.voters[n].election.stage, Stage::Seal(_));
+        let seals = |&n: &usize| matches!(world.nodes[n].election.stage, Stage::Seal(_));
         (0..3).filter(|&n| Some(n) != but).find(seals)
     };
-    assert!(world.run_until(SECOND.times(3), |world| elected(world, None).is_some()));
+    world.expect(SECOND.times(3), |world| elected(world, None).is_some());
     let first = elected(&world, None).unwrap();
     // It dies before it claims: no super block names it, and no bell finds out that it is dead.
-    world.run(Duration::from_millis(6));
-    world.voters[first].alive = false;
-    assert!(world.run_until(SECOND.times(9), |world| elected(world, Some(first)).is_some()));
+    world.pass(Duration::from_millis(6));
+    world.hosts[first].alive = false;
+    world.expect(SECOND.times(9), |world| elected(world, Some(first)).is_some());
     let second = elected(&world, Some(first)).unwrap();
     while elected(&world, Some(first)).is_some() {
-        world.voters[second]
+        world.nodes[second]
             .election
             .voter
             .pace
             .cycle_took(SECOND.times(300));
-        world.run(Duration(100));
+        world.pass(Duration(100));
     }
-    assert!(
-        world.run_until(SECOND.times(20), |world| world.leaders() == [second]),
-        "{:#?}",
-        world.stages()
-    );
+    world.expect(SECOND.times(20), |world| world.leaders() == [second]);
     assert!(world.saw(second, |event| matches!(event, Event::Fencing { .. })));
 }
 
 #[test]
 fn a_resigned_leader_needs_no_fence() {
     let mut world = World::voters(1, 2);
-    let first = world.expect_leader(SECOND.times(3));
-    world.connect_all(first);
-    world.run(SECOND);
-    world.voters[first].election.resign(world.now);
-    world.voters[first].election.set_wanted(world.now, false, None);
+    let first = world.establish_leader();
+    world.nodes[first].election.resign(world.now);
+    world.nodes[first].election.set_wanted(world.now, false, None);
     world.lose(first, false);
     let began = world.now;
-    assert!(
-        world.run_until(SECOND, |world| world.leaders() == [1 - first]),
-        "{:#?}",
-        world.stages()
-    );
+    world.expect(SECOND, |world| world.leaders() == [1 - first]);
     std::println!("hand-over after {} ms", world.now.since(began).0 / 1000);
     assert!(!world.saw(1 - first, |event| matches!(event, Event::Fencing { .. })));
-    assert!(world.voters[first].election.is_off());
+    assert!(world.nodes[first].election.is_off());
 }
 
 #[test]
 fn a_refused_fence_keeps_the_next_leader_from_serving() {
-    let mut world = World::new(1);
+    let mut world = World::voters(1, 0);
     let hasty = |voter: &mut VoterConfig| voter.fence_time_max = Duration::from_secs(3);
     world.add(hasty);
     world.add(hasty);
-    world.fence = FenceOutcome::Failed;
-    let first = world.expect_leader(SECOND.times(3));
-    world.connect_all(first);
-    world.run(SECOND);
-    world.voters[first].paused = true;
+    world.fence = Some(FenceOutcome::Failed);
+    let first = world.establish_leader();
+    world.hosts[first].frozen = true;
     world.lose(first, false);
-    world.run(SECOND.times(12));
+    world.pass(SECOND.times(12));
     let other = 1 - first;
-    assert!(world.voters[other].election.elected().is_none());
+    assert!(world.nodes[other].election.elected().is_none());
     assert!(world.saw(other, |event| matches!(
         event,
         Event::GaveUp {
@@ -400,15 +348,15 @@ fn a_refused_fence_keeps_the_next_leader_from_serving() {
             ..
         }
     )));
-    world.fence = FenceOutcome::Done;
-    assert!(world.run_until(SECOND.times(5), |world| {
-        world.voters[other].election.elected().is_some()
-    }));
+    world.fence = Some(FenceOutcome::Done);
+    world.expect(SECOND.times(5), |world| {
+        world.nodes[other].election.elected().is_some()
+    });
 }
 
 #[test]
 fn a_lease_is_waited_out_where_nobody_can_fence() {
-    let mut world = World::new(1);
+    let mut world = World::voters(1, 0);
     let leased = |voter: &mut VoterConfig| {
         voter.can_fence = false;
         voter.lease = Some(Duration::from_secs(2));
@@ -417,38 +365,33 @@ fn a_lease_is_waited_out_where_nobody_can_fence() {
     world.add(leased);
     let first = world.expect_leader(SECOND.times(3));
     world.connect_all(first);
-    world.run(SECOND.times(10));
+    world.pass(SECOND.times(10));
     assert_eq!(world.leaders(), [first], "looks keep the right");
-    world.voters[first].paused = true;
+    world.hosts[first].frozen = true;
     world.lose(first, false);
     let other = 1 - first;
     let stopped = world.now;
-    assert!(
-        world.run_until(SECOND.times(20), |world| world.leaders() == [other]),
-        "{:#?}",
-        world.stages()
-    );
+    world.expect(SECOND.times(20), |world| world.leaders() == [other]);
     assert!(
         world.now.since(stopped) > SECOND.times(6),
         "lease and W were waited out"
     );
-    world.voters[first].paused = false;
-    world.run(SECOND.times(5));
+    world.hosts[first].frozen = false;
+    world.pass(SECOND.times(5));
     assert_eq!(world.leaders(), [other]);
-    assert!(world.voters[first].election.elected().is_none());
+    assert!(world.nodes[first].election.elected().is_none());
 }
 
 #[test]
 fn a_host_without_a_fence_does_not_succeed_a_leader_that_promises_nothing() {
-    let mut world = World::new(1);
-    world.add(|_| {});
+    let mut world = World::voters(1, 1);
     world.add(|voter| voter.can_fence = false);
-    world.voters[1].election.set_wanted(world.now, false, None);
+    world.nodes[1].election.set_wanted(world.now, false, None);
     let first = world.expect_leader(SECOND.times(3));
-    world.run(SECOND);
-    world.voters[first].alive = false;
+    world.pass(SECOND);
+    world.hosts[first].alive = false;
     world.lose(first, true);
-    world.run(SECOND.times(10));
+    world.pass(SECOND.times(10));
     assert!(world.leaders().is_empty());
     assert!(world.saw(1, |event| matches!(
         event,
@@ -462,7 +405,7 @@ fn a_host_without_a_fence_does_not_succeed_a_leader_that_promises_nothing() {
 #[test]
 fn hole_06_a_slow_disk_still_elects() {
     let mut world = World::voters(2, 3);
-    world.io = Duration::from_millis(40);
+    world.latency = Duration::from_millis(40);
     let leader = world.expect_leader(SECOND.times(60));
     std::println!("{leader} leads after {} ms", world.now.0 / 1000);
 }
@@ -470,19 +413,13 @@ fn hole_06_a_slow_disk_still_elects() {
 #[test]
 fn a_leader_whose_disk_fails_stops_and_stays_to_be_fenced() {
     let mut world = World::voters(1, 2);
-    let first = world.expect_leader(SECOND.times(3));
-    world.connect_all(first);
-    world.run(SECOND);
-    world.voters[first].disk_fails = true;
-    world.run(SECOND.times(5));
-    assert!(world.voters[first].election.elected().is_none());
-    assert!(world.voters[first].election.is_disk_failing());
-    world.lose_after_failure(first);
-    assert!(
-        world.run_until(SECOND.times(6), |world| world.leaders() == [1 - first]),
-        "{:#?}",
-        world.stages()
-    );
+    let first = world.establish_leader();
+    world.hosts[first].fault = FAILS.always();
+    world.pass(SECOND.times(5));
+    assert!(world.nodes[first].election.elected().is_none());
+    assert!(world.nodes[first].election.is_disk_failing());
+    world.nodes[1 - first].election.set_wanted(world.now, true, None);
+    world.expect(SECOND.times(6), |world| world.leaders() == [1 - first]);
 }
 
 #[test]
@@ -490,6 +427,6 @@ fn sixteen_voters_elect_one() {
     let mut world = World::voters(9, 16);
     let leader = world.expect_leader(SECOND.times(20));
     world.connect_all(leader);
-    world.run(SECOND.times(3));
+    world.pass(SECOND.times(3));
     assert_eq!(world.leaders(), [leader]);
 }

@@ -1,38 +1,33 @@
 //! Writes that were reported as failed, and land all the same.
 
-use super::several::{Several, serving};
+use super::world::{World, serving};
 use crate::format::{SUPER_COPIES, SuperBlock};
 use crate::platform::checksum::portable;
-use crate::platform::disk::DiskRequest;
+use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::time::Duration;
+use crate::testing::{Io, SECOND};
 
-const SECOND: Duration = Duration::from_secs(1);
-
-fn publishes(request: &DiskRequest, bytes: &[u8]) -> bool {
-    let DiskRequest::Write { first, .. } = request else {
-        return false;
-    };
-    let state = SuperBlock::decode(bytes, *first, None, portable);
-    SUPER_COPIES.contains(first) && state.is_ok_and(|state| state.server_addr.is_some())
+/// Whether this request writes a server's address to the super block.
+fn publishes(io: &Io) -> bool {
+    let state = |at| SuperBlock::decode(&io.bytes, at, None, portable).unwrap();
+    let mut copies = SUPER_COPIES.into_iter();
+    copies.any(|at| io.writes(at) && state(at).server_addr.is_some())
 }
 
 #[test]
 fn a_server_whose_update_failed_is_not_off_before_that_can_have_landed() {
-    let mut several = Several::on_a_new_volume(1);
-    several.keeps = Some(publishes);
-    several.voter(|_| {});
-    while several.kept.is_none() {
-        several.pass(Duration::from_millis(1));
-    }
-    several.members[0].mount.unmount(several.now);
-    several.pass(Duration::from_millis(10));
-    several.report_failed();
-    several.keeps = None;
-    several.pass(SECOND);
-    several.land();
-    several.pass(SECOND.times(15));
-    assert!(several.members[0].mount.has_ended());
-    let next = several.voter(|_| {});
-    several.pass(SECOND.times(10));
-    assert!(several.told(next, serving) > 0, "nobody can read the super block");
+    let mut world = World::new(1);
+    world.voter(|_| {});
+    let update = world.intercept(0, SECOND.times(3), publishes);
+    world.nodes[0].unmount(world.now);
+    world.pass(Duration::from_millis(10));
+    let failed = DiskOutcome::Failed(DiskError::Failed);
+    world.nodes[0].handle_disk(world.now, update.request.id(), failed);
+    world.pass(SECOND);
+    world.disk.carry_out(&update);
+    world.pass(SECOND.times(15));
+    assert!(world.nodes[0].has_ended());
+    let next = world.voter(|_| {});
+    world.pass(SECOND.times(10));
+    assert!(world.count(next, serving) > 0, "nobody can read the super block");
 }

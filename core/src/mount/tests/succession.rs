@@ -4,18 +4,16 @@ extern crate std;
 
 use std::vec::Vec;
 
-use super::several::{Device, Door, Several, addr, connected, rid, serving};
-use super::{VOLUME, led};
-use crate::bounds::{BLOCK_BYTES, EVICTED_SILENT_TIME, VOTERS_MAX};
-use crate::format::ids::{BlockNo, BootId, Fingerprint, HostId, Rid};
-use crate::format::{ClientRecord, encode_table_block};
-use crate::platform::checksum::portable;
+use super::world::{World, connected, leased, led, serving, stopped};
+use crate::bounds::{EVICTED_SILENT_TIME, VOTERS_MAX};
+use crate::format::ClientRecord;
+use crate::format::ids::{BootId, Fingerprint, HostId, Rid};
 use crate::platform::config::Config;
 use crate::platform::event::{Event, Silenced};
 use crate::platform::fence::FenceOutcome;
 use crate::platform::time::Duration;
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::testing::sessions::ADD;
+use crate::testing::{Port, SECOND, Trouble, addr, rid};
 
 fn evicted(event: &Event) -> bool {
     matches!(event, Event::ClientEvicted(_))
@@ -23,28 +21,21 @@ fn evicted(event: &Event) -> bool {
 
 #[test]
 fn a_leader_that_died_is_fenced_and_the_next_one_serves() {
-    let mut several = Several::with_voters(1, 2);
-    let (dead, next) = (several.leader(), several.followers()[0]);
-    let led = several.leads(dead).unwrap();
-    several.kill(dead);
+    let mut world = World::with_voters(1, 2);
+    let (dead, next) = (world.leader(), world.followers()[0]);
+    let led = world.leads(dead).unwrap();
+    world.kill(dead);
     // Until its platform has answered, nobody serves.
-    several.until(next, SECOND.times(9), |event| {
+    world.until(next, SECOND.times(9), |event| {
         matches!(event, Event::Fencing { attempt: 1, .. })
     });
-    several.pass(SECOND.times(5));
-    assert_eq!(several.told(next, serving), 0);
-    let victims: Vec<_> = several.members[next]
-        .fences
-        .iter()
-        .map(|fence| fence.victim.ballot)
-        .collect();
-    assert_eq!(victims, [led]);
-    several.members[next]
-        .mount
-        .handle_fence(several.now, led, FenceOutcome::Done);
-    several.until(next, SECOND, serving);
+    world.pass(SECOND.times(5));
+    assert_eq!(world.count(next, serving), 0);
+    assert_eq!(world.hosts[next].fencing, [led]);
+    world.nodes[next].handle_fence(world.now, led, FenceOutcome::Done);
+    world.until(next, SECOND, serving);
     assert_eq!(
-        several.told(next, |event| matches!(
+        world.count(next, |event| matches!(
             event,
             Event::Silenced {
                 how: Silenced::Fenced,
@@ -57,36 +48,35 @@ fn a_leader_that_died_is_fenced_and_the_next_one_serves() {
 
 #[test]
 fn nobody_waits_for_the_return_of_a_leader_that_was_fenced() {
-    let mut several = Several::with_voters(1, 2);
-    let (dead, next) = (several.leader(), several.followers()[0]);
-    several.members[next].fence = Some(FenceOutcome::Done);
-    several.kill(dead);
-    several.until(next, SECOND.times(9), serving);
-    several.pass(Duration::from_millis(20));
+    let mut world = World::with_voters(1, 2);
+    let (dead, next) = (world.leader(), world.followers()[0]);
+    world.fence = Some(FenceOutcome::Done);
+    world.kill(dead);
+    world.until(next, SECOND.times(9), serving);
+    world.pass(Duration::from_millis(20));
     assert_eq!(
-        several.told(next, |event| *event == Event::ClientEvicted(rid(dead))),
+        world.count(next, |event| *event == Event::ClientEvicted(rid(dead))),
         1
     );
-    assert_eq!(several.members[next].mount.clients_mounted(), 1);
+    assert_eq!(world.nodes[next].clients_mounted(), 1);
 }
 
 #[test]
 fn a_leader_that_nobody_reaches_makes_room_for_who_asks() {
-    let mut several = Several::with_voters(1, 1);
-    several.members[0].door = Door::Refuses;
+    let mut world = World::with_voters(1, 1);
+    world.hosts[0].port = Port::Refuses;
     // For a while its address may only not be known yet.
-    several.pass(SECOND.times(10));
-    let other = several.voter(|_| {});
-    several.until(other, SECOND.times(30), serving);
-    let clean = |event: &Event| matches!(event, Event::StoppedServing { clean: true, .. });
-    assert_eq!(several.told(0, clean), 1);
-    several.until(0, SECOND.times(5), connected);
+    world.pass(SECOND.times(10));
+    let other = world.voter(|_| {});
+    world.until(other, SECOND.times(30), serving);
+    assert_eq!(world.count(0, stopped), 1);
+    world.until(0, SECOND.times(5), connected);
 }
 
 /// A volume on which as many voters have places as there are but one, none of whom is there any more, and a voter that
 /// serves. Then a last one has come and found no place.
-fn crowded(change: impl Fn(&mut Config)) -> Several {
-    let mut several = Several::on_a_new_volume(1);
+fn crowded(change: impl Fn(&mut Config)) -> World {
+    let mut world = World::new(1);
     let evicted = |at: usize| ClientRecord {
         rid: Rid::new(100 + at as u64).unwrap(),
         barrier: 0,
@@ -97,65 +87,53 @@ fn crowded(change: impl Fn(&mut Config)) -> Several {
         addr: Some(addr(100 + at)),
         fingerprint: Fingerprint::default(),
     };
-    let geometry = several.super_block().geometry;
-    for copy in 0..2 {
-        let at = BlockNo(geometry.clients.0 + copy * u64::from(geometry.clients_blocks));
-        let block = &mut several.blocks[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES];
-        let evicted = (0..VOTERS_MAX - 1).map(|at| Some(evicted(at)));
-        encode_table_block(2, evicted, at, VOLUME, portable, block);
-    }
+    let records: Vec<_> = (0..VOTERS_MAX - 1).map(evicted).collect();
+    world.disk.put_table(0, 2, &records);
     for _ in 0..2 {
-        several.voter(&change);
-        several.pass(SECOND.times(3));
+        world.voter(&change);
+        world.pass(SECOND.times(3));
     }
-    assert_eq!(several.leader(), 0);
-    assert_eq!(several.told(1, |event| *event == Event::PlainClient), 1);
-    several
+    assert_eq!(world.leader(), 0);
+    assert_eq!(world.count(1, |event| *event == Event::PlainClient), 1);
+    world
 }
 
 #[test]
 fn a_voter_without_a_place_waits_until_a_ghost_was_silent_for_long_and_nobody_is_fenced() {
-    let leased = |config: &mut Config| {
-        let voter = config.voter.as_mut().unwrap();
-        (voter.can_fence, voter.lease) = (false, Some(SECOND));
-    };
     for change in [(|_| {}) as fn(&mut Config), leased] {
-        let mut several = crowded(change);
-        let began = several.now;
-        let given = several.until(1, EVICTED_SILENT_TIME.times(2), |event| {
+        let mut world = crowded(change);
+        let began = world.now;
+        let given = world.until(1, EVICTED_SILENT_TIME.times(2), |event| {
             *event == Event::VoterAfterAll
         });
         assert!(given.since(began) + SECOND.times(9) > EVICTED_SILENT_TIME);
-        assert!(several.members.iter().all(|member| member.fences.is_empty()));
+        assert!(world.hosts.iter().all(|host| !host.asked_to_fence()));
     }
 }
 
 #[test]
 fn a_server_whose_lease_ran_out_answers_nothing() {
-    let mut several = Several::on_a_new_volume(1);
-    several.voter(|config| config.voter.as_mut().unwrap().lease = Some(SECOND));
-    let plain = several.add(|config| config.silence_max = SECOND.times(60));
-    several.until(plain, SECOND.times(9), connected);
-    several.members[0].device = Device::Hung;
-    let (_, until) = led(several.members[0].mount.leadership(several.now)).expect("it leads");
-    several.pass(until.since(several.now));
-    let id = several.members[plain]
-        .mount
-        .submit(crate::session::testing::world::ADD, &[1])
-        .unwrap();
-    several.pass(Duration::from_millis(100));
-    assert_eq!(several.members[0].mount.service().executed, 0);
-    assert_eq!(several.members[plain].mount.answer(id), []);
+    let mut world = World::new(1);
+    world.voter(|config| config.voter.as_mut().unwrap().lease = Some(SECOND));
+    let plain = world.add(|config| config.silence_max = SECOND.times(60));
+    world.until(plain, SECOND.times(9), connected);
+    world.hosts[0].fault = Trouble::Hangs.always();
+    let (_, until) = led(world.nodes[0].leadership(world.now)).expect("it leads");
+    world.pass(until.since(world.now));
+    let id = world.nodes[plain].submit(ADD, &[1]).unwrap();
+    world.pass(Duration::from_millis(100));
+    assert_eq!(world.nodes[0].service().executed, 0);
+    assert_eq!(world.nodes[plain].answer(id), []);
 }
 
 #[test]
 fn the_record_of_a_client_that_does_not_return_goes_and_no_sooner_than_its_time() {
-    let mut several = Several::with_voters(1, 1);
-    let plain = several.add(|_| {});
-    several.until(plain, SECOND, connected);
-    several.kill(plain);
-    let began = several.now;
-    let gone = several.until(0, SECOND.times(20), evicted);
+    let mut world = World::with_voters(1, 1);
+    let plain = world.add(|_| {});
+    world.until(plain, SECOND, connected);
+    world.kill(plain);
+    let began = world.now;
+    let gone = world.until(0, SECOND.times(20), evicted);
     assert!(gone.since(began) >= SECOND.times(10));
-    assert_eq!(several.members[0].mount.clients_mounted(), 1);
+    assert_eq!(world.nodes[0].clients_mounted(), 1);
 }

@@ -11,14 +11,14 @@ use crate::format::wire::Command;
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::Duration;
 use crate::server::members::sweep::EVENTS_SPARE;
-use crate::session::testing::world::{ADD, World};
+use crate::testing::sessions::{ADD, World};
 
 /// What a client says in a session with a few messages, one after the other as they went over the wire.
 fn record(world: &mut World) -> (usize, Vec<Vec<u8>>) {
     let raw = world.newcomer(0, Offer::OURS);
-    let from = world.wires[raw].said.len();
+    let from = world.insider_on(raw).said.len();
     world.settle();
-    let mut messages: Vec<Vec<u8>> = world.wires[raw].said[from..].to_vec();
+    let mut messages: Vec<Vec<u8>> = world.insider_on(raw).said[from..].to_vec();
     for plain in [
         greeting(99, |_| {}),
         frame(ADD, 1, &[1]),
@@ -37,7 +37,7 @@ fn record(world: &mut World) -> (usize, Vec<Vec<u8>>) {
 
 fn closed_without_a_word(world: &mut World, raw: usize, what: &str) {
     world.settle();
-    assert!(world.wires[raw].closed, "{what}");
+    assert!(world.wires[raw].is_closed(), "{what}");
     assert!(
         world.heard(raw).len() <= CHALLENGE_BYTES,
         "{what}: not even a reply"
@@ -76,7 +76,7 @@ fn no_message_of_a_session_is_good_at_another_server() {
         world.settle();
         world.say_raw(raw, message);
         world.settle();
-        assert!(world.wires[raw].closed, "message {at}");
+        assert!(world.wires[raw].is_closed(), "message {at}");
         assert_eq!(world.heard(raw).len(), CHALLENGE_BYTES, "message {at}");
     }
     assert_eq!(world.server(0).service().executed, 0);
@@ -110,7 +110,7 @@ fn repeated_reordered_cut_and_changed_frames_end_the_session_and_nothing_else() 
         let next = pending(&mut world, raw);
         world.say_raw(raw, &attack(&past, &next));
         world.settle();
-        assert!(world.wires[raw].closed, "{what}");
+        assert!(world.wires[raw].is_closed(), "{what}");
         assert_eq!(
             world.server(0).service().executed,
             2,
@@ -132,7 +132,7 @@ fn every_changed_bit_of_a_frame_ends_the_session() {
         next[at] ^= 1 << (at % 8);
         world.say_raw(raw, &next);
         world.settle();
-        assert!(world.wires[raw].closed, "byte {at}");
+        assert!(world.wires[raw].is_closed(), "byte {at}");
         assert_eq!(world.server(0).service().executed, 2, "byte {at}");
     }
 }
@@ -149,7 +149,7 @@ fn a_client_of_another_release_is_turned_away_and_both_know_why() {
     world.settle();
     assert!(world.told(0, &Event::Fault(Fault::PeerSpeaks(newer))));
     assert_eq!(
-        world.wires[raw].told,
+        world.insider_on(raw).told,
         Some(Offer::OURS),
         "and it knows the server's"
     );
@@ -157,7 +157,7 @@ fn a_client_of_another_release_is_turned_away_and_both_know_why() {
     let encrypted = world.encrypted(raw, &frame);
     world.say_raw(raw, &encrypted);
     world.settle();
-    assert!(world.wires[raw].closed, "nothing else is heard from it");
+    assert!(world.wires[raw].is_closed(), "nothing else is heard from it");
     assert_eq!(world.recorded(), [1, 2]);
     undisturbed(&mut world);
 }
@@ -170,13 +170,13 @@ fn a_flood_of_other_releases_pushes_no_other_news_out() {
         newest: 9,
         ..Offer::OURS
     };
-    let told = world.nodes[0].events.len();
+    let told = world.hosts[0].events.len();
     for _ in 0..20 {
         world.newcomer(0, newer);
     }
     world.pass(Duration::from_secs(4));
     // All of them came at one moment.
-    let faults = world.nodes[0].events[told..].len();
+    let faults = world.hosts[0].events[told..].len();
     assert_eq!(faults, EVENTS_MAX - EVENTS_SPARE);
     undisturbed(&mut world);
 }
@@ -190,7 +190,7 @@ fn worn_out_keys_make_a_new_connection_and_no_request_is_lost() {
     assert_eq!(world.nodes[1].client.answer(asked), [1]);
     assert_eq!(world.server(0).service().executed, 1);
     let disconnected = |event: &&Event| matches!(event, Event::Disconnected { .. });
-    assert_eq!(world.nodes[1].events.iter().filter(disconnected).count(), 1);
+    assert_eq!(world.hosts[1].events.iter().filter(disconnected).count(), 1);
 }
 
 #[test]

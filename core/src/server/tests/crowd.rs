@@ -12,7 +12,8 @@ use crate::platform::config::VoterConfig;
 use crate::platform::event::Event;
 use crate::platform::time::Duration;
 use crate::server::unauthenticated_for;
-use crate::session::testing::world::{CLIENTS, World, addr, rid};
+use crate::testing::sessions::{CLIENTS, World};
+use crate::testing::{Wire, addr, rid};
 
 /// Clients of the crowd; with the server's own mount there is room for that many.
 const CROWD: usize = CLIENTS - 10;
@@ -40,7 +41,7 @@ fn crowded() -> World {
 #[test]
 fn an_idle_crowd_pings_as_rarely_as_it_is_told_and_nobody_is_taken_for_lost() {
     let mut world = crowded();
-    let told: Vec<_> = world.nodes.iter().map(|node| node.events.len()).collect();
+    let told: Vec<_> = world.hosts.iter().map(|host| host.events.len()).collect();
     world.pass(Duration::from_secs(5));
     let share = PING_SHARE.times(CROWD as u64);
     assert!(share > SILENCE, "as often as before would be too rare");
@@ -48,7 +49,7 @@ fn an_idle_crowd_pings_as_rarely_as_it_is_told_and_nobody_is_taken_for_lost() {
     let rarest = latest.map(|at| at.since(world.now)).max().unwrap();
     assert!(rarest > share.divided(2), "{rarest:?}");
     for (node, told) in told.into_iter().enumerate() {
-        let news = &world.nodes[node].events[told..];
+        let news = &world.hosts[node].events[told..];
         assert!(news.is_empty(), "{node}: {news:?}");
     }
     let own = world.nodes[0].client.next_deadline().unwrap().since(world.now);
@@ -61,7 +62,7 @@ fn an_idle_crowd_pings_as_rarely_as_it_is_told_and_nobody_is_taken_for_lost() {
 #[test]
 fn a_client_that_vanished_without_a_word_is_missed_all_the_same() {
     let mut world = crowded();
-    world.nodes[5].asleep = true;
+    world.hosts[5].frozen = true;
     world.pass(Duration::from_secs(12));
     assert!(world.told(0, &Event::ClientEvicted(rid(5))));
     assert_eq!(world.recorded().len(), CROWD);
@@ -106,26 +107,21 @@ fn whoever_waits_for_its_record_is_not_closed_when_it_has_it() {
     world.disk.hung = true;
     let plain = world.informed();
     world.settle();
-    let place = |world: &World| {
-        world
-            .wires
-            .last()
-            .map(crate::session::testing::world::Wire::place)
-    };
+    let place = |world: &World| world.wires.last().map(Wire::place);
     let before = place(&world);
     // The record takes longer than anybody may be silent who is not waited for, and it is some time until the client, one of
     // a crowd, sees its welcome: it could not have said a word.
     let silence = world.nodes[plain].config.silence_max;
-    world.nodes[plain].asleep = true;
+    world.hosts[plain].frozen = true;
     world.pass(silence.times(2));
     world.disk.hung = false;
     world.pass(silence.divided(2));
     assert_eq!(place(&world), before, "it is not closed");
-    world.nodes[plain].asleep = false;
+    world.hosts[plain].frozen = false;
     world.settle();
     assert!(world.is_connected(plain), "it is welcome");
     // Nobody is waited for who goes on to say nothing.
-    world.nodes[plain].asleep = true;
+    world.hosts[plain].frozen = true;
     world.pass(silence.times(2));
     assert_ne!(place(&world), before);
 }
@@ -141,8 +137,8 @@ fn whoever_waits_for_its_keys_is_not_reproached_with_it() {
     world.say_raw(raw, &hello);
     world.pass(AUTHENTICATED_TIMEOUT.times(2));
     // The server's own mount has come anew meanwhile.
-    let raw = world.wires.iter().position(|wire| wire.is_raw()).unwrap();
-    assert!(!world.wires[raw].closed);
+    let raw = world.wires.iter().position(|wire| wire.raw).unwrap();
+    assert!(!world.wires[raw].is_closed());
     world.nodes[0].may_act = true;
     world.settle();
     assert_eq!(world.heard(raw).len(), REPLY_BYTES);

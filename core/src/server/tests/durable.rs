@@ -7,11 +7,12 @@ use std::vec::Vec;
 use crate::format::ids::BlockNo;
 use crate::format::{TableBlock, encode_table_block};
 use crate::platform::checksum::portable;
+use crate::platform::disk::DiskError;
 use crate::platform::event::{Event, Fault, Unmounted};
 use crate::platform::time::Duration;
 use crate::server::State;
-use crate::session::testing::disk::{Loss, VOLUME};
-use crate::session::testing::world::{World, rid};
+use crate::testing::sessions::World;
+use crate::testing::{Loss, Trouble, VOLUME, rid};
 
 macro_rules! losses {
     ($($test:ident $loss:ident)*) => {
@@ -63,7 +64,7 @@ fn cut_after(writes: u32, loss: Loss) -> bool {
     let left: Vec<_> = (0..world.nodes.len())
         .filter(|&node| world.ended(node) == Some(Unmounted::Farewell))
         .collect();
-    world.disk.lose_power(loss);
+    world.lose_power(loss);
     let recorded = world.recorded();
     for node in mounted {
         let leaving = world.nodes[node].client.is_leaving();
@@ -101,13 +102,13 @@ fn the_only_good_copy_is_not_the_one_that_is_overwritten_first() {
         world.disk.writes_left = Some(1);
         world.plain();
         world.settle();
-        world.disk.lose_power(Loss::LastTorn);
+        world.lose_power(Loss::LastTorn);
         world.kill_server(0);
-        assert_eq!(world.disk.good_copies(), 1);
+        assert_eq!(world.disk.table(0).len(), 1);
         world.disk.writes_left = Some(0);
         world.serve(0, 2);
         world.settle();
-        world.disk.lose_power(loss);
+        world.lose_power(loss);
         world.kill_server(0);
         assert_eq!(world.recorded().len(), 11, "{loss:?}");
     }
@@ -119,7 +120,7 @@ fn two_copies_that_differ_are_made_one_before_anybody_is_answered() {
     world.disk.writes_left = Some(1);
     let node = world.plain();
     world.settle();
-    world.disk.lose_power(Loss::All);
+    world.lose_power(Loss::All);
     world.kill_server(0);
     // The table cannot be written: whoever is in one copy only is not told that it is mounted.
     world.disk.writes_left = Some(0);
@@ -132,8 +133,8 @@ fn two_copies_that_differ_are_made_one_before_anybody_is_answered() {
     assert!(world.is_connected(node));
     // Now either copy would do.
     for copy in 0..2 {
-        let mut other = world.super_block().geometry.clients;
-        other.0 += copy * u64::from(world.super_block().geometry.clients_blocks);
+        let mut other = world.disk.super_block().geometry.clients;
+        other.0 += copy * u64::from(world.disk.super_block().geometry.clients_blocks);
         let kept = world.disk.block(other).to_vec();
         world.disk.block(other).fill(0);
         assert!(
@@ -149,13 +150,13 @@ fn a_table_is_read_whole_in_whatever_parts() {
     let mut world = World::with_voters(1, 1);
     world.crowd(75);
     let records = world.recorded();
-    let table = world.super_block().geometry.clients;
-    let copies = u64::from(world.super_block().geometry.clients_blocks);
+    let table = world.disk.super_block().geometry.clients;
+    let copies = u64::from(world.disk.super_block().geometry.clients_blocks);
     for (term, transfer_blocks) in (2..).zip([1, 2, 3, 16]) {
         world.kill_server(0);
         world.nodes[0].config.transfer_blocks = transfer_blocks;
         // A block in the middle, of which one copy cannot be read, and the other copy of the block before it is damaged.
-        world.disk.bad_medium = Some(BlockNo(table.0 + 1));
+        world.fault = Trouble::Fails(DiskError::Medium).on(move |io| io.reads(BlockNo(table.0 + 1)));
         world.disk.block(BlockNo(table.0 + copies))[100] ^= 1;
         world.serve(0, term);
         world.pass(Duration::from_secs(1));
@@ -172,7 +173,7 @@ fn the_block_that_is_damaged_is_named() {
         let mut world = World::with_voters(1, 1);
         world.kill_server(0);
         world.nodes[0].config.transfer_blocks = transfer_blocks;
-        let geometry = world.super_block().geometry;
+        let geometry = world.disk.super_block().geometry;
         let damaged = BlockNo(geometry.clients.0 + 1);
         for copy in [0, u64::from(geometry.clients_blocks)] {
             world.disk.block(BlockNo(damaged.0 + copy))[100] ^= 1;
@@ -188,7 +189,7 @@ fn the_block_that_is_damaged_is_named() {
 fn two_copies_of_one_age_that_differ_are_damage() {
     let mut world = World::with_voters(1, 1);
     world.kill_server(0);
-    let geometry = world.super_block().geometry;
+    let geometry = world.disk.super_block().geometry;
     let second = BlockNo(geometry.clients.0 + u64::from(geometry.clients_blocks));
     let seq = TableBlock::decode(
         world.disk.block(geometry.clients),

@@ -11,7 +11,8 @@ use crate::platform::config::{Config, VoterConfig};
 use crate::platform::event::Event;
 use crate::platform::time::{Duration, Instant};
 use crate::server::State;
-use crate::session::testing::world::{CLIENTS, World, addr, rid};
+use crate::testing::sessions::{CLIENTS, World};
+use crate::testing::{addr, rid};
 
 /// Long enough for a voter that is away to be evicted.
 const EVICTED_BY: Duration = Duration::from_secs(12);
@@ -169,7 +170,7 @@ fn one_that_was_fenced_before_the_server_began_leaves_its_record_and_place_at_on
     world.pass(Duration::from_secs(1));
     assert_eq!(world.recorded(), [2, 3]);
     let evicted = |event: &&Event| matches!(event, Event::ClientEvicted(_));
-    let told: Vec<_> = world.nodes[1].events.iter().filter(evicted).collect();
+    let told: Vec<_> = world.hosts[1].events.iter().filter(evicted).collect();
     assert_eq!(told, [&Event::ClientEvicted(rid(0))]);
 }
 

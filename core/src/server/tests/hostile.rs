@@ -14,8 +14,9 @@ use crate::format::wire::{Command, Greeting, Message, PONG_BYTES, RequestId, Sta
 use crate::platform::event::Event;
 use crate::platform::time::{Duration, Instant};
 use crate::session::handshake::{Entropy, Initiator, Secret};
-use crate::session::testing::disk::VOLUME;
-use crate::session::testing::world::{ADD, CLIENTS, STRANGERS, World, addr, identity, rid};
+use crate::testing::insider::{Insider, identity};
+use crate::testing::sessions::{ADD, CLIENTS, STRANGERS, World};
+use crate::testing::{VOLUME, addr, rid};
 
 pub(super) fn frame(command: Command, id: u64, body: &[u8]) -> Vec<u8> {
     let message = Message {
@@ -69,8 +70,8 @@ pub(super) fn undisturbed(world: &mut World) {
     world.settle();
     assert_eq!(world.server(0).service().executed, before + 1);
     let disconnected = |event: &Event| matches!(event, Event::Disconnected { .. } | Event::ClientEvicted(_));
-    assert!(!world.nodes[1].events.iter().any(disconnected));
-    assert!(!world.nodes[0].events.iter().any(disconnected));
+    assert!(!world.hosts[1].events.iter().any(disconnected));
+    assert!(!world.hosts[0].events.iter().any(disconnected));
 }
 
 #[test]
@@ -78,7 +79,12 @@ fn hole_12_a_port_scan_is_nobodys_problem() {
     let mut world = world();
     let scanned: Vec<_> = (0..3 * STRANGERS).map(|_| world.raw(0).unwrap()).collect();
     world.settle();
-    let open = |world: &World| scanned.iter().filter(|&&raw| !world.wires[raw].closed).count();
+    let open = |world: &World| {
+        scanned
+            .iter()
+            .filter(|&&raw| !world.wires[raw].is_closed())
+            .count()
+    };
     assert_eq!(open(&world), STRANGERS, "the oldest made room");
     undisturbed(&mut world);
     let late = world.plain();
@@ -97,7 +103,7 @@ fn a_stranger_goes_at_its_time_whatever_else_is_due() {
     world.pass(Duration::from_millis(100));
     let came = world.now;
     let raw = world.raw(0).unwrap();
-    while !world.wires[raw].closed {
+    while !world.wires[raw].is_closed() {
         let next = world.server(0).next_deadline().unwrap();
         let time = next.since(world.now);
         assert!(time > Duration::ZERO);
@@ -129,7 +135,7 @@ fn whoever_has_a_queue_outside_hears_when_the_door_is_full_and_when_it_is_not() 
 
 /// The hello of one who knows the key, to the challenge that came in.
 pub(super) fn hello(world: &mut World, raw: usize) -> Vec<u8> {
-    let state = world.super_block();
+    let state = world.disk.super_block();
     let secret = Secret::from(&state);
     let mut challenge = world.heard(raw);
     let mut line = Initiator::new(Offer::OURS);
@@ -151,7 +157,7 @@ fn a_stranger_hears_nothing_but_a_few_bytes_that_nobody_can_tell_from_noise() {
     world.pass(Duration::from_secs(2));
     for raw in raws {
         assert!(world.heard(raw).is_empty());
-        assert!(world.wires[raw].closed);
+        assert!(world.wires[raw].is_closed());
     }
 }
 
@@ -162,11 +168,11 @@ fn slow_bytes_do_not_buy_time() {
     world.settle();
     let bytes = hello(&mut world, raw);
     for byte in &bytes[..20] {
-        assert!(!world.wires[raw].closed);
+        assert!(!world.wires[raw].is_closed());
         world.say_raw(raw, &[*byte]);
         world.pass(Duration::from_millis(101));
     }
-    assert!(world.wires[raw].closed);
+    assert!(world.wires[raw].is_closed());
 }
 
 #[test]
@@ -174,9 +180,9 @@ fn one_who_knows_the_key_and_does_not_greet_does_not_stay() {
     let mut world = world();
     let insiders: Vec<_> = (0..3).map(|_| world.insider(0)).collect();
     world.pass(AUTHENTICATED_TIMEOUT - Duration::from_millis(1));
-    assert!(insiders.iter().all(|&raw| !world.wires[raw].closed));
+    assert!(insiders.iter().all(|&raw| !world.wires[raw].is_closed()));
     world.pass(Duration::from_secs(1));
-    assert!(insiders.iter().all(|&raw| world.wires[raw].closed));
+    assert!(insiders.iter().all(|&raw| world.wires[raw].is_closed()));
     undisturbed(&mut world);
 }
 
@@ -186,7 +192,7 @@ fn those_who_know_the_key_and_do_not_greet_keep_no_client_out() {
     let besiege = |world: &mut World| {
         for _ in 0..CLIENTS + STRANGERS {
             if let Some(raw) = world.raw(0) {
-                world.wires[raw].line = Some(Initiator::new(Offer::OURS));
+                world.wires[raw].insider = Some(Insider::new(Offer::OURS));
                 world.settle();
             }
         }
@@ -219,7 +225,7 @@ fn what_a_stranger_says_closes_its_own_connection_only() {
         assert_eq!(world.heard(raw).len(), CHALLENGE_BYTES);
         world.say(raw, &bytes);
         world.settle();
-        assert!(world.wires[raw].closed, "{what}");
+        assert!(world.wires[raw].is_closed(), "{what}");
         assert!(world.heard(raw).is_empty(), "{what}: no word about why");
         assert_eq!(world.recorded(), [1, 2], "{what}");
         undisturbed(&mut world);
@@ -245,7 +251,7 @@ fn garbage_of_an_insider_closes_its_own_connection_only() {
         let raw = world.insider(0);
         world.say(raw, &bytes);
         world.settle();
-        assert!(world.wires[raw].closed, "{what}");
+        assert!(world.wires[raw].is_closed(), "{what}");
         assert_eq!(world.recorded(), [1, 2], "{what}");
         undisturbed(&mut world);
     }
@@ -255,7 +261,7 @@ fn garbage_of_an_insider_closes_its_own_connection_only() {
         let raw = world.insider(0);
         world.say_raw(raw, length);
         world.settle();
-        assert!(world.wires[raw].closed, "length {length:?}");
+        assert!(world.wires[raw].is_closed(), "length {length:?}");
         undisturbed(&mut world);
     }
 }
@@ -295,7 +301,7 @@ fn misbehaviour_after_the_greeting_closes_the_connection_only() {
         assert_eq!(status(&world.heard(raw)), Some(Status::Ok), "{what}");
         world.say(raw, &bytes);
         world.settle();
-        assert!(world.wires[raw].closed, "{what}");
+        assert!(world.wires[raw].is_closed(), "{what}");
         assert!(world.recorded().contains(&99), "{what}: it is still mounted");
         assert_eq!(world.server(0).service().executed, 0, "{what}");
         undisturbed(&mut world);
@@ -310,7 +316,7 @@ fn requests_before_the_welcome_close_the_connection() {
     world.say(raw, &greeting(99, |_| {}));
     world.say(raw, &frame(ADD, 1, &[1]));
     world.settle();
-    assert!(world.wires[raw].closed);
+    assert!(world.wires[raw].is_closed());
 }
 
 #[test]
@@ -341,7 +347,7 @@ fn greetings_that_cannot_be_accepted_are_answered_with_the_reason() {
         assert_eq!(status(&world.heard(raw)), Some(expected));
         assert_eq!(world.recorded(), [1, 2]);
         world.pass(Duration::from_secs(3));
-        assert!(world.wires[raw].closed, "and it does not stay");
+        assert!(world.wires[raw].is_closed(), "and it does not stay");
     }
 }
 
@@ -384,7 +390,7 @@ fn a_stream_may_be_cut_anywhere() {
         world.say_raw(raw, &[byte]);
         world.settle();
     }
-    assert!(!world.wires[raw].closed);
+    assert!(!world.wires[raw].is_closed());
     let heard = world.heard(raw);
     assert_eq!(status(&heard), Some(Status::Ok));
     let welcome = frame_length(&heard).unwrap().unwrap();
@@ -412,7 +418,7 @@ fn a_client_that_falls_silent_loses_its_connection_and_later_its_record() {
     world.say(raw, &greeting(99, |_| {}));
     world.settle();
     world.pass(Duration::from_secs(6));
-    assert!(world.wires[raw].closed);
+    assert!(world.wires[raw].is_closed());
     assert!(world.recorded().contains(&99));
     world.pass(Duration::from_secs(12));
     assert_eq!(world.recorded(), [1, 2]);
@@ -440,7 +446,7 @@ fn leavers_nobody_knows_do_not_stay() {
     world.settle();
     assert_eq!(status(&world.heard(last)), Some(Status::Ok));
     world.pass(Duration::from_secs(3));
-    assert!(raws.iter().all(|&raw| world.wires[raw].closed));
+    assert!(raws.iter().all(|&raw| world.wires[raw].is_closed()));
 }
 
 #[test]

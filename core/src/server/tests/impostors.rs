@@ -10,7 +10,9 @@ use crate::format::ids::{Ballot, Term};
 use crate::format::wire::{Command, Greeting, Status};
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::Duration;
-use crate::session::testing::world::{World, identity, rid};
+use crate::testing::insider::identity;
+use crate::testing::rid;
+use crate::testing::sessions::World;
 
 /// Long enough for one who is away to be evicted.
 const EVICTED_BY: Duration = Duration::from_secs(12);
@@ -42,15 +44,15 @@ fn is_claimed_in_vain(world: &mut World, server: usize, victim: usize) {
     let before = record(world, victim);
     let told = Event::Fault(Fault::Impostor(rid(victim)));
     for change in claims() {
-        world.nodes[server].events.retain(|event| *event != told);
+        world.hosts[server].events.retain(|event| *event != told);
         let raw = world.insider_with(server, identity(0x66));
         world.say(raw, &greeting(rid(victim).value(), change));
         world.settle();
         assert_eq!(status(&world.heard(raw)), Some(Status::Taken));
-        assert!(world.told(server, &told), "{:?}", world.nodes[server].events);
+        assert!(world.told(server, &told), "{:?}", world.hosts[server].events);
         world.say(raw, &frame(Command::FAREWELL, 1, &[]));
         world.settle();
-        assert!(world.wires[raw].closed);
+        assert!(world.wires[raw].is_closed());
         assert!(world.heard(raw).is_empty());
         assert_eq!(record(world, victim), before);
     }
@@ -66,10 +68,10 @@ fn nobody_speaks_for_a_client_that_is_connected() {
 #[test]
 fn nobody_speaks_for_a_client_that_is_away_and_the_client_returns() {
     let mut world = world();
-    world.nodes[1].asleep = true;
+    world.hosts[1].frozen = true;
     world.cut(1);
     is_claimed_in_vain(&mut world, 0, 1);
-    world.nodes[1].asleep = false;
+    world.hosts[1].frozen = false;
     world.pass(Duration::from_secs(2));
     assert!(world.is_connected(1));
     assert!(!world.told(1, &Event::Evicted));
@@ -101,13 +103,13 @@ fn a_new_server_knows_from_the_table_who_is_who() {
     // The mounts of the old server and of the victim are there, and have not found the new server yet.
     [0, victim]
         .iter()
-        .for_each(|&node| world.nodes[node].asleep = true);
+        .for_each(|&node| world.hosts[node].frozen = true);
     world.kill_server(0);
     world.serve(1, 2);
     world.settle();
     for node in [0, victim] {
         is_claimed_in_vain(&mut world, 1, node);
-        world.nodes[node].asleep = false;
+        world.hosts[node].frozen = false;
     }
     world.pass(EVICTED_BY);
     for node in [0, victim] {
@@ -124,12 +126,12 @@ fn a_new_server_knows_from_the_table_who_is_who() {
 #[test]
 fn nobody_gives_back_the_place_of_an_evicted_voter_but_that_voter() {
     let mut world = World::with_voters(1, 2);
-    world.nodes[1].asleep = true;
+    world.hosts[1].frozen = true;
     world.cut(1);
     world.pass(EVICTED_BY);
     assert!(record(&world, 1).is_some_and(|record| record.evicted));
     is_claimed_in_vain(&mut world, 0, 1);
-    world.nodes[1].asleep = false;
+    world.hosts[1].frozen = false;
     world.pass(Duration::from_secs(2));
     assert_eq!(record(&world, 1), None, "its own farewell is heard");
 }

@@ -15,7 +15,8 @@ use crate::platform::time::{Duration, Instant};
 use crate::server::service::NoService;
 use crate::server::{FixedMemory, Server, State};
 use crate::session::handshake::Entropy;
-use crate::session::testing::world::{ADD, CLIENTS, World, addr, rid};
+use crate::testing::sessions::{ADD, CLIENTS, World};
+use crate::testing::{Io, Trouble, addr, rid};
 
 type AnyServer = Server<FixedMemory<CLIENTS, { CLIENTS + 8 }>, NoService>;
 
@@ -170,12 +171,12 @@ fn a_table_that_cannot_be_read_for_long_fails_the_server_and_for_a_moment_does_n
 fn a_table_that_cannot_be_read_for_a_moment_is_read_again_after_it() {
     let mut world = World::with_voters(1, 1);
     world.kill_server(0);
-    world.disk.bad_reads = Some(DiskError::TimedOut);
+    world.fault = Trouble::Fails(DiskError::TimedOut).on(Io::is_read);
     world.serve(0, 2);
     world.settle();
     let again = world.now + LOAD_RETRY_WAIT;
     assert_eq!(world.server(0).next_deadline(), Some(again));
-    world.disk.bad_reads = None;
+    world.fault = None;
     world.settle();
     assert_eq!(world.server(0).state(), State::Starting);
     world.pass(LOAD_RETRY_WAIT);
@@ -217,7 +218,7 @@ fn a_client_that_answers_what_nobody_asked_is_closed() {
         let executed = world.server(0).service().executed;
         world.say(insider, &said);
         world.settle();
-        assert!(world.wires[insider].closed);
+        assert!(world.wires[insider].is_closed());
         assert_eq!(world.server(0).service().executed, executed);
         assert!(world.recorded().contains(&77), "it is away, and may return");
         undisturbed(&mut world);
@@ -251,7 +252,7 @@ fn nothing_but_a_greeting_greets() {
         let insider = world.insider(0);
         world.say(insider, &said);
         world.settle();
-        assert!(world.wires[insider].closed);
+        assert!(world.wires[insider].is_closed());
         assert!(!world.recorded().contains(&77));
         undisturbed(&mut world);
     }
@@ -270,7 +271,7 @@ fn the_answer_to_a_ping_is_answered_with_nothing() {
     world.say(insider, &frame(Command::PING, 0, &[]));
     world.settle();
     assert!(!world.heard(insider).is_empty());
-    assert!(!world.wires[insider].closed);
+    assert!(!world.wires[insider].is_closed());
 }
 
 #[test]
@@ -298,7 +299,7 @@ fn what_a_client_has_released_is_neither_done_again_nor_answered() {
         world.say(insider, &bytes[..length]);
         world.settle();
         assert!(world.heard(insider).is_empty(), "{command:?}");
-        assert!(!world.wires[insider].closed, "it may have been on its way");
+        assert!(!world.wires[insider].is_closed(), "it may have been on its way");
     }
     assert_eq!(world.server(0).service().executed, executed);
     assert!(world.recorded().contains(&77));
@@ -353,7 +354,7 @@ fn what_is_said_twice_is_done_once() {
         world.settle();
     }
     assert_eq!(world.server(0).service().executed, before + 1);
-    assert!(!world.wires[insider].closed);
+    assert!(!world.wires[insider].is_closed());
     // A farewell that is held: there is a quorum of one to keep.
     for _ in 0..2 {
         world.say(insider, &frame(Command::FAREWELL, 2, &[]));
@@ -398,7 +399,7 @@ fn one_who_is_gone_may_say_farewell_and_nothing_else() {
         let answered = said == frame(Command::PING, 0, &[]) || said == frame(Command::FAREWELL, 1, &[]);
         world.say(insider, &said);
         world.settle();
-        assert_eq!(world.wires[insider].closed, closed);
+        assert_eq!(world.wires[insider].is_closed(), closed);
         assert_eq!(!world.heard(insider).is_empty(), answered);
         assert!(!world.recorded().contains(&78));
         undisturbed(&mut world);

@@ -9,8 +9,8 @@ use crate::platform::disk::DiskError;
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::{Duration, Instant};
 use crate::server::State;
-use crate::session::testing::disk::VOLUME;
-use crate::session::testing::world::{World, rid};
+use crate::testing::sessions::{ADD, World};
+use crate::testing::{FAILS, Io, VOLUME, rid};
 
 #[test]
 fn a_late_record_in_a_block_that_was_empty_costs_no_client_its_place() {
@@ -20,8 +20,8 @@ fn a_late_record_in_a_block_that_was_empty_costs_no_client_its_place() {
     world.disk.writes_left = Some(0);
     let x = world.plain();
     world.settle();
-    let late = world.disk.held_write();
-    world.nodes[x].asleep = true;
+    let late = world.intercept(0, Duration::ZERO, Io::is_write);
+    world.hosts[x].frozen = true;
     world.kill(0);
     world.disk.mend();
     world.serve(1, 2);
@@ -29,11 +29,11 @@ fn a_late_record_in_a_block_that_was_empty_costs_no_client_its_place() {
     // As the mount does once it serves.
     world.server(1).remove_fenced(rid(0));
     world.settle();
-    world.nodes[x].asleep = false;
+    world.hosts[x].frozen = false;
     world.cut(x);
     world.pass(Duration::from_secs(2));
     assert!(world.is_connected(x));
-    world.disk.land(&late);
+    world.disk.carry_out(&late);
     // Long after W, and after the table was written again.
     world.pass(Duration::from_secs(60));
     world.kill_server(1);
@@ -55,7 +55,7 @@ fn what_a_client_held_is_not_free_before_its_eviction_is_durable() {
     let x = world.plain();
     world.settle();
     world.cut(x);
-    world.nodes[x].asleep = true;
+    world.hosts[x].frozen = true;
     world.disk.writes_left = Some(0);
     world.pass(Duration::from_secs(120));
     let gone = world.server(0).service().gone.contains(&rid(x));
@@ -63,7 +63,7 @@ fn what_a_client_held_is_not_free_before_its_eviction_is_durable() {
     world.disk.mend();
     world.serve(0, 2);
     world.pass(Duration::from_secs(1));
-    world.nodes[x].asleep = false;
+    world.hosts[x].frozen = false;
     world.pass(Duration::from_secs(5));
     assert!(
         !(gone && world.is_connected(x)),
@@ -78,13 +78,13 @@ fn leaves_after_eviction(voter: bool) -> (World, usize, u32) {
     world.settle();
     assert!(world.is_connected(x));
     world.cut(x);
-    world.nodes[x].asleep = true;
-    world.submit(x, crate::session::testing::world::ADD, &[1]);
+    world.hosts[x].frozen = true;
+    world.submit(x, ADD, &[1]);
     world.pass(Duration::from_secs(120));
     assert!(world.server(0).service().gone.contains(&rid(x)));
     let executed = world.server(0).service().executed;
     world.unmount(x);
-    world.nodes[x].asleep = false;
+    world.hosts[x].frozen = false;
     world.pass(Duration::from_secs(5));
     (world, x, executed)
 }
@@ -99,7 +99,7 @@ fn nothing_is_executed_for_a_client_whose_things_were_given_away() {
 fn a_client_whose_last_request_is_lost_does_not_say_that_it_left_cleanly() {
     let (mut world, x, before) = leaves_after_eviction(false);
     assert_eq!(world.server(0).service().executed, before);
-    let answered = world.nodes[x]
+    let answered = world.hosts[x]
         .events
         .iter()
         .any(|event| matches!(event, Event::Answered { .. }));
@@ -114,7 +114,7 @@ fn a_block_that_takes_no_write_in_one_copy_is_no_outage() {
         let mut world = World::with_voters(1, 2);
         let geometry = world.disk.super_block().geometry;
         let bad = BlockNo(geometry.clients.0 + copy * u64::from(geometry.clients_blocks));
-        world.disk.bad_writes = std::vec![bad];
+        world.fault = FAILS.on(move |io| io.writes(bad));
         let x = world.plain();
         world.settle();
         assert!(world.is_connected(x), "copy {copy}: a client comes");
@@ -123,7 +123,7 @@ fn a_block_that_takes_no_write_in_one_copy_is_no_outage() {
         world.pass(Duration::from_secs(2));
         assert!(world.is_connected(x), "copy {copy}: the next server serves");
         // A client dies, and is evicted.
-        world.nodes[x].asleep = true;
+        world.hosts[x].frozen = true;
         world.cut(x);
         world.pass(Duration::from_secs(120));
         assert!(world.told(1, &Event::ClientEvicted(rid(x))));
@@ -132,9 +132,9 @@ fn a_block_that_takes_no_write_in_one_copy_is_no_outage() {
         world.pass(Duration::from_secs(1));
         assert!(world.is_connected(later), "copy {copy}: it still serves");
         // The block works again: both copies say the same after a while.
-        world.disk.bad_writes.clear();
+        world.fault = None;
         world.pass(Duration::from_secs(120));
-        assert_eq!(world.disk.good_copies(), 2);
+        assert_eq!(world.disk.table(0).len(), 2);
         assert_eq!(world.server(1).state(), State::Serving);
     }
 }
@@ -150,7 +150,7 @@ fn what_a_late_write_took_away_comes_back_though_another_block_takes_no_write() 
     world.serve(0, 2);
     world.pass(Duration::from_millis(100));
     let geometry = world.disk.super_block().geometry;
-    world.disk.bad_writes = std::vec![geometry.clients];
+    world.fault = FAILS.on(move |io| io.writes(geometry.clients));
     // A fenced server had evicted everybody in the second block.
     let at = BlockNo(geometry.clients.0 + 1);
     let seq = world.disk.table(1).last().unwrap().seq + 1;
@@ -175,7 +175,7 @@ fn nobody_is_welcomed_while_older_states_may_land_on_both_copies() {
     world.kill_server(0);
     world.serve(0, 2);
     world.pass(Duration::from_millis(100));
-    world.disk.bad_writes = copies.to_vec();
+    world.fault = FAILS.on(move |io| copies.iter().any(|&at| io.writes(at)));
     let failed = |first| {
         Event::Fault(Fault::Disk {
             first,
@@ -189,7 +189,7 @@ fn nobody_is_welcomed_while_older_states_may_land_on_both_copies() {
         assert!(world.now < Instant(60_000_000));
     }
     world.pass(Duration::from_millis(10));
-    world.disk.bad_writes.clear();
+    world.fault = None;
     let x = world.plain();
     world.pass(Duration::from_secs(1));
     for (at, bytes) in copies.into_iter().zip(old) {
@@ -211,7 +211,7 @@ fn nobody_is_welcomed_while_older_states_may_land_on_both_copies() {
 fn the_only_copy_that_takes_writes_is_written_only_for_a_change() {
     let mut world = World::with_voters(1, 2);
     let first = world.disk.super_block().geometry.clients;
-    world.disk.bad_writes = std::vec![first];
+    world.fault = FAILS.on(move |io| io.writes(first));
     world.plain();
     // The first try covers several blocks. It does not show yet which of them is bad.
     world.pass(Duration::from_secs(10));
@@ -233,12 +233,12 @@ fn a_block_does_not_rest_on_a_copy_over_which_an_older_state_may_land() {
         (Duration::from_millis(100), false),
         (Duration::from_secs(60), true),
     ] {
-        world.disk.bad_writes = std::vec![second];
+        world.fault = FAILS.on(move |io| io.writes(second));
         world.plain();
         world.settle();
-        world.disk.bad_writes.clear();
+        world.fault = None;
         world.pass(gap);
-        world.disk.bad_writes = std::vec![first];
+        world.fault = FAILS.on(move |io| io.writes(first));
         let x = world.plain();
         world.settle();
         let state = world.server(0).state();
@@ -247,7 +247,7 @@ fn a_block_does_not_rest_on_a_copy_over_which_an_older_state_may_land() {
             (serves, serves),
             "{gap:?}"
         );
-        world.disk.bad_writes.clear();
+        world.fault = None;
         if !serves {
             world.kill_server(0);
             world.serve(0, 2);

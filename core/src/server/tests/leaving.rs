@@ -2,7 +2,8 @@
 
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::time::Duration;
-use crate::session::testing::world::{World, rid};
+use crate::testing::sessions::{ADD, World};
+use crate::testing::{Loss, rid};
 
 const FAREWELL: Option<Unmounted> = Some(Unmounted::Farewell);
 
@@ -13,7 +14,7 @@ fn a_voter_leaves_while_a_quorum_stays() {
     world.settle();
     assert_eq!(world.ended(2), FAREWELL);
     assert_eq!(world.recorded(), [1, 2]);
-    assert_eq!(world.super_block().unmount_barrier, 0);
+    assert_eq!(world.disk.super_block().unmount_barrier, 0);
     assert_eq!(world.server(0).service().gone, [rid(2)]);
 }
 
@@ -32,7 +33,7 @@ fn hole_11_the_last_quorum_stays_while_anybody_is_mounted() {
     world.settle();
     assert_eq!(world.ended(plain), FAREWELL);
     assert_eq!((world.ended(0), world.ended(1)), (FAREWELL, FAREWELL));
-    assert_eq!(world.super_block().unmount_barrier, 1);
+    assert_eq!(world.disk.super_block().unmount_barrier, 1);
     assert!(world.recorded().is_empty());
     assert!(world.server(0).is_drained() && world.server(0).has_released_all());
     assert_eq!(world.server(0).mounted(), 0);
@@ -111,7 +112,7 @@ fn hole_11_a_greeting_that_races_with_the_barrier_is_counted_or_not_admitted() {
     world.disk.hung = false;
     world.settle();
     assert_eq!(world.ended(0), FAREWELL);
-    assert_eq!(world.super_block().unmount_barrier, 1);
+    assert_eq!(world.disk.super_block().unmount_barrier, 1);
     assert!(!world.is_connected(plain) && world.recorded().is_empty());
     assert_eq!(world.server(0).service().gone, [rid(0)]);
     world.unmount(plain);
@@ -126,7 +127,7 @@ fn hole_11_a_lost_answer_is_found_in_the_super_block() {
     world.unmount(0);
     world.unmount(1);
     world.settle();
-    assert_eq!(world.super_block().unmount_barrier, 1);
+    assert_eq!(world.disk.super_block().unmount_barrier, 1);
     assert_eq!(world.ended(1), None);
     assert!(
         !world.server(0).is_drained(),
@@ -142,15 +143,15 @@ fn whoever_was_released_while_it_was_away_needs_nobody_when_it_leaves() {
     let mut world = World::with_voters(2, 2);
     let plain = world.plain();
     world.settle();
-    world.nodes[plain].asleep = true;
+    world.hosts[plain].frozen = true;
     world.pass(Duration::from_secs(17));
     assert!(world.told(0, &Event::ClientEvicted(rid(plain))));
     world.unmount(0);
     world.unmount(1);
     world.settle();
-    assert_eq!(world.super_block().unmount_barrier, 1);
+    assert_eq!(world.disk.super_block().unmount_barrier, 1);
     world.kill_server(0);
-    world.nodes[plain].asleep = false;
+    world.hosts[plain].frozen = false;
     world.pass(Duration::from_secs(5));
     assert_eq!(world.ended(plain), None, "there is nobody to tell it");
     world.unmount(plain);
@@ -166,9 +167,9 @@ fn hole_11_a_barrier_cut_off_in_the_middle_leaves_everybody_mounted_or_released(
         world.unmount(0);
         world.unmount(1);
         world.pass(Duration::from_millis(100));
-        world.disk.lose_power(crate::session::testing::disk::Loss::All);
+        world.lose_power(Loss::All);
         world.kill_server(0);
-        let released = world.super_block().unmount_barrier == 1;
+        let released = world.disk.super_block().unmount_barrier == 1;
         assert_eq!(released, writes > 0);
         assert_eq!(world.recorded().is_empty(), released);
         world.serve(1, 2);
@@ -186,7 +187,7 @@ fn those_who_do_not_fetch_their_answer_do_not_hold_the_server() {
     world.unmount(1);
     world.pass(Duration::from_millis(700));
     // Soon it would look at the super block, and find that it was released.
-    world.nodes[1].asleep = true;
+    world.hosts[1].frozen = true;
     world.pass(Duration::from_millis(299));
     assert!(!world.server(0).is_drained());
     world.pass(Duration::from_millis(1));
@@ -236,7 +237,7 @@ fn what_was_asked_before_the_farewell_is_answered_before_it() {
     let plain = world.plain();
     world.settle();
     for _ in 0..4 {
-        world.submit(plain, crate::session::testing::world::ADD, &[1]);
+        world.submit(plain, ADD, &[1]);
     }
     world.unmount(plain);
     world.settle();
@@ -285,7 +286,7 @@ fn after_the_barrier_the_next_server_admits_newcomers() {
 fn a_voter_that_lost_its_power_just_now_does_not_count_as_one_that_stays() {
     let mut world = World::with_voters(2, 3);
     world.pass(Duration::from_millis(500));
-    world.nodes[2].asleep = true;
+    world.hosts[2].frozen = true;
     world.unmount(1);
     world.pass(Duration::from_secs(2));
     assert_eq!(world.ended(1), None, "its server would be alone");

@@ -9,7 +9,8 @@ use crate::platform::event::{Event, Fault};
 use crate::platform::net::{ConnId, NetRequest};
 use crate::platform::time::Duration;
 use crate::server::{FixedMemory, Server, State};
-use crate::session::testing::world::{ADD, CLIENTS, World, addr, rid};
+use crate::testing::sessions::{ADD, CLIENTS, World};
+use crate::testing::{Trouble, addr, rid};
 
 const FIRST: Ballot = Ballot {
     term: Term(1),
@@ -23,14 +24,14 @@ const FIRST: Ballot = Ballot {
 fn the_address_is_published_once_the_server_listens() {
     let mut world = World::new(1);
     world.voter();
-    world.nodes[0].can_listen = false;
+    world.hosts[0].can_listen = false;
     world.serve(0, 1);
     world.settle();
-    assert_eq!(world.super_block().server_addr, None);
+    assert_eq!(world.disk.super_block().server_addr, None);
     assert_eq!(world.server(0).state(), State::Starting);
-    world.nodes[0].can_listen = true;
+    world.hosts[0].can_listen = true;
     world.pass(Duration::from_secs(1));
-    assert_eq!(world.super_block().server_addr, Some(addr(0)));
+    assert_eq!(world.disk.super_block().server_addr, Some(addr(0)));
     assert!(world.told(
         0,
         &Event::Serving {
@@ -45,7 +46,7 @@ fn the_address_is_published_once_the_server_listens() {
 fn hole_4_a_server_that_cannot_listen_gives_up() {
     let mut world = World::new(1);
     world.voter();
-    world.nodes[0].can_listen = false;
+    world.hosts[0].can_listen = false;
     world.serve(0, 1);
     world.pass(Duration::from_millis(200 * (u64::from(LISTEN_TRIES_MAX) - 1) - 1));
     assert_eq!(world.server(0).state(), State::Starting);
@@ -53,7 +54,11 @@ fn hole_4_a_server_that_cannot_listen_gives_up() {
     assert_eq!(world.server(0).state(), State::Failed);
     assert!(world.told(0, &Event::Fault(Fault::CannotListen(addr(0)))));
     assert!(world.server(0).is_off());
-    assert_eq!(world.super_block().server_addr, None, "it never published itself");
+    assert_eq!(
+        world.disk.super_block().server_addr,
+        None,
+        "it never published itself"
+    );
 }
 
 #[test]
@@ -99,8 +104,8 @@ fn a_server_that_resigns_waits_for_none_but_its_clients() {
     let now = world.now;
     world.server(0).stop(now, true);
     world.settle();
-    let mut others = world.wires.iter().filter(|wire| wire.is_raw());
-    assert!(others.all(|wire| wire.closed));
+    let mut others = world.wires.iter().filter(|wire| wire.raw);
+    assert!(others.all(|wire| wire.is_closed()));
     assert!(world.server(0).is_off());
 }
 
@@ -122,7 +127,7 @@ fn a_server_to_which_nobody_is_connected_serves_on() {
     world.settle();
     let stranger = world.raw(0).unwrap();
     world.pass(Duration::from_secs(20));
-    assert!(world.wires[stranger].closed);
+    assert!(world.wires[stranger].is_closed());
     assert_eq!(world.server(0).state(), State::Serving);
     assert!(
         world.told(0, &Event::ClientEvicted(rid(0))),
@@ -146,14 +151,14 @@ fn a_server_does_not_wait_for_clients_that_do_not_listen() {
 #[test]
 fn a_server_whose_writes_fail_closes_everything_and_waits_for_w() {
     let mut world = World::with_voters(2, 3);
-    world.disk.broken = Some(DiskError::TimedOut);
+    world.fault = Trouble::Fails(DiskError::TimedOut).on(|io| !io.is_read());
     let late = world.plain();
     world.settle();
     assert_eq!(world.server(0).state(), State::Failed);
     assert!(!world.is_connected(1) && !world.is_connected(2) && !world.is_connected(late));
     assert_eq!(world.server(0).service().started, None);
     let fault = |event: &Event| matches!(event, Event::Fault(Fault::Disk { write: true, .. }));
-    assert!(world.nodes[0].events.iter().any(fault));
+    assert!(world.hosts[0].events.iter().any(fault));
     assert!(!world.server(0).is_off(), "the write may still land");
     let write_time_max = world.nodes[0].config.write_time_max;
     world.pass(Duration(write_time_max.0 - 1));
@@ -169,7 +174,7 @@ fn an_aborted_server_waits_for_the_write_under_way() {
     world.disk.hung = true;
     world.informed();
     world.settle();
-    assert_eq!(world.disk.outstanding(0), 1);
+    assert_eq!(world.hosts[0].ios.len(), 1);
     world.server(0).abort();
     world.pass(Duration::from_millis(50));
     assert!(!world.server(0).is_off());
@@ -193,7 +198,7 @@ fn an_aborted_server_waits_for_the_write_that_publishes_it_and_not_for_one_that_
         world.nodes[0].may_act = begun;
         world.settle();
         assert!(world.raw(0).is_some(), "it listens");
-        assert_eq!(world.disk.outstanding(0), usize::from(begun));
+        assert_eq!(world.hosts[0].ios.len(), usize::from(begun));
         world.server(0).abort();
         world.settle();
         assert_eq!(world.server(0).is_off(), !begun);
@@ -222,7 +227,7 @@ fn a_server_that_is_off_does_nothing_more_when_its_last_write_ends() {
         world.unmount(last);
         world.settle();
         stop_while_it_writes(&mut world, conn);
-        assert_eq!(world.super_block().unmount_barrier, u64::from(everybody));
+        assert_eq!(world.disk.super_block().unmount_barrier, u64::from(everybody));
         assert_eq!(world.recorded().len(), usize::from(!everybody));
     }
 }
@@ -245,15 +250,15 @@ fn stop_while_it_writes(world: &mut World, conn: ConnId) {
 #[test]
 fn one_bad_copy_is_survived_and_so_are_two_which_are_reported() {
     let mut world = World::with_voters(1, 2);
-    let table = world.super_block().geometry.clients;
-    let copies = u64::from(world.super_block().geometry.clients_blocks);
+    let table = world.disk.super_block().geometry.clients;
+    let copies = u64::from(world.disk.super_block().geometry.clients_blocks);
     world.kill(0);
     world.disk.block(table)[100] ^= 1;
-    assert_eq!(world.disk.good_copies(), 1);
+    assert_eq!(world.disk.table(0).len(), 1);
     world.serve(0, 2);
     world.settle();
     assert_eq!(world.server(0).state(), State::Serving);
-    assert_eq!(world.disk.good_copies(), 2, "the other copy was written again");
+    assert_eq!(world.disk.table(0).len(), 2, "the other copy was written again");
     assert_eq!(world.recorded(), [1, 2]);
 
     world.kill_server(0);
@@ -266,15 +271,15 @@ fn one_bad_copy_is_survived_and_so_are_two_which_are_reported() {
     world.pass(Duration::from_secs(1));
     assert!(world.is_connected(1), "its record was there");
     assert_eq!(world.recorded(), [2]);
-    assert_eq!(world.disk.good_copies(), 2);
+    assert_eq!(world.disk.table(0).len(), 2);
 }
 
 #[test]
 fn bad_medium_under_one_copy_costs_nobody_his_record() {
     let mut world = World::with_voters(1, 2);
-    let table = world.super_block().geometry.clients;
+    let table = world.disk.super_block().geometry.clients;
     world.kill(0);
-    world.disk.bad_medium = Some(table);
+    world.fault = Trouble::Fails(DiskError::Medium).on(move |io| io.reads(table));
     world.serve(0, 2);
     world.pass(Duration::from_secs(1));
     assert_eq!(world.server(0).state(), State::Serving);
@@ -316,11 +321,7 @@ fn without_the_right_nothing_is_written_said_or_decided() {
     world.settle();
     assert!(world.nodes[1].client.answer(asked).is_empty());
     world.kill(1);
-    let insider = world
-        .wires
-        .iter()
-        .position(crate::session::testing::world::Wire::is_raw)
-        .unwrap();
+    let insider = world.wires.iter().position(|wire| wire.raw).unwrap();
     world.say(
         insider,
         &super::hostile::greeting(99, |greeting| greeting.format += 1),
@@ -400,13 +401,13 @@ fn asked_before_the_service_begins() -> (World, usize, RequestId) {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
-    world.nodes[plain].asleep = true;
+    world.hosts[plain].frozen = true;
     world.kill_server(0);
     world.disk.writes_left = Some(1);
     world.serve(0, 2);
     world.settle();
     world.inform(plain);
-    world.nodes[plain].asleep = false;
+    world.hosts[plain].frozen = false;
     world.settle();
     assert!(world.is_connected(plain));
     let id = world.submit(plain, ADD, &[3]);
@@ -428,13 +429,13 @@ fn requests_wait_until_the_service_has_begun() {
 #[test]
 fn a_request_of_one_who_is_away_when_the_service_begins_waits_for_its_return() {
     let (mut world, plain, id) = asked_before_the_service_begins();
-    world.nodes[plain].asleep = true;
+    world.hosts[plain].frozen = true;
     world.cut(plain);
     world.disk.mend();
     world.settle();
     assert_eq!(world.server(0).state(), State::Serving);
     assert_eq!(world.server(0).service().executed, 0, "its answer has no way");
-    world.nodes[plain].asleep = false;
+    world.hosts[plain].frozen = false;
     world.pass(Duration::from_secs(1));
     assert_eq!(world.nodes[plain].client.answer(id), [3]);
     assert_eq!(world.server(0).service().executed, 1);

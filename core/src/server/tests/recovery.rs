@@ -7,7 +7,8 @@ use crate::format::ids::BlockNo;
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::time::Duration;
 use crate::server::members::sweep::EVENTS_SPARE;
-use crate::session::testing::world::{STRANGERS, World, rid};
+use crate::testing::rid;
+use crate::testing::sessions::{STRANGERS, World};
 
 #[test]
 fn a_new_server_expects_the_clients_of_the_old_one() {
@@ -25,14 +26,14 @@ fn a_new_server_expects_the_clients_of_the_old_one() {
     assert!(world.is_connected(newcomer), "nobody waits for the recovery");
     assert!((1..4).all(|node| world.is_connected(node)));
     let recovered = |event: &Event| matches!(event, Event::Recovered { .. });
-    assert!(!world.nodes[1].events.iter().any(recovered));
+    assert!(!world.hosts[1].events.iter().any(recovered));
     world.pass(Duration::from_secs(6));
     assert!(world.told(1, &Event::ClientEvicted(rid(0))));
     assert!(world.told(1, &Event::ClientEvicted(rid(4))));
     assert!(world.told(1, &Event::Recovered { clients: 4 }));
     let evicted =
         |event: &Event| matches!(event, Event::ClientEvicted(rid) if rid.value() != 1 && rid.value() != 5);
-    assert!(!world.nodes[1].events.iter().any(evicted));
+    assert!(!world.hosts[1].events.iter().any(evicted));
     // A plain client leaves nothing behind; a voter may still vote.
     assert_eq!(world.recorded(), [1, 2, 3, 4, 6]);
 }
@@ -137,7 +138,7 @@ fn a_host_that_slept_does_not_blame_its_clients() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
-    world.leap(Duration::from_secs(3_600));
+    world.now += Duration::from_secs(3_600);
     world.pass(Duration::from_secs(15));
     assert!(world.is_connected(plain));
     assert!(!world.told(0, &Event::ClientEvicted(rid(plain))));
@@ -148,10 +149,10 @@ fn a_host_that_slept_gives_those_who_were_away_time_to_return() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
-    world.nodes[0].asleep = true;
+    world.hosts[0].frozen = true;
     world.cut(plain);
     world.pass(Duration::from_secs(60));
-    world.nodes[0].asleep = false;
+    world.hosts[0].frozen = false;
     world.pass(Duration::from_secs(5));
     assert!(world.is_connected(plain));
     assert!(!world.told(0, &Event::ClientEvicted(rid(plain))));
@@ -160,12 +161,12 @@ fn a_host_that_slept_gives_those_who_were_away_time_to_return() {
 #[test]
 fn a_ghost_that_leaves_while_its_eviction_is_written_is_answered_when_it_is_gone() {
     let mut world = World::with_voters(1, 2);
-    world.nodes[1].asleep = true;
+    world.hosts[1].frozen = true;
     world.pass(Duration::from_secs(5));
     world.disk.hung = true;
     world.pass(Duration::from_secs(12));
     assert!(world.told(0, &Event::ClientEvicted(rid(1))));
-    world.nodes[1].asleep = false;
+    world.hosts[1].frozen = false;
     for _ in 0..20 {
         world.inform(1);
         world.pass(Duration::from_millis(100));
@@ -188,26 +189,26 @@ fn an_evicted_client_hears_of_it_and_ends() {
     let plain = world.plain();
     world.settle();
     // Asleep for longer than the recovery time.
-    world.nodes[plain].asleep = true;
+    world.hosts[plain].frozen = true;
     world.pass(Duration::from_secs(17));
     assert!(world.told(0, &Event::ClientEvicted(rid(plain))));
     assert_eq!(world.recorded(), [1]);
-    world.nodes[plain].asleep = false;
+    world.hosts[plain].frozen = false;
     world.pass(Duration::from_secs(8));
     assert!(world.told(plain, &Event::Evicted));
     assert_eq!(world.ended(plain), Some(Unmounted::Evicted));
-    assert!(!world.nodes[0].events.contains(&Event::ClientEvicted(rid(0))));
+    assert!(!world.hosts[0].events.contains(&Event::ClientEvicted(rid(0))));
 }
 
 #[test]
 fn an_evicted_voter_gives_its_place_back_when_it_returns() {
     let mut world = World::with_voters(1, 2);
-    world.nodes[1].asleep = true;
+    world.hosts[1].frozen = true;
     world.pass(Duration::from_secs(17));
     assert!(world.told(0, &Event::ClientEvicted(rid(1))));
     assert_eq!(world.recorded(), [1, 2], "it may still vote");
     assert!(world.disk.records()[1].evicted);
-    world.nodes[1].asleep = false;
+    world.hosts[1].frozen = false;
     world.pass(Duration::from_secs(8));
     assert_eq!(world.ended(1), Some(Unmounted::Evicted));
     assert_eq!(world.recorded(), [1]);
@@ -321,12 +322,12 @@ fn a_place_is_offered_to_nobody_whose_own_record_is_still_written() {
 #[test]
 fn a_place_that_was_given_to_one_who_is_away_is_its_own_when_it_returns() {
     let (mut world, turned_down) = with_a_place_under_way();
-    world.nodes[turned_down].asleep = true;
+    world.hosts[turned_down].frozen = true;
     world.cut(turned_down);
     world.disk.mend();
     world.settle();
     assert!(has_place(&world, turned_down));
-    world.nodes[turned_down].asleep = false;
+    world.hosts[turned_down].frozen = false;
     world.pass(Duration::from_secs(1));
     assert!(world.is_connected(turned_down));
     assert!(world.told(turned_down, &Event::VoterAfterAll));
@@ -340,10 +341,10 @@ fn nobody_is_evicted_for_being_away_while_the_server_had_no_right_to_answer() {
     world.pass(world.nodes[0].config.recovery_time.times(2));
     assert!((1..=3).all(|node| !world.is_connected(node)), "they gave it up");
     // Their way back is longer than a sweep takes to come.
-    (1..=3).for_each(|node| world.nodes[node].asleep = true);
+    (1..=3).for_each(|node| world.hosts[node].frozen = true);
     world.nodes[0].may_act = true;
     world.pass(Duration::from_secs(2));
-    (1..=3).for_each(|node| world.nodes[node].asleep = false);
+    (1..=3).for_each(|node| world.hosts[node].frozen = false);
     world.pass(Duration::from_secs(8));
     assert!((1..=3).all(|node| world.is_connected(node)));
     assert!((1..=3).all(|node| !world.told(0, &Event::ClientEvicted(rid(node)))));
@@ -371,16 +372,16 @@ fn nobody_is_evicted_while_strangers_crowd_the_door() {
 fn one_that_was_away_when_its_record_was_lost_is_evicted_once_the_others_are_back() {
     let mut world = World::with_voters(1, 2);
     world.crowd(1);
-    let geometry = world.super_block().geometry;
+    let geometry = world.disk.super_block().geometry;
     world.kill_server(0);
     for copy in [0, u64::from(geometry.clients_blocks)] {
         world.disk.block(BlockNo(geometry.clients.0 + copy))[100] ^= 1;
     }
-    world.nodes[2].asleep = true;
+    world.hosts[2].frozen = true;
     world.serve(0, 2);
     world.pass(world.nodes[0].config.recovery_time + Duration::from_secs(1));
     assert!(world.is_connected(1));
-    world.nodes[2].asleep = false;
+    world.hosts[2].frozen = false;
     world.pass(Duration::from_secs(8));
     assert_eq!(world.ended(2), Some(Unmounted::Evicted));
 }

@@ -3,7 +3,8 @@
 use crate::format::wire::{Command, RequestId, Status};
 use crate::platform::event::Event;
 use crate::platform::time::Duration;
-use crate::session::testing::world::{ADD, LONG, World, rid};
+use crate::testing::rid;
+use crate::testing::sessions::{ADD, CLIENTS, LONG, World};
 
 fn answered(id: RequestId, length: usize) -> Event {
     Event::Answered {
@@ -136,16 +137,13 @@ fn the_older_connection_of_a_client_is_closed() {
     let plain = world.plain();
     world.settle();
     // The client's end is gone, and the server has not noticed.
-    let half_open = world.wires.pop().unwrap();
-    let now = world.now;
-    world.nodes[plain]
-        .client
-        .handle_closed(now, crate::platform::net::ConnId::CLIENT);
-    world.wires.push(half_open.orphaned());
+    let half_open = world.wires.len() - 1;
+    world.wires[half_open].raw = true;
+    world.hang_up(half_open, 0);
     world.settle();
     assert!(world.is_connected(plain));
-    let orphan = world.wires.iter().find(|wire| wire.is_raw()).unwrap();
-    assert!(orphan.closed);
+    let orphan = world.wires.iter().find(|wire| wire.raw).unwrap();
+    assert!(orphan.is_closed());
     world.pass(Duration::from_secs(30));
     assert!(
         world.is_connected(plain),
@@ -157,8 +155,8 @@ fn the_older_connection_of_a_client_is_closed() {
 #[test]
 fn a_volume_that_is_full_says_so_and_takes_the_next_when_there_is_room() {
     let mut world = World::with_voters(1, 1);
-    world.crowd(crate::session::testing::world::CLIENTS - 1);
-    assert_eq!(world.recorded().len(), crate::session::testing::world::CLIENTS);
+    world.crowd(CLIENTS - 1);
+    assert_eq!(world.recorded().len(), CLIENTS);
     let late = world.plain();
     world.pass(Duration::from_secs(3));
     assert!(!world.is_connected(late));
@@ -171,7 +169,7 @@ fn a_volume_that_is_full_says_so_and_takes_the_next_when_there_is_room() {
         "it does not press"
     );
     let refused = Event::Fault(crate::platform::event::Fault::Refused(Status::Full));
-    let told = world.nodes[late].events.iter().filter(|&event| event == &refused);
+    let told = world.hosts[late].events.iter().filter(|&event| event == &refused);
     assert_eq!(told.count(), 1, "once, however often it tries");
     world.unmount(5);
     world.pass(Duration::from_secs(3));
@@ -182,7 +180,7 @@ fn a_volume_that_is_full_says_so_and_takes_the_next_when_there_is_room() {
 #[test]
 fn voters_that_find_the_table_full_count_until_they_have_come_again() {
     let mut world = World::with_voters(1, 1);
-    world.crowd(crate::session::testing::world::CLIENTS - 1);
+    world.crowd(CLIENTS - 1);
     let late = world.voter();
     world.pass(Duration::from_secs(3));
     let in_reach = |world: &mut World| {
