@@ -7,312 +7,179 @@
 //! of the design. This target checks that a mount never panics, makes a bounded number of requests,
 //! never writes to the boot loader's blocks, and ends when it is forced to.
 
-mod board;
-mod wires;
-
-use core::net::SocketAddr;
-
 use arbitrary::{Result, Unstructured};
-use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::FenceParam;
-use ostrakon_core::format::ids::{Ballot, Rid};
+use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::format::wire::Command;
-use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::config::{Config, VoterConfig};
-use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest};
-use ostrakon_core::platform::fence::FenceOutcome;
-use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::server::FixedMemory;
-use ostrakon_core::server::service::NoService;
+use ostrakon_core::testing::{Disk, Io, World, fencing, rid};
+use ostrakon_core::{
+    Ballot, Config, DiskError, DiskOutcome, DiskRequest, Duration, FenceOutcome, FixedMemory, Instant, Mount,
+    NoService, VoterConfig,
+};
 
+use crate::messages::any_frame;
 use crate::mutate::{checksum, damage, repair};
-use crate::volume::{CLIENTS, Device};
-use board::{Act, Board};
-use wires::Wire;
+use crate::volume::{self, CLIENTS};
 
-/// Shortest time between two rounds of a cluster that works well.
-const STEP: Duration = Duration(200);
-
-type Memory = FixedMemory<{ CLIENTS as usize }, { CLIENTS as usize + 16 }>;
-
-/// A mount and its platform.
-struct Host {
-    mount: Box<Mount<Memory, NoService>>,
-    addr: SocketAddr,
-    board: Board,
-}
+/// With this many connections, no further raw client connects.
+const WIRES_MAX: usize = 32;
 
 /// Mounts that share a device.
-pub struct Cluster {
-    /// The shared device.
-    pub device: Device,
-    now: Instant,
-    hosts: Vec<Host>,
-    wires: Vec<Wire>,
-    fenced: Vec<Ballot>,
+pub type Cluster = World<Mount<FixedMemory<{ CLIENTS as usize }, { CLIENTS as usize + 16 }>, NoService>>;
+
+/// Starts mounts, of which the first ones are voters. A disk request has at most
+/// `transfer_blocks` blocks. With a lease, no mount can fence.
+pub fn start(
+    disk: Disk,
+    voters: usize,
+    hosts: usize,
+    transfer_blocks: u32,
+    lease: Option<Duration>,
+) -> Cluster {
+    let mut cluster = Cluster::on(disk, Duration(200));
+    // Late enough after the mounts that have left something on the device.
+    cluster.now = Instant(3_600_000_000);
+    cluster.fence = Some(FenceOutcome::Done);
+    for n in 0..hosts {
+        let voter = VoterConfig {
+            can_fence: lease.is_none(),
+            lease,
+            ..fencing(n)
+        };
+        let config = Config {
+            voter: (n < voters).then_some(voter),
+            transfer_blocks,
+            checksum,
+            ..Config::client(rid(0x1000 * hosts + n))
+        };
+        let seed = [(cluster.disk.bytes.len() ^ n) as u8; 32];
+        let mount = Mount::new(cluster.now, config, seed, FixedMemory::default(), NoService);
+        cluster.start(mount);
+    }
+    cluster
 }
 
-impl Cluster {
-    /// A cluster of a voter and a client.
-    pub fn new(device: Device) -> Self {
-        Self::start(device, 1, 2, 64, None)
-    }
+/// The ballot of the first mount, if it serves.
+pub fn server(cluster: &Cluster) -> Option<Ballot> {
+    let (ballot, _) = cluster.nodes[0].writes_until(cluster.now)?;
+    cluster.hosts[0].listening.then_some(ballot)
+}
 
-    /// Starts mounts, of which the first ones are voters. A disk request has at most
-    /// `transfer_blocks` blocks. With a lease, no mount can fence.
-    pub fn start(
-        device: Device,
-        voters: usize,
-        hosts: usize,
-        transfer_blocks: u32,
-        lease: Option<Duration>,
-    ) -> Self {
-        // Late enough after the mounts that have left something on the device.
-        let now = Instant(3_600_000_000);
-        let length = device.bytes.len() as u8;
-        let host = |index: usize| {
-            let rid = Rid::new(0x1000 * hosts as u64 + index as u64 + 1).expect("not 0");
-            let addr = SocketAddr::from(([10, 0, 0, index as u8 + 1], 7_000));
-            let voter = VoterConfig {
-                can_fence: lease.is_none(),
-                lease,
-                ..VoterConfig::fencing(addr, FenceParam::default())
-            };
-            let config = Config {
-                voter: (index < voters).then_some(voter),
-                transfer_blocks,
-                checksum,
-                ..Config::client(rid)
-            };
-            Host {
-                mount: Box::new(Mount::new(
-                    now,
-                    config,
-                    [length ^ index as u8; 32],
-                    Memory::default(),
-                    NoService,
-                )),
-                addr,
-                board: Board::new(now),
-            }
-        };
-        Self {
-            now,
-            hosts: (0..hosts).map(host).collect(),
-            wires: Vec::new(),
-            fenced: Vec::new(),
-            device,
-        }
-    }
-
-    /// The ballot of the mount that serves.
-    pub fn server(&self) -> Option<Ballot> {
-        let serving = self.hosts.iter().filter(|host| host.board.listens);
-        let ballots = serving.filter_map(|host| host.mount.writes_until(self.now));
-        ballots.map(|(ballot, _)| ballot).next_back()
-    }
-
-    /// Whether this mount has ended.
-    pub fn has_ended(&self, host: usize) -> bool {
-        self.hosts[host].mount.has_ended()
-    }
-
-    /// Whether a mount had this leader fenced.
-    pub fn was_fenced(&self, ballot: Ballot) -> bool {
-        self.fenced.contains(&ballot)
-    }
-
-    /// Runs the cluster for this time. The platform answers every request correctly and at once.
-    pub fn run_well(&mut self, ms: u64) {
-        self.run_until(ms, |_| false);
-    }
-
-    /// Does the same, but stops when the condition holds.
-    pub fn run_until(&mut self, ms: u64, holds: impl Fn(&Self) -> bool) {
-        let end = self.now + Duration::from_millis(ms);
-        while self.now < end && !holds(self) {
-            let mut heard = false;
-            for host in 0..self.hosts.len() {
-                self.round(host);
-                heard |= self.answer_well(host);
-            }
-            heard |= self.carry_all();
-            // A mount that has received something is polled again before time passes.
-            let mut next = self.now;
-            if !heard {
-                let deadlines = self
-                    .hosts
-                    .iter_mut()
-                    .filter_map(|host| host.mount.next_deadline());
-                next = deadlines.min().unwrap_or(end);
-            }
-            self.now = next.max(self.now + STEP).min(end);
-        }
-    }
-
-    /// Lets a mount take a turn, and carries what it did with its connections.
-    fn round(&mut self, index: usize) {
-        let Host { mount, board, .. } = &mut self.hosts[index];
-        board.begin(self.now);
-        let ended = mount.turn(board).is_some();
-        assert!(!ended || mount.next_deadline().is_none());
-        for act in core::mem::take(&mut board.acts) {
-            match act {
-                Act::Close(conn) => self.close(index, conn),
-                Act::Send(conn, bytes) => self.send(index, conn, &bytes),
-            }
-        }
-    }
-
-    /// Answers all requests of this mount correctly. `false` if there were none.
-    fn answer_well(&mut self, index: usize) -> bool {
-        let board = &mut self.hosts[index].board;
-        board.can_listen = true;
-        let asked = board.connecting.is_some() || !board.fences.is_empty() || !board.disk.is_empty();
-        self.answer_connect(index, false);
-        while !self.hosts[index].board.fences.is_empty() {
-            self.answer_fence(index, 0, FenceOutcome::Done);
-        }
-        while !self.hosts[index].board.disk.is_empty() {
-            self.complete(index, 0);
-        }
-        asked
-    }
-
-    fn answer_fence(&mut self, index: usize, which: usize, outcome: FenceOutcome) {
-        let host = &mut self.hosts[index];
-        let victim = host.board.fences.remove(which);
-        if outcome == FenceOutcome::Done {
-            self.fenced.push(victim);
-        }
-        host.mount.handle_fence(self.now, victim, outcome);
-    }
-
-    /// Completes a disk request correctly.
-    fn complete(&mut self, index: usize, which: usize) {
-        let host = &mut self.hosts[index];
-        let (request, bytes) = host.board.disk.remove(which);
-        let outcome = match request {
-            DiskRequest::Read { first, count, .. } => match self.device.blocks_mut(first, count) {
-                Some(blocks) => DiskOutcome::Read(blocks),
-                None => DiskOutcome::Failed(DiskError::Failed),
-            },
-            DiskRequest::Write { first, count, .. } => match self.device.blocks_mut(first, count) {
-                Some(blocks) => {
-                    blocks.copy_from_slice(&bytes);
-                    DiskOutcome::Done
-                }
-                None => DiskOutcome::Failed(DiskError::Failed),
-            },
-            DiskRequest::Flush { .. } => DiskOutcome::Done,
-        };
-        host.mount.handle_disk(self.now, request.id(), outcome);
-    }
-
-    /// Completes a disk request wrongly: not at all, only in part, or with other bytes.
-    fn complete_badly(&mut self, u: &mut Unstructured<'_>, index: usize, which: usize) -> Result<()> {
-        let (now, host) = (self.now, &mut self.hosts[index]);
-        let (request, bytes) = host.board.disk.remove(which);
-        let id = request.id();
-        let error = *u.choose(&[DiskError::Medium, DiskError::TimedOut, DiskError::Failed])?;
-        match request {
-            DiskRequest::Read { first, count, .. } if u.arbitrary()? => {
-                let Some(blocks) = self.device.blocks_mut(first, count) else {
-                    host.mount.handle_disk(now, id, DiskOutcome::Failed(error));
-                    return Ok(());
-                };
-                let mut blocks = blocks.to_vec();
+/// Completes a disk request wrongly: not at all, only in part, or with other bytes.
+fn complete_badly(cluster: &mut Cluster, u: &mut Unstructured<'_>, n: usize, which: usize) -> Result<()> {
+    let Io { request, bytes, .. } = cluster.hosts[n].ios.remove(which);
+    let error = *u.choose(&[DiskError::Medium, DiskError::TimedOut, DiskError::Failed])?;
+    let mut read = None;
+    match request {
+        DiskRequest::Read { first, count, .. } if u.arbitrary()? => {
+            if let Some(blocks) = cluster.disk.blocks(first, count) {
                 let at = u.int_in_range(0..=count as usize - 1)? * BLOCK_BYTES;
-                let block = &mut blocks[at..at + BLOCK_BYTES];
+                let block = &mut read.insert(blocks.to_vec())[at..at + BLOCK_BYTES];
                 damage(u, block)?;
                 if u.ratio(3, 4)? {
                     repair(block);
                 }
-                host.mount.handle_disk(now, id, DiskOutcome::Read(&blocks));
-            }
-            DiskRequest::Write { first, count, .. } => {
-                let sectors = u.int_in_range(0..=count as usize * 8)?;
-                if let Some(blocks) = self.device.blocks_mut(first, count) {
-                    blocks[..sectors * 512].copy_from_slice(&bytes[..sectors * 512]);
-                }
-                host.mount.handle_disk(now, id, DiskOutcome::Failed(error));
-            }
-            DiskRequest::Read { .. } | DiskRequest::Flush { .. } => {
-                host.mount.handle_disk(now, id, DiskOutcome::Failed(error));
             }
         }
-        Ok(())
+        DiskRequest::Write { first, count, .. } => {
+            let length = u.int_in_range(0..=bytes.len() / SECTOR_BYTES)? * SECTOR_BYTES;
+            if let Some(blocks) = cluster.disk.blocks(first, count) {
+                blocks[..length].copy_from_slice(&bytes[..length]);
+            }
+        }
+        DiskRequest::Read { .. } | DiskRequest::Flush { .. } => {}
     }
+    let outcome = read
+        .as_deref()
+        .map_or(DiskOutcome::Failed(error), DiskOutcome::Read);
+    cluster.nodes[n].handle_disk(cluster.now, request.id(), outcome);
+    Ok(())
+}
 
-    /// Does one random operation.
-    fn any_operation(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
-        let index = u.choose_index(self.hosts.len())?;
-        match u.int_in_range(0..=15)? {
-            0 | 1 => self.run_well(u.int_in_range(1..=600)?),
-            2 => {
-                let next = self.hosts[index].mount.next_deadline();
-                self.now = next.unwrap_or(self.now).max(self.now);
-            }
-            3 => {
-                let power = u.int_in_range(0..=36)?;
-                self.now += Duration(u.int_in_range(0..=1 << power)?);
-            }
-            4..=6 if !self.hosts[index].board.disk.is_empty() => {
-                let which = u.choose_index(self.hosts[index].board.disk.len())?;
-                if u.arbitrary()? {
-                    self.complete(index, which);
-                } else {
-                    self.complete_badly(u, index, which)?;
-                }
-            }
-            7 => self.hosts[index].board.can_listen = u.arbitrary()?,
-            8 => self.answer_connect(index, u.arbitrary()?),
-            9 if !self.hosts[index].board.fences.is_empty() => {
-                let which = u.choose_index(self.hosts[index].board.fences.len())?;
-                let outcome = *u.choose(&[FenceOutcome::Done, FenceOutcome::Failed])?;
-                self.answer_fence(index, which, outcome);
-            }
-            10 => self.meddle(u, index)?,
-            11 => drop(self.carry_all()),
-            12 => drop(self.device.harm(u)?),
-            13 => self.hosts[index].mount.unmount(self.now),
-            14 => {
-                let body = <[u8; 16]>::default();
-                let length = u.int_in_range(0..=body.len())?;
-                self.hosts[index].mount.submit(Command::SERVICE, &body[..length]);
-            }
-            15 if u.ratio(1, 8)? => self.hosts[index].mount.force(),
-            _ => {}
+/// Does something random in the network: a raw client connects, bytes change on their way, or one
+/// end of a connection closes.
+fn meddle(cluster: &mut Cluster, u: &mut Unstructured<'_>, n: usize) -> Result<()> {
+    cluster.wires.retain(|wire| !(wire.raw && wire.is_closed()));
+    if cluster.wires.is_empty() || u.ratio(1, 4)? {
+        if cluster.hosts[n].listening && cluster.wires.len() < WIRES_MAX {
+            cluster.raw(n);
         }
-        self.round(index);
-        Ok(())
+        return Ok(());
     }
+    let (wire, end) = (u.choose_index(cluster.wires.len())?, u.choose_index(2)?);
+    let received = &mut cluster.wires[wire].ends[end].received;
+    match u.int_in_range(0..=3)? {
+        0 => received.extend(any_frame(u)?),
+        1 => damage(u, received)?,
+        2 => received.truncate(u.int_in_range(0..=received.len())?),
+        _ => {
+            cluster.wires[wire].raw = false;
+            cluster.hang_up(wire, end);
+        }
+    }
+    cluster.offer(wire, end);
+    Ok(())
+}
+
+/// Does one random operation.
+fn any_operation(cluster: &mut Cluster, u: &mut Unstructured<'_>) -> Result<()> {
+    let (n, now) = (u.choose_index(cluster.nodes.len())?, cluster.now);
+    let (mount, host) = (&mut cluster.nodes[n], &mut cluster.hosts[n]);
+    match u.int_in_range(0..=15)? {
+        0 | 1 => {
+            cluster.hosts.iter_mut().for_each(|host| host.can_listen = true);
+            // This stops at the first round of the last instant, so requests may stay unanswered.
+            let span = Duration::from_millis(u.int_in_range(1..=600)?);
+            cluster.run_until(span, |cluster| cluster.now == now + span);
+        }
+        2 => cluster.now = mount.next_deadline().unwrap_or(now).max(now),
+        3 => {
+            let power = u.int_in_range(0..=36)?;
+            cluster.now += Duration(u.int_in_range(0..=1 << power)?);
+        }
+        4..=6 if !host.ios.is_empty() => {
+            let which = u.choose_index(host.ios.len())?;
+            if u.arbitrary()? {
+                cluster.complete(n, which);
+            } else {
+                complete_badly(cluster, u, n, which)?;
+            }
+        }
+        7 => host.can_listen = u.arbitrary()?,
+        8 => _ = cluster.answer_connect(n, u.arbitrary()?),
+        9 if !host.fencing.is_empty() => {
+            let which = u.choose_index(host.fencing.len())?;
+            cluster.answer_fence(n, which, *u.choose(&[FenceOutcome::Done, FenceOutcome::Failed])?);
+        }
+        10 => meddle(cluster, u, n)?,
+        11 => _ = cluster.carry(),
+        12 => _ = volume::harm(&mut cluster.disk, u)?,
+        13 => mount.unmount(now),
+        14 => _ = mount.submit(Command::SERVICE, &[0; 16][..u.int_in_range(0..=16)?]),
+        15 if u.ratio(1, 8)? => mount.force(),
+        _ => {}
+    }
+    cluster.turn(n);
+    Ok(())
 }
 
 /// Makes a random cluster and does random operations. In the end every mount is forced to leave,
 /// and must end.
 pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
     let device = match u.int_in_range(0..=2)? {
-        0 => Device::of_a_dead_leader().0.clone(),
-        quorum => Device::fresh(quorum),
+        0 => volume::of_a_dead_leader().0.clone(),
+        quorum => volume::fresh(quorum),
     };
     let hosts = u.int_in_range(1..=3)?;
     let voters = u.int_in_range(0..=hosts)?;
     let transfer_blocks = *u.choose(&[64, 9, 1])?;
     let lease = u.ratio(1, 4)?.then_some(Duration::from_secs(2));
-    let mut cluster = Cluster::start(device, voters, hosts, transfer_blocks, lease);
-    let mut left = Ok(());
-    for _ in 0..u.int_in_range(1..=80)? {
-        left = cluster.any_operation(u);
-        if left.is_err() {
-            break;
-        }
-    }
+    let mut cluster = start(device, voters, hosts, transfer_blocks, lease);
+    let left = (0..u.int_in_range(1..=80)?).try_for_each(|_| any_operation(&mut cluster, u));
     for host in 0..hosts {
-        cluster.hosts[host].mount.force();
-        cluster.round(host);
+        cluster.nodes[host].force();
+        cluster.turn(host);
         assert!(
-            cluster.has_ended(host),
+            cluster.nodes[host].has_ended(),
             "host {host} was told to leave by force, and stays"
         );
     }
