@@ -1,4 +1,4 @@
-//! Scenarios of the client; more of them are beside the server.
+//! Scenarios of the client. `server/tests` has more.
 
 extern crate std;
 
@@ -120,7 +120,7 @@ fn hole_11_a_record_that_is_just_being_made_is_taken_back_too() {
     let plain = world.informed();
     world.settle();
     world.unmount(plain);
-    // It comes again, as one that leaves, while the record of its first greeting is being written.
+    // The client reconnects to leave, while the record of its first greeting is being written.
     world.cut(plain);
     world.inform(plain);
     world.pass(Duration::from_millis(100));
@@ -175,7 +175,7 @@ fn a_lost_server_is_tried_at_once_and_then_more_and_more_slowly() {
         let next = world.nodes[plain].client.next_deadline().unwrap();
         let lasted = Duration(world.now.since(lost_at).0 / LOST_WAIT_PART);
         let (wait, longest) = (next.since(world.now), lasted.clamp(LOST_WAIT_MIN, LOST_WAIT_MAX));
-        // Each mount comes somewhat sooner than that, by a part of its own.
+        // Each mount shortens this wait by its own random fraction.
         assert!(
             wait <= longest && wait.0 * 4 >= longest.0 * 3,
             "{wait:?} {longest:?}"
@@ -280,7 +280,7 @@ fn a_welcome_from_a_server_that_was_succeeded_is_not_believed() {
     let mut world = World::with_voters(1, 1);
     let view = world.view();
     let plain = world.informed();
-    // Elsewhere a newer server has begun; this client has read of it before the old one answers.
+    // The client reads of a newer server before the old one answers.
     world.nodes[0].may_act = false;
     world.settle();
     let mut newer = view;
@@ -298,7 +298,7 @@ fn a_welcome_from_a_server_that_was_succeeded_is_not_believed() {
 fn a_newer_ballot_is_believed_from_the_super_block_alone() {
     let mut world = World::with_voters(1, 1);
     let named = world.disk.super_block();
-    // Whoever answers at the server's address knows the key, and says that it was elected a thousand terms later.
+    // The peer at the server's address knows the key, and claims a term that is a thousand higher.
     world.kill_server(0);
     world.serve(0, 1_000);
     world.settle();
@@ -311,7 +311,7 @@ fn a_newer_ballot_is_believed_from_the_super_block_alone() {
         world.pass(Duration::from_secs(1));
         assert!(!world.is_connected(plain));
     }
-    // It is not reached, as far as the election is concerned.
+    // For the election, this server counts as unreachable.
     assert!(
         matches!(world.nodes[plain].client.link(), Link::Seeking { failures, .. } if failures > 1),
         "{:?}",
@@ -452,7 +452,7 @@ fn greeted_by(world: &mut World, offer: crate::format::hello::Offer, key: Volume
     plain
 }
 
-/// A client connects to a server that offers this and has this key.
+/// Connects a client to a played server with these versions and this key.
 fn answered_by(world: &mut World, plain: usize, offer: crate::format::hello::Offer, key: VolumeKey) {
     use crate::session::handshake::{Arrived, Entropy, Responder, Secret};
     let state = world.disk.super_block();
@@ -539,13 +539,14 @@ fn whoever_answers_and_is_not_the_server_is_believed_nothing() {
         // A voter whose connections end like this joins the election.
         let link = world.nodes[plain].client.link();
         assert!(matches!(link, Link::Seeking { failures: 1, .. }), "{link:?}");
-        // The true one is found all the same.
+        // The client still finds the real server.
         world.pass(Duration::from_secs(2));
         assert!(world.is_connected(plain));
     }
 }
 
-/// The leader may have died between the two writes, and its successor may not have seen the first one.
+/// The leader may have died between the two writes, and its successor may not have seen the first
+/// one.
 #[test]
 fn a_barrier_releases_nobody_before_it_stands_in_both_copies() {
     use crate::superblock::Copies;

@@ -96,8 +96,8 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Answers the waiting connect of a node, with a refusal if it `fails`. Returns whether the node
-    /// got an answer.
+    /// Answers the waiting connect of a node, with a refusal if it `fails`. Returns whether the
+    /// node got an answer.
     pub fn answer_connect(&mut self, n: usize, fails: bool) -> bool {
         let Some((conn, to)) = self.hosts[n].connecting.take() else {
             return false;

@@ -1,4 +1,4 @@
-//! A client beside a server whose part the test plays: what one of ours says rarely, late, or never.
+//! The tests play the server, and send what a real server sends rarely, late or never.
 
 extern crate std;
 
@@ -22,7 +22,7 @@ use crate::superblock::SuperView;
 use crate::testing::sessions::{ADD, World};
 use crate::testing::{addr, rid};
 
-/// A voter that has read the super block, and its own server, which the test plays: between the two nothing is encrypted.
+/// A voter that has read the super block. The test plays its local server, so nothing is encrypted.
 struct Pair {
     client: Client,
     now: Instant,
@@ -98,7 +98,7 @@ impl Pair {
         self.answer(Command::GREETING, Status::Ok, 0, &body);
     }
 
-    /// A client that was welcomed as a voter, and whose news were fetched.
+    /// A client that was welcomed as a voter. Its events were already fetched.
     fn welcomed() -> Self {
         let mut pair = Self::new();
         pair.begin(1);
@@ -111,7 +111,8 @@ impl Pair {
         core::iter::from_fn(|| self.client.poll_event()).collect()
     }
 
-    /// Servers begin and end, one after the other, from this term on: twice as much news as a client holds.
+    /// Starts and ends servers from this term on. They cause twice as many events as a client
+    /// holds.
     fn servers_come_and_go(&mut self, from: u64) {
         for term in from..from + EVENTS_MAX as u64 {
             self.begin(term);
@@ -225,7 +226,7 @@ fn one_who_was_turned_down_hears_of_its_place_from_the_next_welcome_too() {
     pair.begin(1);
     pair.welcome(ballot(1), false);
     assert!(pair.news().contains(&Event::PlainClient));
-    // The place was given to it while it was away.
+    // The client got the place while it was disconnected.
     pair.client.handle_closed(pair.now, ConnId::LOCAL);
     pair.come();
     pair.welcome(ballot(1), true);
@@ -256,7 +257,7 @@ fn nobody_gives_up_a_record_that_it_has_and_one_that_may_have_none_waits_for_a_r
         view
     });
     let patience = Config::client(rid(0)).recovery_time;
-    // Was welcomed, what the super block says => how long it waits.
+    // Each case: whether the client was welcomed, the super block, and how long the client waits.
     for (welcomed, view, waits) in [
         (true, serves, None),
         (true, gone, None),
@@ -361,7 +362,7 @@ fn a_client_asks_as_often_as_its_server_wants_and_answers_when_it_is_asked() {
         "a ping may have been held back on its way"
     );
     assert_eq!(pair.news(), []);
-    // One that does not say how often is none of ours.
+    // An answer without the ping interval breaks the protocol.
     pair.answer(Command::PING, Status::Ok, 0, &[]);
     assert_eq!(pair.news(), [Event::Disconnected { server: ballot(1) }]);
 }
@@ -434,7 +435,7 @@ fn a_connection_that_stands_too_late_is_not_used() {
     pair.client.handle_connected(pair.now, ConnId::CLIENT);
     assert_eq!(pair.client.poll_transmit(pair.now, &mut buffer), None);
     assert_eq!(pair.client.poll_net(), Some(NetRequest::Close(ConnId::CLIENT)));
-    // The next one, too, stands only when the mount has become the server itself.
+    // The next connect completes only after this mount has become the server.
     pair.client.see_super(pair.now, &names(ballot(2)));
     pair.client.poll(pair.now);
     assert_eq!(pair.client.poll_net(), connect);
@@ -443,7 +444,7 @@ fn a_connection_that_stands_too_late_is_not_used() {
     pair.client.handle_connected(pair.now, ConnId::CLIENT);
     assert_eq!(pair.client.poll_transmit(pair.now, &mut buffer), None);
     pair.client.handle_connected(pair.now, ConnId::LOCAL);
-    // And what still comes in on it goes nowhere.
+    // The client discards bytes that still arrive on the old connection.
     let noise = &mut [0xff; 40];
     assert_eq!(pair.client.handle_bytes(pair.now, ConnId::CLIENT, noise), 40);
     let greeting = pair.client.poll_transmit(pair.now, &mut buffer);
@@ -476,7 +477,7 @@ fn what_was_never_opened_is_not_closed() {
     pair.client.poll(pair.now);
     pair.client.force();
     assert_eq!(pair.client.poll_net(), None);
-    // Nor is anything read any more.
+    // The client also stops reading the disk.
     let mut world = World::new(1);
     let plain = world.plain();
     let client = &mut world.nodes[plain].client;

@@ -1,4 +1,4 @@
-//! A client that waits at a server, or for one, and what it does about news.
+//! A client that waits for a server, or for its welcome.
 
 extern crate std;
 
@@ -18,7 +18,7 @@ use crate::platform::time::{Duration, Instant};
 use crate::testing::sessions::World;
 use crate::testing::{Io, Trouble, addr, rid};
 
-/// So many voters, and a client that has greeted the first, which has not the right to answer it; the disk is there to be read.
+/// Voters, and a client that has greeted the server. The server may not act, but the disk works.
 fn waiting(voters: usize) -> (World, usize) {
     let mut world = World::with_voters(1, voters);
     world.disk.hung = true;
@@ -170,7 +170,8 @@ fn what_one_that_is_fed_has_waited_before_makes_its_tries_no_rarer() {
     assert!(tries > 12, "{tries}");
 }
 
-/// A client that is fed has just lost its server, and every try to reach it is refused. Returns when the next one is begun.
+/// A client that is shown the super block has just lost its server, and every connect is refused.
+/// Returns when the next connect begins.
 fn refused_until(world: &mut World, plain: usize) -> Instant {
     let view = world.view();
     let client = &mut world.nodes[plain].client;
@@ -233,7 +234,7 @@ fn a_peer_that_closes_before_it_has_shown_that_it_is_a_server_is_told_of_when_it
         told.push(client.poll_event());
         world.now = client.next_deadline().unwrap();
     }
-    // One may just have stopped.
+    // A single failure is not reported, because the server may just have stopped.
     let fault = Some(Event::Fault(Fault::Unproven(addr(0))));
     assert_eq!(told, [None, None, fault, None, None, None]);
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A leader is killed and refused; whoever is elected next is the first to know its entry.
+/// A dead leader whose fence is refused, and the next candidate, which is sealing its ballot.
 fn dead_leader_and_candidate() -> (World, Ballot, usize) {
     let mut world = World::voters(2, 3);
     let first = world.establish_leader();
@@ -70,7 +70,7 @@ fn a_leader_that_reads_that_it_was_fenced_acts_no_more_and_writes_no_stop() {
     let supers = |world: &World| SUPER_COPIES.map(|at| world.disk.view(at).to_vec());
     let before = supers(&world);
     world.nodes[leader].election.voter.seen.log.confirm_fence(ballot);
-    // It looks at the region when somebody rings.
+    // The leader reads the region when a voter rings.
     world.lose(leader, false);
     let abandoned = |world: &World| world.nodes[leader].election.is_abandoned();
     world.expect(SECOND.times(5), abandoned);

@@ -1,4 +1,4 @@
-//! What the device does in the middle of an election, and what is made of it.
+//! How an election deals with faults of the device.
 
 use super::*;
 use crate::bounds::{LEFT_OUT_MAX, LOG_ENTRIES_MAX, TERM_MAX, VOTERS_MAX};
@@ -10,7 +10,7 @@ use crate::platform::event::Fault;
 use crate::testing::DiskFault;
 
 impl World {
-    /// A block of somebody who is not here, whose log has these ballots.
+    /// Writes a region block in the name of an absent voter. Its log has these ballots.
     pub(super) fn write_as(
         &mut self,
         index: u64,
@@ -57,7 +57,7 @@ fn bad_medium_that_no_write_mends_costs_its_blocks_and_no_election() {
     let bad = [5, 40];
     let mut world = World::voters(2, 1);
     world.hosts[0].fault = bad_medium(&[5, 40], false);
-    // They are damage by the time that a second voter comes.
+    // The blocks count as damaged before the second voter comes.
     world.pass(SECOND.times(6));
     let damaged = |index| Event::Fault(Fault::DamagedBlock(in_region(index)));
     for index in 0..64 {
@@ -119,7 +119,7 @@ fn blocks_that_change_all_the_time_are_never_taken_for_damaged() {
     }
     assert!(world.leaders().is_empty(), "they may be somebody's writes");
     assert!(!world.saw(0, |event| matches!(event, Event::Fault(Fault::DamagedBlock(_)))));
-    // Now they stand still.
+    // The blocks stop changing.
     world.pass(Duration(write_time_max.0 - 1));
     assert!(world.leaders().is_empty());
     world.expect_leader(SECOND.times(2));
@@ -187,7 +187,7 @@ fn a_bell_that_cannot_be_rung_is_told_as_the_bells_fault_and_is_outstanding_like
     let held = |world: &World| matches!(world.nodes[asker].election.step, Step::Hold(_));
     world.expect(SECOND.times(3), held);
     assert_eq!(world.count(asker, |event| is_disk_fault(event, bell, true)), 1);
-    // Who cannot ring cannot know that nobody answers.
+    // A voter that cannot ring must not conclude that the leader is dead.
     world.pass(SECOND.times(30));
     assert_eq!(world.leaders(), [leader]);
     assert!(world.hosts[leader].alive);
@@ -324,7 +324,7 @@ fn a_log_without_room_for_everybody_lets_nobody_stand_but_is_handed_on() {
     assert!(world.leaders().is_empty());
     assert!(world.told(0, &Event::Fault(Fault::LogAlmostFull)));
     assert!(world.nodes[0].election.own().is_none());
-    // Other blocks carry it by now.
+    // The voter has copied the log to other blocks.
     let carries = |world: &mut World, index| {
         let bytes = world.disk.block(in_region(index));
         matches!(RegionBlock::decode(bytes, in_region(index), VOLUME, portable),
@@ -359,7 +359,7 @@ fn one_that_comes_late_to_a_crowd_waits_and_writes_nothing() {
     assert!(crowded(&world));
     assert_eq!(world.hosts[0].writes, 0);
     assert!(matches!(world.nodes[0].election.stage, Stage::Entry(_)));
-    // They are gone, though their blocks are not.
+    // The other voters stop writing, but their blocks remain.
     world.expect(SECOND.times(5), |world| world.hosts[0].writes > 0);
 }
 
@@ -367,7 +367,7 @@ fn one_that_comes_late_to_a_crowd_waits_and_writes_nothing() {
 fn of_more_voters_than_places_the_highest_rids_abstain() {
     let mut world = World::voters(1, VOTERS_MAX + 1);
     for voter in &mut world.nodes {
-        // So that it has no entry wait.
+        // An admitted voter has no entry wait.
         voter.election.set_admitted(true);
     }
     world.pass(SECOND.times(2));
@@ -394,7 +394,7 @@ fn the_answer_to_a_fence_that_nobody_asked_for_silences_nobody() {
     world.lose(first, false);
     let failed = |event: &Event| matches!(event, Event::FenceFailed { attempt: 1, .. });
     world.expect(SECOND.times(9), |world| world.saw(other, failed));
-    // It is to be fenced again, and not yet: what comes now is the second answer to the first request.
+    // The next fence attempt is not due yet. So this is a second answer to the first request.
     answered(&mut world, led);
     answered(&mut world, ballot(9, 77));
     world.pass(Duration::from_millis(10));

@@ -1,4 +1,4 @@
-//! What voters and leaders make of what stands in the region, and what they put there.
+//! How voters and leaders react to the blocks of the region, and what they write there.
 
 use super::device::ballot;
 use super::*;
@@ -16,7 +16,7 @@ fn a_leader_stops_for_a_higher_ballot_when_its_owner_says_that_it_is_sealed() {
     let leader = world.expect_leader(SECOND.times(3));
     let own = world.nodes[leader].served.expect("it serves");
     let (theirs, rest) = (ballot(own.term.0 + 1, 40), ballot(own.term.0 + 2, 40));
-    // Whoever has it in its log is not its owner, and an owner that is at another ballot by now says nothing of this one.
+    // A sealed block counts only for the ballot that its writer owns now, not for its log entries.
     for claims in [None, Some(rest)] {
         let sealed =
             |head: &mut QuorumHead| (head.own, head.won, head.sealed) = (claims, claims.is_some(), true);
@@ -48,7 +48,7 @@ fn a_leader_does_not_yield_to_a_ballot_that_is_lower_however_many_vote_for_it() 
     let own = world.nodes[leader].served.expect("it serves");
     let lower = ballot(own.term.0 - 1, 40);
     let now = world.now;
-    // It looks at the region as long as somebody rings.
+    // The leader reads the region as long as a voter rings.
     for nr in 1..40 {
         let winner = |head: &mut QuorumHead| {
             (head.own, head.won, head.kind) = (Some(lower), true, VoteKind::Leader);
@@ -74,7 +74,7 @@ fn a_leader_does_not_yield_to_a_ballot_that_is_lower_however_many_vote_for_it() 
     assert_eq!(world.leaders(), [leader]);
 }
 
-/// Whom the blocks of a voter name, as votes of this term.
+/// The candidates that this voter's blocks vote for in this term.
 fn votes_of(world: &World, writer: Rid, term: Term) -> Vec<Rid> {
     let of_block = |index| {
         let at = in_region(index);
@@ -135,7 +135,7 @@ fn a_leader_makes_its_seal_whole_every_ten_minutes_and_is_quiet_in_between() {
     let writes = world.hosts[leader].writes;
     world.pass(SCRUB_INTERVAL - SECOND.times(20));
     assert_eq!(world.hosts[leader].writes, writes, "quiet");
-    // A block a look, so that nobody else has to wait for the disk.
+    // The leader writes one block per look, so that others need not wait for the disk.
     world.pass(SECOND.times(20) + BELL_INTERVAL.times(SEAL_BLOCKS as u64));
     assert!(carriers(&world) >= SEAL_BLOCKS, "{} carry it", carriers(&world));
     let writes = world.hosts[leader].writes;

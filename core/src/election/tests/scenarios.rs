@@ -100,7 +100,7 @@ fn hole_03_a_frozen_leader_is_fenced_before_the_next_one_serves() {
 fn a_leader_that_answers_the_doorbell_stays_while_the_network_may_only_be_slow() {
     let mut world = World::voters(2, 3);
     let leader = world.establish_leader();
-    // The leader hears nobody, and neither side has given the other up.
+    // The leader hears no voter, but no connection has timed out yet.
     world.nodes[leader].facts = LeaderFacts {
         voters: 1,
         in_reach: 3,
@@ -122,7 +122,7 @@ fn a_voter_that_lacks_a_quorum_does_not_ask_in_haste_for_ever() {
     }
 }
 
-/// The only other voter has frozen, or it is proven that it has died.
+/// The only other voter is gone. `died` says whether its death is proven.
 fn lack_a_quorum(died: bool) {
     let mut world = World::voters(2, 2);
     let first = world.establish_leader();
@@ -132,7 +132,7 @@ fn lack_a_quorum(died: bool) {
     let before = world.hosts[1 - first].writes;
     world.pass(SECOND.times(10));
     let writes = world.hosts[1 - first].writes - before;
-    // One in 200 ms to the region, and one in 500 ms to the doorbell.
+    // The voter writes to the region every 200 ms, and to the doorbell every 500 ms.
     assert!(writes <= 80, "{writes} in ten seconds");
 }
 
@@ -189,7 +189,7 @@ fn a_leader_that_has_lost_one_voter_long_ago_answers_the_next_one_as_fast() {
     }
 }
 
-/// Voters lose a leader that lives, one long after the other; the leader knows so much sooner.
+/// Two voters lose a living leader, four seconds apart. The leader notices each loss `sooner`.
 fn lose_one_after_the_other(sooner: Duration) {
     let mut world = World::voters(1, 3);
     let leader = world.establish_leader();
@@ -264,7 +264,7 @@ fn a_voter_that_left_an_answering_leader_alone_goes_on_as_soon_as_that_one_leave
     world.lose(leader, false);
     let other = 1 - leader;
     let rests = |world: &World| matches!(world.nodes[other].election.stage, Stage::BackOff(_));
-    // Until its pauses are long.
+    // Wait until the voter's pauses are long.
     world.pass(SECOND.times(40));
     world.expect(SECOND.times(20), rests);
     let now = world.now;
@@ -297,7 +297,7 @@ fn a_clock_that_jumps_before_the_seal_does_not_put_the_fence_off() {
     };
     world.expect(SECOND.times(3), |world| elected(world, None).is_some());
     let first = elected(&world, None).unwrap();
-    // It dies before it claims: no super block names it, and no bell finds out that it is dead.
+    // The winner dies before it claims. The super block does not name it, so no voter rings for it.
     world.pass(Duration::from_millis(6));
     world.hosts[first].alive = false;
     world.expect(SECOND.times(9), |world| elected(world, Some(first)).is_some());

@@ -1,4 +1,4 @@
-//! Ways in which a leader, or one that nearly was, comes to its end. Each was a bug that a review found.
+//! How a leader or a candidate stops.
 
 use super::*;
 use crate::election::cycle::Step;
@@ -174,7 +174,7 @@ fn a_look_that_failed_gives_no_right_to_claim() {
     (0..15).for_each(|tenths| claim_after_failed_looks(Duration::from_millis(100 * tenths)));
 }
 
-/// A fence is confirmed so long before the leases have run out for which a successor waits.
+/// A fence is confirmed `before` the end of the leases that a successor waits for.
 fn claim_after_failed_looks(before: Duration) {
     let mut world = leased();
     world.add(|voter| voter.lease = Some(SECOND.times(2)));
@@ -189,7 +189,7 @@ fn claim_after_failed_looks(before: Duration) {
     };
     world.hosts[dead].alive = false;
 
-    // One candidate is sealed, has its fence refused, and reads the region no more.
+    // The first candidate seals its ballot. Its fence is refused, and then its region reads fail.
     world.fence = Some(FenceOutcome::Failed);
     let now = world.now;
     world.nodes[fences].election.set_wanted(now, true, Some(lost));
@@ -197,7 +197,7 @@ fn claim_after_failed_looks(before: Duration) {
     world.expect(SECOND.times(3), refused);
     world.hosts[fences].fault = FAILS.on(|io| (0..64).any(|index| io.reads(in_region(index))));
 
-    // Another one is sealed after it, and waits until the leases of both have run out.
+    // The second candidate seals its ballot, and waits for the leases of both predecessors.
     let now = world.now;
     world.nodes[successor].election.set_wanted(now, true, Some(lost));
     let sealed = |world: &World| world.saw(successor, |event| matches!(event, Event::Sealed(_)));
@@ -205,7 +205,7 @@ fn claim_after_failed_looks(before: Duration) {
     let quiet = SECOND.times(2) + world.nodes[successor].election.voter.config.write_time_max;
     world.pass(quiet - before);
 
-    // Only now the fence of the first one is confirmed. The world asserts that there is one leader at most.
+    // Now the first candidate's fence is confirmed. The world asserts that at most one voter leads.
     world.fence = Some(FenceOutcome::Done);
     world.pass(SECOND.times(5));
     assert_eq!(world.leaders(), [successor], "{:#?}", world.stages());
@@ -379,7 +379,7 @@ fn a_leader_whose_server_starts_slowly_is_neither_overtaken_nor_taken_for_one_th
         let rests = |voter: &Voter| matches!(voter.election.stage, Stage::BackOff(_));
         world.leaders() != [first] || world.nodes.iter().any(rests)
     };
-    // Each of its requests may take as long as a write may, one after the other.
+    // The server makes several requests in a row, and each one may take W.
     assert!(
         !world.run_until(fence_time.times(4), serves),
         "{:#?}",

@@ -9,7 +9,7 @@ use crate::platform::request_ids::Owner;
 use crate::platform::time::{Duration, Instant};
 use crate::testing::{FAILS, Port, SECOND, Trouble};
 
-/// The super block names somebody who is not here.
+/// A volume whose super block names a server on an absent host.
 fn led_elsewhere(published: bool) -> World {
     let mut world = World::new(1);
     world.disk.change_super(|state| {
@@ -22,7 +22,7 @@ fn led_elsewhere(published: bool) -> World {
     world
 }
 
-/// When its election asked the device for something first, within this time.
+/// Runs for `span`. Returns how long it took until this mount's election used the disk.
 fn joins(world: &mut World, at: usize, span: Duration) -> Option<Duration> {
     let began = world.now;
     world.pass(span);
@@ -77,7 +77,7 @@ fn a_server_that_lives_and_is_slow_to_be_reached_is_not_asked_about() {
 
 #[test]
 fn a_voter_whose_connection_broke_asks_when_the_next_one_is_refused_or_does_not_come() {
-    // How long it may be: a server that lives is reached again within 200 ms.
+    // A voter allows 200 ms to reconnect to a living server.
     let reconnect = Duration::from_millis(200);
     for (port, least, most) in [
         (Port::Refuses, Duration(0), Duration::from_millis(20)),
@@ -196,7 +196,7 @@ fn a_voter_that_cannot_listen_tries_again_ever_more_rarely_and_never_less_than_o
     let expected = [1, 2, 4, 8, 16, 32, 60, 60, 60];
     for (pause, least) in pauses.zip(expected) {
         let least = SECOND.times(least);
-        // Then it is elected, and tries to listen five times.
+        // After the pause the voter is elected, and tries to listen five times.
         assert!(
             pause >= least && pause < least + SECOND.times(4),
             "{pause:?} after {least:?}"

@@ -1,4 +1,4 @@
-//! Writes that were reported as failed, and land all the same.
+//! Writes that land although they were reported as failed.
 
 use super::world::{World, serving};
 use crate::format::{SUPER_COPIES, SuperBlock};

@@ -1,4 +1,4 @@
-//! Leadership is handed out and given back: what the platform is told, what it answers, and what follows.
+//! When a platform is told to lead or to step down, and what follows from its answer.
 
 use super::world::{World, connected, elected, leased, led, serving, stopped};
 use crate::bounds::{DEPOSED_TIME, STEP_DOWN_LATE_MAX};
@@ -138,7 +138,7 @@ fn nobody_else_leads_while_the_write_back_cache_of_a_leader_that_leaves_drains()
         } else {
             world.nodes[leader].resign(world.now);
         }
-        // More than a successor would grant before it fences.
+        // This is longer than a successor would wait before it fences.
         world.pass(SECOND.times(5));
         assert_eq!(world.count(next, serving), 0);
         assert!(world.nodes[next].connected_to().is_some(), "it serves meanwhile");
@@ -217,7 +217,7 @@ fn under_a_lease_the_right_to_run_something_ends_and_looks_prolong_it() {
         assert!(until(&world) > before && until(&world) <= world.now + SECOND);
         before = until(&world);
     }
-    // No look follows: the right is over.
+    // Without another look, the right ends.
     let ballot = world.leads(0).expect("it leads");
     world.disk.hung = true;
     world.now = before;
@@ -284,7 +284,7 @@ fn a_new_ballot_of_its_own_waits_for_what_runs_under_the_old_one() {
     world.until(0, SECOND.times(3), serving);
     let first = world.begins_to_lead();
     world.hosts[0].busy = true;
-    // Somebody waited for the end of its lease, served, and left.
+    // Another host waited for the end of the lease, served, and left.
     let by = replace(&mut world, first);
     while world.disk.super_block().server.is_none() {
         world.pass(Duration::from_millis(10));
@@ -313,8 +313,8 @@ fn what_is_left_when_a_lease_has_run_out_ends_the_mount() {
     assert!(world.saw(0, not_stepped_down));
 }
 
-/// The server finds the record of its own mount among those that were evicted. Then the mount leaves, and the platform should
-/// not have begun anything.
+/// The server finds that its own mount was evicted. The mount then leaves, so the platform must not
+/// begin to lead.
 #[test]
 fn a_mount_that_was_evicted_is_elected_and_never_told_to_lead() {
     let mut world = World::with_voters(1, 2);
@@ -334,7 +334,7 @@ fn a_mount_that_was_evicted_is_elected_and_never_told_to_lead() {
     assert_eq!(world.count(other, evicted), 1);
 }
 
-/// The last write of a leader that was fenced may still land, and hit what the platform of the next leader writes.
+/// The last write of a fenced leader may still land, and overwrite data of the next leader.
 #[test]
 fn a_platform_leads_when_no_write_of_a_fenced_leader_can_land() {
     for (outcome, waits) in [(FenceOutcome::Done, true), (FenceOutcome::Drained, false)] {

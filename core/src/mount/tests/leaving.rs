@@ -1,4 +1,4 @@
-//! How mounts end, alone and together, and what they tell of it.
+//! How mounts end, alone and together, and which events they tell.
 
 use super::world::{World, connected, serving, stopped};
 use crate::bounds::{DRAIN_TIME, RESIGNING_TIME};
@@ -95,7 +95,7 @@ fn a_leader_through_whom_everybody_leaves_stays_until_the_last_one_has_heard_of_
         "it is needed while the leader stays"
     );
     world.nodes[leader].unmount(world.now);
-    // Frozen for a moment, as it has not fetched its answer when the barrier stands.
+    // The other voter freezes, so it has not read its answer when the barrier is written.
     world.hosts[other].frozen = true;
     let began = world.now;
     world.pass(Duration(DRAIN_TIME.0 / 2));
@@ -148,7 +148,7 @@ fn one_that_waits_for_a_quorum_to_leave_says_so_once_and_only_if_it_leaves() {
 fn a_quorum_that_waits_for_the_end_of_its_leader_is_not_missed_by_those_who_leave() {
     let mut world = World::with_voters(2, 3);
     let (leader, others) = (world.leader(), world.followers());
-    // Silent, so that they ask for a while though they are enough.
+    // Without a proof of death, the voters ask for a while although they have a quorum.
     world.hosts[leader].port = Port::Silent;
     world.kill(leader);
     for &at in &others {
@@ -240,7 +240,7 @@ fn a_leader_that_resigns_has_stopped_as_soon_as_its_clients_are_gone() {
     assert_eq!(world.count(0, serving), 1);
 }
 
-/// A mount that is its own server's client and waits for so long when it leaves.
+/// A lone, connected voter whose unmount may take this long.
 fn impatient(time: Duration) -> World {
     let mut world = World::alone(1, |config| config.unmount_time_max = Some(time));
     world.until(0, SECOND.times(3), connected);
@@ -255,7 +255,7 @@ fn a_mount_whose_device_answers_nothing_ends_when_it_was_told_to() {
     let began = world.now;
     world.nodes[0].unmount(world.now);
     let ended = world.until(0, SECOND.times(30), unmounted(Unmounted::LeftRecord));
-    // Once for the farewell, and once for what is left to wind up.
+    // The limit applies twice: to the farewell, and to winding up.
     assert!(ended.since(began) >= time && ended.since(began) <= time.times(2) + WRITE_TIME_MAX + SECOND);
     assert!(world.nodes[0].has_ended());
 }

@@ -15,14 +15,14 @@ use crate::testing::{Disk, SECOND, VOLUME};
 use crate::{Ballot, ConnId, Duration, Event, FenceOutcome, Rid, Unmounted};
 use world::{CLIENTS, World, WorldWith, connected, elected, leased, serving, stopped};
 
-/// A crowd must not keep a mount from everything else, nor wait for the next event.
+/// Many messages must not delay a mount's other work. Nor may the rest wait for the next input.
 #[test]
 fn a_turn_sends_so_many_messages_and_the_next_one_is_due_at_once() {
     const CROWD: usize = MESSAGES_PER_TURN + 20;
     let mut world = WorldWith::<{ CROWD + CLIENTS }>::alone(1, |_| {});
     world.until(0, SECOND.times(3), connected);
     world.pass(Duration::from_millis(20));
-    // Each connection is to hear its challenge.
+    // The server owes each connection a challenge.
     (0..CROWD).for_each(|_| assert!(world.raw(0).is_some()));
     world.turn(0);
     assert_eq!(world.hosts[0].messages, MESSAGES_PER_TURN);
@@ -175,7 +175,7 @@ fn one_that_was_frozen_as_it_began_to_serve_does_not_serve_without_the_right() {
         world.now = world.next_due();
         world.complete_due(0);
     }
-    // The write is answered, and it runs again after its lease.
+    // The write has completed. The process freezes until its lease is over.
     world.now += SECOND.times(2);
     world.round();
     assert!(!world.saw(0, serving), "somebody else may serve by now");

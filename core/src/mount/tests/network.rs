@@ -48,7 +48,8 @@ fn the_service_of_the_leader_answers_its_own_mount_and_others() {
     assert_eq!(world.nodes[plain].clients_mounted(), 0);
 }
 
-/// Members can have the server answer them all the time. Its own client would then be silent, and be evicted.
+/// Other clients can keep the server sending all the time. If the server went first, its own client
+/// would be silent, and be evicted.
 #[test]
 fn the_leaders_own_client_speaks_before_its_server() {
     let mut world = World::with_voters(1, 1);
@@ -139,6 +140,6 @@ fn nobody_talks_while_nothing_happens_but_to_keep_in_touch() {
     let before: usize = world.hosts.iter().map(|host| host.messages).sum();
     world.pass(SECOND.times(10));
     let after: usize = world.hosts.iter().map(|host| host.messages).sum();
-    // Three pings a second and their pongs, for each of two.
+    // Each of two clients sends three pings a second, and gets their answers.
     assert!(after - before <= 120, "{} messages", after - before);
 }

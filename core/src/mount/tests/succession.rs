@@ -1,4 +1,4 @@
-//! Fences and successions: what election and server of one mount ask of its platform, and what they tell one another.
+//! How a mount fences its predecessor, and takes over its clients.
 
 extern crate std;
 
@@ -25,7 +25,7 @@ fn a_leader_that_died_is_fenced_and_the_next_one_serves() {
     let (dead, next) = (world.leader(), world.followers()[0]);
     let led = world.leads(dead).unwrap();
     world.kill(dead);
-    // Until its platform has answered, nobody serves.
+    // The successor does not serve until its platform has answered.
     world.until(next, SECOND.times(9), |event| {
         matches!(event, Event::Fencing { attempt: 1, .. })
     });
@@ -65,7 +65,7 @@ fn nobody_waits_for_the_return_of_a_leader_that_was_fenced() {
 fn a_leader_that_nobody_reaches_makes_room_for_who_asks() {
     let mut world = World::with_voters(1, 1);
     world.hosts[0].port = Port::Refuses;
-    // For a while its address may only not be known yet.
+    // At first, the leader assumes that others do not know its address yet.
     world.pass(SECOND.times(10));
     let other = world.voter(|_| {});
     world.until(other, SECOND.times(30), serving);
@@ -73,8 +73,8 @@ fn a_leader_that_nobody_reaches_makes_room_for_who_asks() {
     world.until(0, SECOND.times(5), connected);
 }
 
-/// A volume on which as many voters have places as there are but one, none of whom is there any more, and a voter that
-/// serves. Then a last one has come and found no place.
+/// Evicted voters hold all places but one, and the leader holds the last. A second voter has come,
+/// and found no place.
 fn crowded(change: impl Fn(&mut Config)) -> World {
     let mut world = World::new(1);
     let evicted = |at: usize| ClientRecord {

@@ -1,4 +1,4 @@
-//! Attacks by those who have recorded everything that was ever said on a wire, and do not know the key.
+//! Attackers that have recorded all traffic, but do not know the key.
 
 extern crate std;
 
@@ -13,7 +13,7 @@ use crate::platform::time::Duration;
 use crate::server::members::sweep::EVENTS_SPARE;
 use crate::testing::sessions::{ADD, World};
 
-/// What a client says in a session with a few messages, one after the other as they went over the wire.
+/// Records the encrypted messages of a client in a short session.
 fn record(world: &mut World) -> (usize, Vec<Vec<u8>>) {
     let raw = world.newcomer(0, Offer::OURS);
     let from = world.insider_on(raw).said.len();
@@ -175,7 +175,7 @@ fn a_flood_of_other_releases_pushes_no_other_news_out() {
         world.newcomer(0, newer);
     }
     world.pass(Duration::from_secs(4));
-    // All of them came at one moment.
+    // All attempts came at the same instant.
     let faults = world.hosts[0].events[told..].len();
     assert_eq!(faults, EVENTS_MAX - EVENTS_SPARE);
     undisturbed(&mut world);
@@ -197,7 +197,7 @@ fn worn_out_keys_make_a_new_connection_and_no_request_is_lost() {
 fn worn_out_keys_of_the_server_cost_no_answer_and_nothing_is_done_twice() {
     let mut world = world();
     let asked = world.submit(1, ADD, &[1]);
-    // The request is on its way when they do, so that it is done, and its answer cannot be said.
+    // The keys wear out while the request is under way. The server executes it, but cannot answer.
     let now = world.now;
     let client = &mut world.nodes[1].client;
     let mut request = [0; MESSAGE_BYTES_MAX];

@@ -1,4 +1,4 @@
-//! What changes when many come, and when they stay.
+//! A server with many clients.
 
 extern crate std;
 
@@ -15,10 +15,10 @@ use crate::server::unauthenticated_for;
 use crate::testing::sessions::{CLIENTS, World};
 use crate::testing::{Wire, addr, rid};
 
-/// Clients of the crowd; with the server's own mount there is room for that many.
+/// Clients of the crowd. They fit in the table together with the server's own mount.
 const CROWD: usize = CLIENTS - 10;
 
-/// So little silence that such a crowd is large for it.
+/// A silence limit so short that this crowd counts as large.
 const SILENCE: Duration = Duration::from_millis(90);
 
 /// A server and a crowd that comes at one moment.
@@ -95,7 +95,7 @@ fn a_crowd_that_is_evicted_at_one_moment_leaves_the_others_as_much_time_as_it_ha
     world.pass(Duration::from_secs(12));
     assert_eq!(world.server(0).mounted(), 1, "all of them are gone");
     let left = lately(&mut world).unwrap();
-    // Three of the times in which it falls, at most, have passed since the first of them was evicted.
+    // The count has decayed at most three times since the first eviction.
     assert!(left as usize >= CROWD + 1 - 3 * 2, "{left}");
     world.pass(Duration::from_secs(120));
     assert_eq!(lately(&mut world), Some(1), "it falls in the end");
@@ -109,8 +109,8 @@ fn whoever_waits_for_its_record_is_not_closed_when_it_has_it() {
     world.settle();
     let place = |world: &World| world.wires.last().map(Wire::place);
     let before = place(&world);
-    // The record takes longer than anybody may be silent who is not waited for, and it is some time until the client, one of
-    // a crowd, sees its welcome: it could not have said a word.
+    // Writing the record takes longer than the silence limit. Then the client is slow to read its
+    // welcome. It could not have sent anything in that time.
     let silence = world.nodes[plain].config.silence_max;
     world.hosts[plain].frozen = true;
     world.pass(silence.times(2));
@@ -120,7 +120,7 @@ fn whoever_waits_for_its_record_is_not_closed_when_it_has_it() {
     world.hosts[plain].frozen = false;
     world.settle();
     assert!(world.is_connected(plain), "it is welcome");
-    // Nobody is waited for who goes on to say nothing.
+    // A client that is silent after its welcome loses its connection.
     world.hosts[plain].frozen = true;
     world.pass(silence.times(2));
     assert_ne!(place(&world), before);
@@ -131,12 +131,12 @@ fn whoever_waits_for_its_keys_is_not_reproached_with_it() {
     let mut world = World::with_voters(1, 1);
     let raw = world.raw(0).unwrap();
     world.settle();
-    // It says nothing, as if thousands stood before this one.
+    // The server answers nothing, as if thousands of handshakes came first.
     world.nodes[0].may_act = false;
     let hello = hello(&mut world, raw);
     world.say_raw(raw, &hello);
     world.pass(AUTHENTICATED_TIMEOUT.times(2));
-    // The server's own mount has come anew meanwhile.
+    // The server's own client has reconnected, so the index of the wire has changed.
     let raw = world.wires.iter().position(|wire| wire.raw).unwrap();
     assert!(!world.wires[raw].is_closed());
     world.nodes[0].may_act = true;

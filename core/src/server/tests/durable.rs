@@ -1,4 +1,4 @@
-//! The power fails after any write: nothing that was acknowledged is lost, and nothing comes back.
+//! Power cuts after any write. Acknowledged records stay, and removed records do not come back.
 
 extern crate std;
 
@@ -35,8 +35,8 @@ losses! {
     every_record_survives_a_cut_that_keeps_only_the_last_write AllButLast
 }
 
-/// Mounts and unmounts in all three blocks of the table, with the power failing after `writes` writes.
-/// Returns whether everything was done before it failed.
+/// Mounts and unmounts in all three blocks of the table, and cuts the power after `writes` writes.
+/// Returns whether all work was done before the cut.
 fn cut_after(writes: u32, loss: Loss) -> bool {
     let mut world = World::with_voters(1, 1);
     world.crowd(75);
@@ -44,7 +44,7 @@ fn cut_after(writes: u32, loss: Loss) -> bool {
     assert_eq!(world.recorded().len(), settled);
     world.disk.writes_left = Some(writes);
 
-    // Leave in one block, come into its place and others, in several groups.
+    // Clients leave, and others take their slots and new ones. This takes several groups of writes.
     for node in [3, 40, 74] {
         world.unmount(node);
     }
@@ -84,7 +84,7 @@ fn cut_after(writes: u32, loss: Loss) -> bool {
     distinct.dedup();
     assert_eq!(distinct.len(), recorded.len(), "no rid twice");
 
-    // And the next server believes the same.
+    // The next server loads the same records.
     world.kill_server(0);
     world.serve(0, 2);
     world.pass(Duration::from_secs(3));
@@ -96,9 +96,10 @@ fn cut_after(writes: u32, loss: Loss) -> bool {
 fn the_only_good_copy_is_not_the_one_that_is_overwritten_first() {
     for &loss in LOSSES {
         let mut world = World::with_voters(1, 1);
-        // So many that the next record lies beyond the first sector.
+        // With this many clients, the next record lies beyond the first sector.
         world.crowd(9);
-        // The power fails while the second copy is written, and again while the next server repairs it.
+        // The power fails while the second copy is written, and again while the next server repairs
+        // it.
         world.disk.writes_left = Some(1);
         world.plain();
         world.settle();
@@ -122,7 +123,7 @@ fn two_copies_that_differ_are_made_one_before_anybody_is_answered() {
     world.settle();
     world.lose_power(Loss::All);
     world.kill_server(0);
-    // The table cannot be written: whoever is in one copy only is not told that it is mounted.
+    // The table cannot be written. A client whose record is in only one copy gets no welcome.
     world.disk.writes_left = Some(0);
     world.serve(0, 2);
     world.pass(Duration::from_secs(2));
@@ -131,7 +132,7 @@ fn two_copies_that_differ_are_made_one_before_anybody_is_answered() {
     world.disk.mend();
     world.pass(Duration::from_secs(2));
     assert!(world.is_connected(node));
-    // Now either copy would do.
+    // Now either copy is enough.
     for copy in 0..2 {
         let mut other = world.disk.super_block().geometry.clients;
         other.0 += copy * u64::from(world.disk.super_block().geometry.clients_blocks);
@@ -155,7 +156,7 @@ fn a_table_is_read_whole_in_whatever_parts() {
     for (term, transfer_blocks) in (2..).zip([1, 2, 3, 16]) {
         world.kill_server(0);
         world.nodes[0].config.transfer_blocks = transfer_blocks;
-        // A block in the middle, of which one copy cannot be read, and the other copy of the block before it is damaged.
+        // One copy of the middle block is unreadable. The other copy of the first block is damaged.
         world.fault = Trouble::Fails(DiskError::Medium).on(move |io| io.reads(BlockNo(table.0 + 1)));
         world.disk.block(BlockNo(table.0 + copies))[100] ^= 1;
         world.serve(0, term);

@@ -1,4 +1,4 @@
-//! Places of voters that were evicted: who gives one back, when, and to whom.
+//! When the place of an evicted voter becomes free, and which voter gets it.
 
 extern crate std;
 
@@ -28,7 +28,7 @@ fn voter_on(world: &mut World, host: u64, boot: u8) -> usize {
     node
 }
 
-/// A server and voters on hosts of their own, in all as many as there are places; those named are evicted voters.
+/// Voters on separate hosts fill all places, and one of them serves. The named voters are evicted.
 fn with_evicted(evicted: &[usize]) -> World {
     let mut world = World::with_voters(2, 1);
     for host in 1..VOTERS_MAX {
@@ -59,7 +59,7 @@ fn a_ghost_whose_host_has_booted_since_gives_its_place_at_once() {
     assert!(!world.recorded().contains(&rid(3).value()));
 }
 
-/// A boot is a claim. Whoever makes a false one must not bring a voter more to the region than there are places.
+/// A client can lie about its boot id. Even then the region must not get more voters than places.
 #[test]
 fn a_claim_of_a_later_boot_frees_no_place_for_anybody_else() {
     let mut world = with_evicted(&[3]);
@@ -99,7 +99,7 @@ fn hosts_without_an_identity_are_nobodys_neighbours() {
 #[test]
 fn a_place_comes_back_by_silence() {
     let mut world = with_evicted(&[]);
-    // The server has been there for so long that it would have heard.
+    // The server has run long enough to have noticed any write.
     let silence = EVICTED_SILENT_TIME + world.nodes[0].config.write_time_max;
     world.pass(silence);
     world.kill(3);
@@ -163,7 +163,7 @@ fn one_that_was_fenced_before_the_server_began_leaves_its_record_and_place_at_on
     world.pass(Duration::from_secs(2));
     assert_eq!(world.server(1).state(), State::Serving);
     assert!(world.is_connected(2));
-    // One that is connected lives, whatever was fenced; and one that nobody knows is no matter.
+    // A connected voter stays, even if it is reported as fenced. An unknown rid is ignored.
     world.server(1).remove_fenced(rid(2));
     world.server(1).remove_fenced(rid(40));
     world.server(1).remove_fenced(rid(0));

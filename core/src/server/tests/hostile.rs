@@ -1,4 +1,4 @@
-//! Whatever comes in on the port harms nobody but the connection it came on.
+//! Hostile input harms only the connection that it came on.
 
 extern crate std;
 
@@ -122,7 +122,7 @@ fn whoever_has_a_queue_outside_hears_when_the_door_is_full_and_when_it_is_not() 
     }
     let full = world.now;
     assert!(!world.server(0).may_accept(full));
-    // STRANGERS are more than those for whom the time is meant.
+    // The grace time grows with the number of unauthenticated connections.
     let grace = UNAUTHENTICATED_GRACE
         .times(STRANGERS as u64)
         .divided(UNAUTHENTICATED_MAX as u16);
@@ -133,7 +133,7 @@ fn whoever_has_a_queue_outside_hears_when_the_door_is_full_and_when_it_is_not() 
     assert!(world.server(0).may_accept(full), "whoever comes now is sent away");
 }
 
-/// The hello of one who knows the key, to the challenge that came in.
+/// A valid hello in answer to the challenge on this connection.
 pub(super) fn hello(world: &mut World, raw: usize) -> Vec<u8> {
     let state = world.disk.super_block();
     let secret = Secret::from(&state);

@@ -1,4 +1,4 @@
-//! One who knows the key and claims another mount's rid gets nothing, and nobody else notices.
+//! An impostor knows the key, and claims another mount's rid. It gets nothing, and disturbs nobody.
 
 extern crate std;
 
@@ -14,10 +14,11 @@ use crate::testing::insider::identity;
 use crate::testing::rid;
 use crate::testing::sessions::World;
 
-/// Long enough for one who is away to be evicted.
+/// Long enough to evict an absent client.
 const EVICTED_BY: Duration = Duration::from_secs(12);
 
-/// Ways to claim a rid: as one who comes first, who returns, who comes from another server, or who leaves.
+/// Ways to claim a rid: as a new client, a returning one, one from another server, or a leaving
+/// one.
 fn claims() -> [fn(&mut Greeting); 4] {
     [
         |_| {},
@@ -100,7 +101,7 @@ fn a_new_server_knows_from_the_table_who_is_who() {
     let mut world = World::with_voters(1, 2);
     let victim = world.plain();
     world.settle();
-    // The mounts of the old server and of the victim are there, and have not found the new server yet.
+    // The old server's mount and the victim are alive, but have not found the new server yet.
     [0, victim]
         .iter()
         .for_each(|&node| world.hosts[node].frozen = true);

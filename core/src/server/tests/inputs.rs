@@ -1,4 +1,4 @@
-//! Inputs at the wrong moment, from a device that fails, and from clients that know the key and not the manners.
+//! Inputs at the wrong moment, from a failing device, and from clients that break the protocol.
 
 extern crate std;
 
@@ -28,7 +28,7 @@ fn server() -> AnyServer {
     Server::new(&config, FixedMemory::default(), NoService, Entropy::new([0; 32]))
 }
 
-/// Every input and every output that is none of a server's that is off.
+/// Checks that a server that is off ignores every input, and has no output.
 fn nothing_happens(server: &mut AnyServer) {
     let mut buffer = [0; BLOCK_BYTES];
     server.handle_disk(NOW, IoId(1), DiskOutcome::Done);
@@ -82,19 +82,19 @@ fn a_server_that_has_failed_says_nothing_more() {
     };
     server.start(NOW, &world.view(), ballot, addr(0));
     assert!(!server.is_off() || server.state() == State::Starting);
-    // Not before it has read who its clients are.
+    // The server accepts nothing before it has read the table.
     server.handle_listening(NOW, Ok(()));
     assert_eq!(server.handle_accept(NOW), None);
     assert_eq!(server.handle_accept_local(NOW, Fingerprint::default()), None);
     server.abort();
     nothing_happens(&mut server);
     assert_eq!(server.state(), State::Failed);
-    // Whoever has failed cannot stop any more, and fails once.
+    // A second abort changes nothing.
     server.abort();
     assert_eq!(server.state(), State::Failed);
 }
 
-/// A server on its own, whose table is read: what is read comes from the disk of a world, or fails.
+/// Lets a server read its table. `reads` may replace the outcome of each read.
 fn start_reading(reads: impl Fn(u32) -> Option<DiskOutcome<'static>>) -> (AnyServer, u32) {
     let mut world = World::new(1);
     let mut server = server();
@@ -161,7 +161,7 @@ fn a_table_that_cannot_be_read_for_long_fails_the_server_and_for_a_moment_does_n
         );
         assert!(server.is_off(), "it wrote nothing that could still land");
     }
-    // Each part has all its tries.
+    // Each part of the table gets the full number of tries.
     let failing = |nth: u32| (nth % 2 == 1).then_some(DiskOutcome::Failed(DiskError::Failed));
     let (server, _) = start_reading(failing);
     assert_eq!(server.state(), State::Starting);
@@ -184,7 +184,7 @@ fn a_table_that_cannot_be_read_for_a_moment_is_read_again_after_it() {
     assert_eq!(world.server(0).state(), State::Serving);
 }
 
-/// A frame that answers.
+/// A frame that is marked as an answer.
 fn answer(command: Command, id: u64) -> std::vec::Vec<u8> {
     let message = Message {
         command,
@@ -341,7 +341,7 @@ fn what_is_said_twice_is_done_once() {
     world.disk.hung = true;
     world.say(insider, &greeting(77, |_| {}));
     world.settle();
-    // Again, while its record is written.
+    // The client sends it again while its record is being written.
     world.say(insider, &greeting(77, |_| {}));
     world.settle();
     assert!(world.heard(insider).is_empty());
@@ -355,7 +355,7 @@ fn what_is_said_twice_is_done_once() {
     }
     assert_eq!(world.server(0).service().executed, before + 1);
     assert!(!world.wires[insider].is_closed());
-    // A farewell that is held: there is a quorum of one to keep.
+    // The server holds this farewell, because a quorum of one must remain.
     for _ in 0..2 {
         world.say(insider, &frame(Command::FAREWELL, 2, &[]));
     }
@@ -364,7 +364,7 @@ fn what_is_said_twice_is_done_once() {
     undisturbed(&mut world);
 }
 
-/// One who asks to leave a volume on which nobody knows it.
+/// A client without a record asks to leave.
 fn leaver(world: &mut World) -> usize {
     let insider = world.insider(0);
     let server = Ballot {

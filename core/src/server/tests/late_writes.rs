@@ -26,7 +26,7 @@ fn a_late_record_in_a_block_that_was_empty_costs_no_client_its_place() {
     world.disk.mend();
     world.serve(1, 2);
     world.pass(Duration::from_millis(100));
-    // As the mount does once it serves.
+    // A mount makes this call when it begins to serve.
     world.server(1).remove_fenced(rid(0));
     world.settle();
     world.hosts[x].frozen = false;
@@ -48,7 +48,8 @@ fn a_late_record_in_a_block_that_was_empty_costs_no_client_its_place() {
     );
 }
 
-/// The service gives away what an evicted client held. Then the server dies before the eviction is on the device.
+/// The service gives away what an evicted client held. Then the server dies before the eviction is
+/// on the device.
 #[test]
 fn what_a_client_held_is_not_free_before_its_eviction_is_durable() {
     let mut world = World::with_voters(1, 1);
@@ -71,7 +72,7 @@ fn what_a_client_held_is_not_free_before_its_eviction_is_durable() {
     );
 }
 
-/// A client that was cut off while a request was on its way, was evicted, and then leaves without knowing it.
+/// A client is cut off during a request, and is evicted. It leaves before it learns of that.
 fn leaves_after_eviction(voter: bool) -> (World, usize, u32) {
     let mut world = World::with_voters(1, 2);
     let x = if voter { world.voter() } else { world.plain() };
@@ -139,7 +140,7 @@ fn a_block_that_takes_no_write_in_one_copy_is_no_outage() {
     }
 }
 
-/// The first try to write the table once more fails for one block of many, and the rest is written.
+/// The first rewrite of the table fails for one block, and succeeds for the others.
 #[test]
 fn what_a_late_write_took_away_comes_back_though_another_block_takes_no_write() {
     let mut world = World::with_voters(1, 2);
@@ -166,7 +167,8 @@ fn what_a_late_write_took_away_comes_back_though_another_block_takes_no_write() 
     assert!(world.recorded().contains(&rid(x).value()));
 }
 
-/// The path fails for a moment while the whole table is written once more. Then a client comes, and then both old writes land.
+/// The disk fails briefly during a rewrite of the table. Then a client comes, and then both failed
+/// writes land.
 #[test]
 fn nobody_is_welcomed_while_older_states_may_land_on_both_copies() {
     let mut world = World::with_voters(1, 2);
@@ -221,8 +223,8 @@ fn the_only_copy_that_takes_writes_is_written_only_for_a_change() {
     assert_eq!(newest(&world), before);
 }
 
-/// Two writes of one block fail within W: the first to one copy, and a later one to the other. The first one may still land, over
-/// the only copy with the newest state.
+/// Two writes of one block fail within W, one to each copy. The first write may still land, and
+/// overwrite the only copy with the newest state.
 #[test]
 fn a_block_does_not_rest_on_a_copy_over_which_an_older_state_may_land() {
     let mut world = World::with_voters(1, 2);

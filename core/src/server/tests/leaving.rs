@@ -90,7 +90,7 @@ fn hole_11_a_crashed_voter_keeps_nobody_from_unmounting() {
 
 #[test]
 fn hole_11_a_greeting_that_races_with_the_barrier_is_counted_or_not_admitted() {
-    // Before the barrier is decided: it counts, and everybody waits for it.
+    // A client that greets before the barrier is decided counts, and the others wait for it.
     let mut world = World::with_voters(1, 1);
     world.disk.hung = true;
     let plain = world.informed();
@@ -102,7 +102,7 @@ fn hole_11_a_greeting_that_races_with_the_barrier_is_counted_or_not_admitted() {
     assert!(world.is_connected(plain));
     assert_eq!(world.ended(0), None);
 
-    // While the barrier is being written: it goes on looking.
+    // A client that greets while the barrier is being written keeps looking for a server.
     let mut world = World::with_voters(1, 1);
     world.disk.hung = true;
     world.unmount(0);
@@ -186,7 +186,7 @@ fn those_who_do_not_fetch_their_answer_do_not_hold_the_server() {
     world.unmount(0);
     world.unmount(1);
     world.pass(Duration::from_millis(700));
-    // Soon it would look at the super block, and find that it was released.
+    // Otherwise the client would soon read the super block, and find that it was released.
     world.hosts[1].frozen = true;
     world.pass(Duration::from_millis(299));
     assert!(!world.server(0).is_drained());

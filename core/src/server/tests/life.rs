@@ -210,7 +210,7 @@ fn an_aborted_server_waits_for_the_write_that_publishes_it_and_not_for_one_that_
 
 #[test]
 fn a_server_that_is_off_does_nothing_more_when_its_last_write_ends() {
-    // That the client leaves is all but durable; and so is that everybody does.
+    // One disk request is missing until the client's departure, or the barrier, is durable.
     for everybody in [false, true] {
         let mut world = World::with_voters(1, 1);
         let plain = world.plain();
@@ -241,7 +241,7 @@ fn stop_while_it_writes(world: &mut World, conn: ConnId) {
     world.disk.mend();
     world.settle();
     assert!(world.server(0).is_off());
-    // The platform tells of an end that it saw before it was asked to close.
+    // The platform reports a close that it saw before the server asked for it.
     world.server(0).handle_closed(now, conn);
     assert!(world.server(0).is_off());
     assert_eq!(world.server(0).poll_net(), None);
@@ -396,7 +396,8 @@ fn a_server_without_remote_clients_knows_it() {
     assert!(world.server(0).remote_client_seen());
 }
 
-/// A client asks a server whose address stands in one copy of the super block, and not in the other yet.
+/// A client asks a server whose address stands in one copy of the super block, and not in the other
+/// yet.
 fn asked_before_the_service_begins() -> (World, usize, RequestId) {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();

@@ -1,4 +1,4 @@
-//! Scenarios with real clients. Those that begin with `hole_` keep a hole of the 2019 system closed.
+//! A server with real clients. Each test named `hole_…` covers a flaw of the 2019 system.
 
 extern crate std;
 

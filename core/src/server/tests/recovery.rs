@@ -1,4 +1,4 @@
-//! After a fail-over, and what becomes of those who do not return.
+//! Recovery after a fail-over, and the eviction of clients that do not return.
 
 extern crate std;
 
@@ -122,7 +122,7 @@ fn a_client_that_returns_in_time_is_not_evicted() {
     let plain = world.plain();
     world.settle();
     world.mute(plain);
-    // It reconnects when it notices the silence, over and over, and each time the server goes mute again.
+    // The client reconnects whenever it notices the silence. Each new connection is muted too.
     for _ in 0..6 {
         world.pass(Duration::from_millis(4_500));
         world.mute(plain);
@@ -173,7 +173,7 @@ fn a_ghost_that_leaves_while_its_eviction_is_written_is_answered_when_it_is_gone
     }
     assert!(world.is_connected(1), "it has said farewell");
     world.disk.hung = false;
-    // Two writes and a flush after each: the group that the farewell came too late for.
+    // Only the group of writes that began before the farewell completes.
     world.disk.writes_left = Some(2);
     world.settle();
     assert_eq!(world.ended(1), None);
@@ -188,7 +188,7 @@ fn an_evicted_client_hears_of_it_and_ends() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
-    // Asleep for longer than the recovery time.
+    // The client is frozen for longer than the recovery time.
     world.hosts[plain].frozen = true;
     world.pass(Duration::from_secs(17));
     assert!(world.told(0, &Event::ClientEvicted(rid(plain))));
@@ -266,7 +266,7 @@ fn has_place(world: &World, node: usize) -> bool {
     record.is_some_and(|record| record.voter)
 }
 
-/// One voter too many, and one of the others has left. The free place is being given to the one.
+/// A voter found no place, and then another voter left. The server is handing over the free place.
 fn with_a_place_under_way() -> (World, usize) {
     let mut world = World::with_voters(2, VOTERS_MAX + 1);
     let turned_down = (0..=VOTERS_MAX).find(|&node| world.told(node, &Event::PlainClient));
@@ -300,7 +300,7 @@ fn a_place_is_offered_to_nobody_whose_own_record_is_still_written() {
     world.unmount(3);
     world.disk.hung = true;
     world.settle();
-    // Its record comes after the one that goes.
+    // The newcomer's record is written after the leaving voter's record is removed.
     let newcomer = world.voter();
     world.inform(newcomer);
     world.settle();
@@ -340,7 +340,7 @@ fn nobody_is_evicted_for_being_away_while_the_server_had_no_right_to_answer() {
     world.nodes[0].may_act = false;
     world.pass(world.nodes[0].config.recovery_time.times(2));
     assert!((1..=3).all(|node| !world.is_connected(node)), "they gave it up");
-    // Their way back is longer than a sweep takes to come.
+    // The clients return only after the server's next sweep.
     (1..=3).for_each(|node| world.hosts[node].frozen = true);
     world.nodes[0].may_act = true;
     world.pass(Duration::from_secs(2));

@@ -176,7 +176,7 @@ fn a_volume_that_is_full_says_so_and_takes_the_next_when_there_is_room() {
     assert!(world.is_connected(late));
 }
 
-/// A leader that forgot those voters would make room for one that reaches no more of them.
+/// Otherwise the leader would yield to a successor that reaches no more voters than it does.
 #[test]
 fn voters_that_find_the_table_full_count_until_they_have_come_again() {
     let mut world = World::with_voters(1, 1);
