@@ -172,9 +172,7 @@ fn a_deposed_leader_has_less_time_and_its_mount_ends_when_it_has_stepped_down_or
         let ballot = world.begins_to_lead();
         world.hosts[0].busy = true;
         confirm_fence(&mut world, ballot);
-        while world.leads(0).is_some() {
-            world.pass(Duration::from_millis(1));
-        }
+        assert!(world.run_until(SECOND.times(9), |world| world.leads(0).is_none()));
         let asked = world.now;
         let Leadership::StepDown { by, .. } = world.nodes[0].leadership(asked) else {
             panic!("it is to stop what it runs");
@@ -268,9 +266,7 @@ fn replace(world: &mut World, leader: Ballot) -> Ballot {
 fn a_leader_that_was_replaced_without_knowing_it_has_no_time_left_to_write() {
     let (mut world, ballot) = leads();
     replace(&mut world, ballot);
-    while world.leads(0).is_some() {
-        world.pass(SECOND);
-    }
+    assert!(world.run_until(SECOND.times(900), |world| world.leads(0).is_none()));
     let (by, until) = (world.now, world.now);
     assert_eq!(
         world.nodes[0].leadership(world.now),
@@ -286,9 +282,9 @@ fn a_new_ballot_of_its_own_waits_for_what_runs_under_the_old_one() {
     world.hosts[0].busy = true;
     // Another host waited for the end of the lease, served, and left.
     let by = replace(&mut world, first);
-    while world.disk.super_block().server.is_none() {
-        world.pass(Duration::from_millis(10));
-    }
+    assert!(world.run_until(SECOND.times(30), |world| {
+        world.disk.super_block().server.is_some()
+    }));
     world.pass(Duration::from_millis(500));
     assert_eq!(
         (world.count(0, serving), world.leads(0)),
