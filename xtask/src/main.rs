@@ -2,14 +2,14 @@
 
 #![forbid(unsafe_code)]
 
-mod cargo;
-mod commands;
+mod ci;
+mod test;
 
-use std::ffi::OsString;
-use std::io::Write as _;
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
 
-use ostrakon_harness::failure::{Failure, Result};
+use ostrakon_harness::cargo::{build, cargo, workspace};
+use ostrakon_harness::failure::{During, Failure, Result, exit};
 
 const HELP: &str = "\
 cargo xtask COMMAND [OPTIONS]
@@ -45,45 +45,63 @@ Exit codes: 0 success, 1 failure, 2 usage error. A command that runs another pro
 ";
 
 fn main() -> ExitCode {
-    let mut arguments = std::env::args_os().skip(1);
-    let command = arguments.next();
-    match run(command, arguments.collect()) {
-        Ok(code) => code,
-        Err(failure) => {
-            // If stderr cannot be written either, the exit code still reports the failure.
-            let _ = writeln!(std::io::stderr(), "error: {failure}");
-            ExitCode::from(failure.exit_code())
-        }
-    }
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    exit(run(&Vec::from_iter(words.iter().map(String::as_str))))
 }
 
-fn run(command: Option<OsString>, arguments: Vec<OsString>) -> Result<ExitCode> {
-    let Some(command) = command else {
-        return Err(Failure::usage(format!("expected a command\n\n{HELP}")));
-    };
-    match command.to_str() {
-        Some("demo") => commands::demo::run(arguments),
-        Some("test") => commands::test::run(arguments),
-        Some("torture") => commands::torture::run(arguments),
-        Some("scsi") => commands::scsi::run(arguments),
-        Some("ci") => commands::ci::run(arguments),
-        Some(name @ ("sim" | "model" | "bench" | "counts" | "size" | "package")) => {
-            commands::programs::run(name, arguments)
-        }
-        Some("fuzz") => commands::fuzz::run(arguments),
-        Some("firmware") => commands::run_qemu::run(true, arguments),
-        Some("run-qemu") => commands::run_qemu::run(false, arguments),
-        Some("--help" | "-h") => {
-            print!("{HELP}");
-            Ok(ExitCode::SUCCESS)
-        }
-        Some("help") => {
-            print!("{HELP}\n{MORE_HELP}");
-            Ok(ExitCode::SUCCESS)
-        }
-        _ => Err(Failure::usage(format!(
-            "there is no command {}\n\n{HELP}",
-            command.to_string_lossy()
-        ))),
+fn run(words: &[&str]) -> Result<()> {
+    match words {
+        [] => return Err(Failure::usage(format!("expected a command\n\n{HELP}"))),
+        ["--help" | "-h", ..] => print!("{HELP}"),
+        ["help", ..] => print!("{HELP}\n{MORE_HELP}"),
+        ["ci", .., "--help" | "-h"] => print!("{}", ci::help()),
+        ["ci", arguments @ ..] => ci::run(arguments)?,
+        ["test", "--help" | "-h"] => print!("{}", test::HELP),
+        ["test", arguments @ ..] => test::run(arguments)?,
+        [name, arguments @ ..] => return Err(program(name, arguments)?.exec()).during(name),
     }
+    Ok(())
+}
+
+/// Builds the program behind a command. The program reads the arguments, `--help` too.
+fn program(name: &str, arguments: &[&str]) -> Result<Command> {
+    let wants_help = arguments.contains(&"--help") || arguments.contains(&"-h");
+    let mut command = match name {
+        "demo" | "run-qemu" | "firmware" | "scsi" | "torture" => {
+            let mut command = Command::new(build("ostrakon-clusters", false)?);
+            command.arg(name);
+            command
+        }
+        // Rules can be left out only of a core that was built with this feature.
+        "sim" if arguments.iter().any(|word| word.starts_with("--rules-off")) => {
+            search("--package ostrakon-tests --features rules-off")
+        }
+        "sim" => search("--package ostrakon-tests"),
+        "model" => search("--package ostrakon-model"),
+        "bench" => Command::new(build("ostrakon-bench", !wants_help)?),
+        // In the build of the tests: what has grown there has grown in every build.
+        "counts" | "size" => Command::new(build(&format!("ostrakon-{name}"), false)?),
+        "fuzz" => script("tests/fuzz/search.sh"),
+        "package" => script("platform-linux/packaging/build-deb.sh"),
+        _ => return Err(Failure::usage(format!("there is no command {name}\n\n{HELP}"))),
+    };
+    command.args(arguments);
+    Ok(command)
+}
+
+fn script(path: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.arg(workspace().join(path));
+    command
+}
+
+/// The simulator or the model, optimized for this processor, with keys that cost no time. That
+/// changes the speed of a run and nothing else.
+fn search(package: &str) -> Command {
+    let flags = std::env::var("RUSTFLAGS").unwrap_or_default() + " -Ctarget-cpu=native --cfg ostrakon_sim";
+    let mut command = cargo(&format!("run --quiet --profile sim {package} --manifest-path"));
+    command.arg(workspace().join("Cargo.toml")).arg("--");
+    // The program writes its files to the user's current folder.
+    command.env("RUSTFLAGS", flags).current_dir(".");
+    command
 }

@@ -1,17 +1,14 @@
 //! `cargo xtask test`: runs every test of the workspace, then lists skipped tests and why.
 
-use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{ExitCode, Stdio};
+use std::process::{Command, Stdio};
 
-use lexopt::Arg;
-use ostrakon_harness::failure::{During, Failure, Result};
+use ostrakon_harness::cargo::{cargo, target_folder};
+use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::skipped;
 
-use crate::cargo::{cargo, target_folder, words};
-
-const HELP: &str = "\
+pub(crate) const HELP: &str = "\
 cargo xtask test [ARGUMENTS OF cargo test]
 
 Runs `cargo test --workspace` with documentation tests. Goes on if one suite fails. Then prints how
@@ -27,45 +24,34 @@ struct Totals {
     ignored: u32,
 }
 
-pub(crate) fn run(arguments: Vec<OsString>) -> Result<ExitCode> {
-    let mut parser = lexopt::Parser::from_args(arguments.clone());
-    if let Some(Arg::Long("help") | Arg::Short('h')) = parser.next()? {
-        print!("{HELP}");
-        return Ok(ExitCode::SUCCESS);
-    }
-    all(&arguments).map(|()| ExitCode::SUCCESS)
-}
-
 /// Runs every test. The arguments go to `cargo test`.
-pub(crate) fn all(arguments: &[OsString]) -> Result<()> {
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let reasons = target_folder().join("skipped-tests.txt");
     std::fs::create_dir_all(target_folder()).during("making the target folder")?;
     std::fs::write(&reasons, "").during(format!("emptying {}", reasons.display()))?;
-    let mut command = cargo(["test", "--workspace", "--no-fail-fast"]);
-    command
-        .args(arguments)
-        .env(skipped::FILE_VARIABLE, &reasons)
-        .stdout(Stdio::piped());
-    let mut child = command.spawn().during(format!("running {}", words(&command)))?;
+    let mut command = cargo("test --workspace --no-fail-fast");
+    command.args(arguments).env(skipped::FILE_VARIABLE, &reasons);
     let mut totals = Totals::default();
-    if let Some(stdout) = child.stdout.take() {
-        for line in BufReader::new(stdout).lines() {
-            let line = line.during("reading what the tests print")?;
-            println!("{line}");
-            totals.add(&line);
-        }
-    }
-    let status = child.wait().during("waiting for the tests")?;
+    let outcome = follow(&mut command, |line| totals.add(line));
     print_skipped(&reasons)?;
     println!(
         "In all {} suites: {} passed; {} failed; {} ignored",
         totals.suites, totals.passed, totals.failed, totals.ignored
     );
-    if status.success() {
-        Ok(())
-    } else {
-        Err(Failure::new(format!("{} ended with {status}", words(&command))))
+    outcome
+}
+
+/// Runs a command that must succeed. Prints each line of its stdout, and passes the line to `read`.
+pub(crate) fn follow(command: &mut Command, mut read: impl FnMut(&str)) -> Result<()> {
+    let child = command.stdout(Stdio::piped()).spawn();
+    let mut child = child.during(format!("running {command:?}"))?;
+    for line in BufReader::new(child.stdout.take().expect("a pipe")).lines() {
+        let line = line.during("reading the output")?;
+        println!("{line}");
+        read(&line);
     }
+    let status = child.wait().during("waiting for the command")?;
+    ensure(status.success(), || format!("{command:?} ended with {status}"))
 }
 
 impl Totals {

@@ -22,6 +22,7 @@
 //!   disk.
 
 #![no_std]
+#![allow(unsafe_code, reason = "C passes raw pointers")]
 #![allow(non_camel_case_types, reason = "the names are C's")]
 
 mod conformance;

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::skipped;
 
 /// Longest time for anything here: detection and a fence take seconds, the rest is room for a slow machine.
@@ -231,8 +232,7 @@ fn two_controllers_elect_serve_a_linux_mount_and_take_over() {
     ) else {
         return;
     };
-    cargo(&["build", "--quiet", "--package", "ostrakon-linux"]);
-    let ostrakon = target().join("debug/ostrakon");
+    let ostrakon = binary_under_test();
     let image = scratch.path().join("shared.img");
     let format = Command::new(&program).arg("format").arg(&image).status();
     assert!(format.expect("the example runs").success());
@@ -243,7 +243,7 @@ fn two_controllers_elect_serve_a_linux_mount_and_take_over() {
     second.must_say("connected term=1");
     let mut client = Process::start(
         "linux client",
-        Command::new(&ostrakon)
+        Command::new(ostrakon)
             .args(["mount", "--json"])
             .arg(&image)
             .env("OSTRAKON_RUNTIME_DIR", scratch.path()),

@@ -1,7 +1,9 @@
 //! Builds the probe for a target.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
+
+use ostrakon_harness::cargo::{cargo, workspace};
 
 use crate::Result;
 
@@ -48,11 +50,6 @@ impl Variant {
     }
 }
 
-fn workspace() -> PathBuf {
-    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    package.ancestors().nth(2).unwrap_or(package).to_owned()
-}
-
 /// A file of core's folder.
 pub(crate) fn core_file(name: &str) -> PathBuf {
     workspace().join("core").join(name)
@@ -64,12 +61,8 @@ pub(crate) fn probe(target: &str, variant: Variant) -> Result<PathBuf> {
     // All variants share one folder, so common parts are built once. Each library overwrites the
     // previous one.
     let folder = workspace().join("target/size");
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo
-        .current_dir(workspace())
+    let status = cargo("rustc")
         .env("RUSTC_BOOTSTRAP", "1")
-        .arg("rustc");
-    let status = cargo
         .args(["--quiet", "--package", "ostrakon-size-probe", "--lib"])
         .args(["--profile", "firmware", "--crate-type", "staticlib"])
         .args(["--features", variant.features(), "--target", target])

@@ -4,16 +4,15 @@
 // Each test program uses only a part of this file.
 #![allow(dead_code, unreachable_pub)]
 
-pub mod stage;
-
 use std::io::{BufRead, BufReader, Read};
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use ostrakon_harness::cargo::binary_under_test;
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
@@ -55,7 +54,9 @@ impl Bench {
 
     /// The command with these arguments. `IMAGE` stands for the path of the image.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ostrakon"));
+        // Cargo names the binary only within its package. `tests/clusters` compiles this file too.
+        let own = option_env!("CARGO_BIN_EXE_ostrakon").map(Path::new);
+        let mut command = Command::new(own.unwrap_or_else(binary_under_test));
         let image = self.image();
         command
             .env("OSTRAKON_RUNTIME_DIR", self.folder.path())

@@ -19,7 +19,8 @@ use ostrakon_core::platform::config::{Config, VoterConfig};
 use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::superblock::SuperReader;
-use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::failure::{During, Failure, Result, ensure, exit};
+use ostrakon_harness::processes::is_there;
 
 const HELP: &str = "\
 cargo xtask counts [--write | --check]
@@ -69,7 +70,7 @@ const TASKS: [Task; 7] = [
 
 fn main() -> ExitCode {
     let argument = std::env::args().nth(1);
-    let result = match argument.as_deref() {
+    exit(match argument.as_deref() {
         Some("--help" | "-h") => {
             print!("{HELP}");
             Ok(())
@@ -84,12 +85,7 @@ fn main() -> ExitCode {
             }
             None => Err(Failure::usage(format!("{name} is no option\n\n{HELP}"))),
         },
-    };
-    let Err(failure) = result else {
-        return ExitCode::SUCCESS;
-    };
-    eprintln!("error: {failure}");
-    ExitCode::from(failure.exit_code())
+    })
 }
 
 /// callgrind counts the instructions of this function only.
@@ -99,7 +95,7 @@ fn measured(run: &mut dyn FnMut()) {
 }
 
 fn count_all(wish: Option<&str>) -> Result<()> {
-    if !cfg!(target_arch = "x86_64") || Command::new("valgrind").arg("--version").output().is_err() {
+    if !cfg!(target_arch = "x86_64") || !is_there("valgrind") {
         println!(
             "SKIPPED counts of instructions: they need x86_64 and valgrind (Debian: apt-get install valgrind)"
         );

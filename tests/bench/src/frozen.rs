@@ -4,8 +4,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use ostrakon_harness::cargo::target_folder;
 use ostrakon_harness::cluster::{Cluster, MountId};
 use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::processes::children;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Bench;
@@ -81,17 +83,8 @@ fn signal(pid: u32, what: Signal) {
         // It may have ended.
         let _ = kill_process(pid, what);
     }
-    // Each thread has its own list of children.
-    for thread in std::fs::read_dir(format!("/proc/{pid}/task"))
-        .into_iter()
-        .flatten()
-        .flatten()
-    {
-        let children = std::fs::read_to_string(thread.path().join("children")).unwrap_or_default();
-        children
-            .split_whitespace()
-            .filter_map(|child| child.parse().ok())
-            .for_each(|child| signal(child, what));
+    for child in children(pid) {
+        signal(child.as_raw_pid().cast_unsigned(), what);
     }
 }
 
@@ -140,7 +133,7 @@ fn ostrakon(bench: &Bench, label: &str) -> Result<(Duration, usize)> {
     } else {
         "agent:ostrakon fence-kill"
     };
-    let mut cluster = Cluster::format(&bench.binary, &bench.folder, "bench", 1)?;
+    let mut cluster = Cluster::format(&bench.binary, &target_folder(), "bench", 1)?;
     two_hosts(&mut cluster, |cluster, script| {
         let addr = cluster.free_addr()?.to_string();
         let mut command = cluster

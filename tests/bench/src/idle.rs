@@ -1,12 +1,11 @@
 //! I/O, processor time and memory of idle hosts. All systems are measured in one window.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::cluster::{Cluster, MountId};
-use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::failure::{During, Failure, Result};
+use ostrakon_harness::loop_device::LoopDevice;
 
 use crate::peers::{Etcd, Sanlock, fill};
 use crate::report::number;
@@ -17,44 +16,19 @@ All hosts are measured in one window. The kernel counts the operations on each s
 a loop device. The table divides them by the hosts that use the device: of ostrakon only the serving
 one does. The kernel also counts what the processes of a host read from and write to storage.";
 
-/// A file as a block device, removed when this value is dropped.
-struct LoopDevice(PathBuf);
-
-impl LoopDevice {
-    fn create(file: &Path, mebibytes: usize) -> Result<Self> {
-        fill(file, mebibytes)?;
-        let mut command = Command::new("losetup");
-        let output = command
-            .args(["--find", "--show", "--direct-io=on"])
-            .arg(file)
-            .output();
-        let output = output.during("running losetup")?;
-        let why = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure(output.status.success(), || {
-            format!("no loop device can be made here (it takes root): {why}")
-        })?;
-        Ok(Self(String::from_utf8_lossy(&output.stdout).trim().into()))
-    }
-
-    /// Reads and writes that the device has completed.
-    fn operations(&self) -> Result<u64> {
-        let path = Path::new("/sys/block")
-            .join(self.0.file_name().unwrap_or_default())
-            .join("stat");
-        let text = std::fs::read_to_string(&path).during(format!("reading {}", path.display()))?;
-        let numbers: Vec<u64> = text
-            .split_whitespace()
-            .filter_map(|text| text.parse().ok())
-            .collect();
-        Ok(numbers[0] + numbers[4])
-    }
+/// A new disk in the folder of a cluster.
+fn disk(cluster: &Cluster, mebibytes: usize) -> Result<LoopDevice> {
+    let file = cluster.folder().join("disk");
+    fill(&file, mebibytes)?;
+    LoopDevice::attach(&file, &["--direct-io=on"]).during("making a loop device, which takes root")
 }
 
-impl Drop for LoopDevice {
-    fn drop(&mut self) {
-        // The kernel removes a device that is still open when its last user closes it.
-        let _ = Command::new("losetup").arg("--detach").arg(&self.0).status();
-    }
+/// Reads and writes that a device has completed.
+fn operations(device: &LoopDevice) -> Result<u64> {
+    let path = device.path.replace("/dev/", "/sys/block/") + "/stat";
+    let text = std::fs::read_to_string(&path).during(format!("reading {path}"))?;
+    let numbers: Vec<u64> = text.split_whitespace().flat_map(str::parse).collect();
+    Ok(numbers[0] + numbers[4])
 }
 
 /// The kernel's counters of a process.
@@ -109,15 +83,15 @@ impl Kind<'_> {
         let usages = self.hosts.iter().map(|&id| Usage::of(self.cluster, id));
         Ok((
             usages.collect::<Result<_>>()?,
-            self.device.map_or(Ok(0), LoopDevice::operations)?,
+            self.device.map_or(Ok(0), operations)?,
         ))
     }
 }
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let mut cluster = bench.sandbox("idle")?;
-    let device = LoopDevice::create(&cluster.folder().join("disk"), 64)?;
-    std::os::unix::fs::symlink(&device.0, cluster.image()).during("linking the device")?;
+    let device = disk(&cluster, 64)?;
+    std::os::unix::fs::symlink(&device.path, cluster.image()).during("linking the device")?;
     cluster.tool().format(2, None)?;
     let client = cluster.client("client")?;
     let mut all = vec![client];
@@ -139,38 +113,23 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     }
     let etcd = Etcd::start(bench, false);
     let etcd = bench.report.optional("etcd", etcd);
-    let mut kinds = vec![
-        Kind {
-            label: "server",
-            cluster: &cluster,
-            hosts: vec![leader],
-            device: Some(&device),
-        },
-        Kind {
-            label: "voter",
-            cluster: &cluster,
-            hosts: voters,
-            device: None,
-        },
-        Kind {
-            label: "plain client",
-            cluster: &cluster,
-            hosts: vec![client],
-            device: None,
-        },
-    ];
-    kinds.extend(sanlocks.iter().map(|(label, (sanlock, device))| Kind {
+    let kind = |label, cluster, hosts, device| Kind {
         label,
-        cluster: &sanlock.cluster,
-        hosts: sanlock.daemons.clone(),
-        device: Some(device),
-    }));
-    kinds.extend(etcd.iter().map(|etcd| Kind {
-        label: "etcd, member",
-        cluster: &etcd.cluster,
-        hosts: etcd.members.clone(),
-        device: None,
-    }));
+        cluster,
+        hosts,
+        device,
+    };
+    let mut kinds = vec![
+        kind("server", &cluster, vec![leader], Some(&device)),
+        kind("voter", &cluster, voters, None),
+        kind("plain client", &cluster, vec![client], None),
+    ];
+    for (label, (peer, device)) in &sanlocks {
+        kinds.push(kind(label, &peer.cluster, peer.daemons.clone(), Some(device)));
+    }
+    if let Some(etcd) = &etcd {
+        kinds.push(kind("etcd, member", &etcd.cluster, etcd.members.clone(), None));
+    }
     // Lets the work that follows an election or a join end.
     std::thread::sleep(Duration::from_secs(5));
     let before: Vec<_> = kinds.iter().map(Kind::look).collect();
@@ -217,6 +176,9 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
 
 fn sanlock(bench: &Bench, io_timeout: u32) -> Result<(Sanlock, LoopDevice)> {
     let cluster = bench.sandbox("sanlock")?;
-    let device = LoopDevice::create(&cluster.folder().join("disk"), 16)?;
-    Ok((Sanlock::on(cluster, device.0.clone(), io_timeout)?, device))
+    let device = disk(&cluster, 16)?;
+    Ok((
+        Sanlock::on(cluster, device.path.clone().into(), io_timeout)?,
+        device,
+    ))
 }

@@ -12,28 +12,11 @@ mod scale;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use lexopt::{Arg, ValueExt};
+use clap::Parser;
+use ostrakon_harness::cargo::{build, target_folder, workspace};
 use ostrakon_harness::cluster::{Cluster, Fence, MountId, Options};
-use ostrakon_harness::failure::{During, Failure, Result};
+use ostrakon_harness::failure::{During, Result, ensure, exit};
 use report::Report;
-
-const HELP: &str = "\
-cargo xtask bench [--quick] [--only PART …] [--before BINARY]
-
-Measures ostrakon on this machine and on the disk of the target folder. Also measures etcd and sanlock,
-where they are installed. Writes tables, and the reason for everything that could not be measured.
-
-A whole run takes about fifteen minutes and writes BENCHMARKS.md. A quick run, or one of some parts,
-writes target/bench.md.
-
---before BINARY  also measure the fail-over of an earlier build, in the same run. The file must have the
-                 name ostrakon
-
-Parts: failover, frozen, idle, scale
-
-A whole run needs root (for loop devices), 30,000 open files, and on Debian:
-apt-get install etcd-server etcd-client sanlock
-";
 
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
@@ -45,63 +28,43 @@ const PARTS: [Part; 4] = [
     ("scale", scale::run),
 ];
 
-/// What all parts share.
+/// Measures ostrakon on this machine and on the disk of the target folder.
+///
+/// Also measures etcd and sanlock, where they are installed. Writes tables, and the reason for
+/// everything that could not be measured. A whole run takes about fifteen minutes and writes
+/// BENCHMARKS.md. A quick run, or one of some parts, writes target/bench.md.
+///
+/// A whole run needs root (for loop devices), 30,000 open files, and on Debian:
+/// apt-get install etcd-server etcd-client sanlock
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench")]
 struct Bench {
-    /// The `ostrakon` binary, and the folder for clusters.
-    binary: PathBuf,
-    folder: PathBuf,
-    /// An earlier build of `ostrakon`, to compare with.
-    before: Option<PathBuf>,
-    /// Makes fewer and shorter measurements.
+    /// Make fewer and shorter measurements
+    #[arg(long)]
     quick: bool,
+    /// Measure only these parts
+    #[arg(long, value_name = "PART", num_args = 1.., value_parser = PARTS.map(|(name, _)| name))]
+    only: Vec<String>,
+    /// Also measure the fail-over of an earlier build. The file must have the name ostrakon
+    #[arg(long, value_name = "BINARY")]
+    before: Option<PathBuf>,
+    /// The `ostrakon` binary.
+    #[arg(skip)]
+    binary: PathBuf,
+    #[arg(skip)]
     report: Report,
 }
 
 fn main() -> ExitCode {
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("error: {failure}");
-            ExitCode::from(failure.exit_code())
-        }
-    }
+    exit(run(Bench::parse()))
 }
 
-fn run() -> Result<()> {
-    let (mut quick, mut only, mut before) = (false, Vec::new(), None);
-    let mut parser = lexopt::Parser::from_env();
-    while let Some(argument) = parser.next()? {
-        match argument {
-            Arg::Long("help") | Arg::Short('h') => {
-                print!("{HELP}");
-                return Ok(());
-            }
-            Arg::Long("quick") => quick = true,
-            Arg::Long("only") => only.push(parser.value()?.string()?),
-            Arg::Long("before") => before = Some(PathBuf::from(parser.value()?)),
-            other => return Err(other.unexpected().into()),
-        }
-    }
-    if let Some(name) = only
-        .iter()
-        .find(|name| PARTS.iter().all(|(part, _)| part != *name))
-    {
-        return Err(Failure::usage(format!("there is no part {name}\n\n{HELP}")));
-    }
-    let binary = std::env::var_os("OSTRAKON_BINARY").map(PathBuf::from);
-    let binary = binary.ok_or_else(|| Failure::new("this program is run by cargo xtask bench"))?;
-    // The binary is target/release/ostrakon.
-    let folder = binary.ancestors().nth(2).unwrap_or(&binary).to_owned();
-    let file = match quick || !only.is_empty() {
-        true => folder.join("bench.md"),
-        false => PathBuf::from("BENCHMARKS.md"),
-    };
-    let mut bench = Bench {
-        binary,
-        folder,
-        before,
-        quick,
-        report: Report::default(),
+fn run(mut bench: Bench) -> Result<()> {
+    bench.binary = build("ostrakon", !cfg!(debug_assertions))?;
+    let only = bench.only.clone();
+    let file = match bench.quick || !only.is_empty() {
+        true => target_folder().join("bench.md"),
+        false => workspace().join("BENCHMARKS.md"),
     };
     let mut failed = Vec::new();
     for (name, part) in PARTS
@@ -116,21 +79,18 @@ fn run() -> Result<()> {
     }
     std::fs::write(&file, bench.report.document()).during(format!("writing {}", file.display()))?;
     println!("{}", file.display());
-    match failed[..] {
-        [] => Ok(()),
-        _ => Err(Failure::new(format!("failed: {}", failed.join(", ")))),
-    }
+    ensure(failed.is_empty(), || format!("failed: {}", failed.join(", ")))
 }
 
 impl Bench {
     /// A folder for the processes of other systems.
     fn sandbox(&self, name: &str) -> Result<Cluster> {
-        Cluster::unformatted(&self.binary, &self.folder, &format!("bench-{name}"))
+        Cluster::unformatted(&self.binary, &target_folder(), &format!("bench-{name}"))
     }
 
     /// Starts three voters and a plain client with these arguments, and waits until all are connected.
     fn cluster(&self, binary: &Path, fence: &Fence, arguments: &[&str]) -> Result<(Cluster, MountId)> {
-        let mut cluster = Cluster::format(binary, &self.folder, "bench", 2)?;
+        let mut cluster = Cluster::format(binary, &target_folder(), "bench", 2)?;
         let client = cluster.mount("client", Options::client().with(arguments))?;
         let mut all = vec![client];
         for number in 0..3 {

@@ -9,7 +9,8 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cluster::{Cluster, MountId, Options};
-use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::failure::{During, Failure, Result};
+use ostrakon_harness::processes::output;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -38,17 +39,6 @@ pub(crate) fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> Re
 pub(crate) fn start(cluster: &mut Cluster, name: &str, mut command: Command) -> Result<MountId> {
     command.stdin(Stdio::null()).stdout(Stdio::null());
     cluster.start(name, Options::default(), command)
-}
-
-/// Runs a command that must succeed, and returns what it prints.
-fn output(mut command: Command) -> Result<String> {
-    let output = command
-        .output()
-        .during(format!("running {:?}", command.get_program()))?;
-    ensure(output.status.success(), || {
-        format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr))
-    })?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Three members of etcd on loopback addresses.
@@ -235,7 +225,7 @@ impl Sanlock {
             let mut command = Command::new("sanlock");
             // The time to join a lockspace depends on the time-out that it was formatted with.
             command.args(["direct", "init", what, which, "-o", &timeout]);
-            output(command)?;
+            output(&mut command)?;
         }
         for host in 0..2 {
             std::fs::create_dir_all(sanlock.folder(host)).during("making a folder for sanlock")?;
@@ -247,10 +237,10 @@ impl Sanlock {
             let daemon = sanlock.command(host, &arguments);
             sanlock.daemons.push(start(&mut sanlock.cluster, &name, daemon)?);
             until("a daemon of sanlock", || {
-                output(sanlock.command(host, &["client", "status"])).ok()
+                output(&mut sanlock.command(host, &["client", "status"])).ok()
             })?;
             let arguments = ["client", "add_lockspace", "-s", &spaces[host + 1], "-o", &timeout];
-            output(sanlock.command(host, &arguments))?;
+            output(&mut sanlock.command(host, &arguments))?;
             sanlock.joins.push(started.elapsed());
         }
         Ok(sanlock)
@@ -288,7 +278,7 @@ impl Sanlock {
     pub(crate) fn take(&self) -> Result<()> {
         let resource = self.resource();
         until("the lease of sanlock", || {
-            let taken = output(self.command(
+            let taken = output(&mut self.command(
                 1,
                 &["client", "command", "-r", &resource, "-c", "/bin/echo", "taken"],
             ));

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::process::Command;
 use std::time::Duration;
 
 use ostrakon_harness::failure::{Failure, Result};
+use ostrakon_harness::processes::run;
 
 const HEAD: &str = "\
 # Benchmarks
@@ -178,8 +178,6 @@ pub(crate) fn spread(times: &[Duration]) -> String {
 
 /// The day, and the machine without what identifies it.
 fn machine() -> String {
-    let day = Command::new("date").args(["-u", "+%Y-%m-%d"]).output();
-    let day = day.map_or_else(|_| Vec::new(), |output| output.stdout);
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpus = read("/proc/cpuinfo");
     let model = cpus
@@ -189,7 +187,7 @@ fn machine() -> String {
     let load = read("/proc/loadavg");
     format!(
         "Measured on {}, with {} processors ({}), Linux {}, load average {} when the run ended",
-        String::from_utf8_lossy(&day).trim(),
+        run("date", &["-u", "+%Y-%m-%d"]).unwrap_or_default(),
         std::thread::available_parallelism().map_or(1, usize::from),
         model.unwrap_or("unknown"),
         kernel.split('-').next().unwrap_or_default().trim(),

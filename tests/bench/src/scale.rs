@@ -50,12 +50,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
 
 fn measure(bench: &Bench, clients: usize) -> Result<Vec<String>> {
     let mut cluster = bench.sandbox("scale")?;
-    let most = (clients + 64).to_string();
-    let arguments = ["--quorum-count", "1", "--size", "64M", "--clients-max", &most];
-    let format = cluster.tool().run("format", &arguments)?;
-    ensure(format.status.success(), || {
-        String::from_utf8_lossy(&format.stderr).into_owned()
-    })?;
+    cluster.tool().format_for(1, "64M", clients + 64)?;
     let voters = [cluster.voter("one")?, cluster.voter("two")?];
     cluster.wait_connected(&voters, Mark::START)?;
     std::thread::sleep(Duration::from_secs(1));

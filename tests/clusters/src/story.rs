@@ -102,20 +102,20 @@ pub(crate) struct Story {
 }
 
 impl Story {
-    pub(crate) fn new(cluster: Cluster, times: &'static [&'static str], qemu: Option<Qemu>) -> Self {
+    pub(crate) fn new(cluster: Cluster, times: &'static [&'static str]) -> Self {
         Self {
             cluster,
             hosts: Vec::new(),
             times,
-            qemu,
+            qemu: None,
             timings: Vec::new(),
             started: Instant::now(),
             act: 0,
         }
     }
 
-    /// Adds a host, which is switched off. Returns its number.
-    pub(crate) fn add(&mut self, name: &str, machine: Machine, votes: bool) -> Result<usize> {
+    /// Adds a host, which is switched off.
+    pub(crate) fn add(&mut self, name: &str, machine: Machine, votes: bool) -> Result<()> {
         self.hosts.push(Host {
             name: name.to_owned(),
             machine,
@@ -124,7 +124,7 @@ impl Story {
             line: None,
             mounts: 0,
         });
-        Ok(self.hosts.len() - 1)
+        Ok(())
     }
 
     /// Prints the title of the next act.

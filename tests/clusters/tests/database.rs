@@ -5,11 +5,12 @@ mod common;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use common::{Bench, Mount, free_addr};
+use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::skipped;
 use rustix::process::Signal;
@@ -198,7 +199,7 @@ fn what_the_readme_tells_to_try_works_as_written() {
             return skipped::note(TEST, &format!("no namespaces, which take root: {said:?}"));
         }
     }
-    let readme = include_str!("../../README.md");
+    let readme = include_str!("../../../README.md");
     let mut blocks = readme.split("```").skip(1).step_by(2);
     let typed = blocks.find(|block| block.contains("ip netns add one")).unwrap();
     let bench = Bench::empty();
@@ -233,7 +234,7 @@ fn what_the_readme_tells_to_try_works_as_written() {
 }
 
 fn path_with_ostrakon() -> std::ffi::OsString {
-    let own = PathBuf::from(env!("CARGO_BIN_EXE_ostrakon"));
+    let own = binary_under_test();
     let others = std::env::var_os("PATH").unwrap_or_default();
     let folders = [own.parent().unwrap().to_owned()];
     std::env::join_paths(folders.into_iter().chain(std::env::split_paths(&others))).unwrap()

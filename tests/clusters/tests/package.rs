@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use common::{Bench, Mount, free_addr};
+use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::skipped;
 
 /// All files with their modes, except the man pages.
@@ -48,8 +49,8 @@ fn subcommands(bench: &Bench) -> Vec<String> {
 }
 
 fn package(folder: &Path) -> PathBuf {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/build-deb.sh");
-    let program = env!("CARGO_BIN_EXE_ostrakon");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../platform-linux/packaging/build-deb.sh");
+    let program = binary_under_test().to_str().unwrap();
     said_by(Command::new("sh").arg(script).arg(folder).arg(program));
     let built = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let mut packages: Vec<_> = built
@@ -123,8 +124,14 @@ fn the_debian_package_holds_the_program_and_all_that_belongs_beside_it() {
 
 /// The units in the package, and the subcommands that they run.
 const UNITS: [(&str, &str); 2] = [
-    ("mount", include_str!("../packaging/ostrakon@.service")),
-    ("run", include_str!("../packaging/ostrakon-run@.service")),
+    (
+        "mount",
+        include_str!("../../../platform-linux/packaging/ostrakon@.service"),
+    ),
+    (
+        "run",
+        include_str!("../../../platform-linux/packaging/ostrakon-run@.service"),
+    ),
 ];
 
 #[test]

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use insider::{Insider, Target, until_closed};
 use ostrakon_core::format::hello::CHALLENGE_BYTES;
 use ostrakon_core::format::wire::Command;
+use ostrakon_harness::cargo::binary_under_test;
 
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::cluster::event::Kind;
@@ -133,14 +134,9 @@ fn a_thousand_clients_come_at_once_stand_an_attack_survive_a_fail_over_and_leave
         skipped::note("a thousand clients", &why);
         return Ok(());
     }
-    let binary = Path::new(env!("CARGO_BIN_EXE_ostrakon"));
+    let binary = binary_under_test();
     let mut cluster = Cluster::unformatted(binary, Path::new(env!("CARGO_TARGET_TMPDIR")), "scale")?;
-    let most = (CLIENTS + INSIDERS + 8).to_string();
-    let arguments = ["--quorum-count", "2", "--size", "64M", "--clients-max", &most];
-    let format = cluster.tool().run("format", &arguments)?;
-    ensure(format.status.success(), || {
-        String::from_utf8_lossy(&format.stderr).into_owned()
-    })?;
+    cluster.tool().format_for(2, "64M", CLIENTS + INSIDERS + 8)?;
     let voters = [
         cluster.voter("one")?,
         cluster.voter("two")?,

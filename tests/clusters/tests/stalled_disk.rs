@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::cluster::mount::Options;
@@ -24,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
 fn a_disk_that_hangs_never_stops_the_network() -> Result<()> {
-    let binary = Path::new(env!("CARGO_BIN_EXE_ostrakon"));
+    let binary = binary_under_test();
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let mut cluster = Cluster::format(binary, folder, "stalled-disk", 1)?;
     let stall = cluster.folder().join("stall");

@@ -1,13 +1,13 @@
 //! One error for commands and tests: a sentence for a human.
 
 use std::fmt;
+use std::io::Write as _;
+use std::process::ExitCode;
 
 /// Exit code after a failure.
 const EXIT_FAILED: u8 = 1;
 /// Exit code after a usage error, the same as clap's.
 const EXIT_USAGE: u8 = 2;
-/// Exit code if the reader of the output has hung up. It is the code after SIGPIPE.
-const EXIT_UNHEARD: u8 = 128 + 13;
 
 /// Why a command or a step of a test failed, as a sentence.
 pub struct Failure {
@@ -34,19 +34,6 @@ impl Failure {
             exit_code: EXIT_USAGE,
         }
     }
-
-    /// The reader of this command's output has hung up, as `head` does.
-    pub fn unheard() -> Self {
-        Self {
-            sentence: "the reader of the output ended before the result was written".to_owned(),
-            exit_code: EXIT_UNHEARD,
-        }
-    }
-
-    /// Exit code of a command that fails with this.
-    pub const fn exit_code(&self) -> u8 {
-        self.exit_code
-    }
 }
 
 impl fmt::Display for Failure {
@@ -64,10 +51,14 @@ impl fmt::Debug for Failure {
 
 impl std::error::Error for Failure {}
 
-impl From<lexopt::Error> for Failure {
-    fn from(error: lexopt::Error) -> Self {
-        Self::usage(error.to_string())
-    }
+/// The end of `main`: prints a failure, and returns the exit code.
+pub fn exit(outcome: Result<()>) -> ExitCode {
+    let Err(failure) = outcome else {
+        return ExitCode::SUCCESS;
+    };
+    // If stderr cannot be written either, the exit code still reports the failure.
+    let _ = writeln!(std::io::stderr(), "error: {failure}");
+    ExitCode::from(failure.exit_code)
 }
 
 /// Adds to an error what was being done.
@@ -106,19 +97,9 @@ mod tests {
 
     #[test]
     fn wrong_arguments_are_told_apart_from_what_failed() {
-        let code = |result: Result<()>| result.map_err(|failure| failure.exit_code());
+        let code = |result: Result<()>| result.map_err(|failure| failure.exit_code);
         assert_eq!(code(ensure(true, String::new)), Ok(()));
         assert_eq!(code(ensure(false, String::new)), Err(1));
         assert_eq!(code(demand(false, String::new)), Err(2));
-        assert_eq!(code(Err(Failure::unheard())), Err(141));
-        let mut parser = lexopt::Parser::from_args(["--what"]);
-        let unknown = parser
-            .next()
-            .map(|argument| argument.map(|argument| argument.unexpected()));
-        let unknown = unknown
-            .ok()
-            .flatten()
-            .map(|error| Failure::from(error).exit_code());
-        assert_eq!(unknown, Some(2));
     }
 }

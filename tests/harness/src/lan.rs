@@ -14,7 +14,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::cluster::PATIENCE;
-use crate::failure::{During, Failure, Result, ensure};
+use crate::failure::{During, Result, ensure};
+use crate::processes::run;
 
 const PORT: u16 = 7000;
 
@@ -135,19 +136,7 @@ impl Lan {
 
     /// Runs `ip` and returns its output.
     fn ip(&self, arguments: &[&str]) -> Result<String> {
-        let output = Command::new("ip")
-            .args(arguments)
-            .output()
-            .during("running ip, of the package iproute2")?;
-        if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-        }
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(Failure::new(format!(
-            "ip {}: {}",
-            arguments.join(" "),
-            said.trim()
-        )))
+        run("ip", arguments).during("using iproute2")
     }
 }
 

@@ -1,16 +1,20 @@
 //! Common parts of the tests with real processes, and of the project's commands.
 //!
+//! - [`cargo`]: builds the programs of this workspace.
 //! - [`cluster`]: formats an image, runs mounts of it as processes, follows their events, and reads
 //!   the device through `ostrakon status` and `ostrakon dump`.
 //! - [`failure`]: the error type, a sentence for people.
 //! - [`lan`]: hosts as network namespaces.
-//! - [`processes`]: what a mount has started.
+//! - [`loop_device`]: a file as a block device.
+//! - [`processes`]: runs other programs, and finds their children.
 //! - [`skipped`]: how a test reports that it could not run.
 
 #![forbid(unsafe_code)]
 
+pub mod cargo;
 pub mod cluster;
 pub mod failure;
 pub mod lan;
+pub mod loop_device;
 pub mod processes;
 pub mod skipped;

@@ -1,9 +1,42 @@
-//! Processes that a process has started.
+//! Runs other programs, and finds their children.
 
 use std::fmt::Display;
 use std::fs;
+use std::process::Command;
 
 use rustix::process::Pid;
+
+use crate::failure::{During, Result, ensure};
+
+/// Whether this program is installed and runs.
+pub fn is_there(program: &str) -> bool {
+    run(program, &["--version"]).is_ok()
+}
+
+/// Runs a command that must succeed. Its output goes where ours goes.
+pub fn succeed(command: &mut Command) -> Result<()> {
+    let status = command.status().during(format!("running {command:?}"))?;
+    ensure(status.success(), || format!("{command:?} ended with {status}"))
+}
+
+/// Runs a command, and returns its trimmed stdout. If the command fails, the error holds its stderr.
+pub fn output(command: &mut Command) -> Result<String> {
+    let output = command.output().during(format!("running {command:?}"))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    ensure(output.status.success(), || {
+        format!(
+            "{command:?} ended with {}: {}",
+            output.status,
+            text(&output.stderr)
+        )
+    })?;
+    Ok(text(&output.stdout))
+}
+
+/// The [`output`] of a program with these arguments.
+pub fn run(program: &str, arguments: &[&str]) -> Result<String> {
+    output(Command::new(program).args(arguments))
+}
 
 /// The children of all threads of a process.
 pub fn children(process: impl Display) -> Vec<Pid> {

@@ -1,20 +1,17 @@
 //! `cargo xtask ci`: the checks before a merge. Each step can run alone.
 
-mod bare_targets;
-mod big_endian;
-mod deny;
 mod sources;
 
-use std::ffi::OsString;
-use std::process::{Command, ExitCode};
+use std::process::Command;
 use std::thread;
 use std::time::Instant;
 
-use lexopt::Arg;
+use ostrakon_harness::cargo::{build, cargo};
 use ostrakon_harness::failure::{Failure, Result, ensure};
+use ostrakon_harness::processes::{is_there, output, succeed};
+use ostrakon_harness::skipped::without_target;
 
-use crate::cargo::{build, cargo, succeed};
-use crate::commands::{programs, run_qemu, test};
+use crate::{program, test};
 
 /// A step: its name, its description, and a function that returns what it could not check on this
 /// machine.
@@ -30,7 +27,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "fmt",
         about: "the sources are formatted (rustfmt)",
-        run: fmt,
+        run: || all(&mut cargo("fmt --all --check")),
     },
     Step {
         name: "sources",
@@ -40,32 +37,32 @@ const STEPS: &[Step] = &[
     Step {
         name: "clippy",
         about: "no compiler or clippy warnings, also in tests",
-        run: clippy,
+        run: || all(&mut cargo("clippy --workspace --all-targets -- -D warnings")),
     },
     Step {
         name: "doc",
         about: "the documentation builds without a warning and has no broken link",
-        run: doc,
+        run: || all(cargo("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
     },
     Step {
         name: "deny",
         about: "licences, sources and known vulnerabilities of our dependencies (cargo-deny)",
-        run: deny::check,
+        run: deny,
     },
     Step {
         name: "no-std",
         about: "core without warnings for bare targets, as a plain client, and with its logs",
-        run: bare_targets::check,
+        run: bare_targets,
     },
     Step {
         name: "big-endian",
         about: "core's tests of bytes pass on an emulated big-endian machine",
-        run: big_endian::check,
+        run: big_endian,
     },
     Step {
         name: "size",
         about: "core's size on 32-bit targets is within core/SIZE.md and its budget",
-        run: || programs::check("size"),
+        run: || check("size"),
     },
     Step {
         name: "sim",
@@ -80,22 +77,22 @@ const STEPS: &[Step] = &[
     Step {
         name: "qemu",
         about: "the bare image has no lints, and clusters of it work under QEMU",
-        run: run_qemu::check,
+        run: || check("run-qemu"),
     },
     Step {
         name: "firmware",
         about: "the example firmware of a RISC-V board works beside Linux mounts under QEMU",
-        run: run_qemu::check_firmware,
+        run: || check("firmware"),
     },
     Step {
         name: "counts",
         about: "small operations take at most a tenth more instructions than core/COUNTS.md says",
-        run: || programs::check("counts"),
+        run: || check("counts"),
     },
     Step {
         name: "test",
         about: "every test passes (`cargo xtask test`)",
-        run: tests,
+        run: || test::run(&[]).map(|()| Vec::new()),
     },
 ];
 
@@ -103,28 +100,16 @@ const STEPS: &[Step] = &[
 /// Longer runs are started by hand.
 const SIM_ARGUMENTS: [&str; 4] = ["--seed", "1", "--runs", "5000"];
 
-pub(crate) fn run(arguments: Vec<OsString>) -> Result<ExitCode> {
-    let mut chosen = Vec::new();
-    let mut keep_going = false;
-    let mut parser = lexopt::Parser::from_args(arguments);
-    while let Some(argument) = parser.next()? {
-        match argument {
-            Arg::Long("help") | Arg::Short('h') => {
-                print!("{}", help());
-                return Ok(ExitCode::SUCCESS);
-            }
-            Arg::Long("keep-going") => keep_going = true,
-            Arg::Value(name) => chosen.push(step(&name.to_string_lossy())?),
-            other => return Err(other.unexpected().into()),
-        }
-    }
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+    let names = arguments.iter().filter(|&&word| word != "--keep-going");
+    let mut chosen = names.map(|name| step(name)).collect::<Result<Vec<_>>>()?;
     if chosen.is_empty() {
         chosen.extend(STEPS);
     }
-    run_steps(&chosen, keep_going)
+    run_steps(&chosen, arguments.contains(&"--keep-going"))
 }
 
-fn help() -> String {
+pub(crate) fn help() -> String {
     let mut text = String::from(
         "cargo xtask ci [--keep-going] [STEP …]\n\nRuns the named steps, or all of them, in this order. Stops at the \
          first that fails, unless --keep-going is given.\n\n",
@@ -141,7 +126,7 @@ fn step(name: &str) -> Result<&'static Step> {
 }
 
 /// Runs the steps. Then prints how each went, and what it could not check on this machine.
-fn run_steps(steps: &[&Step], keep_going: bool) -> Result<ExitCode> {
+fn run_steps(steps: &[&Step], keep_going: bool) -> Result<()> {
     let mut report = String::new();
     let mut failed = Vec::new();
     for step in steps {
@@ -170,61 +155,102 @@ fn run_steps(steps: &[&Step], keep_going: bool) -> Result<ExitCode> {
         }
     }
     eprint!("== steps\n{report}");
-    ensure(failed.is_empty(), || format!("failed: {}", failed.join(", ")))?;
-    Ok(ExitCode::SUCCESS)
+    ensure(failed.is_empty(), || format!("failed: {}", failed.join(", ")))
 }
 
-fn fmt() -> Result<Vec<String>> {
-    succeed(&mut cargo(["fmt", "--all", "--check"]))?;
-    Ok(Vec::new())
+/// Runs a command that checks everything on every machine.
+fn all(command: &mut Command) -> Result<Vec<String>> {
+    succeed(command).map(|()| Vec::new())
 }
 
-fn clippy() -> Result<Vec<String>> {
-    succeed(&mut cargo([
-        "clippy",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "-D",
-        "warnings",
-    ]))?;
-    Ok(Vec::new())
-}
-
-fn doc() -> Result<Vec<String>> {
-    let mut command = cargo(["doc", "--workspace", "--no-deps"]);
-    succeed(command.env("RUSTDOCFLAGS", "-Dwarnings"))?;
-    Ok(Vec::new())
+/// Runs `cargo xtask NAME --check`.
+fn check(name: &str) -> Result<Vec<String>> {
+    let mut skipped = Vec::new();
+    test::follow(&mut program(name, &["--check"])?, |line| {
+        skipped.extend(line.strip_prefix("SKIPPED ").map(str::to_owned));
+    })?;
+    Ok(skipped)
 }
 
 fn sim() -> Result<Vec<String>> {
     // These are the builds of the tests, so nothing else is compiled, and every assertion holds.
-    let sim = build(&["build", "--workspace", "--bin", "sim"], "sim")?;
-    let model = build(&["build", "--workspace", "--bin", "model"], "model")?;
+    let (sim, model) = (build("sim", false)?, build("model", false)?);
     // The search uses one processor only, and the simulator all that are free.
     thread::scope(|scope| {
-        let search = scope.spawn(|| succeed(&mut Command::new(&model[0])));
-        succeed(Command::new(&sim[0]).args(SIM_ARGUMENTS))?;
-        search
-            .join()
-            .map_err(|_| Failure::new("the exhaustive search panicked"))?
-    })?;
-    Ok(Vec::new())
+        let search = scope.spawn(|| all(&mut Command::new(model)));
+        succeed(Command::new(sim).args(SIM_ARGUMENTS))?;
+        search.join().expect("the thread only waits for a process")
+    })
 }
 
 fn rules_off() -> Result<Vec<String>> {
-    succeed(&mut cargo([
-        "test",
-        "--workspace",
-        "--features",
-        "ostrakon-tests/rules-off",
-        "--test",
-        "rules_off",
-    ]))?;
-    Ok(Vec::new())
+    all(cargo("test --workspace --test rules_off").arg("--features=ostrakon-tests/rules-off"))
 }
 
-fn tests() -> Result<Vec<String>> {
-    test::all(&[])?;
+/// `deny.toml` has the rules.
+fn deny() -> Result<Vec<String>> {
+    if !is_there("cargo-deny") {
+        return Ok(vec!["everything (cargo install --locked cargo-deny)".to_owned()]);
+    }
+    let deny = |folder: &str, verb: &str| {
+        cargo(&format!(
+            "deny --config deny.toml --manifest-path {folder}/Cargo.toml {verb}"
+        ))
+    };
+    // An old list would miss the newest vulnerabilities.
+    let fetched = output(&mut deny(".", "fetch db")).inspect_err(|failure| eprintln!("{failure}"));
+    for folder in [".", "platform-qemu", "platform-qemu/firmware"] {
+        succeed(deny(folder, "check licenses bans sources").args(fetched.is_ok().then_some("advisories")))?;
+    }
+    let reason = "known vulnerabilities: github.com/RustSec/advisory-db cannot be fetched here";
+    Ok(Vec::from_iter(fetched.is_err().then(|| reason.to_owned())))
+}
+
+/// The steps `size`, `qemu` and `firmware` build core for three more targets. `size` also shows that
+/// core links no alloc: its probe has no allocator.
+fn bare_targets() -> Result<Vec<String>> {
+    let lint = |arguments: &str| {
+        succeed(&mut cargo(&format!(
+            "clippy -p ostrakon-core {arguments} -- -D warnings"
+        )))
+    };
+    let (mut installed, mut skipped) = (Vec::new(), Vec::new());
+    // 32 bits without atomic operations, and 64 bits.
+    for target in ["thumbv6m-none-eabi", "aarch64-unknown-none"] {
+        match without_target(target)? {
+            None => installed.push(format!("--target {target}")),
+            Some(reason) => skipped.push(reason),
+        }
+    }
+    lint("--no-default-features")?;
+    if let Some(first) = installed.first() {
+        lint(&installed.join(" "))?;
+        lint(&format!("{first} --features log,defmt"))?;
+    }
+    Ok(skipped)
+}
+
+/// Builds core's tests of bytes for s390x (IBM Z), and runs them with QEMU.
+fn big_endian() -> Result<Vec<String>> {
+    let (target, linker) = ("s390x-unknown-linux-gnu", "s390x-linux-gnu-gcc");
+    let mut emulators = ["qemu-s390x-static", "qemu-s390x"].into_iter();
+    let (Some(emulator), true) = (emulators.find(|name| is_there(name)), is_there(linker)) else {
+        let packages = "qemu-user-static gcc-s390x-linux-gnu libc6-dev-s390x-cross";
+        return Ok(vec![format!("everything (apt-get install {packages})")]);
+    };
+    if let Some(reason) = without_target(target)? {
+        return Ok(vec![reason]);
+    }
+    let runner = format!("{emulator} -L /usr/s390x-linux-gnu");
+    // Optimizing would take longer than these tests run.
+    let test = "test -p ostrakon-core --config profile.dev.package.ostrakon-core.opt-level=0";
+    for tests in [
+        "--lib -- format:: checksum:: session::handshake::",
+        "--test frozen",
+    ] {
+        let mut command = cargo(&format!("{test} --target {target} {tests}"));
+        command.env("CARGO_TARGET_S390X_UNKNOWN_LINUX_GNU_LINKER", linker);
+        succeed(command.env("CARGO_TARGET_S390X_UNKNOWN_LINUX_GNU_RUNNER", &runner))?;
+    }
     Ok(Vec::new())
 }

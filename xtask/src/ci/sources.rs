@@ -2,19 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
+use ostrakon_harness::cargo::workspace;
 use ostrakon_harness::failure::{During, Failure, Result};
-
-use crate::cargo::workspace;
 
 /// The longest source file, in lines.
 const LINES_MAX: usize = 600;
 
-/// Folders whose crate roots must forbid `unsafe`. Platform crates may use it, with a reason at
-/// each place (clippy's `undocumented_unsafe_blocks`).
-const WITHOUT_UNSAFE: [&str; 3] = ["core", "tests", "xtask"];
-
-/// Exceptions within these folders: code that speaks C, or names symbols for a linker.
-const WITH_UNSAFE: [&str; 3] = ["core/c/", "core/size/probe/", "tests/fuzz/src/bin/guided.rs"];
+/// The workspace denies `unsafe`. Only platforms may allow it again, and code that speaks C or names
+/// symbols for a linker.
+const WITH_UNSAFE: [&str; 4] = [
+    "platform-",
+    "core/c/",
+    "core/size/probe/",
+    "tests/fuzz/src/bin/guided.rs",
+];
 
 /// Folders that hold sources.
 const PACKAGES: [&str; 5] = ["core", "platform-linux", "platform-qemu", "tests", "xtask"];
@@ -31,8 +32,8 @@ const ASKS_FOR_PLATFORM: [&str; 8] = [
     "cfg(windows",
 ];
 
-/// The line that forbids `unsafe` in a crate root.
-const FORBID: &str = "#![forbid(unsafe_code)]";
+/// The lint, in two parts, so that this file does not match itself.
+const UNSAFE: &str = concat!("unsafe", "_code");
 
 pub(super) fn check() -> Result<Vec<String>> {
     let root = workspace();
@@ -46,8 +47,7 @@ pub(super) fn check() -> Result<Vec<String>> {
             if name.starts_with("core/src/") {
                 complaints.extend(asks_for_platform(&name, &text));
             }
-            let may = WITH_UNSAFE.iter().any(|package| name.starts_with(package));
-            if WITHOUT_UNSAFE.contains(&package) && !may && is_crate_root(package_of(&file), &file) {
+            if !WITH_UNSAFE.iter().any(|path| name.starts_with(path)) {
                 complaints.extend(allows_unsafe(&name, &text));
             }
         }
@@ -79,27 +79,8 @@ fn asks_for_platform(name: &str, text: &str) -> Option<String> {
 }
 
 fn allows_unsafe(name: &str, text: &str) -> Option<String> {
-    (!text.lines().any(|line| line == FORBID)).then(|| format!("{name}: this crate root needs {FORBID}"))
-}
-
-/// The folder of the package that a file belongs to. Packages may lie within one another.
-fn package_of(file: &Path) -> &Path {
-    let mut folders = file.ancestors().skip(1);
-    folders
-        .find(|folder| folder.join("Cargo.toml").is_file())
-        .unwrap_or(file)
-}
-
-/// Whether this file of a package is the root of a crate.
-fn is_crate_root(package: &Path, file: &Path) -> bool {
-    let Ok(path) = file.strip_prefix(package) else {
-        return false;
-    };
-    let folder = path.parent().unwrap_or(Path::new(""));
-    let in_targets = ["src/bin", "tests", "examples", "benches"]
-        .iter()
-        .any(|targets| folder == Path::new(targets));
-    in_targets || path == Path::new("src/lib.rs") || path == Path::new("src/main.rs")
+    let allows = text.replace(&format!("forbid({UNSAFE})"), "").contains(UNSAFE);
+    allows.then(|| format!("{name}: this file may only forbid {UNSAFE}"))
 }
 
 /// The Rust sources below a folder, sorted.
@@ -132,27 +113,6 @@ mod tests {
     }
 
     #[test]
-    fn crate_roots_are_told_from_modules() {
-        let root = |path: &str| is_crate_root(Path::new("/w/core"), &Path::new("/w/core").join(path));
-        for path in ["src/lib.rs", "src/main.rs", "src/bin/sim.rs", "tests/a.rs"] {
-            assert!(root(path), "{path}");
-        }
-        for path in ["src/a.rs", "src/a/lib.rs", "tests/a/mod.rs"] {
-            assert!(!root(path), "{path}");
-        }
-    }
-
-    #[test]
-    fn a_file_belongs_to_the_innermost_package() {
-        let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-        assert_eq!(package_of(&package.join("src/commands/ci/sources.rs")), package);
-        assert_eq!(
-            package_of(&package.join("../core/src/lib.rs")),
-            package.join("../core")
-        );
-    }
-
-    #[test]
     fn a_core_that_asks_for_its_platform_is_found() {
         assert!(asks_for_platform("a.rs", "#[cfg(feature = \"voter\")]\n#[cfg(test)]").is_none());
         assert!(asks_for_platform("a.rs", "#[cfg(target_os = \"none\")]").is_some());
@@ -160,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn a_root_that_allows_unsafe_is_found() {
-        assert!(allows_unsafe("a.rs", &format!("//! A\n{FORBID}\n")).is_none());
-        assert!(allows_unsafe("a.rs", &format!("//! A\n// {FORBID}\n")).is_some());
+    fn a_file_that_allows_unsafe_is_found() {
+        assert!(allows_unsafe("a.rs", &format!("#![forbid({UNSAFE})]")).is_none());
+        assert!(allows_unsafe("a.rs", &format!("#[allow(dead_code, {UNSAFE})]")).is_some());
     }
 }

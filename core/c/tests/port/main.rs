@@ -1,5 +1,7 @@
 //! The interface as a port in C calls it.
 
+#![allow(unsafe_code, reason = "these tests call the interface as C does")]
+
 mod board;
 mod misuse;
 mod platform;

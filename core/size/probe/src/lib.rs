@@ -2,6 +2,7 @@
 //! it for small targets, and measures the code that its entry points reach.
 
 #![no_std]
+#![allow(unsafe_code, reason = "the entry points have names for the linker")]
 
 #[cfg(feature = "c")]
 pub mod c;

@@ -2,7 +2,7 @@
 //!
 //! A machine's control line is QEMU's standard input and output, and its log is QEMU's stderr.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,8 @@ use ostrakon_harness::failure::{During, Result};
 use serde_json::json;
 
 use super::switch::Switch;
-use crate::commands::story::{Host, Machine};
+use crate::monitor;
+use crate::story::{Host, Machine};
 
 /// Exit statuses of the machines: twice the code in platform-qemu/devices/src/exit.rs, plus one.
 pub(crate) const EXIT_LEFT: i32 = 3;
@@ -68,18 +69,12 @@ impl Qemu {
         };
         let id = if host.machine == Machine::Linux {
             if host.addr.is_some() && self.lease {
-                options = Options {
-                    fence: Some(Fence::Lease),
-                    ..options
-                }
-                .with(&["--lease-ms", "1500"]);
+                options.fence = Some(Fence::Lease);
+                options = options.with(&["--lease-ms", "1500"]);
             } else if host.addr.is_some() {
                 let [agent, map] = self.switch.agent(cluster.folder());
-                options = Options {
-                    fence: Some(Fence::Other(agent)),
-                    ..options
-                }
-                .with(&["--fence-map", &map]);
+                options.fence = Some(Fence::Other(agent));
+                options = options.with(&["--fence-map", &map]);
             }
             let options = options.with(&LINUX_TIMES);
             let mut command = cluster.tool().mount_command(&options);
@@ -108,24 +103,11 @@ impl Qemu {
     /// Gives an order to the monitor of a machine's QEMU.
     pub(crate) fn monitor(cluster: &Cluster, id: MountId, order: &str) -> Result<()> {
         let path = cluster.folder().join(format!("{}.monitor", cluster.name(id)));
-        let mut stream = UnixStream::connect(&path).during(format!("connecting to {}", path.display()))?;
+        let stream = UnixStream::connect(&path).during(format!("connecting to {}", path.display()))?;
         stream
             .set_read_timeout(Some(Duration::from_secs(5)))
             .during("setting up a socket")?;
-        // The monitor prompts before and after an order.
-        for line in [format!("{order}\n"), String::new()] {
-            let (mut said, mut byte) = (Vec::new(), [0]);
-            while !said.ends_with(b"(qemu) ") {
-                stream
-                    .read_exact(&mut byte)
-                    .during("waiting for QEMU's monitor")?;
-                said.extend(byte);
-            }
-            stream
-                .write_all(line.as_bytes())
-                .during("writing to QEMU's monitor")?;
-        }
-        Ok(())
+        monitor::order(stream, order).during(format!("telling QEMU's monitor: {order}"))
     }
 
     /// The QEMU command of a machine: its board, its program and its devices.

@@ -4,50 +4,74 @@ pub(crate) mod guest;
 mod switch;
 mod table;
 
-use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::Command;
 use std::time::Instant;
 
-use lexopt::{Arg, ValueExt};
+use clap::Parser;
+use ostrakon_harness::cargo::{build, cargo, target_folder, workspace};
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::{Cluster, PATIENCE};
 use ostrakon_harness::failure::{During, Failure, Result, demand, ensure};
+use ostrakon_harness::processes::{is_there, succeed};
 use ostrakon_harness::skipped::without_target;
 
 use super::story::{Fault, Machine, Story};
-use crate::cargo::{cargo, is_there, ostrakon_binary, succeed, target_folder, workspace};
 use guest::Qemu;
 use switch::Switch;
 
-const HELP: &str = "\
-cargo xtask run-qemu [OPTIONS]
-cargo xtask firmware [OPTIONS]
+/// Boots bare x86_64 images under QEMU (software emulation), all with one disk.
+///
+/// In a terminal run-qemu shows a live table. Keys pull plugs, freeze, thaw and power-cycle hosts,
+/// and q or ctrl-c lets all of them leave. f pauses a machine with its clock, s only stops its
+/// process.
+///
+/// Without a terminal, or with --script, it runs a script. One leader is switched off, the next is
+/// paused by QEMU, and the next frozen by SIGSTOP. Others panic, lose their disk or lose their
+/// network. At the end all unmount. `ostrakon status` and `ostrakon dump` verify each step on the
+/// device. The exit code is 0 only if every step held.
+#[derive(Parser, Clone, Copy)]
+pub(crate) struct Options {
+    /// Images that vote
+    #[arg(long, default_value_t = 3)]
+    voters: usize,
+    /// Images that are plain clients
+    #[arg(long, default_value_t = 2)]
+    clients: usize,
+    /// Linux mounts that vote, on the same disk and network
+    #[arg(long, default_value_t = 0)]
+    linux: usize,
+    /// Linux mounts that are plain clients
+    #[arg(long, default_value_t = 0)]
+    linux_clients: usize,
+    /// RISC-V boards, which vote
+    #[arg(long = "firmware", default_value_t = 0)]
+    boards: usize,
+    /// How voters silence earlier leaders
+    #[arg(long, default_value = "line")]
+    fence: Fence,
+    /// Run the script, also in a terminal
+    #[arg(long)]
+    script: bool,
+    /// Leave the faults out of the script
+    #[arg(long)]
+    only_election: bool,
+    /// Keep the folder with the image file and the log of each machine
+    #[arg(long)]
+    keep: bool,
+    /// Run the lints, the conformance test and the scripts of CI
+    #[arg(long, exclusive = true)]
+    check: bool,
+}
 
-Boots voters and plain clients as bare x86_64 images under QEMU (software emulation), each as its own
-machine, all with one disk. `firmware` instead boots the RISC-V board of platform-qemu/firmware beside
-two Linux mounts.
-
-In a terminal run-qemu shows a live table. Keys pull plugs, freeze, thaw and power-cycle hosts, and q
-or ctrl-c lets all of them leave. f pauses a machine with its clock, s only stops its process.
-
-Without a terminal, or with --script, it runs a script. One leader is switched off, the next is paused
-by QEMU, and the next frozen by SIGSTOP. Others panic, lose their disk or lose their network. At the
-end all unmount. `ostrakon status` and `ostrakon dump` verify each step on the device. The exit code is
-0 only if every step held.
-
-  --voters N    voters (3)
-  --clients N   plain clients (2)
-  --linux N     Linux mounts on the same disk and network, also voters (0)
-  --firmware N  RISC-V boards, also voters (0)
-  --fence HOW   how voters silence earlier leaders (line):
-                line   this program kills their QEMU, on a request over the control line
-                lease  the read lease, guarded by QEMU's watchdog. The script then lets a leader hang
-                       until its watchdog resets it
-  --script      run the script, also in a terminal
-  --keep        keep the folder with the image file and the log of each machine
-";
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
+enum Fence {
+    /// This program kills the victim's QEMU, on a request over the control line
+    Line,
+    /// The read lease. The script lets a leader hang until QEMU's watchdog resets it
+    Lease,
+}
 
 /// A program for a bare machine.
 struct Bare {
@@ -74,7 +98,10 @@ const BOARD: Bare = Bare {
 
 impl Bare {
     fn cargo(&self, verb: &str) -> Command {
-        let mut command = cargo([verb, "--release", "--package", self.name, "--target", self.target]);
+        let mut command = cargo(&format!(
+            "{verb} --release -p {} --target {}",
+            self.name, self.target
+        ));
         command
             .current_dir(workspace().join("platform-qemu"))
             .arg("--target-dir")
@@ -100,96 +127,26 @@ impl Bare {
     /// What is not installed, and the command that installs it.
     fn missing(&self) -> Result<Option<String>> {
         let Self { qemu, package, .. } = self;
-        let how = format!(
-            "{qemu} is not installed, or does not run. To install it:\n\n    \
-             sudo apt-get install --no-install-recommends {package}\n\n\
-             On Fedora, Arch and others the package has the name of the program, or begins with it."
-        );
+        let how = format!("{qemu} is not installed (Debian: apt-get install {package})");
         Ok(without_target(self.target)?.or((!is_there(qemu)).then_some(how)))
     }
 }
 
-#[derive(Clone, Copy)]
-struct Wishes {
-    voters: usize,
-    clients: usize,
-    linux: usize,
-    linux_clients: usize,
-    boards: usize,
-    lease: bool,
-    /// Ends the script after the first election.
-    only_election: bool,
-    /// Shows the live table if there is a terminal.
-    keys: bool,
-    keep: bool,
-}
-
-const CLUSTER: Wishes = Wishes {
-    voters: 3,
-    clients: 2,
-    linux: 0,
-    linux_clients: 0,
-    boards: 0,
-    lease: false,
-    only_election: false,
-    keys: false,
-    keep: false,
-};
-
-/// One board and one Linux voter, so that after each step the other kind serves.
-const FIRMWARE: Wishes = Wishes {
-    voters: 0,
-    clients: 0,
-    linux: 1,
-    linux_clients: 1,
-    boards: 1,
-    ..CLUSTER
-};
-
-pub(crate) fn run(firmware: bool, arguments: Vec<OsString>) -> Result<ExitCode> {
-    let mut wishes = if firmware {
-        FIRMWARE
-    } else {
-        Wishes {
-            keys: true,
-            ..CLUSTER
-        }
-    };
-    let mut parser = lexopt::Parser::from_args(arguments);
-    while let Some(argument) = parser.next()? {
-        match argument {
-            Arg::Long("help") | Arg::Short('h') => {
-                print!("{HELP}");
-                return Ok(ExitCode::SUCCESS);
-            }
-            Arg::Long("voters") => wishes.voters = parser.value()?.parse()?,
-            Arg::Long("clients") => wishes.clients = parser.value()?.parse()?,
-            Arg::Long("linux") => wishes.linux = parser.value()?.parse()?,
-            Arg::Long("firmware") => wishes.boards = parser.value()?.parse()?,
-            Arg::Long("fence") => {
-                let how = parser.value()?.string()?;
-                demand(["line", "lease"].contains(&&*how), || {
-                    format!("--fence {how}: expected line or lease")
-                })?;
-                wishes.lease = how == "lease";
-            }
-            Arg::Long("script") => wishes.keys = false,
-            Arg::Long("keep") => wishes.keep = true,
-            other => return Err(other.unexpected().into()),
-        }
+pub(crate) fn run(options: Options) -> Result<()> {
+    if options.check {
+        return check();
     }
     demand(
-        (1..=16).contains(&(wishes.voters + wishes.linux + wishes.boards)) && wishes.clients <= 32,
+        (1..=16).contains(&(options.voters + options.linux + options.boards)) && options.clients <= 32,
         || "expected 1 to 16 voters, boards and Linux mounts counted, and at most 32 clients".to_owned(),
     )?;
-    demand(wishes.boards == 0 || !wishes.lease, || {
+    demand(options.boards == 0 || options.fence == Fence::Line, || {
         "--firmware with --fence lease: the firmware can fence only by its control line".to_owned()
     })?;
-    show(wishes)?;
-    Ok(ExitCode::SUCCESS)
+    show(options)
 }
 
-fn show(wishes: Wishes) -> Result<()> {
+fn show(options: Options) -> Result<()> {
     let program = |count: usize, bare: &Bare| {
         if count > 0 {
             bare.build()
@@ -197,37 +154,24 @@ fn show(wishes: Wishes) -> Result<()> {
             Ok(PathBuf::new())
         }
     };
-    let image = program(wishes.voters + wishes.clients, &IMAGE)?;
-    let board = program(wishes.boards, &BOARD)?;
-    let mut cluster = Cluster::unformatted(&ostrakon_binary(false)?, &target_folder(), "run-qemu")?;
-    if wishes.keep {
+    let image = program(options.voters + options.clients, &IMAGE)?;
+    let board = program(options.boards, &BOARD)?;
+    let mut cluster = Cluster::unformatted(&build("ostrakon", false)?, &target_folder(), "run-qemu")?;
+    if options.keep {
         println!("Everything is kept in {}", cluster.keep_folder().display());
     }
-    let voters = wishes.voters + wishes.linux + wishes.boards;
-    let quorum = if voters == 2 { 1 } else { voters / 2 + 1 }.to_string();
+    let voters = options.voters + options.linux + options.boards;
+    let quorum = if voters == 2 { 1 } else { voters / 2 + 1 };
     // More clients than the machines have memory for would be refused.
-    let clients = if wishes.boards > 0 { "8" } else { "64" };
-    let formatted = cluster.tool().run(
-        "format",
-        &[
-            "--size",
-            "16M",
-            "--quorum-count",
-            &quorum,
-            "--clients-max",
-            clients,
-        ],
-    )?;
-    ensure(formatted.status.success(), || {
-        String::from_utf8_lossy(&formatted.stderr).into_owned()
-    })?;
-    let mut story = Story::new(cluster, &[], None);
+    let clients = if options.boards > 0 { 8 } else { 64 };
+    cluster.tool().format_for(quorum, "16M", clients)?;
+    let mut story = Story::new(cluster, &[]);
     for (name, count, machine, votes) in [
-        ("n", wishes.voters, Machine::Image, true),
-        ("fw", wishes.boards, Machine::Board, true),
-        ("lx", wishes.linux, Machine::Linux, true),
-        ("c", wishes.clients, Machine::Image, false),
-        ("lc", wishes.linux_clients, Machine::Linux, false),
+        ("n", options.voters, Machine::Image, true),
+        ("fw", options.boards, Machine::Board, true),
+        ("lx", options.linux, Machine::Linux, true),
+        ("c", options.clients, Machine::Image, false),
+        ("lc", options.linux_clients, Machine::Linux, false),
     ] {
         for number in 1..=count {
             story.add(&format!("{name}{number}"), machine, votes)?;
@@ -237,22 +181,22 @@ fn show(wishes: Wishes) -> Result<()> {
     story.qemu = Some(Qemu {
         image,
         board,
-        lease: wishes.lease,
+        lease: options.fence == Fence::Lease,
         switch,
     });
-    if wishes.keys && std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
+    if !options.script && std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         return table::play(&mut story);
     }
-    let outcome = script(&mut story, wishes);
+    let outcome = script(&mut story, options);
     story.end(outcome)
 }
 
-fn script(story: &mut Story, wishes: Wishes) -> Result<()> {
+fn script(story: &mut Story, options: Options) -> Result<()> {
     story.elect("All hosts are switched on", 0..story.hosts.len())?;
-    if !wishes.only_election && wishes.voters + wishes.linux + wishes.boards > 1 {
+    if !options.only_election && options.voters + options.linux + options.boards > 1 {
         let lost = story.fail_over(Fault::Kill, true)?;
         story.comes_back(&lost)?;
-        if wishes.lease {
+        if options.fence == Fence::Lease {
             hang(story)?;
         } else {
             for fault in [Fault::Pause, Fault::Freeze] {
@@ -262,7 +206,7 @@ fn script(story: &mut Story, wishes: Wishes) -> Result<()> {
             }
         }
         // Linux mounts have their own tests of the rest.
-        if !wishes.lease && wishes.linux + wishes.boards == 0 {
+        if options.fence == Fence::Line && options.linux + options.boards == 0 {
             evict(story)?;
             for (fault, status, words) in [
                 (Fault::Panic, guest::EXIT_PANIC, "panic: "),
@@ -341,58 +285,44 @@ fn evict(story: &mut Story) -> Result<()> {
     story.verify_mounted()
 }
 
-/// The steps of CI. Return what could not be checked on this machine.
-pub(crate) fn check() -> Result<Vec<String>> {
-    let mut format = cargo(["fmt", "--all", "--check"]);
-    succeed(format.current_dir(workspace().join("platform-qemu")))?;
-    if let Some(reason) = lint(&IMAGE, &[&[], &["--features", "defmt"]])? {
-        return Ok(vec![reason]);
+/// Runs the script with these arguments of run-qemu.
+fn play(arguments: &str) -> Result<()> {
+    run(Options::parse_from(
+        format!("run-qemu --script {arguments}").split_whitespace(),
+    ))
+}
+
+fn check() -> Result<()> {
+    succeed(cargo("fmt --all --check").current_dir(workspace().join("platform-qemu")))?;
+    if !lint(&IMAGE, &["clippy", "clippy --features defmt"])? {
+        return Ok(());
     }
     conformance(&IMAGE.build()?)?;
-    show(CLUSTER)?;
+    play("")?;
     // One image and one Linux mount, so that after each step the other kind serves.
-    show(Wishes {
-        voters: 1,
-        clients: 1,
-        linux: 1,
-        ..CLUSTER
-    })?;
-    show(Wishes {
-        lease: true,
-        clients: 1,
-        ..CLUSTER
-    })?;
+    play("--voters 1 --clients 1 --linux 1")?;
+    play("--fence lease --clients 1")?;
     // The largest number of voters on a volume.
-    show(Wishes {
-        voters: 16,
-        clients: 0,
-        only_election: true,
-        ..CLUSTER
-    })?;
-    Ok(Vec::new())
+    play("--voters 16 --clients 0 --only-election")
 }
 
-pub(crate) fn check_firmware() -> Result<Vec<String>> {
-    if let Some(reason) = lint(&BOARD, &[&[]])? {
-        return Ok(vec![reason]);
+pub(crate) fn firmware(check: bool) -> Result<()> {
+    if check && !lint(&BOARD, &["clippy"])? {
+        return Ok(());
     }
-    show(FIRMWARE)?;
-    Ok(Vec::new())
+    // One board and one Linux voter, so that after each step the other kind serves.
+    play("--voters 0 --clients 0 --firmware 1 --linux 1 --linux-clients 1")
 }
 
-/// Lints a program with these features. Returns what is missing to run it.
-fn lint(bare: &Bare, features: &[&[&str]]) -> Result<Option<String>> {
-    if let Some(reason) = without_target(bare.target)? {
-        return Ok(Some(reason));
+/// Lints a program. Returns whether it can run here. If not, prints what is missing.
+fn lint(bare: &Bare, verbs: &[&str]) -> Result<bool> {
+    if without_target(bare.target)?.is_none() {
+        for verb in verbs {
+            succeed(bare.cargo(verb).args(["--", "-D", "warnings"]))?;
+        }
     }
-    for features in features {
-        succeed(
-            bare.cargo("clippy")
-                .args(*features)
-                .args(["--", "-D", "warnings"]),
-        )?;
-    }
-    bare.missing()
+    let missing = bare.missing()?;
+    Ok(missing.inspect(|reason| println!("SKIPPED {reason}")).is_none())
 }
 
 /// Core's conformance test must pass with one disk in both slots, and fail with two disks. Then the

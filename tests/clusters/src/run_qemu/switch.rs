@@ -18,7 +18,7 @@ use rustix::process::{
     Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, pidfd_open, pidfd_send_signal, waitid,
 };
 
-use crate::commands::story::Host;
+use crate::story::Host;
 
 /// The fence agent of Linux mounts. It passes each request through a pipe to this program.
 const AGENT: &str = r#"while IFS='=' read -r key value; do [ "$key" != ostrakon_rid ] || rid=$value; done

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use ostrakon_harness::cluster::MountId;
 use ostrakon_harness::cluster::event::Record;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::failure::{During, Result, ensure};
+use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::processes::output;
 
 use super::guest::Qemu;
-use crate::commands::story::{Fault, Machine, Story};
-use crate::commands::words;
+use crate::story::{Fault, Machine, Story};
+use crate::words;
 
 /// Keys that choose a host, in the order of the hosts. The arrows reach all hosts.
 const CHOICES: &str = "123456789";
@@ -312,15 +313,7 @@ fn size() -> (usize, usize) {
 
 /// Runs the command that sets up terminals, and exists wherever there is one.
 fn stty(arguments: &[&str]) -> Result<String> {
-    let output = Command::new("stty")
-        .args(arguments)
-        .stdin(Stdio::inherit())
-        .output()
-        .during("running stty")?;
-    ensure(output.status.success(), || {
-        String::from_utf8_lossy(&output.stderr).into_owned()
-    })?;
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    output(Command::new("stty").args(arguments).stdin(Stdio::inherit()))
 }
 
 #[cfg(test)]

@@ -1,14 +1,18 @@
 //! A Linux guest under QEMU, with a shell on its serial line.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-use ostrakon_xtask::cluster::reaper::Reaper;
-use ostrakon_xtask::failure::{During, Failure, Result};
+use ostrakon_harness::cluster::reaper::Reaper;
+use ostrakon_harness::cluster::sandbox::Sandbox;
+use ostrakon_harness::failure::{During, Failure, Result};
+
+use super::target::Target;
+use crate::monitor;
 
 /// Longest wait for a step. The guest is fully emulated, and the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -16,19 +20,19 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// The last line of a guest, when its machine has ended.
 pub(super) const OFF: &str = "the machine is off";
 
-/// What a guest boots, and where it finds the rest of the world.
-pub(super) struct Machine<'a> {
-    /// 1 or 2.
-    pub(super) number: usize,
-    pub(super) kernel: &'a Path,
-    pub(super) initrd: &'a Path,
-    /// Port of the iSCSI target on 127.0.0.1.
-    pub(super) target: u16,
+/// What the guests boot, and what stays when a guest ends.
+pub(super) struct World {
+    pub(super) kernel: PathBuf,
+    pub(super) initrd: PathBuf,
+    pub(super) target: Target,
     /// Ports of both machines' monitors on 127.0.0.1.
     pub(super) monitors: [u16; 2],
-    /// Both ends of the cable between the guests, this one's first. Frames are datagrams, so neither
-    /// guest has to start first.
+    /// Both ends of the cable between the guests. Frames are datagrams, so neither guest has to
+    /// start first.
     pub(super) cable: [SocketAddr; 2],
+    pub(super) verbose: bool,
+    pub(super) reaper: Reaper,
+    pub(super) _sandbox: Sandbox,
 }
 
 pub(super) struct Guest {
@@ -51,10 +55,9 @@ pub(super) struct Line {
 }
 
 impl Guest {
-    pub(super) fn boot(machine: &Machine<'_>, reaper: &Reaper, verbose: bool) -> Result<Self> {
-        let number = machine.number;
-        let monitor = machine.monitors[number - 1];
-        let [here, there] = machine.cable;
+    pub(super) fn boot(world: &World, index: usize) -> Result<Self> {
+        let (number, monitor, verbose) = (index + 1, world.monitors[index], world.verbose);
+        let (here, there) = (world.cable[index], world.cable[1 - index]);
         let mut command = Command::new("qemu-system-x86_64");
         command
             .args(["-accel", "tcg", "-cpu", "max", "-m", "512", "-nodefaults"])
@@ -63,13 +66,13 @@ impl Guest {
             .arg("-monitor")
             .arg(format!("tcp:127.0.0.1:{monitor},server=on,wait=off"))
             .arg("-kernel")
-            .arg(machine.kernel)
+            .arg(&world.kernel)
             .arg("-initrd")
-            .arg(machine.initrd)
+            .arg(&world.initrd)
             .arg("-append")
             .arg(format!(
                 "console=ttyS0 loglevel=0 panic=-1 HOST={number} PORT={} FENCES={},{}",
-                machine.target, machine.monitors[0], machine.monitors[1]
+                world.target.port, world.monitors[0], world.monitors[1]
             ));
         // A path to each disk, so that one of them can be cut.
         for (slot, (name, options)) in [
@@ -89,7 +92,7 @@ impl Guest {
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().during("starting qemu-system-x86_64")?;
-        reaper.watch(child.id())?;
+        world.reaper.watch(child.id())?;
         let (Some(keyboard), Some(screen)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(Failure::new("QEMU has no serial line"));
         };
@@ -115,7 +118,7 @@ impl Guest {
             lines,
             said: Vec::new(),
             heard: 0,
-            reaper: reaper.clone(),
+            reaper: world.reaper.clone(),
         })
     }
 
@@ -177,19 +180,8 @@ impl Guest {
     /// Gives the machine's monitor an order: `stop` freezes the machine, `cont` lets it go on, `quit`
     /// switches it off, and `set_link DISK off` cuts the path to a disk.
     pub(super) fn order(&self, order: &str) -> Result<()> {
-        let ordered = TcpStream::connect(("127.0.0.1", self.monitor)).and_then(|mut monitor| {
-            monitor.write_all(format!("{order}\n").as_bytes())?;
-            // The monitor prompts first, and again when it has carried the order out.
-            let mut said = Vec::<u8>::new();
-            let mut bytes = [0; 512];
-            while said.windows(6).filter(|word| word == b"(qemu)").count() < 2 {
-                match monitor.read(&mut bytes)? {
-                    0 => break,
-                    length => said.extend(&bytes[..length]),
-                }
-            }
-            Ok(())
-        });
+        let ordered =
+            TcpStream::connect(("127.0.0.1", self.monitor)).and_then(|stream| monitor::order(stream, order));
         ordered.during(format!("telling the monitor of guest {}: {order}", self.number))
     }
 }

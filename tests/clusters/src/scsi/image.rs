@@ -6,9 +6,10 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use ostrakon_xtask::failure::{During, Result, ensure};
+use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::processes::output;
 
 /// Kernel modules of a guest, as far as the kernel has them. The first watchdog becomes
 /// `/dev/watchdog0`: that of QEMU, or else that of the kernel's own timers.
@@ -161,7 +162,9 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
             .and_then(|()| fs::set_permissions(&script, fs::Permissions::from_mode(0o755)));
         written.during(format!("writing {name}"))?;
     }
-    pack(&root, folder.join("initrd"))
+    let pack = "find . | busybox cpio -o -H newc >../initrd";
+    output(Command::new("sh").args(["-c", pack]).current_dir(root))?;
+    Ok(folder.join("initrd"))
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
@@ -176,19 +179,4 @@ fn libraries(program: &Path) -> Result<Vec<PathBuf>> {
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     let paths = listed.split_whitespace().filter(|word| word.starts_with('/'));
     Ok(paths.map(PathBuf::from).collect())
-}
-
-fn pack(root: &Path, archive: PathBuf) -> Result<PathBuf> {
-    let file = fs::File::create(&archive).during("making the archive")?;
-    let status = Command::new("sh")
-        .args(["-c", "find . | busybox cpio -o -H newc"])
-        .current_dir(root)
-        .stdout(file)
-        .stderr(Stdio::null())
-        .status()
-        .during("packing the archive")?;
-    ensure(status.success(), || {
-        format!("packing the archive ended with {status}")
-    })?;
-    Ok(archive)
 }

@@ -1,35 +1,22 @@
 //! Two guests on one iSCSI target.
 
-use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::net::TcpListener;
 
-use ostrakon_xtask::cluster::reaper::Reaper;
-use ostrakon_xtask::cluster::sandbox::Sandbox;
-use ostrakon_xtask::failure::{During, Result, ensure};
+use ostrakon_harness::cargo::{build, target_folder};
+use ostrakon_harness::cluster::reaper::Reaper;
+use ostrakon_harness::cluster::sandbox::Sandbox;
+use ostrakon_harness::failure::{During, Result, ensure};
 
-use super::guest::{Guest, Line, Machine};
+use super::guest::{Guest, Line, World};
 use super::image::{self, Kernel};
 use super::records;
 use super::target::Target;
-use crate::cargo::{ostrakon_binary, target_folder};
 
 pub(super) struct Lab {
     pub(super) guests: [Guest; 2],
     world: World,
     /// What guests said before they were booted again.
     said: Vec<Line>,
-}
-
-/// What stays when a guest ends.
-struct World {
-    kernel: PathBuf,
-    initrd: PathBuf,
-    target: Target,
-    monitors: [u16; 2],
-    cable: [SocketAddr; 2],
-    verbose: bool,
-    reaper: Reaper,
-    _sandbox: Sandbox,
 }
 
 impl Lab {
@@ -39,7 +26,7 @@ impl Lab {
         let reaper = Reaper::start(sandbox.folder())?;
         let world = World {
             kernel: kernel.image.clone(),
-            initrd: image::initrd(kernel, &ostrakon_binary(false)?, sandbox.folder())?,
+            initrd: image::initrd(kernel, &build("ostrakon", false)?, sandbox.folder())?,
             target: Target::start(sandbox.folder(), free_port()?, &reaper)?,
             monitors: [free_port()?, free_port()?],
             cable: [sandbox.free_addr()?, sandbox.free_addr()?],
@@ -47,7 +34,7 @@ impl Lab {
             reaper,
             _sandbox: sandbox,
         };
-        let mut guests = [world.boot(0)?, world.boot(1)?];
+        let mut guests = [Guest::boot(&world, 0)?, Guest::boot(&world, 1)?];
         for guest in &mut guests {
             guest.wait("READY")?;
         }
@@ -60,7 +47,7 @@ impl Lab {
     /// Boots a guest again that is off.
     pub(super) fn boot_again(&mut self, index: usize) -> Result<()> {
         self.said.extend_from_slice(self.guests[index].said());
-        self.guests[index] = self.world.boot(index)?;
+        self.guests[index] = Guest::boot(&self.world, index)?;
         self.guests[index].wait("READY").map(drop)
     }
 
@@ -73,20 +60,6 @@ impl Lab {
         // Programs go on. So the disk is read after what they said.
         let disk = std::fs::read(self.world.target.disk(disk)).during("reading a disk")?;
         records::check(&said, &disk)
-    }
-}
-
-impl World {
-    fn boot(&self, index: usize) -> Result<Guest> {
-        let machine = Machine {
-            number: index + 1,
-            kernel: &self.kernel,
-            initrd: &self.initrd,
-            target: self.target.port(),
-            monitors: self.monitors,
-            cable: [self.cable[index], self.cable[1 - index]],
-        };
-        Guest::boot(&machine, &self.reaper, self.verbose)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The records that the program `append` writes, and what it says about them.
 
-use ostrakon_xtask::failure::{Result, ensure};
+use ostrakon_harness::failure::{Result, ensure};
 
 use super::guest::Line;
 

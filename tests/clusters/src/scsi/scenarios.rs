@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ostrakon_xtask::failure::{Result, ensure};
+use ostrakon_harness::failure::{Result, ensure};
 
 use super::guest::{Guest, OFF};
 use super::lab::Lab;

@@ -5,15 +5,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ostrakon_xtask::cluster::PATIENCE;
-use ostrakon_xtask::cluster::reaper::Reaper;
-use ostrakon_xtask::failure::{During, Result, ensure};
+use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::reaper::Reaper;
+use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::processes::output;
 
 const DISK_BYTES: u64 = 16 << 20;
 
 pub(super) struct Target {
     child: Child,
-    port: u16,
+    pub(super) port: u16,
     folder: PathBuf,
     socket: PathBuf,
     reaper: Reaper,
@@ -69,22 +70,11 @@ impl Target {
         self.folder.join(format!("{name}.img"))
     }
 
-    pub(super) fn port(&self) -> u16 {
-        self.port
-    }
-
     /// Runs `tgtadm` in a mode, with arguments that contain no blanks.
     fn admin(&self, command: &str) -> Result<()> {
-        let output = Command::new("tgtadm")
-            .args(["--lld", "iscsi", "--mode"])
-            .args(command.split(' '))
-            .env("TGT_IPC_SOCKET", &self.socket)
-            .output()
-            .during("running tgtadm")?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure(output.status.success(), || {
-            format!("tgtadm {command}: {}", said.trim())
-        })
+        let mut tgtadm = Command::new("tgtadm");
+        tgtadm.args(["--lld", "iscsi", "--mode"]).args(command.split(' '));
+        output(tgtadm.env("TGT_IPC_SOCKET", &self.socket)).map(drop)
     }
 }
 

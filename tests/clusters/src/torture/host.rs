@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::cluster::reaper::Reaper;
-use crate::failure::{During, Result, ensure};
-use crate::lan::Lan;
+use ostrakon_harness::cluster::reaper::Reaper;
+use ostrakon_harness::failure::{During, Result, ensure};
+use ostrakon_harness::lan::Lan;
 
 /// The fence agent, a power switch. It notes that the host must boot, and kills every process there.
 /// The file `mood` says how it misbehaves, unless the first argument does.
@@ -35,34 +35,6 @@ until [ -z "$disk" ] || wipefs --all --types swap "$disk"; do sleep 0.01; done 2
 
 /// The first process of a host. It gives the host a boot id, as each boot of a machine has one.
 const BOOT: &str = r#"mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@""#;
-
-/// A loop device, which is a host's own way to the shared disk.
-pub(super) struct Disk {
-    pub(super) path: String,
-    /// The kernel removes the device when the last process closes it. A disk that somebody has open
-    /// also keeps its cache.
-    _open: File,
-}
-
-impl Disk {
-    pub(super) fn attach(beneath: &Path) -> Result<Self> {
-        let path = succeed("losetup", &["--find", "--show", &beneath.to_string_lossy()])?;
-        let open = File::open(&path).during(format!("opening {path}"))?;
-        succeed("losetup", &["--detach", &path])?;
-        Ok(Self { path, _open: open })
-    }
-}
-
-/// Runs a command, and returns what it wrote.
-pub(super) fn succeed(program: &str, arguments: &[&str]) -> Result<String> {
-    let output = Command::new(program).args(arguments).output();
-    let output = output.during(format!("running {program}"))?;
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    ensure(output.status.success(), || {
-        format!("{program} {arguments:?}: {}", text(&output.stderr))
-    })?;
-    Ok(text(&output.stdout))
-}
 
 /// A host whose service manager starts `ostrakon run` again, whatever ended it.
 pub(super) struct Host {

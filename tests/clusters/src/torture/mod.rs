@@ -8,20 +8,22 @@
 mod host;
 mod witness;
 
-use std::fmt;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use clap::{Parser, ValueEnum};
+use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::reaper::Reaper;
+use ostrakon_harness::cluster::sandbox::Sandbox;
+use ostrakon_harness::cluster::tool::Tool;
+use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::lan::{self, Lan};
+use ostrakon_harness::loop_device::LoopDevice;
+use ostrakon_harness::processes;
 use rustix::process::{Pid, Signal};
 
-use crate::cluster::PATIENCE;
-use crate::cluster::reaper::Reaper;
-use crate::cluster::sandbox::Sandbox;
-use crate::cluster::tool::Tool;
-use crate::failure::{During, Failure, Result, ensure};
-use crate::lan::{self, Lan};
-use host::{Disk, Host, POWER_SWITCH, succeed};
+use host::{Host, POWER_SWITCH};
 use witness::Witness;
 
 const HOSTS: usize = 3;
@@ -59,8 +61,8 @@ const STARTS: [&str; HOSTS] = [
 ];
 
 /// What happens to a host.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fault {
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Fault {
     /// ostrakon is killed.
     Kill,
     /// Any process is killed: ostrakon, the supervisor, the program, or a child of it.
@@ -79,18 +81,6 @@ pub enum Fault {
     Sever,
 }
 
-/// All faults, with the names that the command line has for them.
-pub const FAULTS: [(&str, Fault); 8] = [
-    ("kill", Fault::Kill),
-    ("kill-any", Fault::KillAny),
-    ("restart", Fault::Restart),
-    ("power-off", Fault::PowerOff),
-    ("freeze", Fault::Freeze),
-    ("freeze-any", Fault::FreezeAny),
-    ("freeze-all", Fault::FreezeAll),
-    ("sever", Fault::Sever),
-];
-
 /// What the power switch does when it is asked. Mostly it works.
 const MOODS: [&str; 8] = [
     "works",
@@ -104,59 +94,43 @@ const MOODS: [&str; 8] = [
 ];
 
 /// How predecessors are silenced.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Method {
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Method {
     /// A power switch.
     Agent,
     /// A lease without a watchdog. The programs have no disk, and write to a folder that all see.
     Lease,
 }
 
-/// Options of a run.
-#[derive(Clone, Debug)]
+/// Three hosts run a program under `ostrakon run`, and fail again and again.
+///
+/// The program mounts a filesystem on a shared disk, and writes numbered records. In each round hosts
+/// are killed, frozen, restarted and cut off, and the power switch refuses, hangs or answers late.
+/// After each round a program must write. No program may write after its successor began. In the end
+/// the filesystem must be undamaged, and have every acknowledged record.
+///
+/// Hosts are network namespaces, and disks are loop devices. This needs root, iproute2 and e2fsprogs.
+#[derive(Parser, Debug)]
 pub struct Options {
-    /// No round begins after this time.
-    pub time: Duration,
-    /// Seed of the faults and pauses.
-    pub seed: u64,
-    /// Faults to choose from. None stands for all that the method covers.
-    pub faults: Vec<Fault>,
-    /// How predecessors are silenced.
-    pub method: Method,
+    /// Time for all rounds. A round takes about three seconds
+    #[arg(long, default_value_t = 100)]
+    seconds: u64,
+    /// Seed of the faults and pauses (default: the clock). Scheduling still differs
+    #[arg(long, default_value_t = clock(), hide_default_value = true)]
+    seed: u64,
+    /// Faults to choose from, with commas between (default: all that the method covers)
+    #[arg(long, value_delimiter = ',')]
+    faults: Vec<Fault>,
+    /// How predecessors are silenced
+    #[arg(long, default_value = "agent")]
+    method: Method,
+    /// Use the debug build
+    #[arg(long)]
+    pub debug: bool,
 }
 
-/// Result of a run.
-#[derive(Debug, Default)]
-pub struct Report {
-    /// Number of faults.
-    pub faults: u32,
-    /// Number of programs that ran, one after the other.
-    pub programs: u32,
-    /// Number of acknowledged records. Each of them is there.
-    pub records: usize,
-    /// For each round, how long nobody wrote after its last fault.
-    waited: Vec<Duration>,
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut waited = self.waited.clone();
-        waited.sort();
-        let at = |part: usize| waited.get(waited.len().saturating_sub(1) * part / 100);
-        let seconds = |part: usize| at(part).map_or(0.0, Duration::as_secs_f64);
-        write!(
-            f,
-            "{} rounds, {} faults, {} programs one after the other, {} acknowledged records, none lost\n\
-             after the faults of a round a program wrote within {:.2} s (median), {:.2} s (95 %), {:.2} s (longest)",
-            waited.len(),
-            self.faults,
-            self.programs,
-            self.records,
-            seconds(50),
-            seconds(95),
-            seconds(100)
-        )
-    }
+fn clock() -> u64 {
+    UNIX_EPOCH.elapsed().map_or(1, |time| time.subsec_nanos().into())
 }
 
 /// The hosts, what they share, and their witness.
@@ -164,7 +138,7 @@ struct Field {
     options: Options,
     // Dropped in this order: the hosts end before their disks and networks are removed.
     hosts: Vec<Host>,
-    disks: Vec<Disk>,
+    disks: Vec<LoopDevice>,
     lan: Lan,
     witness: Witness,
     tool: Tool,
@@ -179,7 +153,7 @@ pub fn is_missing(parent: &Path) -> Option<String> {
     let try_all = || {
         let sandbox = Sandbox::create(parent, "torture-tried")?;
         make_disk(&sandbox.folder().join("disk"))?;
-        Disk::attach(&sandbox.folder().join("disk"))?;
+        LoopDevice::attach(&sandbox.folder().join("disk"), &[])?;
         Lan::new(1)
     };
     try_all().err().map(|why| why.to_string())
@@ -189,16 +163,14 @@ pub fn is_missing(parent: &Path) -> Option<String> {
 fn make_disk(path: &Path) -> Result<()> {
     let made = std::fs::File::create(path).and_then(|disk| disk.set_len(DISK_BYTES));
     made.during(format!("making {}", path.display()))?;
-    succeed("mkfs.ext4", &["-q", "-F", &path.to_string_lossy()]).map(drop)
+    processes::run("mkfs.ext4", &["-q", "-F", &path.to_string_lossy()]).map(drop)
 }
 
 /// Runs the rounds with this binary, in a new folder below `parent`.
-pub fn run(binary: &Path, parent: &Path, options: &Options) -> Result<Report> {
-    let mut field = Field::new(binary, parent, options.clone())?;
-    let mut report = Report::default();
-    let result = field.play(&mut report);
-    result.map_err(|error| field.failed(&error))?;
-    Ok(report)
+pub fn run(binary: &Path, parent: &Path, options: Options) -> Result<()> {
+    println!("{options:?}");
+    let mut field = Field::new(binary, parent, options)?;
+    field.play().map_err(|error| field.failed(&error))
 }
 
 impl Field {
@@ -207,11 +179,8 @@ impl Field {
             let covers = |fault| {
                 options.method == Method::Agent || ![Fault::FreezeAny, Fault::FreezeAll].contains(&fault)
             };
-            options.faults = FAULTS
-                .map(|(_, fault)| fault)
-                .into_iter()
-                .filter(|&fault| covers(fault))
-                .collect();
+            options.faults = Fault::value_variants().to_vec();
+            options.faults.retain(|&fault| covers(fault));
         }
         let sandbox = Sandbox::create(parent, "torture")?;
         let folder = sandbox.folder();
@@ -220,15 +189,17 @@ impl Field {
         // programs. If this process wrote them, a child started at that moment would inherit the
         // open file, and the kernel would refuse to run it.
         let (copy, agent) = (folder.join("ostrakon"), folder.join("power-switch"));
-        succeed("cp", &[&binary.to_string_lossy(), &copy.to_string_lossy()])?;
+        processes::run("cp", &[&binary.to_string_lossy(), &copy.to_string_lossy()])?;
         let write = r#"printf %s "$0" >"$1" && chmod 755 "$1""#;
-        succeed("sh", &["-c", write, POWER_SWITCH, &agent.to_string_lossy()])?;
+        processes::run("sh", &["-c", write, POWER_SWITCH, &agent.to_string_lossy()])?;
         let tool = Tool::new(&copy, &sandbox);
         tool.format(2, Some(IMAGE_BYTES))?;
         let disk = folder.join("disk");
         make_disk(&disk)?;
         let disks = match options.method {
-            Method::Agent => (0..HOSTS).map(|_| Disk::attach(&disk)).collect::<Result<_>>()?,
+            Method::Agent => (0..HOSTS)
+                .map(|_| LoopDevice::attach(&disk, &[]))
+                .collect::<Result<_>>()?,
             Method::Lease => Vec::new(),
         };
         std::fs::create_dir(folder.join("data")).during("making a folder")?;
@@ -236,7 +207,7 @@ impl Field {
         for host in 0..HOSTS {
             // For the power switch.
             let path = folder.join(format!("{}.disk", lan.namespace(host)));
-            let disk = disks.get(host).map_or("", |disk: &Disk| &disk.path);
+            let disk = disks.get(host).map_or("", |disk: &LoopDevice| &disk.path);
             std::fs::write(path, disk).during("noting a host's disk")?;
         }
         Ok(Self {
@@ -252,16 +223,17 @@ impl Field {
         })
     }
 
-    fn play(&mut self, report: &mut Report) -> Result<()> {
+    fn play(&mut self) -> Result<()> {
+        let (mut faults, mut waited) = (0, Vec::new());
         self.set_mood("works")?;
         self.wait_written()?;
         let begun = Instant::now();
-        while begun.elapsed() < self.options.time {
+        while begun.elapsed().as_secs() < self.options.seconds {
             let mood = MOODS[self.dice.index(MOODS.len())];
             self.set_mood(mood)?;
             for _ in 0..=self.dice.below(FAULTS_MAX) {
                 self.strike()?;
-                report.faults += 1;
+                faults += 1;
                 let pause = self.dice.below(PAUSE_ROOT).pow(2);
                 self.go_on(Duration::from_millis(pause))?;
             }
@@ -270,10 +242,19 @@ impl Field {
                 self.lan.heal(host)?;
                 lan::signal(&self.lan.pids(host)?, Signal::CONT)?;
             }
-            report.waited.push(self.wait_written()?);
+            waited.push(self.wait_written()?);
         }
         self.stop()?;
-        (report.programs, report.records) = (self.witness.programs(), self.witness.records());
+        waited.sort();
+        let (rounds, programs, records) = (waited.len(), self.witness.programs(), self.witness.records());
+        let at = |part: usize| waited.get(rounds.saturating_sub(1) * part / 100);
+        let [median, most, all] = [50, 95, 100].map(|part| at(part).map_or(0.0, Duration::as_secs_f64));
+        println!(
+            "{rounds} rounds, {faults} faults, {programs} programs one after the other, \
+             {records} acknowledged records, none lost\n\
+             after the faults of a round a program wrote within {median:.2} s (median), \
+             {most:.2} s (95 %), {all:.2} s (longest)"
+        );
         Ok(())
     }
 
@@ -316,7 +297,7 @@ impl Field {
     fn power_off(&self, host: usize) -> Result<()> {
         let script = r#"echo "plug=$1" | "$0" works"#;
         let switch = self.sandbox.folder().join("power-switch");
-        succeed(
+        processes::run(
             "sh",
             &["-c", script, &switch.to_string_lossy(), &self.lan.namespace(host)],
         )
@@ -404,8 +385,8 @@ impl Field {
                 std::fs::read_to_string(self.sandbox.folder().join("data/log")).during("reading the log")?
             }
             Some(disk) => {
-                succeed("e2fsck", &["-fn", &disk.path]).during("DAMAGED FILESYSTEM")?;
-                succeed("debugfs", &["-R", "cat /log", &disk.path])?
+                processes::run("e2fsck", &["-fn", &disk.path]).during("DAMAGED FILESYSTEM")?;
+                processes::run("debugfs", &["-R", "cat /log", &disk.path])?
             }
         };
         self.witness.compare(&log)

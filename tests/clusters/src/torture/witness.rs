@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use crate::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::failure::{During, Failure, Result, ensure};
 
 /// The program. It appends records to a log on the shared disk, and acknowledges each of them in the
 /// witness `$W` once it is durable. A record is its term and a number that counts up, through all

@@ -3,14 +3,10 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+pub(crate) use ostrakon_harness::cargo::binary_under_test as binary;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::cluster::{Cluster, MountId, PATIENCE};
 use ostrakon_harness::failure::{Failure, Result};
-
-/// The binary under test.
-pub(crate) fn binary() -> &'static Path {
-    Path::new(env!("CARGO_BIN_EXE_ostrakon"))
-}
 
 /// Folder for the clusters.
 pub(crate) fn folder() -> &'static Path {

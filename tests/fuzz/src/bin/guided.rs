@@ -1,8 +1,7 @@
 //! The libFuzzer program, built and run by `cargo xtask fuzz`. An environment variable names the
 //! target.
 
-// There is no `forbid(unsafe_code)`, because the macro exports a symbol for libFuzzer, and the
-// compiler counts that as unsafe.
+#![allow(unsafe_code, reason = "the macro exports a symbol for libFuzzer")]
 #![no_main]
 
 use std::sync::OnceLock;

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, ExitStatus};
 use std::thread;
@@ -209,11 +209,6 @@ impl Mount {
             }
             thread::sleep(EXIT_INTERVAL);
         }
-    }
-
-    /// Waits until the process ends. Returns whether SIGKILL ended it.
-    pub fn was_killed(&mut self, limit: Duration) -> Result<bool> {
-        Ok(self.wait_exit(limit)?.signal() == Some(Signal::KILL.as_raw()))
     }
 
     /// The last lines of the mount's stderr, each after the mount's name.

@@ -9,7 +9,8 @@ use serde_json::Value;
 use super::device::{Dump, Status};
 use super::mount::{Fence, Options};
 use super::sandbox::Sandbox;
-use crate::failure::{During, Failure, Result};
+use crate::failure::{During, Result};
+use crate::processes::output;
 
 /// Environment variable for the folder of the mounts' lock files.
 const RUNTIME_VARIABLE: &str = "OSTRAKON_RUNTIME_DIR";
@@ -62,7 +63,18 @@ impl Tool {
         if let Some(size) = &size {
             arguments.extend(["--size", size]);
         }
-        succeeded("format", self.run("format", &arguments)?).map(drop)
+        self.succeed("format", &arguments).map(drop)
+    }
+
+    /// Makes and formats an image of a size such as `16M`, with room for this many clients.
+    pub fn format_for(&self, quorum_count: usize, size: &str, clients: usize) -> Result<()> {
+        let arguments = format!("--quorum-count {quorum_count} --size {size} --clients-max {clients}");
+        self.succeed("format", &Vec::from_iter(arguments.split(' ')))
+            .map(drop)
+    }
+
+    fn succeed(&self, verb: &str, arguments: &[&str]) -> Result<String> {
+        output(self.command(&[verb]).arg(&self.image).args(arguments))
     }
 
     /// `ostrakon status --json`.
@@ -76,7 +88,7 @@ impl Tool {
     }
 
     fn json(&self, verb: &str, arguments: &[&str]) -> Result<Value> {
-        let text = succeeded(verb, self.run(verb, arguments)?)?;
+        let text = self.succeed(verb, arguments)?;
         serde_json::from_str(&text).during(format!("reading the answer of {verb}: {text:?}"))
     }
 
@@ -104,18 +116,4 @@ impl Tool {
             Fence::Other(value) => value.clone(),
         }
     }
-}
-
-/// The stdout of a command that succeeded, or a failure with its stderr.
-fn succeeded(verb: &str, output: Output) -> Result<String> {
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    if output.status.success() {
-        return Ok(stdout);
-    }
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    Err(Failure::new(format!(
-        "ostrakon {verb} ended with {}: {}",
-        output.status,
-        stderr.trim()
-    )))
 }

@@ -1,0 +1,42 @@
+//! The commands of `cargo xtask` that run real clusters.
+
+mod demo;
+mod monitor;
+mod run_qemu;
+mod scsi;
+mod story;
+mod words;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+use ostrakon_clusters::torture;
+use ostrakon_harness::cargo::{build, target_folder};
+use ostrakon_harness::failure::exit;
+
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Command {
+    Demo(demo::Options),
+    RunQemu(run_qemu::Options),
+    /// Plays the script of run-qemu with the RISC-V board of platform-qemu/firmware and two Linux
+    /// mounts. For other mixtures, use `run-qemu --firmware N`.
+    Firmware {
+        /// Lint the firmware first, as CI does
+        #[arg(long)]
+        check: bool,
+    },
+    Scsi(scsi::Options),
+    Torture(torture::Options),
+}
+
+fn main() -> ExitCode {
+    exit(match Command::parse() {
+        Command::Demo(options) => demo::run(&options),
+        Command::RunQemu(options) => run_qemu::run(options),
+        Command::Firmware { check } => run_qemu::firmware(check),
+        Command::Scsi(options) => scsi::run(options),
+        Command::Torture(options) => build("ostrakon", !options.debug)
+            .and_then(|binary| torture::run(&binary, &target_folder(), options)),
+    })
+}

@@ -1,0 +1,20 @@
+//! The monitor of QEMU, which pauses a machine, ends it, or pulls its cables.
+
+use std::io::{Read, Result, Write};
+
+/// Gives an order on a new connection, and waits until QEMU has carried it out or has ended.
+pub(crate) fn order(mut monitor: impl Read + Write, order: &str) -> Result<()> {
+    // The monitor prompts before and after an order.
+    for line in [format!("{order}\n"), String::new()] {
+        let (mut said, mut byte) = (Vec::new(), [0]);
+        while !said.ends_with(b"(qemu) ") {
+            match monitor.read_exact(&mut byte) {
+                Err(_) if order == "quit" && line.is_empty() => return Ok(()),
+                read => read?,
+            }
+            said.extend(byte);
+        }
+        monitor.write_all(line.as_bytes())?;
+    }
+    Ok(())
+}
