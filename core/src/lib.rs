@@ -9,6 +9,109 @@
 //! `examples/two_controllers.rs` is a complete port to files, sockets and threads; `PORTING.md`
 //! says what a platform must guarantee.
 //!
+//! # Two hosts
+//!
+//! Two hosts share a disk in memory. The first one is elected and then loses its power. The second
+//! one fences it, and only then leads. To stay short, this port has no network, and one vote elects.
+//!
+//! ```
+//! use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
+//! use ostrakon_core::platform::checksum;
+//! use ostrakon_core::*;
+//!
+//! let mut disk = vec![[0; BLOCK_BYTES]; 1024];
+//! let geometry = Geometry::plan(1024, 8).unwrap();
+//! // A real port takes the id, the key, each rid and each seed from a source of random bytes.
+//! let state = SuperBlock::of_new_volume(VolumeId([1; 16]), VolumeKey([2; 32]), 1, geometry);
+//! NewVolume { state }.lay_out(checksum::portable, &mut [0; BLOCK_BYTES], |at, block| {
+//!     disk[at.0 as usize].copy_from_slice(block);
+//!     Ok::<(), ()>(())
+//! }).unwrap();
+//!
+//! let (first, fenced) = run_until_leader(1, &mut disk);
+//! assert_eq!(fenced, None);
+//! let (second, fenced) = run_until_leader(2, &mut disk);
+//! assert_eq!(fenced, Some(first));
+//! assert!(second.term > first.term);
+//!
+//! /// Runs a host until it leads, and cuts its power. Returns its ballot, and whom it fenced.
+//! fn run_until_leader(number: u8, disk: &mut [[u8; BLOCK_BYTES]]) -> (Ballot, Option<Ballot>) {
+//!     let addr = ([10, 0, 0, number], 4790).into();
+//!     let config = Config {
+//!         voter: Some(VoterConfig::fencing(addr, FenceParam::default())),
+//!         transfer_blocks: 1,
+//!         ..Config::client(Rid::new(number.into()).unwrap())
+//!     };
+//!     let (now, block, message) = (Instant(0), [0; BLOCK_BYTES], [0; MESSAGE_BYTES_MAX]);
+//!     let mut host = Host { now, disk, block, message, request: None, fenced: None };
+//!     let memory = FixedMemory::<8, 24>::default();
+//!     let mut mount = Mount::new(now, config, [number; SEED_BYTES], memory, NoService);
+//!     loop {
+//!         mount.turn(&mut host);
+//!         if let Leadership::Lead { ballot, .. } = mount.leadership(host.now) {
+//!             return (ballot, host.fenced);
+//!         }
+//!         let deadline = mount.next_deadline();
+//!         host.wait(&mut mount, deadline);
+//! #       assert!(host.now < Instant(60_000_000), "no leader after a minute");
+//!     }
+//! }
+//!
+//! struct Host<'a> {
+//!     now: Instant,
+//!     disk: &'a mut [[u8; BLOCK_BYTES]],
+//!     block: [u8; BLOCK_BYTES],
+//!     message: [u8; MESSAGE_BYTES_MAX],
+//!     request: Option<DiskRequest>,
+//!     fenced: Option<Ballot>,
+//! }
+//!
+//! impl Platform for Host<'_> {
+//!     // A real port sleeps here until the deadline, or until the disk or the network answers.
+//!     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, _: Option<Instant>) {
+//!         self.now += Duration::from_millis(1);
+//!         let Some(request) = self.request.take() else { return };
+//!         let outcome = match request {
+//!             DiskRequest::Read { first, .. } => DiskOutcome::Read(&self.disk[first.0 as usize]),
+//!             DiskRequest::Write { first, .. } => {
+//!                 self.disk[first.0 as usize] = self.block;
+//!                 DiskOutcome::Done
+//!             }
+//!             DiskRequest::Flush { .. } => DiskOutcome::Done,
+//!         };
+//!         mount.handle_disk(self.now, request.id(), outcome);
+//!     }
+//!     // A real port switches the victim off, and answers only when that is certain.
+//!     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
+//!         self.fenced = Some(request.victim.ballot);
+//!         Some(FenceOutcome::Drained)
+//!     }
+//!     // A real port starts and stops its service here.
+//!     fn follow(&mut self, _: Leadership) -> Option<Remains> { Some(Remains::Nothing) }
+//!     fn now(&self) -> Instant { self.now }
+//!     fn tell(&mut self, event: Event) { println!("{event:?}") }
+//!     fn disk(&mut self, request: DiskRequest) { self.request = Some(request) }
+//!     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+//!         self.request.is_none().then_some(&mut self.block[..])
+//!     }
+//!     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
+//!         if let NetRequest::Connect(..) = request { Err(Closed) } else { Ok(()) }
+//!     }
+//!     fn message_buffer(&mut self) -> &mut [u8] { &mut self.message }
+//!     fn send(&mut self, _: ConnId, _: usize) -> Result<(), Closed> { Err(Closed) }
+//! }
+//! ```
+//!
+//! # Features
+//!
+//! | feature | effect |
+//! |---|---|
+//! | `voter` (default) | Mounts can vote and serve. Without it, every mount is a plain client |
+//! | `log`, `defmt` | Each event also goes to the crate of that name |
+//! | `small` | The hash of the handshake takes less code and more time |
+//! | `key-table` | A table of 30 KiB makes the key of a connection three times as fast |
+//! | `rules-off` | Tests can switch safety rules off. Never use it with a real device |
+//!
 //! # Where things are
 //!
 //! | folder | what it does |
