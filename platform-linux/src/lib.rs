@@ -12,6 +12,8 @@
 //! - [`offline`]: reads and changes a volume without a mount.
 //! - [`untrusted`]: makes text from others safe to print.
 //! - [`cli`]: the `ostrakon` command.
+//!
+//! `examples/follow_leader.rs` mounts a volume from a program of your own.
 
 // Denied and not forbidden, because kernel.rs needs it.
 #![deny(unsafe_code)]
