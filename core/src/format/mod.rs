@@ -9,6 +9,8 @@ mod error;
 mod field;
 mod geometry;
 mod header;
+// Public only for the tests that attack the handshake.
+#[doc(hidden)]
 pub mod hello;
 pub mod ids;
 mod layout;

@@ -106,6 +106,7 @@ pub struct Message<'a> {
 
 /// Why a message is invalid. The connection is then closed, because the next frame cannot be found.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
 pub enum WireError {
     /// A hello that does not begin with the magic.
     Magic(u16),

@@ -118,6 +118,7 @@ impl VoterConfig {
 
 /// A configuration that cannot work.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
 pub enum ConfigError {
     /// `transfer_blocks` is not between 1 and [`crate::bounds::TRANSFER_BLOCKS_MAX`].
     TransferBlocks(u32),

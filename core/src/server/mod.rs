@@ -21,6 +21,7 @@ mod tests;
 mod timers;
 
 pub use memory::{ClientSlot, ConnSlot, FixedMemory, Memory, unauthenticated_for};
+#[doc(hidden)]
 pub use run::State;
 
 use core::net::SocketAddr;
@@ -55,6 +56,7 @@ use crate::superblock::SuperView;
 ///
 /// Spurious calls do nothing. `may_act` says whether the leader has the right to act. Without it,
 /// the server holds back all writes, answers and decisions.
+#[doc(hidden)]
 pub struct Server<M, S> {
     config: Basics,
     memory: M,
