@@ -63,7 +63,7 @@ pub const DEVICE_BLOCKS_LIMIT: u64 = (1 << 63) / BLOCK_BYTES as u64;
 pub const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// Messages that a mount sends in one turn. The limit leaves time for its other work.
-pub const MESSAGES_PER_TURN: usize = 256;
+pub(crate) const MESSAGES_PER_TURN: usize = 256;
 
 /// Requests of one session that may be under way at once.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 4;
@@ -78,7 +78,7 @@ pub const REQUEST_KEPT_BYTES: usize = 48;
 
 /// Frames that are encrypted with one key. After that, a new connection makes new keys. The cipher
 /// allows 2^64, but 32-bit counters save memory, and a new connection is cheap.
-pub const FRAMES_PER_KEY_MAX: u32 = u32::MAX;
+pub(crate) const FRAMES_PER_KEY_MAX: u32 = u32::MAX;
 
 /// The recommended number of extra connection slots for unauthenticated connections. A platform may
 /// have more or fewer. When all are in use, a new connection replaces the oldest.
@@ -93,135 +93,135 @@ pub const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 /// How long a new connection has to show that it knows the key, before the next connection may
 /// replace it. The challenge and the hello need this time for their round trip. During a flood of
 /// unauthenticated connections, clients get in at this pace.
-pub const UNAUTHENTICATED_GRACE: Duration = Duration::from_millis(250);
+pub(crate) const UNAUTHENTICATED_GRACE: Duration = Duration::from_millis(250);
 
 /// A connection that has not shown within this time that it knows the key is closed.
-pub const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest grace time, for servers with many slots for unauthenticated connections. Many
 /// clients on few processors need longer to answer.
-pub const UNAUTHENTICATED_GRACE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const UNAUTHENTICATED_GRACE_MAX: Duration = Duration::from_secs(1);
 
 /// An authenticated connection is closed if it neither greets nor hangs up within this time.
-pub const AUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const AUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connect that takes longer has failed.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pings that a plain client sends within the time that a peer may be silent. Pings are the only
 /// cost of an idle connection. A few are enough, because TCP loses none.
-pub const PINGS_PER_SILENCE: u16 = 3;
+pub(crate) const PINGS_PER_SILENCE: u16 = 3;
 
 /// Like [`PINGS_PER_SILENCE`], for voters. They must notice a silent server sooner.
-pub const VOTER_PINGS_PER_SILENCE: u16 = 8;
+pub(crate) const VOTER_PINGS_PER_SILENCE: u16 = 8;
 
 /// Each client of a server lengthens the time between two pings of plain clients by this much,
 /// beyond the limit above. All plain clients together send at most 500 pings a second.
-pub const PING_SHARE: Duration = Duration::from_millis(2);
+pub(crate) const PING_SHARE: Duration = Duration::from_millis(2);
 
 /// The longest time between two pings.
-pub const PING_INTERVAL_MAX: Duration = Duration::from_secs(60);
+pub(crate) const PING_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// Each client of a server lengthens the time until absent clients are evicted by this much. In a
 /// crowd, clients notice later that their server is gone, and return later.
-pub const RETURN_SHARE: Duration = Duration::from_millis(5);
+pub(crate) const RETURN_SHARE: Duration = Duration::from_millis(5);
 
 /// Shortest and longest wait between two tries of a client to reach a server.
-pub const RECONNECT_WAIT_MIN: Duration = Duration::from_millis(100);
+pub(crate) const RECONNECT_WAIT_MIN: Duration = Duration::from_millis(100);
 /// See [`RECONNECT_WAIT_MIN`].
-pub const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
+pub(crate) const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The shortest wait between two tries after a server was lost. A successor can be elected within a
 /// tenth of a second.
-pub const LOST_WAIT_MIN: Duration = Duration::from_millis(10);
+pub(crate) const LOST_WAIT_MIN: Duration = Duration::from_millis(10);
 /// The longest wait between two tries during [`LOST_TIME`]. Clients thus soon find a successor that
 /// had to wait for a lease.
-pub const LOST_WAIT_MAX: Duration = Duration::from_millis(250);
+pub(crate) const LOST_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Between these limits, the wait is the elapsed time divided by this number. The time counts from
 /// the loss, or from the last change on the device.
-pub const LOST_WAIT_PART: u64 = 8;
+pub(crate) const LOST_WAIT_PART: u64 = 8;
 /// Within these limits, the wait is at least this many times as long as the last try took. So
 /// thousands of clients leave room for each other.
-pub const TRY_PAUSES: u64 = 4;
+pub(crate) const TRY_PAUSES: u64 = 4;
 /// A server counts as lost recently for this long. A fail-over by lease is over by then. A client
 /// that waits longer waits for an operator.
-pub const LOST_TIME: Duration = Duration::from_secs(20);
+pub(crate) const LOST_TIME: Duration = Duration::from_secs(20);
 
 /// The longest time that an evicted voter spends on giving its place back.
 pub const EVICTED_FAREWELL_TIME: Duration = Duration::from_secs(5);
 
 /// Time that a resigning server gives its clients to get the news and close their connections.
-pub const RESIGNING_TIME: Duration = Duration::from_millis(250);
+pub(crate) const RESIGNING_TIME: Duration = Duration::from_millis(250);
 
 /// Time that clients released by the unmount barrier get to fetch their answer; later ones read the
 /// super block.
-pub const DRAIN_TIME: Duration = Duration::from_secs(1);
+pub(crate) const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// Tries to listen before a server gives up, and the wait between them.
-pub const LISTEN_TRIES_MAX: u32 = 5;
+pub(crate) const LISTEN_TRIES_MAX: u32 = 5;
 /// See [`LISTEN_TRIES_MAX`].
-pub const LISTEN_RETRY_WAIT: Duration = Duration::from_millis(200);
+pub(crate) const LISTEN_RETRY_WAIT: Duration = Duration::from_millis(200);
 
 /// Tries to read one part of the client table before a server gives up, and the wait between them.
-pub const LOAD_TRIES_MAX: u32 = 5;
+pub(crate) const LOAD_TRIES_MAX: u32 = 5;
 /// See [`LOAD_TRIES_MAX`].
-pub const LOAD_RETRY_WAIT: Duration = Duration::from_millis(100);
+pub(crate) const LOAD_RETRY_WAIT: Duration = Duration::from_millis(100);
 
 /// After a failed write to one copy of a table block, the server tries again after W plus this
 /// time.
-pub const RENEW_WAIT: Duration = Duration::from_secs(60);
+pub(crate) const RENEW_WAIT: Duration = Duration::from_secs(60);
 
 /// An evicted voter's place is free when that voter was neither heard nor seen to write for this
 /// time plus W. A voter that lives and reaches no server writes more often than that.
-pub const EVICTED_SILENT_TIME: Duration = Duration::from_secs(120);
+pub(crate) const EVICTED_SILENT_TIME: Duration = Duration::from_secs(120);
 
 /// A region write rests on a collect that began less than this long ago. A voter that was frozen
 /// for longer reads again.
-pub const COLLECT_AGE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const COLLECT_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// Events that a machine holds until they are fetched.
 pub const EVENTS_MAX: usize = 8;
 
 /// After this time without an answer to its greeting, a client checks whether the super block names
 /// another server. It keeps its connection, because a new one would queue behind all other clients.
-pub const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a client makes that check before it connects anew.
-pub const WELCOME_LOOKS_MAX: u8 = 8;
+pub(crate) const WELCOME_LOOKS_MAX: u8 = 8;
 
 /// Blocks that one disk request may span: the client table of [`CLIENTS_DEFAULT`] fits in one.
 pub const TRANSFER_BLOCKS_MAX: u32 = 2 * REGION_BLOCKS as u32;
 
 /// Shortest election time-out; a slow disk makes it longer. Each is drawn between this and twice
 /// this.
-pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(60);
+pub(crate) const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(60);
 
 /// The fewest cycles in an election time-out. A vote needs two or three, and voters are not in
 /// step.
-pub const ELECTION_TIMEOUT_CYCLES: u64 = 6;
+pub(crate) const ELECTION_TIMEOUT_CYCLES: u64 = 6;
 
 /// Pause between two cycles of a voter, drawn between this and twice this. None while sealing.
-pub const CYCLE_PAUSE: Duration = Duration::from_millis(5);
+pub(crate) const CYCLE_PAUSE: Duration = Duration::from_millis(5);
 
 /// A follower helps to seal, without pauses, while at most this many other voters are active.
-pub const HELPERS_MAX: usize = 4;
+pub(crate) const HELPERS_MAX: usize = 4;
 
 /// A voter is *much slower* than another if its cycles take more than this many times as long. It
 /// lets the faster voter become a candidate first. If it wins anyway, it gets time to seal.
-pub const MUCH_SLOWER: u64 = 4;
+pub(crate) const MUCH_SLOWER: u64 = 4;
 
 /// Longest pause between two cycles of a voter that waits for others to come.
-pub const LONELY_PAUSE_MAX: Duration = Duration::from_millis(200);
+pub(crate) const LONELY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Pause after a failed I/O.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A mount that no server has admitted waits at random up to this long before its first region
 /// write (A5).
-pub const ENTRY_WAIT_MAX: Duration = Duration::from_millis(250);
+pub(crate) const ENTRY_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// Replaces [`ENTRY_WAIT_MAX`] when the region shows more than P / 2 other writers.
-pub const CROWDED_ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
+pub(crate) const CROWDED_ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A leader looks at the doorbell this often. Without a lease, that is nearly all the I/O of an
 /// idle volume. The network does not change this interval. Otherwise an attacker who delays packets
@@ -229,18 +229,18 @@ pub const CROWDED_ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 pub const BELL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long after the last ring a leader goes on answering.
-pub const RINGING_TIME: Duration = Duration::from_secs(3);
+pub(crate) const RINGING_TIME: Duration = Duration::from_secs(3);
 
 /// A leader waits this long for its voters' pongs before it first answers the doorbell.
-pub const PONG_TIME: Duration = Duration(ROUND_TRIP_MAX.0 + ROUND_TRIP_MAX.0 / 4);
+pub(crate) const PONG_TIME: Duration = Duration(ROUND_TRIP_MAX.0 + ROUND_TRIP_MAX.0 / 4);
 
 /// A new leader counts its voters only after this time. The farthest voter needs it to connect,
 /// authenticate, greet and be welcomed. A leader that counted earlier would find no voters, and
 /// would be deposed.
-pub const COMING_TIME: Duration = ROUND_TRIP_MAX.times(4);
+pub(crate) const COMING_TIME: Duration = ROUND_TRIP_MAX.times(4);
 
 /// Shortest interval that a leader publishes with its answers.
-pub const ANSWER_INTERVAL_MIN: Duration = Duration::from_millis(250);
+pub(crate) const ANSWER_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// A leader is taken for dead when it leaves the doorbell unanswered for this long and some cycles
 /// more ([`DEAD_CYCLES`]). A living leader looks at the doorbell every [`BELL_INTERVAL`], and may
@@ -248,45 +248,45 @@ pub const ANSWER_INTERVAL_MIN: Duration = Duration::from_millis(250);
 pub const DEAD_AFTER_MIN: Duration = Duration::from_millis(1_200);
 
 /// Replaces [`DEAD_AFTER_MIN`] for a leader that has answered before. Its disk may only stall.
-pub const STALLED_MIN: Duration = Duration::from_millis(5_600);
+pub(crate) const STALLED_MIN: Duration = Duration::from_millis(5_600);
 
 /// Cycles that are added to [`DEAD_AFTER_MIN`], once for the leader to answer and once for the
 /// asker to read the answer.
 pub const DEAD_CYCLES: u64 = 2;
 
 /// First pause of an asker that an answering leader outvotes; doubles each time.
-pub const BACKOFF_MIN: Duration = Duration::from_secs(1);
+pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
 /// Longest pause of an outvoted asker.
-pub const BACKOFF_MAX: Duration = Duration::from_secs(30);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// How long a voter that won and could not serve leaves the next candidacies to others; doubles
 /// each time in a row.
-pub const ONLY_VOTES_MIN: Duration = Duration::from_secs(1);
+pub(crate) const ONLY_VOTES_MIN: Duration = Duration::from_secs(1);
 
 /// The limit up to which [`ONLY_VOTES_MIN`] doubles.
-pub const ONLY_VOTES_MAX: Duration = Duration::from_secs(60);
+pub(crate) const ONLY_VOTES_MAX: Duration = Duration::from_secs(60);
 
 /// Pause between two rings of one asker.
-pub const RING_PAUSE: Duration = Duration::from_millis(500);
+pub(crate) const RING_PAUSE: Duration = Duration::from_millis(500);
 
 /// A leader that no voter had reached leaves elections to others for this long after it yields.
 /// Voters that wait between two rings read the super block only every [`BELL_INTERVAL`].
-pub const UNREACHABLE_TIME: Duration = Duration::from_secs(4);
+pub(crate) const UNREACHABLE_TIME: Duration = Duration::from_secs(4);
 
 /// A leader that yielded remembers its number of voters for this long. Meanwhile it deposes no
 /// living leader that has as many.
-pub const UNREACHABLE_FORGOTTEN: Duration = Duration::from_secs(60);
+pub(crate) const UNREACHABLE_FORGOTTEN: Duration = Duration::from_secs(60);
 
 /// How often [`UNREACHABLE_FORGOTTEN`] doubles if a leader keeps yielding: up to 64 minutes.
-pub const HAD_AGAIN_MAX: u8 = 6;
+pub(crate) const HAD_AGAIN_MAX: u8 = 6;
 
 /// How long an asker that is outvoted goes on asking: others may join it.
-pub const OUTVOTED_TIME: Duration = Duration::from_secs(2);
+pub(crate) const OUTVOTED_TIME: Duration = Duration::from_secs(2);
 
 /// A voter that asked within this time still counts as asking. A reader allows eight of its own
 /// cycles if that is longer.
-pub const ASKING_TIME: Duration = Duration::from_secs(1);
+pub(crate) const ASKING_TIME: Duration = Duration::from_secs(1);
 
 /// How long a live predecessor is given to stop cleanly before it is fenced.
 pub const ASK_TIME: Duration = Duration::from_millis(2_800);
@@ -301,30 +301,30 @@ pub const DEPOSED_TIME: Duration = Duration(ASK_TIME.0 - BELL_INTERVAL.0 - 200_0
 pub const STEP_DOWN_LATE_MAX: Duration = Duration::from_secs(2);
 
 /// Pause between two tries to fence one predecessor.
-pub const FENCE_RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const FENCE_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// After this many refused fences of one predecessor, a candidate lets other voters try, if any.
-pub const FENCE_TRIES: u16 = 3;
+pub(crate) const FENCE_TRIES: u16 = 3;
 
 /// Writes that a voter spends at most on overwriting the blocks that carry a ballot it gave up.
-pub const VOID_WRITES_MAX: u32 = 2 * REGION_BLOCKS as u32;
+pub(crate) const VOID_WRITES_MAX: u32 = 2 * REGION_BLOCKS as u32;
 
 /// A leader that no remote client has reached yields to an asker only after this time. Clients of
 /// the leader before it need a while to find the new one.
-pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
 /// A serving leader renews its seal this often, so that T and D start afresh.
-pub const SCRUB_INTERVAL: Duration = Duration::from_secs(600);
+pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(600);
 
 /// After a failed claim, a ballot may be declared void if this many consecutive readings of both
 /// copies do not name it (R3).
-pub const READINGS_TO_VOID: u8 = 2;
+pub(crate) const READINGS_TO_VOID: u8 = 2;
 
 /// Failed reads in a row after which a leader stops serving.
-pub const LEADER_READS_FAILED_MAX: u32 = 3;
+pub(crate) const LEADER_READS_FAILED_MAX: u32 = 3;
 
 /// Times an invalid block is read again at once before a collect may leave it out.
-pub const REREADS: u8 = 3;
+pub(crate) const REREADS: u8 = 3;
 
 const _: () = assert!(SEAL_BLOCKS <= REGION_BLOCKS, "a seal must fit in the region");
 const _: () = assert!(SEAL_BLOCKS > VOTERS_MAX, "R4: N covers all blind writes and more");
