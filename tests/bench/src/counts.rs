@@ -1,5 +1,5 @@
-//! `cargo xtask counts`: counts the instructions of small, frequent operations of core. Unlike times,
-//! the counts do not depend on the load of the machine.
+//! `cargo xtask counts`: counts the instructions of small, frequent operations of core. Unlike
+//! times, the counts do not depend on the load of the machine.
 
 #![forbid(unsafe_code)]
 

@@ -94,8 +94,8 @@ fn ostrakon(
             rounds,
         )?;
         let label = format!("{build}, agent, disk slower by {delay} ms");
-        // Each operation that another one waits for adds its delay to the whole time. One of 1 ms is
-        // lost in the noise.
+        // Each operation that another one waits for adds its delay to the whole time. One of 1 ms
+        // is lost in the noise.
         let operations = (median(&times.killed) - fast) / f64::from(delay);
         row(
             bench,

@@ -88,7 +88,8 @@ impl Bench {
         Cluster::unformatted(&self.binary, &target_folder(), &format!("bench-{name}"))
     }
 
-    /// Starts three voters and a plain client with these arguments, and waits until all are connected.
+    /// Starts three voters and a plain client with these arguments, and waits until all are
+    /// connected.
     fn cluster(&self, binary: &Path, fence: &Fence, arguments: &[&str]) -> Result<(Cluster, MountId)> {
         let mut cluster = Cluster::format(binary, &target_folder(), "bench", 2)?;
         let client = cluster.mount("client", Options::client().with(arguments))?;

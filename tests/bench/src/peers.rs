@@ -172,8 +172,8 @@ fn first_put(addrs: &[SocketAddr]) -> Result<()> {
     })
 }
 
-/// The answer of etcd's JSON gateway, if it is `200 OK`. Starting etcd's command-line client for each
-/// request would take longer than the request.
+/// The answer of etcd's JSON gateway, if it is `200 OK`. Starting etcd's command-line client for
+/// each request would take longer than the request.
 fn post(addr: SocketAddr, path: &str, body: &str) -> Option<Value> {
     let limit = Duration::from_secs(5);
     let mut stream = TcpStream::connect_timeout(&addr, limit).ok()?;
@@ -263,7 +263,8 @@ impl Sanlock {
         command
     }
 
-    /// Runs a program on the first host that holds the lease, and waits until it has written `file`.
+    /// Runs a program on the first host that holds the lease, and waits until it has written
+    /// `file`.
     pub(crate) fn hold(&mut self, program: &[&str], file: &Path) -> Result<MountId> {
         let mut command = self.command(0, &["client", "command", "-r", &self.resource(), "-c"]);
         command.args(program);

@@ -8,8 +8,8 @@ use super::story::{Fault, Machine, Story};
 
 /// Shows a cluster of real processes on one image file below the target folder.
 ///
-/// Three voters and two plain clients mount the image, and elect a server. The server is killed, and
-/// later its successor is frozen. Then one voter leaves, and after it all the others. `ostrakon
+/// Three voters and two plain clients mount the image, and elect a server. The server is killed,
+/// and later its successor is frozen. Then one voter leaves, and after it all the others. `ostrakon
 /// status` and `ostrakon dump` verify each step on the device. After the build this takes less than
 /// half a minute. The exit code is 0 only if every step held.
 #[derive(clap::Args)]

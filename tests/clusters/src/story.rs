@@ -18,8 +18,8 @@ use super::words;
 /// How long a thawed leader is watched. A process that still ran would write many times meanwhile.
 const WATCH: Duration = Duration::from_secs(1);
 
-/// How long a voter that is still needed is watched after it was told to leave, and a device until it
-/// counts as quiet.
+/// How long a voter that is still needed is watched after it was told to leave, and a device until
+/// it counts as quiet.
 const HELD: Duration = Duration::from_millis(500);
 
 /// What a host is.
@@ -391,7 +391,8 @@ impl Story {
     }
 
     /// The image with zeros in place of the quorum region, where votes may be written at any time.
-    /// Empty for `run-qemu`: under its short time-outs a new leader soon writes the client table again.
+    /// Empty for `run-qemu`: under its short time-outs a new leader soon writes the client table
+    /// again.
     fn outside_region(&self, dump: &Dump) -> Result<Vec<u8>> {
         if self.qemu.is_some() {
             return Ok(Vec::new());

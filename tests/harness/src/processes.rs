@@ -19,7 +19,8 @@ pub fn succeed(command: &mut Command) -> Result<()> {
     ensure(status.success(), || format!("{command:?} ended with {status}"))
 }
 
-/// Runs a command, and returns its trimmed stdout. If the command fails, the error holds its stderr.
+/// Runs a command, and returns its trimmed stdout. If the command fails, the error holds its
+/// stderr.
 pub fn output(command: &mut Command) -> Result<String> {
     let output = command.output().during(format!("running {command:?}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();

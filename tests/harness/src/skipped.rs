@@ -29,7 +29,8 @@ pub fn note(test: &str, reason: &str) {
     }
 }
 
-/// Why nothing can be built for `target` here, and what to do. `None` if its libraries are installed.
+/// Why nothing can be built for `target` here, and what to do. `None` if its libraries are
+/// installed.
 pub fn without_target(target: &str) -> Result<Option<String>> {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let arguments = ["--print", "target-libdir", "--target", target];

@@ -206,8 +206,8 @@ fn deny() -> Result<Vec<String>> {
     Ok(Vec::from_iter(fetched.is_err().then(|| reason.to_owned())))
 }
 
-/// The steps `size`, `qemu` and `firmware` build core for three more targets. `size` also shows that
-/// core links no alloc: its probe has no allocator.
+/// The steps `size`, `qemu` and `firmware` build core for three more targets. `size` also shows
+/// that core links no alloc: its probe has no allocator.
 fn bare_targets() -> Result<Vec<String>> {
     let lint = |arguments: &str| {
         succeed(&mut cargo(&format!(

@@ -8,8 +8,8 @@ use ostrakon_harness::failure::{During, Failure, Result};
 /// The longest source file, in lines.
 const LINES_MAX: usize = 600;
 
-/// The workspace denies `unsafe`. Only platforms may allow it again, and code that speaks C or names
-/// symbols for a linker.
+/// The workspace denies `unsafe`. Only platforms may allow it again, and code that speaks C or
+/// names symbols for a linker.
 const WITH_UNSAFE: [&str; 4] = [
     "platform-",
     "core/c/",

@@ -11,6 +11,8 @@
 //!
 //! The reservation must not end while a fenced host may still be frozen. So its holder and the last
 //! voters that leave keep their keys. The next mounts of their hosts replace these.
+//!
+//! This module does not run `sg_persist`, so a fence needs no other program and parses no text.
 
 mod command;
 #[cfg(test)]

@@ -264,7 +264,8 @@ fn hang(story: &mut Story) -> Result<()> {
     story.verify_mounted()
 }
 
-/// Pauses a client until it is evicted. When it goes on, it learns of the eviction and mounts again.
+/// Pauses a client until it is evicted. When it goes on, it learns of the eviction and mounts
+/// again.
 fn evict(story: &mut Story) -> Result<()> {
     let Some(host) = story.hosts.iter().position(|host| host.addr.is_none()) else {
         return Ok(());

@@ -242,7 +242,8 @@ enum Key {
     Down,
 }
 
-/// Finds the keys in the bytes of a terminal. Arrows are ESC `[` A or ESC `O` A, by the terminal's mode.
+/// Finds the keys in the bytes of a terminal. Arrows are ESC `[` A or ESC `O` A, by the terminal's
+/// mode.
 #[derive(Default)]
 struct Keys {
     /// Whether an escape sequence has begun, and its second byte has come.

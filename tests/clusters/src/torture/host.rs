@@ -9,8 +9,8 @@ use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::lan::Lan;
 
-/// The fence agent, a power switch. It notes that the host must boot, and kills every process there.
-/// The file `mood` says how it misbehaves, unless the first argument does.
+/// The fence agent, a power switch. It notes that the host must boot, and kills every process
+/// there. The file `mood` says how it misbehaves, unless the first argument does.
 ///
 /// A host without power writes nothing. Here its kernel goes on, so the switch waits until that has
 /// unmounted the disk. `wipefs` changes nothing: it fails while anybody else uses the disk.

@@ -1,4 +1,5 @@
-//! Faults of real processes, one after the other and several at once, judged by what programs wrote.
+//! Faults of real processes, one after the other and several at once, judged by what programs
+//! wrote.
 //!
 //! Three hosts share a volume on which two votes elect, and a disk with a filesystem. Each host has
 //! a service manager that starts `ostrakon run` again, whatever ended it. The program mounts the
@@ -104,12 +105,13 @@ enum Method {
 
 /// Three hosts run a program under `ostrakon run`, and fail again and again.
 ///
-/// The program mounts a filesystem on a shared disk, and writes numbered records. In each round hosts
-/// are killed, frozen, restarted and cut off, and the power switch refuses, hangs or answers late.
-/// After each round a program must write. No program may write after its successor began. In the end
-/// the filesystem must be undamaged, and have every acknowledged record.
+/// The program mounts a filesystem on a shared disk, and writes numbered records. In each round
+/// hosts are killed, frozen, restarted and cut off, and the power switch refuses, hangs or answers
+/// late. After each round a program must write. No program may write after its successor began. In
+/// the end the filesystem must be undamaged, and have every acknowledged record.
 ///
-/// Hosts are network namespaces, and disks are loop devices. This needs root, iproute2 and e2fsprogs.
+/// Hosts are network namespaces, and disks are loop devices. This needs root, iproute2 and
+/// e2fsprogs.
 #[derive(Parser, Debug)]
 pub struct Options {
     /// Time for all rounds. A round takes about three seconds

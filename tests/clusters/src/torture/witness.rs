@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 
-/// The program. It appends records to a log on the shared disk, and acknowledges each of them in the
-/// witness `$W` once it is durable. A record is its term and a number that counts up, through all
-/// programs. The last program may have died within a record, so a record ends with a dot.
+/// The program. It appends records to a log on the shared disk, and acknowledges each of them in
+/// the witness `$W` once it is durable. A record is its term and a number that counts up, through
+/// all programs. The last program may have died within a record, so a record ends with a dot.
 ///
 /// Each program also leaves data that is not durable, which the kernel writes some time later.
 pub(super) const SCRIPT: &str = r#"

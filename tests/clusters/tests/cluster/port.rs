@@ -1,5 +1,5 @@
-//! Tests of a voter's port while another voter serves. `tests/device.rs` covers a port that is in
-//! use when a mount starts.
+//! Tests of a voter's port while another voter serves. `platform-linux/tests/device.rs` covers a
+//! port that is in use when a mount starts.
 
 use std::io::ErrorKind;
 use std::net::{TcpListener, TcpStream};
