@@ -314,7 +314,7 @@ pub(crate) const VOID_WRITES_MAX: u32 = 2 * REGION_BLOCKS as u32;
 pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
 /// A serving leader renews its seal this often, so that T and D start afresh.
-pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(600);
+pub(crate) const RESEAL_INTERVAL: Duration = Duration::from_secs(600);
 
 /// After a failed claim, a ballot may be declared void if this many consecutive readings of both
 /// copies do not name it (R3).

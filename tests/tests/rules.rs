@@ -41,7 +41,7 @@ stories_told! {
     r3_a_claim_that_failed_may_have_landed NoVoidAfterClaim
     r4_somebody_is_elected Seal
     r5_a_lower_candidate_gives_way_to_a_higher_one_that_waits Abort
-    r6_a_candidate_that_slept_through_a_whole_reign_does_not_serve CheckSilent
+    r6_a_candidate_that_slept_through_a_whole_leadership_does_not_serve CheckSilent
     r7_a_leader_that_froze_is_fenced Silence
     r7_two_leaders_that_froze_are_fenced SilenceAll
     r7_a_fence_that_never_came_is_not_taken_for_confirmed FenceConfirmed
@@ -54,7 +54,7 @@ stories_told! {
     r9_a_server_stops_from_a_fresh_reading StopReads
     r9_a_server_that_stops_waits_for_its_table_write StopLast
     r9_a_leader_that_is_deposed_waits_for_what_it_runs StopAfterPlatform
-    lease_a_look_that_was_paused_gives_no_right_when_the_reign_is_over LookEndsWithSuper
+    lease_a_look_that_was_paused_gives_no_right_when_the_leadership_is_over LookEndsWithSuper
     lease_a_leader_that_was_paused_has_no_right_when_it_wakes WithinRight
     lease_a_clean_stop_that_was_paused_is_not_written_beside_a_successor StopWithinRight
 }

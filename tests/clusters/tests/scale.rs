@@ -199,8 +199,8 @@ fn voters_come_first(cluster: &Cluster, killed: Mark) -> Result<()> {
         (connected == 3).then_some(())
     })?;
     let records = cluster.log().since(killed);
-    let reigns = records.iter().filter(|record| record.event.kind == Kind::Serving);
-    ensure(reigns.count() == 1, || {
+    let leaderships = records.iter().filter(|record| record.event.kind == Kind::Serving);
+    ensure(leaderships.count() == 1, || {
         format!("expected one successor: {records:#?}")
     })
 }

@@ -14,7 +14,7 @@
 //! - [`config`]: the world and the rules. Each rule can be switched off.
 //! - [`state`]: one state, in bytes.
 //! - [`real`]: converts states to core's types and back.
-//! - [`world`], `walk`, `reign`: the steps.
+//! - [`world`], `walk`, `leadership`: the steps.
 //! - [`action`]: names of steps and violations.
 //! - [`search`]: breadth-first search.
 //! - [`worlds`]: the worlds to explore, and for each rule a world that needs it.
@@ -23,8 +23,8 @@
 
 pub mod action;
 pub mod config;
+mod leadership;
 pub mod real;
-mod reign;
 pub mod search;
 pub mod state;
 mod walk;

@@ -10,7 +10,7 @@ pub const BLOCKS_MAX: usize = 5;
 /// Largest number of ballots. Their numbers begin at 1, so that a set of them fits in a byte.
 pub const BALLOTS_MAX: usize = 7;
 /// Largest number of late writes of dead processes in flight.
-pub const EVICTED_MAX: usize = 2;
+pub const LATE_WRITES_MAX: usize = 2;
 
 /// A set of ballots, one bit for each number.
 pub type Ballots = u8;
@@ -58,7 +58,7 @@ pub enum Step {
     /// Is sealed, and reads the super block (R6).
     AfterSeal,
     /// Silences its victims (R7).
-    Press,
+    SilenceNext,
     /// Reads the super block again (R8).
     BeforeClaim,
     /// Waits for its write to the super block.
@@ -214,7 +214,7 @@ pub struct State {
     /// Rid of each ballot, by its number. 0 for an unused ballot.
     pub rids: [u8; BALLOTS_MAX + 1],
     /// Region writes that have outlived their process.
-    pub late: [LateWrite; EVICTED_MAX],
+    pub late: [LateWrite; LATE_WRITES_MAX],
     /// A super block write that has outlived its process.
     pub late_update: LateUpdate,
     /// How many region writes may still tear.
@@ -241,7 +241,7 @@ impl State {
             blocks: [Block::default(); BLOCKS_MAX],
             supers: [first; 2],
             rids: [0; BALLOTS_MAX + 1],
-            late: [LateWrite::default(); EVICTED_MAX],
+            late: [LateWrite::default(); LATE_WRITES_MAX],
             late_update: LateUpdate::default(),
             torn_left: torn,
             late_left: late,

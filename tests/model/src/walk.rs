@@ -4,7 +4,7 @@ use ostrakon_core::election::rules::succession;
 use ostrakon_core::superblock::SuperView;
 
 use crate::action::Action;
-use crate::state::{Block, EVICTED_MAX, LateWrite, Process, Stage, State, Step, members, seen};
+use crate::state::{Block, LATE_WRITES_MAX, LateWrite, Process, Stage, State, Step, members, seen};
 use crate::world::{World, give_up, highest, land, let_go};
 
 /// Under the 2019 rules, a process leads after this many cycles with its entry in the log.
@@ -290,7 +290,7 @@ impl World<'_> {
         let me = &mut next.processes[p];
         me.writing = 0;
         me.step = match me.stage {
-            Stage::Silence => Step::Press,
+            Stage::Silence => Step::SilenceNext,
             Stage::Lead => Step::Idle,
             _ => Step::Begin,
         };
@@ -322,7 +322,7 @@ impl World<'_> {
             .iter_mut()
             .for_each(|seen| *seen &= !(seen::MINE | seen::BEFORE));
         me.step = match me.stage {
-            Stage::Silence => Step::Press,
+            Stage::Silence => Step::SilenceNext,
             Stage::Lead => Step::Idle,
             _ => Step::Begin,
         };
@@ -331,7 +331,7 @@ impl World<'_> {
 
     /// The process dies, and its write may land later.
     fn die_writing(&mut self, p: usize, at: usize) {
-        let free = (0..EVICTED_MAX).find(|&ghost| self.state.late[ghost].at == 0);
+        let free = (0..LATE_WRITES_MAX).find(|&slot| self.state.late[slot].at == 0);
         let (Some(free), true) = (free, self.state.late_left > 0) else {
             return;
         };

@@ -7,8 +7,8 @@ use crate::action::{Action, Violation};
 use crate::config::Config;
 use crate::real::Real;
 use crate::state::{
-    BLOCKS_MAX, Block, EVICTED_MAX, LateUpdate, LateWrite, PROCESSES_MAX, Process, Stage, State, Step, Super,
-    members, seen,
+    BLOCKS_MAX, Block, LATE_WRITES_MAX, LateUpdate, LateWrite, PROCESSES_MAX, Process, Stage, State, Step,
+    Super, members, seen,
 };
 
 /// A step, the state after it, and its violation if there is one.
@@ -64,7 +64,7 @@ impl<'a> World<'a> {
             Step::Collect => self.collect(p),
             Step::Collected => self.write(p),
             Step::Writing => self.writing(p),
-            Step::Press => self.press(p),
+            Step::SilenceNext => self.silence_next(p),
             Step::Update => self.updating(p),
             Step::Idle => self.lead(p),
         }
@@ -76,7 +76,7 @@ impl<'a> World<'a> {
     }
 
     fn late(&mut self) {
-        for at in 0..EVICTED_MAX {
+        for at in 0..LATE_WRITES_MAX {
             let write = self.state.late[at];
             if write.at > 0 {
                 let mut next = *self.state;
@@ -367,7 +367,7 @@ fn order_blocks(state: &mut State, config: &Config) {
         let number = at as u8 + 1;
         let seen: [u8; PROCESSES_MAX] = core::array::from_fn(|p| state.processes[p].seen[at]);
         let writing: [bool; PROCESSES_MAX] = core::array::from_fn(|p| state.processes[p].writing == number);
-        let late: [bool; EVICTED_MAX] = core::array::from_fn(|ghost| state.late[ghost].at == number);
+        let late: [bool; LATE_WRITES_MAX] = core::array::from_fn(|slot| state.late[slot].at == number);
         (state.blocks[at], seen, writing, late)
     };
     let mut order: [usize; BLOCKS_MAX] = core::array::from_fn(|at| at);

@@ -5,7 +5,7 @@
 //!
 //! # How the budgets are kept
 //!
-//! T torn (or rotten, misdirected, unreadable) and D late region writes are allowed *in one scrub
+//! T torn (or rotten, misdirected, unreadable) and D late region writes are allowed *in one reseal
 //! period*. If the simulator wants another such fault, it first tries to begin a new period. It may
 //! do so at a moment when at least N blocks carry every live ballot of any log, and no block is
 //! damaged. The proof needs exactly this: "at some instant N blocks carry b; after that at most T
@@ -26,9 +26,9 @@ use ostrakon_core::bounds::{LATE_MAX, LEFT_OUT_MAX, SEAL_BLOCKS, TORN_MAX, VOTER
 pub enum Limit {
     /// Without a limit.
     Unlimited,
-    /// At most T times in one scrub period, together with all other rows that have this limit.
+    /// At most T times in one reseal period, together with all other rows that have this limit.
     Torn,
-    /// At most D times in one scrub period.
+    /// At most D times in one reseal period.
     Late,
     /// Only while the other copy is valid, both are the same, and neither is being written.
     OtherCopyIntact,
@@ -294,7 +294,7 @@ const _: () = assert!(
     "the budgets below are those that the seal was sized for"
 );
 
-/// How much of T and D the current scrub period has used.
+/// How much of T and D the current reseal period has used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Budget {
     torn: usize,
@@ -324,7 +324,7 @@ impl Budget {
         self.late += 1;
     }
 
-    /// Begins a new scrub period. At this moment N blocks must carry every live ballot.
+    /// Begins a new reseal period. At this moment N blocks must carry every live ballot.
     pub const fn renew(&mut self) {
         *self = Self { torn: 0, late: 0 };
     }

@@ -145,12 +145,12 @@ impl World {
 
     fn play_random(&mut self) {
         self.begin_chaos();
-        self.let_chaos_reign();
+        self.run_chaos();
         self.end_well();
     }
 
     /// Runs the first phase until its time is over, or until enough has happened.
-    pub(super) fn let_chaos_reign(&mut self) {
+    pub(super) fn run_chaos(&mut self) {
         let end = self.options.chaos_ms * 1_000;
         self.at(end, Happening::Nothing);
         while self.now < end && self.steps() < self.options.chaos_events && self.step() {}
@@ -526,11 +526,11 @@ impl World {
                 "all have left, and the super block says {first:?} and {second:?}"
             );
         }
-        let ghost = self.check.records.values().find(|record| {
+        let forgotten = self.check.records.values().find(|record| {
             let proc = &self.procs[self.by_rid[&record.rid]];
             record.barrier >= self.check.barrier && !record.evicted && proc.ended.is_some() && !proc.gave_up
         });
-        if let Some(record) = ghost {
+        if let Some(record) = forgotten {
             let name = self.procs[self.by_rid[&record.rid]].name.clone();
             violate!(self, "all have left, and {name} is still in the table");
         }

@@ -62,7 +62,7 @@ pub fn stories() -> Vec<Story> {
         story(
             Rule::CheckSilent,
             voters(5).quorum(2).lease(2_000),
-            a_candidate_sleeps_through_a_whole_reign,
+            a_candidate_sleeps_through_a_whole_leadership,
         ),
         story(Rule::Silence, voters(3).quorum(2), a_leader_freezes),
         story(
@@ -366,7 +366,7 @@ fn a_lower_candidate_goes_on_beside_a_higher_one(world: &mut World) {
 /// A candidate is elected, and freezes before it has sealed its ballot. Others wait for the end of
 /// its lease, serve, stop cleanly and leave. The last voter writes to the region until no block
 /// lists them. When the candidate wakes up, only the super block shows that it was overtaken.
-fn a_candidate_sleeps_through_a_whole_reign(world: &mut World) {
+fn a_candidate_sleeps_through_a_whole_leadership(world: &mut World) {
     let sleeper = expect_told(world, "somebody who has won", is_elected);
     world.pause(sleeper);
     let next = world.expect_another_server_than(sleeper);

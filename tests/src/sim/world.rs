@@ -333,7 +333,7 @@ impl World {
 
     /// Uses a lost region block of the budget, if there is one left.
     pub(crate) fn spend_torn(&mut self) -> bool {
-        if !self.budget.may_tear() && self.is_scrubbed() {
+        if !self.budget.may_tear() && self.is_resealed() {
             self.budget.renew();
         }
         let may = self.budget.may_tear();
@@ -345,7 +345,7 @@ impl World {
 
     /// Uses a late write of the budget, if there is one left.
     pub(crate) fn spend_late(&mut self) -> bool {
-        if !self.budget.may_be_late() && self.is_scrubbed() {
+        if !self.budget.may_be_late() && self.is_resealed() {
             self.budget.renew();
         }
         let may = self.budget.may_be_late();

@@ -3,8 +3,8 @@
 
 use super::{Next, Stage, Turn};
 use crate::bounds::{
-    BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX, PONG_TIME, RINGING_TIME,
-    SCRUB_INTERVAL, STALLED_MIN, UNREACHABLE_AFTER,
+    BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX, PONG_TIME,
+    RESEAL_INTERVAL, RINGING_TIME, STALLED_MIN, UNREACHABLE_AFTER,
 };
 use crate::election::LeaderFacts;
 use crate::election::rules::succession;
@@ -37,7 +37,7 @@ pub(in crate::election) struct Lead {
     /// When the last cycle began.
     looked: Instant,
     /// When the seal must be renewed.
-    scrub_at: Instant,
+    reseal_at: Instant,
     /// Reads that failed in a row.
     reads_failed: u32,
     /// The doorbell does not belong to this volume: somebody may have formatted the device anew.
@@ -59,7 +59,7 @@ impl Lead {
             ringing_until: now,
             bell_looked: now,
             looked: now,
-            scrub_at: now + SCRUB_INTERVAL,
+            reseal_at: now + RESEAL_INTERVAL,
             reads_failed: 0,
             doubts_volume: false,
             lapsed: false,
@@ -99,7 +99,7 @@ impl Lead {
     /// seal.
     fn shows_itself(&self, now: Instant, voter: &Voter) -> bool {
         let starting = !voter.told.facts.serving && now.since(self.since) < voter.settings.fence_time_max;
-        starting || now < self.ringing_until || self.scrub_at <= now
+        starting || now < self.ringing_until || self.reseal_at <= now
     }
 
     /// The pause until this leader looks again.
@@ -219,8 +219,8 @@ impl Lead {
         // Repair the region if more than K blocks are damaged. Collects are so slow then that a
         // lease may run out.
         let damaged = voter.seen.seal.damage().count() > LEFT_OUT_MAX;
-        if self.scrub_at <= now && voter.seen.seal.is_sealed() && !damaged {
-            self.scrub_at = now + SCRUB_INTERVAL;
+        if self.reseal_at <= now && voter.seen.seal.is_sealed() && !damaged {
+            self.reseal_at = now + RESEAL_INTERVAL;
         }
         if damaged || self.shows_itself(now, voter) {
             Next::Vote

@@ -2,7 +2,7 @@
 
 use super::device::ballot;
 use super::*;
-use crate::bounds::{BELL_INTERVAL, COLLECT_AGE_MAX, SCRUB_INTERVAL};
+use crate::bounds::{BELL_INTERVAL, COLLECT_AGE_MAX, RESEAL_INTERVAL};
 use crate::election::cycle::Step;
 use crate::election::voter::EVENTS_MAX;
 use crate::format::ids::{Term, WriteNr};
@@ -133,7 +133,7 @@ fn a_leader_makes_its_seal_whole_every_ten_minutes_and_is_quiet_in_between() {
         encode_empty(at, VOLUME, portable, world.disk.block(at));
     }
     let writes = world.hosts[leader].writes;
-    world.pass(SCRUB_INTERVAL - SECOND.times(20));
+    world.pass(RESEAL_INTERVAL - SECOND.times(20));
     assert_eq!(world.hosts[leader].writes, writes, "quiet");
     // The leader writes one block per look, so that others need not wait for the disk.
     world.pass(SECOND.times(20) + BELL_INTERVAL.times(SEAL_BLOCKS as u64));

@@ -19,7 +19,7 @@ const WATCH: Duration = Duration::from_secs(4);
 const WATCHES: u32 = 10;
 
 /// Limit for a server without new clients. It looks at the doorbell about once a second, and
-/// sometimes makes a scrub write. Four blocks twice a second is more than that.
+/// sometimes makes a reseal write. Four blocks twice a second is more than that.
 const SERVER_BYTES_PER_SECOND: u64 = 2 * 4 * 4096;
 
 #[test]
@@ -39,7 +39,7 @@ fn voters_and_clients_do_no_io_while_a_server_runs() -> Result<()> {
     ids.push(cluster.client("idle-client")?);
     cluster.wait_connected(&ids, Mark::START)?;
     for _ in 0..WATCHES {
-        // Lets the work that follows an election end: a last vote, a scrub, and the client table once more after
+        // Lets the work that follows an election end: a last vote, a reseal, and the client table once more after
         // W.
         thread::sleep(Duration::from_secs(8));
         let from = cluster.log().mark();

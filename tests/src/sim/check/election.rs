@@ -151,9 +151,9 @@ impl World {
         }
     }
 
-    /// Whether a new scrub period may begin. N blocks must carry every live ballot of any log, and
+    /// Whether a new reseal period may begin. N blocks must carry every live ballot of any log, and
     /// all damaged blocks must have been written again.
-    pub(crate) fn is_scrubbed(&self) -> bool {
+    pub(crate) fn is_resealed(&self) -> bool {
         let whole = self.check.region.iter().all(|view| view.valid);
         let late = self.flights.iter().any(|flight| flight.late && flight.may_land());
         let carried = self.check.carriers.iter().all(|(&ballot, &carriers)| {

@@ -124,7 +124,7 @@ fn region_writes_are_torn_as_often_as_the_budget_says_and_no_more() {
         settle(&mut world);
         invalid += usize::from(world.check.region[index as usize].writer.is_none());
     }
-    // The three other ballots are in few blocks, so that no new scrub period begins.
+    // The three other ballots are in few blocks, so that no new reseal period begins.
     assert!((1..=TORN_MAX).contains(&invalid), "{invalid} blocks are torn");
     assert_eq!(
         world.wrong, None,
@@ -146,7 +146,7 @@ fn the_budget_ends_while_a_live_ballot_is_carried_by_few() {
 }
 
 #[test]
-fn a_scrubbed_region_renews_the_budget() {
+fn a_resealed_region_renews_the_budget() {
     let mut world = world(3);
     seal(&mut world, 1, 0);
     let torn = (0..100).filter(|_| world.spend_torn()).count();

@@ -290,7 +290,7 @@ fn chaos_ends_when_enough_has_happened() {
         Listen::Nobody,
     );
     world.begin_chaos();
-    world.let_chaos_reign();
+    world.run_chaos();
     assert_eq!(world.steps(), 300);
     assert!(world.now < 1_000_000_000);
 }

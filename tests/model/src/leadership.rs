@@ -31,7 +31,7 @@ impl World<'_> {
             me.copy = view.first_to_write() as u8;
         }
         me.stage = Stage::Silence;
-        me.step = Step::Press;
+        me.step = Step::SilenceNext;
         if me.victims == 0 {
             self.silenced(p, next, false);
         }
@@ -63,7 +63,7 @@ impl World<'_> {
         }
     }
 
-    pub(crate) fn press(&mut self, p: usize) {
+    pub(crate) fn silence_next(&mut self, p: usize) {
         let me = self.state.processes[p];
         if self.config.lease {
             self.wait_out(p);
