@@ -295,3 +295,20 @@ fn a_voter_that_lost_its_power_just_now_does_not_count_as_one_that_stays() {
     assert_eq!(world.ended(1), Some(Unmounted::Farewell));
     assert_eq!(world.ended(0), Some(Unmounted::Farewell));
 }
+
+#[test]
+fn a_voter_that_was_never_welcomed_does_not_count_as_staying() {
+    let mut world = World::with_voters(2, 2);
+    world.disk.hung = true;
+    world.unmount(0);
+    world.settle();
+    let newcomer = world.voter();
+    world.inform(newcomer);
+    world.settle();
+    assert_eq!(world.server(0).mounted(), 3, "nobody is released yet");
+    world.kill(newcomer);
+    world.settle();
+    world.disk.hung = false;
+    world.settle();
+    assert_eq!(world.ended(0), None);
+}
