@@ -111,6 +111,7 @@
 //! | `small` | The hash of the handshake takes less code and more time |
 //! | `key-table` | A table of 30 KiB makes the key of a connection three times as fast |
 //! | `rules-off` | Tests can switch safety rules off. Never use it with a real device |
+//! | `testing` | The fuzzer gets the in-memory world of the unit tests. It needs `std` |
 //!
 //! # Where things are
 //!
