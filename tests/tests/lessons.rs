@@ -303,3 +303,26 @@ fn the_place_of_a_host_that_died_goes_to_the_next_one_when_it_was_silent_for_lon
         assert_eq!(world.check.counts.fences, 0, "nobody is fenced for a place");
     });
 }
+
+/// A candidate freezes before its first write. The other host takes the same term, and serves.
+#[test]
+fn no_two_leaders_serve_in_one_term() {
+    voters(2).quorum(1).nobody_started().play(|world| {
+        world.restart(0);
+        while elections(world) == 0 {
+            world.freeze_in_write(0);
+            world.run_for(50);
+            if elections(world) == 0 {
+                world.resume(0);
+            }
+        }
+        world.restart(1);
+        world.expect_server();
+        let first = world.serves(1).expect("the other host is frozen");
+        world.unmount(1);
+        world.expect_left(1);
+        world.resume(0);
+        world.expect_newer_server_than(first);
+        assert!(world.serves(0).is_some_and(|next| next.term > first.term));
+    });
+}

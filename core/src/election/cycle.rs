@@ -305,10 +305,7 @@ impl Election {
 
     fn super_read(&mut self, now: Instant, reading: Reading, after: bool) {
         self.voter.seen.show(*reading);
-        let own = self.stage.ballot();
-        if own.is_some_and(|own| crate::election::rules::succession::is_overtaken(&reading, own))
-            && safety::holds(Rule::CheckSilent)
-        {
+        if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
             self.stage = self.take_stage().overtaken(now, &mut self.voter);
         }
         let turn = match self.take_stage() {

@@ -161,7 +161,8 @@ pub enum GaveUp {
     TooFewVotes,
     /// A higher ballot is in the log (rule R5), or another voter is already taking over.
     Higher(Ballot),
-    /// `silent_up_to` covers the ballot (rules R6 and R8), or the log says that it was fenced.
+    /// `silent_up_to` covers the ballot, or another leader has its term (rules R6 and R8). Or the
+    /// log says that the ballot was fenced.
     Overtaken,
     /// A predecessor could not be silenced.
     FenceRefused(Ballot),

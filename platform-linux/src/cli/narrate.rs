@@ -340,7 +340,7 @@ fn gave_up(why: GaveUp) -> (&'static str, Option<Ballot>, String) {
         GaveUp::Overtaken => (
             "overtaken",
             None,
-            "a later leader has served meanwhile".to_owned(),
+            "another leader has served meanwhile".to_owned(),
         ),
         GaveUp::FenceRefused(by) => (
             "fence_refused",

@@ -26,6 +26,13 @@ pub const fn is_overtaken(view: &SuperView, own: Ballot) -> bool {
     view.state.silent_up_to.covers(own)
 }
 
+/// R6 and R8: whether a lower ballot of the same term has claimed the super block. `own` then must
+/// not claim it, because programs use the term as a fencing token.
+pub fn is_term_taken(view: &SuperView, own: Ballot) -> bool {
+    let server = view.state.server;
+    server.is_some_and(|server| server.term == own.term && server.rid < own.rid)
+}
+
 /// R7: every lower ballot that the sealing collect merged. Each must be silent before `own` is
 /// claimed.
 pub fn victims(log: &Log, own: Ballot) -> impl Iterator<Item = &PackedEntry> {

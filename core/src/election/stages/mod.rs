@@ -210,6 +210,14 @@ impl Stage {
         }
     }
 
+    /// Whether the super block forbids the own ballot to serve (R6).
+    pub(super) fn is_overtaken(&self, reading: &Reading) -> bool {
+        self.ballot().is_some_and(|own| {
+            succession::is_overtaken(reading, own)
+                || (!self.is_claimed() && succession::is_term_taken(reading, own))
+        })
+    }
+
     /// Ends this mount's ballot, because `silent_up_to` covers it.
     pub(super) fn overtaken(self, now: Instant, voter: &mut Voter) -> Self {
         let Some(ballot) = self.ballot().filter(|_| !matches!(self, Self::Stop(_))) else {

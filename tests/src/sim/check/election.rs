@@ -264,6 +264,15 @@ impl World {
         }
     }
 
+    /// Programs use the term as a fencing token, so no two leaders may act in the same term.
+    pub(super) fn check_term_is_unused(&mut self, ballot: Ballot) {
+        let earlier = self.check.leaders.range(..ballot);
+        let mut acted = earlier.filter(|(_, leader)| leader.had_right);
+        if let Some((&other, _)) = acted.find(|(other, _)| other.term == ballot.term) {
+            violate!(self, "{ballot} serves in the same term as {other} before it");
+        }
+    }
+
     /// A candidate must not fence a leader that stopped cleanly, or declared its ballot void,
     /// before the candidate was elected.
     pub(crate) fn check_victim(&mut self, by: ProcId, victim: Ballot) {

@@ -409,6 +409,7 @@ impl World {
             Event::Serving { ballot, addr } => {
                 self.course.served_in_chaos += u64::from(self.chaos);
                 self.course.served_evicted += u64::from(!self.chaos && self.procs[id].evicted);
+                self.check_term_is_unused(*ballot);
                 self.serving(id, *ballot, *addr);
             }
             Event::StoppedServing { ballot, .. } => self.stopped_serving(*ballot),
