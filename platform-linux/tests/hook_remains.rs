@@ -99,19 +99,33 @@ fn an_address_that_is_still_there_is_no_clean_stop() {
     must_be_undone(&add, &del, "10.9.8.7");
 }
 
-#[test]
-fn the_cache_of_a_network_filesystem_is_written_before_a_clean_stop() {
-    let Some(host) = Host::new("a network filesystem") else {
-        return;
-    };
-    // A forged mount table shows the local filesystem as NFS.
-    let share = "mount disk data; grep '/data ' /proc/self/mountinfo | sed 's/ - ext4 / - nfs4 /' >table; \
-                 mount --bind table /proc/$$/mountinfo";
-    let mut voter = host.voter(share, "echo the last write >data/file", "true");
+/// Checks that a cached write reaches the disk before a clean stop. `forge` disguises the disk.
+fn must_be_written(test: &str, forge: &str) {
+    // The `sync` of one test would also write the cache of the other.
+    static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _alone = ALONE.lock();
+    let Some(host) = Host::new(test) else { return };
+    let before = format!("mount disk data; {forge}");
+    let mut voter = host.voter(&before, "echo the last write >data/file", "true");
     assert_eq!(voter.wait("hook")["error"], json!(null));
     voter.expect_unchallenged_end();
     let found = host.shell("grep -q 'the last write' image.ext4").status();
     assert!(found.unwrap().success(), "the write is still in the cache");
+}
+
+#[test]
+fn the_cache_of_a_network_filesystem_is_written_before_a_clean_stop() {
+    let as_nfs = "grep '/data ' /proc/self/mountinfo | sed 's/ - ext4 / - nfs4 /' >table; \
+                  mount --bind table /proc/$$/mountinfo";
+    must_be_written("a network filesystem", as_nfs);
+}
+
+#[test]
+fn all_caches_are_written_before_a_clean_stop_if_a_disk_is_offline() {
+    // No driver has this number, so the node fails like that of an offline disk.
+    let offline = "(mount -t tmpfs x /sys/dev/block; cd /sys/dev/block; mknod node b 4000 0; \
+                   mkdir 4000:0; echo DEVNAME=$PWD/node >4000:0/uevent)";
+    must_be_written("an offline disk", offline);
 }
 
 /// Mounts FUSE without a server. Its root is a pipe, so that opening and flushing need no answer.

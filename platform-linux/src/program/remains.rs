@@ -286,8 +286,11 @@ fn flush(disk: &Path) {
             rustix::fs::fadvise(&disk, 0, None, Advice::DontNeed)
         })
     });
-    // Fails for a drive without a medium.
-    let _ = flushed;
+    // An offline disk cannot be opened, but keeps its cache until its path returns. `sync` reaches
+    // that cache: each write then succeeds or is dropped. An empty drive has another error.
+    if flushed == Err(Errno::NXIO) {
+        rustix::fs::sync();
+    }
 }
 
 /// Writes the cache of a network filesystem, and waits for an answer of its server.
