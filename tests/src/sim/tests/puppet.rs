@@ -62,6 +62,7 @@ fn puppet(world: &World, host: usize, rid: Rid) -> Proc {
         connected: None,
         was_connected: false,
         turned_down: false,
+        small_memory: false,
         evicted: false,
         told_evicted: false,
         requests: 0,
