@@ -433,9 +433,8 @@ enum ostrakon_fence_outcome
     OSTRAKON_FENCE_OUTCOME_DONE = 1,
     // The fence was refused or not confirmed, so the victim may still write.
     OSTRAKON_FENCE_OUTCOME_FAILED = 2,
-    // Like DONE, and no write of the victim is under way any more. Answer this for all victims or
-    // for none. The victim may still have been waiting for the last write of a leader that it had
-    // fenced.
+    // Like DONE, and no write of the victim is under way any more. The same must hold for the
+    // leaders that the victim had fenced.
     OSTRAKON_FENCE_OUTCOME_DRAINED = 3,
 };
 #ifndef __cplusplus

@@ -22,9 +22,8 @@ pub enum FenceOutcome {
     /// The victim is silent for good. The storage may still carry out its last write, within W. So
     /// this mount does not stop cleanly before that time.
     Done,
-    /// Like `Done`, and no write of the victim is under way any more. Answer this for all victims
-    /// or for none. The victim may still have been waiting for the last write of a leader that it
-    /// had fenced.
+    /// Like `Done`, and no write of the victim is under way any more. The same must hold for the
+    /// leaders that the victim had fenced.
     Drained,
     /// The fence was refused or not confirmed, so the victim may still write.
     Failed,
