@@ -151,21 +151,36 @@ fn a_file_server_that_does_not_answer_is_no_clean_stop() {
     assert_eq!(found, [Some(5); 2]);
 }
 
+/// Forges a SCSI disk, whose folder is `scsi`.
+fn scsi_disk(sectors: u32) -> String {
+    let disk = "/sys/class/scsi_disk/0:0:0:0/device";
+    format!(
+        "mount -t tmpfs x /sys/class; mkdir -p {disk}/block/sda; ln -s {disk} scsi; \
+         echo 0x3 >scsi/ioerr_cnt; echo {sectors} >scsi/block/sda/size"
+    )
+}
+
+const DISK_ERROR: &str = "echo 0x4 >scsi/ioerr_cnt";
+
 /// A program that dies by the stop signal cannot report that its last write has failed.
 #[test]
 fn after_an_error_of_a_disk_the_clean_stop_waits_for_the_failed_write() {
-    let disk = "/sys/class/scsi_disk/0:0:0:0/device";
-    let sysfs = format!("mount -t tmpfs x /sys/class; mkdir -p {disk}; echo 0x3 >{disk}/ioerr_cnt");
-    for (errors, waits) in [("0x3", false), ("0x4", true)] {
+    for (sectors, error, age_s, waits) in [
+        (8, "true", 0, false),
+        (8, DISK_ERROR, 0, true),
+        (8, DISK_ERROR, 5, false),
+        (0, DISK_ERROR, 0, false),
+    ] {
         let Some(host) = Host::new("a failed write") else {
             return;
         };
-        let program = format!("echo {errors} >{disk}/ioerr_cnt; kill $$");
-        let mut run = host.command(&sysfs, "run");
+        let program = format!("{error}; sleep {age_s}; kill $$");
+        let mut run = host.command(&scsi_disk(sectors), "run");
         run.args(["--on-exit", "leave", "--", "sh", "-c", &program]);
         let mut run = Mount::start_run(run);
         let [started, gone] =
             ["program_started", "program_gone"].map(|event| run.wait(event)["at_ms"].as_u64().unwrap());
-        assert_eq!(gone - started > 3_500, waits, "{} ms", gone - started);
+        let took_ms = gone - started;
+        assert_eq!(took_ms > age_s * 1_000 + 3_500, waits, "{program}: {took_ms} ms");
     }
 }

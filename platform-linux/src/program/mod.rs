@@ -28,8 +28,10 @@
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 //! - `remains`: devices and addresses that a program leaves behind.
 //! - [`Added`]: mounts and addresses that an --on-elected command has added.
+//! - `disk_errors`: failed writes that a disk may still carry out.
 
 mod added;
+mod disk_errors;
 pub mod namespace;
 mod remains;
 mod runner;
@@ -46,6 +48,7 @@ use rustix::fs::Access;
 use rustix::process::Signal;
 
 pub use added::Added;
+pub(crate) use disk_errors::DiskErrors;
 pub use remains::{refresh_disks, unmount, write_out_disks};
 pub use runner::{End, Limit, Runner, RunnerEvent, Wants};
 pub use wire::Ending;

@@ -246,18 +246,6 @@ fn is_flushed(disk: &Path, flush: fn(&Path), begun: &mut BTreeSet<PathBuf>) -> b
     false
 }
 
-/// The counters of failed and timed-out commands of all SCSI disks, to compare two moments.
-pub(super) fn disk_errors() -> BTreeMap<PathBuf, String> {
-    let disks = fs::read_dir("/sys/class/scsi_disk")
-        .into_iter()
-        .flatten()
-        .flatten();
-    disks
-        .flat_map(|disk| ["ioerr_cnt", "iotmo_cnt"].map(|name| disk.path().join("device").join(name)))
-        .filter_map(|file| fs::read_to_string(&file).ok().map(|count| (file, count)))
-        .collect()
-}
-
 /// Devices that are mounted, or that the kernel swaps to. It may write to these all the time.
 fn in_use() -> BTreeSet<Device> {
     let mut devices = namespace::mounted_anywhere();

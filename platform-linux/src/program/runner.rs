@@ -1,7 +1,7 @@
 //! The mount's side of a program: starts a supervisor when the mount leads, and gives it the
 //! orders. The supervisor starts and ends the program.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -21,7 +21,9 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space}
 
 use super::remains::{self, Addresses};
 use super::wire::{Ending, Order, Report, Right};
-use super::{OnExit, ProgramOptions, SUPERVISOR_ARGUMENT, StopSignal, WITH_BLOCK_DEVICES, supervisor};
+use super::{
+    DiskErrors, OnExit, ProgramOptions, SUPERVISOR_ARGUMENT, StopSignal, WITH_BLOCK_DEVICES, supervisor,
+};
 use crate::runtime::MountLock;
 use crate::{clock, kernel};
 
@@ -373,7 +375,7 @@ impl Runner {
             ballot,
             lock: Arc::clone(&self.lock),
             namespaces: self.options.namespaces,
-            disk_errors: self.options.block_devices.then(remains::disk_errors),
+            disk_errors: self.options.block_devices.then(DiskErrors::watch),
             tell: Arc::clone(&self.tell),
         };
         std::thread::Builder::new()
@@ -419,8 +421,8 @@ struct Attended {
     ballot: Ballot,
     lock: Arc<MountLock>,
     namespaces: bool,
-    /// The error counters before the program's start. `None` if it has no block devices.
-    disk_errors: Option<BTreeMap<PathBuf, String>>,
+    /// `None` if the program has no block devices.
+    disk_errors: Option<DiskErrors>,
     tell: Tell,
 }
 
@@ -524,11 +526,13 @@ impl Attended {
         if let Some(written) = remains::write_out_disks() {
             return left(written);
         }
-        let errors = self.disk_errors.as_ref();
-        if failed || errors.is_some_and(|before| *before != remains::disk_errors()) {
-            // A write may have failed, even if a signal ended the program before it could tell. The
-            // disk may still carry out that write.
-            std::thread::sleep(clock::std_duration(self.write_time_max));
+        let write_time_max = clock::std_duration(self.write_time_max);
+        if failed {
+            // A write may have failed, and the disk may still carry it out.
+            std::thread::sleep(write_time_max);
+        } else if let Some(errors) = &self.disk_errors {
+            // A signal may have ended the program before it could tell of a failed write.
+            errors.outwait(write_time_max);
         }
         Ok(match code {
             Some(supervisor::IN_TIME) => End::InTime,
