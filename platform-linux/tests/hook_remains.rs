@@ -184,3 +184,16 @@ fn after_an_error_of_a_disk_the_clean_stop_waits_for_the_failed_write() {
         assert_eq!(took_ms > age_s * 1_000 + 3_500, waits, "{program}: {took_ms} ms");
     }
 }
+
+/// The hook and the wait together take longer than a hook alone may.
+#[test]
+fn a_write_that_fails_during_on_deposed_delays_the_clean_stop() {
+    let Some(host) = Host::new("a failed write of a hook") else {
+        return;
+    };
+    let mut voter = host.voter(&scsi_disk(8), "true", &format!("sleep 6.5; {DISK_ERROR}"));
+    voter.wait("hook");
+    let begun = std::time::Instant::now();
+    voter.expect_unchallenged_end();
+    assert!(begun.elapsed().as_millis() >= 10_500, "{:?}", begun.elapsed());
+}

@@ -164,7 +164,7 @@ impl<S: Service> Host<S> {
     /// An error of the system, if it grants no threads or no event queue.
     pub fn start(options: HostOptions, service: S) -> Result<Self, StartError> {
         let HostOptions {
-            config,
+            mut config,
             device,
             lock,
             memory,
@@ -191,18 +191,16 @@ impl<S: Service> Host<S> {
         let environment = environment(&config, &means);
         let hooked = means.as_ref().filter(|means| means.on_deposed.is_some());
         let hooked = hooked.map(|means| means.runtime.hooked(means.volume, means.own.ballot.rid));
-        let hooks =
-            Hooks::start(hooks, environment.clone(), hooked, Arc::clone(&wake)).map_err(StartError)?;
-        let config = Config {
-            // The program has its own time to stop, and its last write has W. The rest is for
-            // hooks, and for the end of killed processes.
-            step_down_time: config.step_down_time
-                + program.as_ref().map_or(Duration::ZERO, |program| {
-                    program.stop_time() + config.write_time_max
-                }),
-            ..config
-        };
         let write_time_max = config.write_time_max;
+        // The program has its own time to stop. Its last write has W, and so has that of
+        // --on-deposed. The rest is for hooks, and for the end of killed processes.
+        let stop_time = program.as_ref().map(ProgramOptions::stop_time);
+        let writers = u64::from(program.is_some()) + u64::from(hooks.deposed.is_some());
+        let more = stop_time.unwrap_or(Duration::ZERO) + write_time_max.times(writers);
+        config.step_down_time = config.step_down_time + more;
+        let woken = Arc::clone(&wake);
+        let hooks = Hooks::start(hooks, environment.clone(), hooked, write_time_max, woken);
+        let hooks = hooks.map_err(StartError)?;
         let lock = Arc::new(lock);
         let lease = config.voter.and_then(|voter| voter.lease);
         let runner = program.map(|program| {

@@ -223,6 +223,7 @@ mod tests {
     use std::sync::Arc;
 
     use ostrakon_core::format::ids::{Rid, Term};
+    use ostrakon_core::platform::time::Duration;
 
     use super::*;
     use crate::host::HookCommands;
@@ -238,7 +239,7 @@ mod tests {
             deposed: Some(format!("test -e {0} || {{ touch {0}; false; }}", first.display())),
             connected: None,
         };
-        let hooks = Hooks::start(commands, Vec::new(), None, Arc::new(|| ())).unwrap();
+        let hooks = Hooks::start(commands, Vec::new(), None, Duration::ZERO, Arc::new(|| ())).unwrap();
         let mut duties = Duties::new(hooks, None);
         let ballot = Ballot {
             term: Term(1),

@@ -10,10 +10,11 @@ use std::sync::{Arc, mpsc};
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::config::Config;
+use ostrakon_core::platform::time::Duration;
 
 use crate::fence::Means;
-use crate::program::{self, Added};
-use crate::runtime;
+use crate::program::{self, Added, DiskErrors};
+use crate::{clock, runtime};
 
 /// The hooks, as command lines for the shell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -89,7 +90,7 @@ pub struct Hooks {
 impl Hooks {
     /// Starts the threads. `environment` is for the commands. `wake` is called when one has ended.
     /// The file `hooked` exists from the start of the elected hook until the deposed hook has
-    /// succeeded.
+    /// succeeded. That hook is reported no sooner than `write_time_max` after a SCSI error.
     ///
     /// # Errors
     /// An error of the system, if it grants no thread.
@@ -97,10 +98,11 @@ impl Hooks {
         commands: HookCommands,
         environment: Vec<(&'static str, String)>,
         hooked: Option<PathBuf>,
+        write_time_max: Duration,
         wake: Arc<dyn Fn() + Send + Sync>,
     ) -> io::Result<Self> {
         let (send, ended) = mpsc::channel();
-        let thread = |has_work: bool| {
+        let thread = |has_work: bool, disk_errors: Option<DiskErrors>| {
             let (jobs, due) = mpsc::channel::<Job>();
             let (hooked, send, wake) = (hooked.clone(), send.clone(), Arc::clone(&wake));
             let run_all = move || {
@@ -108,6 +110,10 @@ impl Hooks {
                 for job in due {
                     let occasion = job.occasion;
                     let error = run_noted(job, hooked.as_deref(), &mut added);
+                    if let (Occasion::Deposed, None, Some(errors)) = (occasion, &error, &disk_errors) {
+                        // `umount` succeeds even if its writes fail.
+                        errors.outwait(clock::std_duration(write_time_max));
+                    }
                     if send.send(HookReport { occasion, error }).is_err() {
                         return;
                     }
@@ -121,9 +127,13 @@ impl Hooks {
             }
             io::Result::Ok(jobs)
         };
+        let disk_errors = commands.deposed.is_some().then(DiskErrors::watch);
         Ok(Self {
-            duties: thread(commands.elected.is_some() || commands.deposed.is_some())?,
-            others: thread(commands.connected.is_some())?,
+            duties: thread(
+                commands.elected.is_some() || commands.deposed.is_some(),
+                disk_errors,
+            )?,
+            others: thread(commands.connected.is_some(), None)?,
             commands,
             environment,
             ended,
