@@ -151,6 +151,28 @@ fn a_file_server_that_does_not_answer_is_no_clean_stop() {
     assert_eq!(found, [Some(5); 2]);
 }
 
+/// A host, and the script that gives it a share whose requests fail at once, as on a soft mount.
+fn with_failing_share(test: &str) -> Option<(Host, String)> {
+    if std::fs::File::open("/dev/fuse").is_err() {
+        skipped::note(test, "no FUSE");
+        return None;
+    }
+    let script =
+        format!("cd $(mktemp -d -p .); {DEAD_SHARE}; exec 3>&-; mount --bind table /proc/$$/mountinfo");
+    Some((Host::new(test)?, script))
+}
+
+#[test]
+fn an_error_in_place_of_a_file_servers_answer_is_no_clean_stop() {
+    let Some((host, share)) = with_failing_share("a soft share") else {
+        return;
+    };
+    let mut voter = host.voter(&share, "true", "true");
+    voter.wait("hook");
+    voter.signal(Signal::TERM);
+    assert_eq!(voter.end().code(), Some(5));
+}
+
 /// Forges a SCSI disk, whose folder is `scsi`.
 fn scsi_disk(sectors: u32) -> String {
     let disk = "/sys/class/scsi_disk/0:0:0:0/device";

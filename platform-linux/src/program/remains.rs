@@ -37,6 +37,9 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(5);
 /// How often flushes are checked for their end.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(1);
 
+/// How often a file server that cannot be reached is asked again.
+const SHARE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The latest flush of each disk. A disk has at most one flush under way. So a disk that hangs
 /// holds only one thread, however often it is tried.
 static FLUSHES: Mutex<BTreeMap<PathBuf, JoinHandle<()>>> = Mutex::new(BTreeMap::new());
@@ -288,8 +291,12 @@ fn flush_share(root: &Path) {
         rustix::fs::sync();
     }
     // No flush waits for the direct write of a killed process. This request is sent after it, and
-    // hangs as long as the kernel tries to reach the server.
-    let _ = rustix::fs::statfs(root);
+    // hangs as long as the kernel tries to reach the server. On a soft mount the kernel gives up,
+    // so only a refusal counts as an answer.
+    let refusals = [Errno::ACCESS, Errno::PERM, Errno::STALE, Errno::NOENT];
+    while rustix::fs::statfs(root).is_err_and(|errno| !refusals.contains(&errno)) {
+        thread::sleep(SHARE_INTERVAL);
+    }
 }
 
 // The kernel's format for interfaces and addresses: linux/netlink.h, linux/rtnetlink.h,
