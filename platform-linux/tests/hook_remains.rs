@@ -173,6 +173,16 @@ fn an_error_in_place_of_a_file_servers_answer_is_no_clean_stop() {
     assert_eq!(voter.end().code(), Some(5));
 }
 
+#[test]
+fn a_share_that_is_hidden_from_the_service_is_not_checked() {
+    let Some((host, share)) = with_failing_share("a hidden share") else {
+        return;
+    };
+    let mut voter = host.voter(&format!("{share}; mount -t tmpfs x $PWD"), "true", "true");
+    voter.wait("hook");
+    voter.expect_unchallenged_end();
+}
+
 /// Forges a SCSI disk, whose folder is `scsi`.
 fn scsi_disk(sectors: u32) -> String {
     let disk = "/sys/class/scsi_disk/0:0:0:0/device";

@@ -286,9 +286,11 @@ fn flush(disk: &Path) {
 
 /// Writes the cache of a network filesystem, and waits for an answer of its server.
 fn flush_share(root: &Path) {
-    // A file server may forbid root to open the folder. Then all filesystems are written.
-    if open(root, OFlags::empty()).and_then(rustix::fs::syncfs).is_err() {
-        rustix::fs::sync();
+    match open(root, OFlags::empty()).and_then(rustix::fs::syncfs) {
+        // The mount table also lists a share that the operator has hidden below another mount.
+        Ok(()) | Err(Errno::NOENT) => {}
+        // A file server may forbid root to open the folder. Then all filesystems are written.
+        Err(_) => rustix::fs::sync(),
     }
     // No flush waits for the direct write of a killed process. This request is sent after it, and
     // hangs as long as the kernel tries to reach the server. On a soft mount the kernel gives up,
