@@ -217,6 +217,11 @@ impl RuntimeDir {
         fs::read_to_string(self.volume_dir(volume).join(format!("{rid}.mounted"))).ok()
     }
 
+    /// Whether this mount has called [`MountLock::note_duties`].
+    pub(crate) fn had_duties(&self, volume: VolumeId, rid: Rid) -> bool {
+        fs::exists(self.volume_dir(volume).join(format!("{rid}.duties"))).unwrap_or(true)
+    }
+
     /// State of a mount of this volume.
     pub fn look(&self, volume: VolumeId, rid: Rid) -> Found {
         look_at(&self.volume_dir(volume).join(format!("{rid}.lock")))
@@ -268,15 +273,24 @@ impl MountLock {
         // A file that stays does no harm, and the next boot removes it.
         let _ = fs::remove_file(&self.path);
         let _ = fs::remove_file(self.path.with_extension("mounted"));
+        let _ = fs::remove_file(self.path.with_extension("duties"));
         let _ = fs::remove_file(self.supervisor_lock());
     }
 
     /// Notes the devices that the program has mounted. If this process is killed, the next mount of
     /// this host reads the note.
     pub fn note_mounted(&self, devices: &str) {
-        let noted = fs::write(self.path.with_extension("mounted"), devices);
-        // Without the note, the end of this process does not prove that nothing is mounted.
-        if noted.is_err() {
+        self.note("mounted", devices);
+    }
+
+    /// Notes that this mount has a program or hooks, which may leave writes in the kernel's caches.
+    pub(crate) fn note_duties(&self) {
+        self.note("duties", "");
+    }
+
+    fn note(&self, extension: &str, text: &str) {
+        // Without the note, the end of this process does not prove that nothing is left.
+        if fs::write(self.path.with_extension(extension), text).is_err() {
             self.remove();
         }
     }

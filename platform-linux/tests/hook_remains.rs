@@ -183,6 +183,24 @@ fn a_share_that_is_hidden_from_the_service_is_not_checked() {
     voter.expect_unchallenged_end();
 }
 
+#[test]
+fn a_share_delays_the_successor_of_a_dead_process_only_if_that_had_duties() {
+    for hooks in [&[][..], &["--on-deposed", "true"]] {
+        let Some((host, share)) = with_failing_share("a share and a dead process") else {
+            return;
+        };
+        let mut first = host.command("", "mount");
+        first.args(hooks);
+        let mut first = Mount::start(first);
+        first.wait("serving");
+        first.signal(Signal::KILL);
+        first.end();
+        let report = Mount::start(host.command(&share, "mount")).wait("fence_report");
+        let delays = report["failures"].to_string().contains("share is not written");
+        assert_eq!(delays, !hooks.is_empty(), "{report}");
+    }
+}
+
 /// Forges a SCSI disk, whose folder is `scsi`.
 fn scsi_disk(sectors: u32) -> String {
     let disk = "/sys/class/scsi_disk/0:0:0:0/device";

@@ -308,7 +308,9 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     if let Err(why) = known::undo(means, victim) {
         return Tried::failed(why);
     }
-    if let Some(why) = program::write_out_disks() {
+    if means.runtime.had_duties(means.volume, victim.ballot.rid)
+        && let Some(why) = program::write_out_disks()
+    {
         return Tried::failed(why);
     }
     // Waits even if the time for agents is over, because no agent is asked about a dead process of

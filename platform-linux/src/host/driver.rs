@@ -198,6 +198,9 @@ impl<S: Service> Host<S> {
         let writers = u64::from(program.is_some()) + u64::from(hooks.deposed.is_some());
         let more = stop_time.unwrap_or(Duration::ZERO) + write_time_max.times(writers);
         config.step_down_time = config.step_down_time + more;
+        if writers > 0 {
+            lock.note_duties();
+        }
         let woken = Arc::clone(&wake);
         let hooks = Hooks::start(hooks, environment.clone(), hooked, write_time_max, woken);
         let hooks = hooks.map_err(StartError)?;
