@@ -4,6 +4,7 @@
 //! a process of this host. An earlier boot must also be silent on the device, because the same
 //! virtual machine may run a second time elsewhere.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use super::{FenceAgent, Means};
 use crate::clock;
 use crate::disk::Access;
 use crate::host::hooks;
-use crate::offline::{Damage, Region, Volume};
+use crate::offline::{Damage, Region, RegionState, Volume};
 use crate::program;
 use crate::runtime::{self, Found};
 
@@ -85,11 +86,11 @@ pub(super) fn await_silence(means: &Means, victim: &LogEntry) -> Result<(), Stri
     }
     let time = clock::std_duration(DEAD_AFTER_MIN) + means.write_time_max;
     let volume = Volume::open(&means.device, Access::Read).map_err(|error| error.to_string())?;
-    let first = last_write(&volume, rid)?;
+    let first = read_writes(&volume, rid)?;
     let begun = Instant::now();
     while begun.elapsed() < time {
         std::thread::sleep(LOOK_INTERVAL.min(time));
-        if last_write(&volume, rid)? > first {
+        if has_written(&first, &read_writes(&volume, rid)?)? {
             return Err(match std::fs::write(&note, "") {
                 Ok(()) => runs_elsewhere,
                 Err(error) => format!("{runs_elsewhere}; this cannot be noted: {error}"),
@@ -154,8 +155,27 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
     Ok(())
 }
 
-/// Number of a mount's newest write in the region. Like a collect, it may leave out a few blocks.
-fn last_write(volume: &Volume, rid: Rid) -> Result<Option<WriteNr>, String> {
+/// The readable blocks of the region. A block that the victim wrote has the number of that write.
+type Writes = BTreeMap<usize, Option<WriteNr>>;
+
+/// Whether the victim wrote between two reads. An error if that is not known.
+fn has_written(first: &Writes, now: &Writes) -> Result<bool, String> {
+    let newest = first.values().copied().max().flatten();
+    let newer = || now.iter().filter(|(_, write)| **write > newest);
+    let is_sure = newer().any(|(block, _)| first.contains_key(block));
+    if !is_sure && newer().next().is_some() {
+        return Err("the victim may still write: its newest block could not be read at first".to_owned());
+    }
+    Ok(is_sure)
+}
+
+/// Reads the region. Like a collect, it may leave out a few blocks.
+fn read_writes(volume: &Volume, rid: Rid) -> Result<Writes, String> {
+    let write = |(block, state): (usize, &RegionState)| match state {
+        RegionState::Damaged(Damage::Unreadable(_)) => None,
+        RegionState::Written(head, _) if head.writer == rid => Some((block, Some(head.write_nr))),
+        _ => Some((block, None)),
+    };
     let region = Region::read(volume);
     let mut unreadable = region
         .damaged()
@@ -164,7 +184,7 @@ fn last_write(volume: &Volume, rid: Rid) -> Result<Option<WriteNr>, String> {
         Some((_, damage)) => Err(format!(
             "the victim may still write, because the quorum region is {damage}"
         )),
-        None => Ok(region.voters().get(&rid).map(|head| head.write_nr)),
+        None => Ok(region.blocks.iter().enumerate().filter_map(write).collect()),
     }
 }
 
@@ -172,6 +192,20 @@ fn last_write(volume: &Volume, rid: Rid) -> Result<Option<WriteNr>, String> {
 mod tests {
     use super::super::bench::{means, victim};
     use super::*;
+
+    #[test]
+    fn a_write_in_a_block_that_was_unreadable_proves_neither_a_copy_nor_silence() {
+        let first = Writes::from([(0, Some(WriteNr(5))), (1, None)]);
+        let with = |writes: &[(usize, _)]| {
+            let mut now = first.clone();
+            now.extend(writes.iter().map(|&(block, nr)| (block, Some(WriteNr(nr)))));
+            has_written(&first, &now).ok()
+        };
+        assert_eq!(with(&[(2, 4)]), Some(false));
+        assert_eq!(with(&[(2, 6)]), None);
+        assert_eq!(with(&[(1, 6)]), Some(true));
+        assert_eq!(with(&[(1, 6), (2, 7)]), Some(true));
+    }
 
     #[test]
     fn only_what_ran_before_on_this_machine_is_its_earlier_boot() {
