@@ -99,6 +99,20 @@ fn an_address_that_is_still_there_is_no_clean_stop() {
     must_be_undone(&add, &del, "10.9.8.7");
 }
 
+#[test]
+fn a_filesystem_that_cannot_write_may_stay_mounted() {
+    for (kind, code) in [("squashfs", 0), ("ext4", 5)] {
+        let Some(host) = Host::new(kind) else { return };
+        let forge = "touch table; mount --bind table /proc/$$/mountinfo";
+        let elected =
+            format!("mount disk data; grep '/data ' /proc/self/mountinfo | sed 's/ ext4 / {kind} /' >table");
+        let mut voter = host.voter(forge, &elected, "true");
+        assert_eq!(voter.wait("hook")["error"], json!(null));
+        voter.signal(Signal::TERM);
+        assert_eq!(voter.end().code(), Some(code), "{kind}");
+    }
+}
+
 /// Checks that a cached write reaches the disk before a clean stop. `forge` disguises the disk.
 fn must_be_written(test: &str, forge: &str) {
     // The `sync` of one test would also write the cache of the other.

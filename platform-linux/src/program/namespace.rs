@@ -31,6 +31,9 @@ const SHARED: [&str; 10] = [
     "9p", "ceph", "cifs", "gfs2", "lustre", "nfs", "nfs4", "ocfs2", "smb3", "virtiofs",
 ];
 
+/// Filesystems that cannot write. Package managers such as snapd mount them at any time.
+const READ_ONLY: [&str; 3] = ["erofs", "iso9660", "squashfs"];
+
 /// Capabilities to mount a filesystem, and to create a node for a block device.
 const TO_MOUNT: [CapabilitySet; 2] = [CapabilitySet::SYS_ADMIN, CapabilitySet::MKNOD];
 
@@ -193,9 +196,9 @@ impl Mounts {
     }
 }
 
-/// Devices that are mounted in the mount namespace of this process.
+/// Devices that are mounted in the mount namespace of this process, except [`READ_ONLY`] ones.
 pub(super) fn mounted_here() -> BTreeSet<Device> {
-    mounted_in(Path::new("/proc/self"))
+    mounted_in(Path::new("/proc/self"), &READ_ONLY)
 }
 
 /// Mount points of the writable network and cluster filesystems of this process.
@@ -213,11 +216,12 @@ pub(super) fn shares() -> BTreeSet<PathBuf> {
         .collect()
 }
 
-fn mounted_in(process: &Path) -> BTreeSet<Device> {
+fn mounted_in(process: &Path, left_out: &[&str]) -> BTreeSet<Device> {
     let table = fs::read(process.join("mountinfo")).unwrap_or_default();
     let mounted = String::from_utf8_lossy(&table);
     mounted
         .lines()
+        .filter(|line| !left_out.iter().any(|kind| line.contains(&format!(" - {kind} "))))
         .filter_map(parse)
         .map(|mounted| mounted.device)
         .collect()
@@ -234,7 +238,7 @@ pub(super) fn mounted_anywhere() -> BTreeSet<Device> {
         let namespace = |kind| fs::read_link(process.path().join("ns").join(kind)).ok();
         // A process without a namespace has ended. Some entries are not processes.
         if namespace("user") == user && namespace("mnt").is_some_and(|link| namespaces.insert(link)) {
-            devices.extend(mounted_in(&process.path()));
+            devices.extend(mounted_in(&process.path(), &[]));
         }
     }
     devices
