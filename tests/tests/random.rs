@@ -42,9 +42,10 @@ fn random_runs_end_well() {
 /// - 153001364: a server that had released everybody refused the newcomers that it needed to leave.
 /// - 152003847: the others waited for ever for a voter that had become slow.
 /// - 3000072022: voters were released because a newcomer would stay, which was never welcomed.
+/// - 3000352983: a check took a late welcome for the end of an eviction.
 #[test]
 fn runs_that_once_failed_end_well() {
-    for seed in [153_001_364, 152_003_847, 3_000_072_022] {
+    for seed in [153_001_364, 152_003_847, 3_000_072_022, 3_000_352_983] {
         assert_eq!(
             random_run(seed, Listen::Nobody).verdict,
             Verdict::Fine,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ostrakon_core::format::ids::{Ballot, BlockNo, Rid};
 use ostrakon_core::format::wire::Status;
 use ostrakon_core::format::{CLIENTS_PER_BLOCK, ClientRecord, TableBlock};
+use ostrakon_core::platform::event::Event;
 
 use super::TableCopy;
 use crate::sim::checksum::checksum;
@@ -182,7 +183,20 @@ impl World {
         }
         // An eviction that an earlier server did not finish is forgotten.
         let admitted = self.check.server == Some(server) && self.check.record(rid).is_some();
-        self.procs[id].evicted &= leaving || self.procs[id].told_evicted || !admitted;
+        if self.procs[id].evicted && admitted && !self.has_evicted(server, rid) {
+            self.procs[id].evicted = leaving || self.procs[id].told_evicted;
+        }
+    }
+
+    /// Whether this server has evicted the mount. A frozen mount may read its welcome after that.
+    fn has_evicted(&self, server: Ballot, rid: Rid) -> bool {
+        let told = self
+            .history
+            .iter()
+            .filter(|(_, by, _)| self.procs[*by].rid == server.rid);
+        told.map(|(.., event)| event)
+            .skip_while(|event| **event != Event::Elected(server))
+            .any(|event| *event == Event::ClientEvicted(rid))
     }
 
     pub(super) fn client_evicted(&mut self, rid: Rid) {
