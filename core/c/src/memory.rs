@@ -33,7 +33,7 @@ pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16384;
 
 /// Bytes of a mount without clients where pointers are shorter. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(not(target_pointer_width = "64"))]
-pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 15872;
+pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16128;
 
 /// Bytes that each client of the volume adds.
 pub const OSTRAKON_MOUNT_CLIENT_BYTES: usize = 512;
