@@ -135,6 +135,10 @@ impl World {
         let (silent_up_to, confirmed) = (self.check.silent_up_to, &self.check.fence_confirmed);
         let lost = self.check.leaders.iter().find(|(ballot, leader)| {
             let gone = leader.gave_up || silent_up_to.covers(**ballot) || confirmed.contains(ballot);
+            // The late claim of a fenced candidate covers the leaders that it has silenced.
+            let mut copies = self.check.supers.iter().flatten();
+            let gone =
+                gone || (self.is_silent(leader) && copies.any(|copy| copy.silent_up_to.covers(**ballot)));
             let live = leader.sealed && !leader.forgotten && !gone;
             live && self
                 .check

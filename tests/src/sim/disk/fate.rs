@@ -1,6 +1,7 @@
 //! What happens to the requests of a process that dies or is fenced.
 
 use ostrakon_core::bounds::SECTOR_BYTES;
+use ostrakon_core::platform::event::{Event, Fault};
 
 use super::{Area, DiskStep, Flight, FlightId, SECTORS};
 use crate::sim::check::Landed;
@@ -79,15 +80,19 @@ impl World {
         }
     }
 
-    /// Whether this write goes to a table block whose other copy is unwritable. Two copies do not
-    /// survive a fault in each, so such a write is never torn.
+    /// Whether this write goes to a table block whose other copy is unwritable, or has failed a
+    /// write of this process. Two copies do not survive a fault in each, so it is never torn.
     fn writes_only_copy(&self, flight: &Flight) -> bool {
         let Area::Table { block, copy } = self.device.area(flight.target, flight.count) else {
             return false;
         };
         let layout = self.device.geometry();
         let other = layout.clients.0 + (block + (1 - copy) * layout.clients_blocks as usize) as u64;
-        self.device.refuses(other, flight.count)
+        let failed = self.history.iter().any(|(_, by, event)| {
+            *by == flight.proc
+                && matches!(event, Event::Fault(Fault::Disk { first, write: true, .. }) if first.0 == other)
+        });
+        failed || self.device.refuses(other, flight.count)
     }
 
     /// The device has lost its power, so no request survives.
