@@ -43,9 +43,20 @@ fn random_runs_end_well() {
 /// - 152003847: the others waited for ever for a voter that had become slow.
 /// - 3000072022: voters were released because a newcomer would stay, which was never welcomed.
 /// - 3000352983: a check took a late welcome for the end of an eviction.
+/// - 3000431605: the simulator destroyed both copies of a table block.
+/// - 3000476441: a delayed greeting made a new record for a client that had left.
+/// - 3000519999: a check overlooked the late claim of a fenced candidate.
 #[test]
 fn runs_that_once_failed_end_well() {
-    for seed in [153_001_364, 152_003_847, 3_000_072_022, 3_000_352_983] {
+    for seed in [
+        153_001_364,
+        152_003_847,
+        3_000_072_022,
+        3_000_352_983,
+        3_000_431_605,
+        3_000_476_441,
+        3_000_519_999,
+    ] {
         assert_eq!(
             random_run(seed, Listen::Nobody).verdict,
             Verdict::Fine,

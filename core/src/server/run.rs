@@ -225,6 +225,7 @@ impl<S: Service> Parts<'_, S> {
     /// A group of changes of the table is durable: welcomes the clients that arrived, and answers
     /// those that leave.
     fn committed(&mut self, now: Instant) {
+        let greetings_due = self.slots.iter().any(|conn| conn.role == Role::Authenticated);
         for slot in 0..self.clients.len() {
             let client = &mut self.clients[slot];
             // A change that came later waits for the next group.
@@ -240,7 +241,13 @@ impl<S: Service> Parts<'_, S> {
                         self.welcome(conn, known);
                     }
                 }
-                Standing::Leaving => self.depart(now, slot as u32),
+                Standing::Leaving => {
+                    let conn = client.conn;
+                    if greetings_due && conn != NONE {
+                        self.close_abandoned(conn);
+                    }
+                    self.depart(now, slot as u32);
+                }
                 // The record of a mounted client changes only when it gets a voter's place.
                 Standing::Mounted if client.conn != NONE => {
                     let conn = client.conn;

@@ -188,6 +188,18 @@ impl<S: Service> Parts<'_, S> {
         let _ = self.events.push_back(Event::ClientEvicted(rid));
     }
 
+    /// Closes the other connections of the client that leaves on `conn`. A delayed greeting on one
+    /// of them would make a new record.
+    pub(crate) fn close_abandoned(&mut self, conn: u32) {
+        let owner = self.slots[conn as usize].line.peer();
+        for slot in 0..self.slots.len() {
+            let other = &self.slots[slot];
+            if other.role == Role::Authenticated && other.line.peer() == owner {
+                self.conns.close(self.slots, slot as u32);
+            }
+        }
+    }
+
     /// Answers the farewell of a client whose record is deleted, and frees its slot.
     pub(crate) fn depart(&mut self, now: Instant, slot: u32) {
         self.tell_service(slot);

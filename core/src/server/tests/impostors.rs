@@ -152,3 +152,18 @@ fn a_record_carries_the_fingerprint_of_its_mount() {
         .collect();
     assert!(fingerprints[0] != fingerprints[1] && fingerprints[1] != fingerprints[2]);
 }
+
+#[test]
+fn a_client_that_leaves_loses_its_other_connections_and_nobody_else_does() {
+    let mut world = world();
+    let [abandoned, used, foreign] = [1, 1, 2].map(|seed| world.insider_with(0, identity(seed)));
+    world.say(used, &greeting(77, |_| {}));
+    world.settle();
+    world.say(used, &frame(Command::FAREWELL, 1, &[]));
+    world.settle();
+    assert!(
+        world.wires[abandoned].is_closed(),
+        "a greeting may be delayed on it"
+    );
+    assert!(!world.wires[foreign].is_closed());
+}
