@@ -74,6 +74,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Counts the voters that find the table full and `wrote` to the region. They reach this
     /// server, and another server would refuse them too.
+    #[inline(never)]
     pub fn voters_refused(&self, now: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
         let Some(run) = &self.run else { return 0 };
         let votes = |&rid: &Rid| rid == self.config.rid || wrote(rid);
