@@ -46,6 +46,7 @@ fn random_runs_end_well() {
 /// - 3000431605: the simulator destroyed both copies of a table block.
 /// - 3000476441: a delayed greeting made a new record for a client that had left.
 /// - 3000519999: a check overlooked the late claim of a fenced candidate.
+/// - 3000579036: fast voters kept overwriting the blocks that a very slow candidate needed.
 #[test]
 fn runs_that_once_failed_end_well() {
     for seed in [
@@ -56,6 +57,7 @@ fn runs_that_once_failed_end_well() {
         3_000_431_605,
         3_000_476_441,
         3_000_519_999,
+        3_000_579_036,
     ] {
         assert_eq!(
             random_run(seed, Listen::Nobody).verdict,

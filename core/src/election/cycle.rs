@@ -2,9 +2,9 @@
 
 use crate::bounds::{
     ASKING_TIME, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, HELPERS_MAX, LONELY_PAUSE_MAX, MUCH_SLOWER,
-    REGION_BLOCKS, RETRY_PAUSE,
+    REGION_BLOCKS, RETRY_PAUSE, SEAL_BLOCKS, VOTERS_MAX,
 };
-use crate::election::rules::votes::Peer;
+use crate::election::rules::votes::{CYCLES_MAX, Peer};
 use crate::format::ids::BlockNo;
 use crate::format::{BlockError, Doorbell, PackedEntry, SUPER_COPIES};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
@@ -560,7 +560,11 @@ impl Voter {
     fn pause(&mut self, now: Instant, stage: &Stage) -> Duration {
         let short = CYCLE_PAUSE + CYCLE_PAUSE.drawn(self.random());
         if let (None, Some(cycle)) = (stage.ballot(), self.slow_sealer(now)) {
-            return cycle.clamp(short, ASKING_TIME);
+            // Writes help the ballot to spread. After that they only disturb the seal.
+            let has_spread = self.seen.seal.carriers().count() >= SEAL_BLOCKS + VOTERS_MAX;
+            return cycle
+                .min(if has_spread { CYCLES_MAX } else { ASKING_TIME })
+                .max(short);
         }
         let lonely = |since| Duration(now.since(since).0 / 64).clamp(short, LONELY_PAUSE_MAX);
         match stage {

@@ -46,7 +46,7 @@ const _: () = assert!(size_of::<Peer>() == 72, "firmware has room for that, 32 t
 
 /// Two cycles of the slowest disk with which a voter can be elected. This limits the times that
 /// voters publish.
-const CYCLES_MAX: Duration = Duration::from_secs(20);
+pub(crate) const CYCLES_MAX: Duration = Duration::from_secs(20);
 
 /// Converts to 32 bits of microseconds. They hold 71 minutes, more than any time measured here.
 fn short(span: Duration) -> u32 {
