@@ -35,6 +35,7 @@ impl Blocks {
     }
 
     /// How many blocks are in the set.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub const fn count(self) -> usize {
         self.0.count_ones() as usize
     }
