@@ -430,7 +430,8 @@ impl World {
         if self.wrong.is_some() {
             return;
         }
-        let elects = elected != self.check.counts.elected;
+        // A candidate may have won its votes just before the watch began.
+        let elects = elected != self.check.counts.elected || server != self.server();
         let fences = fences != self.check.counts.fences;
         if may_replace && elects && !fences {
             self.expect_rest();
