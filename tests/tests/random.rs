@@ -48,6 +48,7 @@ fn random_runs_end_well() {
 /// - 3000519999: a check overlooked the late claim of a fenced candidate.
 /// - 3000579036: fast voters kept overwriting the blocks that a very slow candidate needed.
 /// - 3000735383: a check overlooked a change of leader that had begun just before it.
+/// - 3000792990: a check forgot that a copy of the super block had been invalid.
 #[test]
 fn runs_that_once_failed_end_well() {
     for seed in [
@@ -60,6 +61,7 @@ fn runs_that_once_failed_end_well() {
         3_000_519_999,
         3_000_579_036,
         3_000_735_383,
+        3_000_792_990,
     ] {
         assert_eq!(
             random_run(seed, Listen::Nobody).verdict,

@@ -280,9 +280,11 @@ impl World {
     /// A candidate must not fence a leader that stopped cleanly, or declared its ballot void,
     /// before the candidate was elected.
     pub(crate) fn check_victim(&mut self, by: ProcId, victim: Ballot) {
-        let readable = self.check.supers.iter().all(Option::is_some);
         let elected = self.check.leaders.values().filter(|leader| leader.proc == by);
         let elected_at = elected.map(|leader| leader.elected_at).max().unwrap_or(0);
+        // A clean stop counts only if the candidate could read it in both copies (R7).
+        let readable =
+            self.check.supers.iter().all(Option::is_some) && self.check.super_invalid_at <= elected_at;
         let its = self.check.leaders.get(&victim);
         let stopped_at = its.and_then(|leader| leader.stopped_at);
         let void_since = its.and_then(|leader| leader.void_since);

@@ -174,6 +174,8 @@ pub struct Check {
     pub stood_at: Time,
     /// When a fence last acted.
     pub fenced_at: Time,
+    /// When a copy of the super block was last known to be invalid.
+    pub super_invalid_at: Time,
     /// Counts of this run.
     pub counts: Counts,
 }
@@ -214,6 +216,7 @@ impl Check {
             recorded: BTreeSet::new(),
             stood_at: 0,
             fenced_at: 0,
+            super_invalid_at: 0,
             counts: Counts::default(),
         }
     }

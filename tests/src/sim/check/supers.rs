@@ -150,6 +150,9 @@ impl World {
 
     /// Decodes a copy of the super block.
     pub(in crate::sim) fn look_at_super(&mut self, copy: usize) {
+        if self.check.supers[copy].is_none() {
+            self.check.super_invalid_at = self.now;
+        }
         let at = SUPER_COPIES[copy];
         let bytes = self.device.blocks(at.0, 1);
         let _known = self.device.lend_known();
