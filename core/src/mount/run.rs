@@ -138,6 +138,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 return;
             };
             if let Err(Closed) = platform.send(conn, length) {
+                self.poll_again = true;
                 self.handle_closed(platform.now(), conn);
             }
         }

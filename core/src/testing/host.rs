@@ -29,6 +29,7 @@ pub struct Host {
     /// The platform does not step down when it is asked to.
     pub busy: bool,
     pub can_listen: bool,
+    pub sends_fail: bool,
     /// Network requests get no answer. Only a platform that polls the mount by itself can do this.
     pub ignores_net: bool,
     /// What happens to a connect to this host.
@@ -139,6 +140,9 @@ impl Platform for Host {
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         self.count_call();
+        if self.sends_fail {
+            return Err(Closed);
+        }
         self.messages += 1;
         let bytes = self.message[..length].to_vec();
         self.outputs.push((conn, Output::Bytes(bytes)));

@@ -143,3 +143,15 @@ fn nobody_talks_while_nothing_happens_but_to_keep_in_touch() {
     // Each of two clients sends three pings a second, and gets their answers.
     assert!(after - before <= 120, "{} messages", after - before);
 }
+
+/// A failed send is an input, and the mount acts on inputs only when it is polled.
+#[test]
+fn a_send_that_fails_makes_the_next_turn_due_at_once() {
+    let mut world = World::with_voters(1, 1);
+    world.hosts[0].sends_fail = true;
+    let (now, mount) = (world.now, &mut world.nodes[0]);
+    assert!(mount.next_deadline() > Some(now));
+    mount.handle_accept(now).expect("there is room");
+    mount.turn(&mut world.hosts[0]);
+    assert!(mount.next_deadline().is_some_and(|due| due <= now));
+}
