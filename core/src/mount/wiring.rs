@@ -20,15 +20,11 @@ const RECONNECT_TIME: Duration = Duration::from_millis(200);
 const UNPUBLISHED_TIME: Duration = Duration::from_secs(1);
 
 impl<M: Memory, S: Service> Mount<M, S> {
-    /// One round. The client's link decides whether this mount takes part in the election. The
-    /// outcome of the election decides whether the server runs. The state of the server decides
-    /// what the election answers, and where the client connects.
+    /// One round, which polls each machine once. The outcome of the election decides whether the
+    /// server runs. The state of the server decides what the election answers, and where the client
+    /// connects. The client's link decides whether this mount takes part in the election.
     pub(super) fn wire(&mut self, now: Instant) {
         self.polled_at = now;
-        self.join_or_leave_election(now);
-        if let Some(election) = &mut self.election {
-            election.poll(now);
-        }
         self.start_or_stop_server(now);
         let may_act = self.may_act(now);
         self.server.poll(now, may_act);
@@ -37,14 +33,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.release_evicted(now, may_act);
         self.tell_election_of_server(now);
         self.tell_client(now);
-        let quiet = self.election.as_ref().is_none_or(|election| election.is_off());
-        self.client.hold_farewell(!quiet && self.served.is_none());
+        let votes = self.election.as_ref().is_some_and(|election| !election.is_off());
+        self.client.hold_farewell(votes && self.served.is_none());
         self.client.poll(now);
-        // The client may just have lost its server, or have reached one. Without this second look
-        // the voter would join or leave the election only after the next deadline.
         self.join_or_leave_election(now);
         if let Some(election) = &mut self.election {
             election.poll(now);
+            // A farewell that waited for the end of the election is due now.
+            self.poll_again |= votes && election.is_off() && self.client.is_leaving();
         }
     }
 
