@@ -90,7 +90,8 @@ pub struct Hooks {
 impl Hooks {
     /// Starts the threads. `environment` is for the commands. `wake` is called when one has ended.
     /// The file `hooked` exists from the start of the elected hook until the deposed hook has
-    /// succeeded. That hook is reported no sooner than `write_time_max` after a SCSI error.
+    /// succeeded. That hook is reported no sooner than `write_time_max` after a SCSI error. It
+    /// counts as failed if a failed iSCSI connection may still deliver a write.
     ///
     /// # Errors
     /// An error of the system, if it grants no thread.
@@ -109,10 +110,10 @@ impl Hooks {
                 let mut added = Added::default();
                 for job in due {
                     let occasion = job.occasion;
-                    let error = run_noted(job, hooked.as_deref(), &mut added);
+                    let mut error = run_noted(job, hooked.as_deref(), &mut added);
                     if let (Occasion::Deposed, None, Some(errors)) = (occasion, &error, &disk_errors) {
                         // `umount` succeeds even if its writes fail.
-                        errors.outwait(clock::std_duration(write_time_max));
+                        error = errors.outwait(clock::std_duration(write_time_max));
                     }
                     if send.send(HookReport { occasion, error }).is_err() {
                         return;

@@ -1,4 +1,5 @@
 //! Notices failed commands of SCSI disks. A disk may still carry out a failed write within W.
+//! With iSCSI, this time begins only when the write has left its socket.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,22 +7,37 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use super::Iscsi;
+
 /// How often the counters are read. They also grow on healthy hosts, for example by SMART queries,
 /// so the time of the last error matters.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long `iscsid` may take to close a failed connection, and how often that is checked.
+const CLOSE_TIME: Duration = Duration::from_secs(1);
+const CLOSE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Watches the error counters of all SCSI disks until it is dropped.
 pub(crate) struct DiskErrors(Arc<Mutex<Seen>>);
 
 struct Seen {
     counters: BTreeMap<PathBuf, String>,
+    iscsi: Iscsi,
+    /// The last answer of [`Iscsi::unsent`].
+    unsent: Option<String>,
     changed_at: Option<Instant>,
 }
 
 impl DiskErrors {
     pub(crate) fn watch() -> Self {
+        Self::watch_with(Iscsi::of_this_host())
+    }
+
+    fn watch_with(iscsi: Iscsi) -> Self {
         let seen = Arc::new(Mutex::new(Seen {
             counters: counters(),
+            iscsi,
+            unsent: None,
             changed_at: None,
         }));
         let watched = Arc::downgrade(&seen);
@@ -30,28 +46,46 @@ impl DiskErrors {
             loop {
                 thread::sleep(SAMPLE_INTERVAL);
                 let Some(seen) = watched.upgrade() else { return };
-                Self(seen).sample();
+                let _ = Self(seen).sample();
             }
         });
         Self(seen)
     }
 
-    /// Waits until W has passed since the last error before this call.
-    pub(crate) fn outwait(&self, write_time_max: Duration) {
-        if let Some(changed_at) = self.sample() {
-            thread::sleep(write_time_max.saturating_sub(changed_at.elapsed()));
+    /// Waits until W has passed since the last error before this call. Describes a failed write for
+    /// which no wait is long enough.
+    #[must_use]
+    pub(crate) fn outwait(&self, write_time_max: Duration) -> Option<String> {
+        let begun = Instant::now();
+        loop {
+            match self.sample() {
+                Ok(None) => return None,
+                Ok(Some(changed_at)) => {
+                    thread::sleep(write_time_max.saturating_sub(changed_at.elapsed()));
+                    return None;
+                }
+                Err(unsent) if begun.elapsed() >= CLOSE_TIME => return Some(unsent),
+                Err(_) => thread::sleep(CLOSE_INTERVAL),
+            }
         }
     }
 
     /// Returns when the last change was seen. A disk that comes or goes is a change too, because
-    /// its first or last errors are not known.
-    fn sample(&self) -> Option<Instant> {
+    /// its first or last errors are not known. The error describes a socket that holds a write.
+    fn sample(&self) -> Result<Option<Instant>, String> {
         let mut seen = self.0.lock().expect("no holder panics");
         let counters = counters();
         if counters != seen.counters {
             (seen.counters, seen.changed_at) = (counters, Some(Instant::now()));
         }
-        seen.changed_at
+        if seen.unsent.is_some() || seen.iscsi.has_failed() {
+            let unsent = seen.iscsi.unsent();
+            // A socket that has become empty may have delivered its write just now.
+            if unsent != seen.unsent {
+                (seen.unsent, seen.changed_at) = (unsent, Some(Instant::now()));
+            }
+        }
+        seen.unsent.clone().map_or(Ok(seen.changed_at), Err)
     }
 }
 
@@ -68,4 +102,24 @@ fn counters() -> BTreeMap<PathBuf, String> {
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries.map(|entry| entry.path())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::program::iscsi::tests::Host;
+
+    #[test]
+    fn the_wait_for_a_write_begins_when_it_has_left_its_socket() {
+        let write_time_max = Duration::from_millis(200);
+        let host = Host::new("failed");
+        host.sockets("tcp", &[(3261, 4, 561)]);
+        let errors = DiskErrors::watch_with(host.iscsi());
+        assert!(errors.outwait(write_time_max).is_some());
+
+        let delivered = Instant::now();
+        host.sockets("tcp", &[]);
+        assert_eq!(errors.outwait(write_time_max), None);
+        assert!(delivered.elapsed() >= write_time_max);
+    }
 }

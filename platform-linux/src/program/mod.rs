@@ -29,9 +29,11 @@
 //! - `remains`: devices and addresses that a program leaves behind.
 //! - [`Added`]: mounts and addresses that an --on-elected command has added.
 //! - `disk_errors`: failed writes that a disk may still carry out.
+//! - `iscsi`: failed writes that a socket may still deliver.
 
 mod added;
 mod disk_errors;
+mod iscsi;
 pub mod namespace;
 mod remains;
 mod runner;
@@ -49,6 +51,7 @@ use rustix::process::Signal;
 
 pub use added::Added;
 pub(crate) use disk_errors::DiskErrors;
+pub(crate) use iscsi::Iscsi;
 pub use remains::{refresh_disks, unmount, write_out_disks};
 pub use runner::{End, Limit, Runner, RunnerEvent, Wants};
 pub use wire::Ending;

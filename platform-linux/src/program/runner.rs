@@ -527,12 +527,16 @@ impl Attended {
             return left(written);
         }
         let write_time_max = clock::std_duration(self.write_time_max);
+        let ended = std::time::Instant::now();
+        // A signal may have ended the program before it could tell of a failed write.
+        if let Some(errors) = &self.disk_errors
+            && let Some(unsent) = errors.outwait(write_time_max)
+        {
+            return left(unsent);
+        }
         if failed {
             // A write may have failed, and the disk may still carry it out.
-            std::thread::sleep(write_time_max);
-        } else if let Some(errors) = &self.disk_errors {
-            // A signal may have ended the program before it could tell of a failed write.
-            errors.outwait(write_time_max);
+            std::thread::sleep(write_time_max.saturating_sub(ended.elapsed()));
         }
         Ok(match code {
             Some(supervisor::IN_TIME) => End::InTime,

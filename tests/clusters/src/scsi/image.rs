@@ -27,9 +27,10 @@ const MODULES: [&str; 7] = [
 pub(super) const PROGRAMS: [&str; 3] = ["busybox", "iscsid", "iscsiadm"];
 
 /// Scripts of a guest, and where they belong.
-const SCRIPTS: [(&str, &str); 3] = [
+const SCRIPTS: [(&str, &str); 4] = [
     ("init", include_str!("guest_files/init")),
     ("bin/append", include_str!("guest_files/append")),
+    ("bin/write_once", include_str!("guest_files/write_once")),
     ("bin/fence_qemu", include_str!("guest_files/fence_qemu")),
 ];
 

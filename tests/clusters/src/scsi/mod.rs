@@ -1,6 +1,7 @@
 //! `cargo xtask scsi`: tests fences, leases and watchdogs with real SCSI disks. Two Linux guests
 //! under QEMU use one iSCSI target, each by its own kernel.
 
+mod failed_write;
 mod guest;
 mod image;
 mod lab;
@@ -30,6 +31,9 @@ pub(crate) struct Options {
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power
     /// - watchdog: ostrakon freezes, or writes hang; --fence lease with a watchdog device
     /// - time-outs: --fence lease alone; the kernel's time-outs are refused, and the advice holds
+    /// - iscsid-works: a write fails on a silent path; the host stops cleanly
+    /// - iscsid-hangs: a program's failed write stays in its socket; the host is fenced
+    /// - iscsid-hook: a hook's failed write stays in its socket; the watchdog resets the host
     #[arg(value_parser = scenario, verbatim_doc_comment)]
     scenarios: Vec<Scenario>,
     /// The folder with boot/vmlinuz-* and lib/modules/*

@@ -4,18 +4,25 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::failure::{Result, ensure};
 
+use super::failed_write;
 use super::guest::{Guest, OFF};
 use super::lab::Lab;
 
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 4] = [
+pub(super) const ALL: [Scenario; 7] = [
     ("reservation", reservation),
     ("power-switch", power_switch),
     ("watchdog", watchdog),
     ("time-outs", time_outs),
+    ("iscsid-works", failed_write::iscsid_works),
+    ("iscsid-hangs", failed_write::iscsid_hangs),
+    ("iscsid-hook", failed_write::iscsid_hook),
 ];
+
+pub(super) const AGENT: &str = "--fence agent:fence_qemu --fence-map /etc/fences";
+pub(super) const WATCHDOG: &str = "--fence lease --lease-ms 4000 --watchdog /dev/watchdog0";
 
 /// A failure, and how to cause it.
 type Failure = (&'static str, fn(&mut Guest) -> Result<()>);
@@ -57,7 +64,7 @@ fn power_switch(lab: &mut Lab) -> Result<()> {
         }),
         ("lost power", |guest| guest.order("quit")),
     ];
-    fail_over(lab, "--fence agent:fence_qemu --fence-map /etc/fences", &failures)
+    fail_over(lab, AGENT, &failures)
 }
 
 /// The watchdog resets each failed host before the successor's program begins.
@@ -71,11 +78,7 @@ fn watchdog(lab: &mut Lab) -> Result<()> {
             guest.order("set_link data off")
         }),
     ];
-    fail_over(
-        lab,
-        "--fence lease --lease-ms 4000 --watchdog /dev/watchdog0",
-        &failures,
-    )
+    fail_over(lab, WATCHDOG, &failures)
 }
 
 /// Both hosts run the program `append`. The leader fails, the other host succeeds it, and so on.
@@ -153,7 +156,7 @@ fn time_outs(lab: &mut Lab) -> Result<()> {
     })
 }
 
-fn report_records(lab: &mut Lab, disk: &str) -> Result<()> {
+pub(super) fn report_records(lab: &mut Lab, disk: &str) -> Result<()> {
     let durable = lab.check_records(disk)?;
     println!("  {durable} durable records are there, and no earlier program wrote later");
     Ok(())

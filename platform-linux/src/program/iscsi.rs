@@ -1,0 +1,205 @@
+//! Finds failed iSCSI connections that can still deliver a write.
+//!
+//! When a connection fails, the kernel shuts its socket down and fails its commands. But TCP goes
+//! on sending what is queued, until `iscsid` closes the socket too. sysfs calls the connection
+//! `failed` before and after this, so only the socket tells the difference.
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+/// The usual port of a target. It also counts if no session names it, as after a logout.
+const USUAL_PORT: u16 = 3260;
+
+/// TCP states after a shutdown, in which data may be queued: `FIN_WAIT1`, `LAST_ACK`, `CLOSING`.
+const SHUT_DOWN: [u8; 3] = [4, 9, 11];
+
+/// TCP states before a shutdown: `ESTABLISHED`, `CLOSE_WAIT`.
+const OPEN: [u8; 2] = [1, 8];
+
+/// The iSCSI connections of a host.
+pub(crate) struct Iscsi {
+    /// The folder with `sys` and `proc`.
+    root: PathBuf,
+}
+
+struct Connection {
+    port: Option<u16>,
+    has_failed: bool,
+}
+
+struct Socket {
+    /// The port of the other end.
+    port: u16,
+    state: u8,
+    /// Bytes that the other end has not confirmed. A shutdown counts as one byte.
+    queued: u32,
+}
+
+impl Iscsi {
+    pub(crate) fn of_this_host() -> Self {
+        Self { root: "/".into() }
+    }
+
+    /// Whether a connection has failed. This is cheap, because it looks at no socket.
+    pub(super) fn has_failed(&self) -> bool {
+        self.connections()
+            .iter()
+            .flatten()
+            .any(|connection| connection.has_failed)
+    }
+
+    /// Describes a failed connection whose socket still has data to send.
+    pub(crate) fn unsent(&self) -> Option<String> {
+        let connections = self.connections()?;
+        let mut sockets = match self.sockets() {
+            Ok(sockets) => sockets,
+            Err(error) => return Some(format!("the sockets of iSCSI cannot be checked: {error}")),
+        };
+        // Addresses are not compared, because a target may redirect a login to another one.
+        let is_named = |port| connections.iter().any(|connection| connection.port == Some(port));
+        sockets.retain(|socket| socket.port == USUAL_PORT || is_named(socket.port));
+        // A kernel that does not shut the socket down leaves one open socket too many.
+        let working = connections
+            .iter()
+            .filter(|connection| !connection.has_failed)
+            .count();
+        let open = sockets
+            .iter()
+            .filter(|socket| OPEN.contains(&socket.state))
+            .count();
+        let is_left_open = working < connections.len() && working < open;
+        let has_failed = |state| SHUT_DOWN.contains(state) || (is_left_open && OPEN.contains(state));
+        let socket = sockets
+            .iter()
+            .find(|socket| socket.queued > 1 && has_failed(&socket.state))?;
+        Some(format!(
+            "a failed iSCSI connection to port {} may still deliver a write (check that iscsid works)",
+            socket.port
+        ))
+    }
+
+    /// `None` if the kernel has not loaded iSCSI.
+    fn connections(&self) -> Option<Vec<Connection>> {
+        let folders = fs::read_dir(self.root.join("sys/class/iscsi_connection")).ok()?;
+        let connections = folders.flatten().map(|folder| {
+            let text = |name| fs::read_to_string(folder.path().join(name)).unwrap_or_default();
+            Connection {
+                // The file `port` cannot be read after a failure.
+                port: text("persistent_port").trim().parse().ok(),
+                has_failed: ["failed", "down"].contains(&text("state").trim()),
+            }
+        });
+        Some(connections.collect())
+    }
+
+    fn sockets(&self) -> io::Result<Vec<Socket>> {
+        let table = |name| fs::read_to_string(self.root.join("proc/net").join(name));
+        let ipv6 = match table("tcp6") {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            read => read?,
+        };
+        Ok(table("tcp")?
+            .lines()
+            .chain(ipv6.lines())
+            .filter_map(Socket::parse)
+            .collect())
+    }
+}
+
+impl Socket {
+    /// Parses a line of `/proc/net/tcp`.
+    fn parse(line: &str) -> Option<Self> {
+        let fields = Vec::from_iter(line.split_whitespace());
+        let [_, _, remote, state, queues, ..] = fields[..] else {
+            return None;
+        };
+        Some(Self {
+            port: u16::from_str_radix(remote.split_once(':')?.1, 16).ok()?,
+            state: u8::from_str_radix(state, 16).ok()?,
+            queued: u32::from_str_radix(queues.split_once(':')?.0, 16).ok()?,
+        })
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// A folder in place of sysfs and procfs, with one connection to port 3261.
+    pub(crate) struct Host(tempfile::TempDir);
+
+    impl Host {
+        pub(crate) fn new(state: &str) -> Self {
+            let host = Self(tempfile::tempdir().unwrap());
+            host.connection(1, state);
+            host.sockets("tcp", &[]);
+            host
+        }
+
+        pub(crate) fn iscsi(&self) -> Iscsi {
+            let root = self.0.path().to_owned();
+            Iscsi { root }
+        }
+
+        fn connection(&self, number: u8, state: &str) {
+            let folder = format!("sys/class/iscsi_connection/connection{number}:0");
+            self.write(&format!("{folder}/state"), state);
+            self.write(&format!("{folder}/persistent_port"), "3261");
+        }
+
+        /// Each socket is a port, a state, and the queued bytes.
+        pub(crate) fn sockets(&self, table: &str, sockets: &[(u16, u8, u32)]) {
+            let mut text = "  sl  local_address rem_address   st tx_queue rx_queue".to_owned();
+            for (port, state, queued) in sockets {
+                text += &format!(
+                    "\n   0: 0F03000A:A1B2 0203000A:{port:04X} {state:02X} {queued:08X}:00000000 01:00000123"
+                );
+            }
+            self.write(&format!("proc/net/{table}"), &text);
+        }
+
+        fn write(&self, path: &str, text: &str) {
+            let path = self.0.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, format!("{text}\n")).unwrap();
+        }
+    }
+
+    #[test]
+    fn only_data_in_the_socket_of_a_failed_connection_counts() {
+        for (case, state, socket, counts) in [
+            ("a busy connection", "up", (3261, 1, 560), false),
+            ("iscsid hangs", "failed", (3261, 4, 561), true),
+            ("the target has closed too", "failed", (3261, 9, 561), true),
+            ("no shutdown", "failed", (3261, 1, 560), true),
+            ("a session that was logged out", "up", (3260, 4, 561), true),
+            ("only the shutdown is queued", "failed", (3261, 4, 1), false),
+            ("iscsid connects again", "failed", (3261, 2, 1), false),
+            ("iscsid logs in again", "bound", (3261, 1, 500), false),
+            ("another service", "failed", (443, 4, 561), false),
+        ] {
+            for table in ["tcp", "tcp6"] {
+                let host = Host::new(state);
+                host.sockets(table, &[socket]);
+                assert_eq!(host.iscsi().unsent().is_some(), counts, "{case}, {table}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_busy_path_beside_a_lost_one_does_not_count() {
+        let host = Host::new("failed");
+        host.connection(2, "up");
+        host.sockets("tcp", &[(3261, 1, 560), (3261, 2, 1)]);
+        assert_eq!(host.iscsi().unsent(), None);
+    }
+
+    #[test]
+    fn unreadable_sockets_count_only_on_a_host_with_iscsi() {
+        let host = Host::new("up");
+        fs::remove_dir_all(host.0.path().join("proc")).unwrap();
+        assert!(host.iscsi().unsent().is_some());
+        fs::remove_dir_all(host.0.path().join("sys")).unwrap();
+        assert_eq!(host.iscsi().unsent(), None);
+    }
+}
