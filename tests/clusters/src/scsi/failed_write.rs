@@ -1,5 +1,5 @@
-//! A write fails on a silent path, and then the leader leaves. Only a working `iscsid` takes the
-//! write out of the TCP socket.
+//! A write fails on a silent path, and then the leader leaves. If `iscsid` hangs, the write stays
+//! in the TCP socket.
 
 use ostrakon_harness::failure::{Result, ensure};
 

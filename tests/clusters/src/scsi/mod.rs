@@ -28,6 +28,7 @@ use scenarios::Scenario;
 pub(crate) struct Options {
     /// The scenarios to play (default: all)
     /// - reservation: a frozen host is barred from the disk by --fence scsi, and goes on
+    /// - twin: --fence scsi bars a running host that looks like an earlier boot of its successor
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power
     /// - watchdog: ostrakon freezes, or writes hang; --fence lease with a watchdog device
     /// - time-outs: --fence lease alone; the kernel's time-outs are refused, and the advice holds

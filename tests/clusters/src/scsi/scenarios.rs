@@ -11,8 +11,9 @@ use super::lab::Lab;
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 7] = [
+pub(super) const ALL: [Scenario; 8] = [
     ("reservation", reservation),
+    ("twin", twin),
     ("power-switch", power_switch),
     ("watchdog", watchdog),
     ("time-outs", time_outs),
@@ -21,6 +22,7 @@ pub(super) const ALL: [Scenario; 7] = [
     ("iscsid-hook", failed_write::iscsid_hook),
 ];
 
+const RESERVING_MOUNT: &str = "mount /dev/sda --fence scsi --silence-ms 1000 --io-timeout-ms 2000 --json";
 pub(super) const AGENT: &str = "--fence agent:fence_qemu --fence-map /etc/fences";
 pub(super) const WATCHDOG: &str = "--fence lease --lease-ms 4000 --watchdog /dev/watchdog0";
 
@@ -28,10 +30,9 @@ pub(super) const WATCHDOG: &str = "--fence lease --lease-ms 4000 --watchdog /dev
 type Failure = (&'static str, fn(&mut Guest) -> Result<()>);
 
 fn reservation(lab: &mut Lab) -> Result<()> {
-    let mount = "mount /dev/sda --fence scsi --silence-ms 1000 --io-timeout-ms 2000 --json";
     let [first, second] = &mut lab.guests;
     for guest in [&mut *first, &mut *second] {
-        guest.start(mount)?;
+        guest.start(RESERVING_MOUNT)?;
         guest.wait("\"event\":\"connected\"")?;
     }
     first.type_in("OSTRAKON_TERM=1 append /dev/sda &")?;
@@ -53,6 +54,31 @@ fn reservation(lab: &mut Lab) -> Result<()> {
     second.wait("DURABLE")?;
     println!("  the first host went on: the disk refused its write, and it came back as a client");
     report_records(lab, "volume")
+}
+
+/// A virtual machine is started a second time, with the same machine id and address. The first
+/// instance looks like an earlier boot, because its ostrakon is frozen. But its program still writes.
+fn twin(lab: &mut Lab) -> Result<()> {
+    let [first, second] = &mut lab.guests;
+    first.start(RESERVING_MOUNT)?;
+    first.wait("\"event\":\"connected\"")?;
+    first.run("killall -STOP ostrakon")?;
+    first.order("set_link cable off")?;
+    first.type_in("OSTRAKON_TERM=1 append /dev/sda &")?;
+    first.wait("DURABLE")?;
+
+    let code = second.run("printf '%032x\\n' 1 >/etc/machine-id && ip address add 10.0.0.1/24 dev eth0")?;
+    ensure(code == 0, || format!("making the twin ended with {code}"))?;
+    second.type_in(&format!(
+        "ostrakon {RESERVING_MOUNT} --server-addr 10.0.0.1:7000 &"
+    ))?;
+    second.wait("\"event\":\"serving\"")?;
+    second.type_in("OSTRAKON_TERM=2 append /dev/sda &")?;
+    second.wait("DURABLE 2 10")?;
+    report_records(lab, "volume")?;
+    lab.guests[0].wait("TERM 1 CANNOT WRITE")?;
+    println!("  the second instance serves, and the disk refused the write of the first");
+    Ok(())
 }
 
 /// The successor has each failed host switched off before its own program begins.
