@@ -104,8 +104,14 @@ impl Process {
     }
 
     fn leave(&mut self) {
+        self.type_in("leave");
+    }
+
+    fn type_in(&mut self, line: &str) {
         let console = self.child.stdin.as_mut().expect("a pipe");
-        console.write_all(b"leave\n").expect("it runs");
+        console
+            .write_all(format!("{line}\n").as_bytes())
+            .expect("it runs");
     }
 
     /// Waits for its end, and returns whether it ended well.
@@ -221,6 +227,67 @@ fn a_controller_whose_port_is_taken_is_never_active() {
         alone.must_say("cannot listen");
     }
     assert!(!alone.has_said("ACTIVE"), "{:?}", alone.seen);
+}
+
+/// Runs in a pid namespace of its own, where the next process id can be chosen. A line on the input
+/// starts each step.
+const REUSE_AN_ID: &str = r#"
+set -e
+"$0" run "$1" "127.0.0.1:$2" &
+first=$!
+read -r step
+kill -KILL $first
+wait $first || true
+echo $((first - 1)) >/proc/sys/kernel/ns_last_pid
+sleep 600 &
+test $! = $first
+"$0" run "$1" "127.0.0.1:$2" &
+read -r step
+kill -TERM $first || true
+wait $first || echo "the bystander ended by $(kill -l $?)"
+"#;
+
+/// A shell in a new pid namespace. All its processes end with it.
+fn in_pid_namespace(script: &str) -> Command {
+    let mut command = Command::new("unshare");
+    command.args([
+        "--map-root-user",
+        "--pid",
+        "--kill-child",
+        "--mount-proc",
+        "sh",
+        "-c",
+        script,
+    ]);
+    command
+}
+
+#[test]
+fn a_fence_spares_the_process_that_got_the_id_of_a_dead_controller() {
+    let test = "a_fence_spares_the_process_that_got_the_id_of_a_dead_controller";
+    let trial = in_pid_namespace("echo 9 >/proc/sys/kernel/ns_last_pid").output();
+    if !trial.is_ok_and(|trial| trial.status.success()) {
+        skipped::note(test, "no right to make a pid namespace and choose its ids");
+        return;
+    }
+    let scratch = tempfile::tempdir().expect("a scratch folder");
+    let Some(program) = build(scratch.path(), test) else {
+        return;
+    };
+    let image = scratch.path().join("shared.img");
+    let format = Command::new(&program).arg("format").arg(&image).status();
+    assert!(format.expect("the example runs").success());
+    let mut command = in_pid_namespace(REUSE_AN_ID);
+    let mut host = Process::start("host", command.arg(program).arg(image).arg(free_port()));
+    host.must_say("ACTIVE");
+    // The kernel counts start times in steps of 10 ms.
+    std::thread::sleep(Duration::from_millis(20));
+    host.type_in("replace the first controller");
+    host.must_say("its fence was confirmed");
+    host.must_say("ACTIVE");
+    host.type_in("end the bystander");
+    host.must_say("the bystander ended");
+    assert!(host.has_said("ended by TERM"), "{:?}", host.seen);
 }
 
 #[test]
