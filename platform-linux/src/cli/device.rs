@@ -64,7 +64,7 @@ pub(super) fn check(path: &Path, stack: &Stack, plan: &Plan) -> Result<Vec<Notic
     // because the next leader relies on the lease when the agent fails.
     let time_alone = voter.lease.is_some() && voter.linger == Duration::ZERO;
     if let Some(disk) = slow.filter(|_| time_alone) {
-        return Err(Exit::Failed.because(refusal(disk, limit)));
+        return Err(Exit::Failed.because(refusal(stack, disk, limit)));
     }
     let slow = slow.map(|disk| Notice::SlowDisk {
         disk: disk.clone(),
@@ -75,8 +75,8 @@ pub(super) fn check(path: &Path, stack: &Stack, plan: &Plan) -> Result<Vec<Notic
     Ok(slow.into_iter().chain(volatile).collect())
 }
 
-fn refusal(disk: &Disk, limit: Duration) -> String {
-    let (settings, needed) = disk.advice(limit);
+fn refusal(stack: &Stack, disk: &Disk, limit: Duration) -> String {
+    let (settings, needed) = stack.advice(limit);
     let mut text = format!(
         "--fence lease cannot hold on {}: {}, but other hosts wait for only --io-timeout-ms ({}). Either set:\n",
         disk.name,

@@ -91,6 +91,20 @@ impl Stack {
         let slowest = self.disks.iter().max_by_key(|disk| time(disk));
         slowest.filter(|disk| time(disk) > limit)
     }
+
+    /// The [advice](Disk::advice) for all disks that are slower than `limit`. A setting that several
+    /// paths share is named once.
+    pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
+        let is_slow = |disk: &&Disk| disk.write_time().is_none_or(|time| time > limit);
+        let (mut all, mut longest) = (Vec::new(), limit);
+        for disk in self.disks.iter().filter(is_slow) {
+            let (mut settings, needed) = disk.advice(limit);
+            settings.retain(|setting| !all.contains(setting));
+            all.extend(settings);
+            longest = longest.max(needed);
+        }
+        (all, longest)
+    }
 }
 
 impl Disk {

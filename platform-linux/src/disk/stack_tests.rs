@@ -217,6 +217,23 @@ fn a_write_may_hang_on_each_path_in_turn_but_on_all_mirrors_at_once() {
 }
 
 #[test]
+fn one_advice_covers_all_paths_and_repeats_nothing() {
+    let sys = Sys::new();
+    let device = sys.dm(1, "mpath-36001405", &sys.scsi("pci/sda", "sda"));
+    for disk in ["sdb", "sdc", "sdd"] {
+        symlink(
+            sys.scsi(&format!("pci/{disk}"), disk),
+            device.join("slaves").join(disk),
+        )
+        .unwrap();
+    }
+    let read = |table: &str| Stack::read_with(&device, &|_| Some(table.to_owned()));
+    let (advice, limit) = read("0 2048 multipath 1 queue_if_no_path").advice(W);
+    assert_eq!(follow(&advice).len(), 1, "{advice:?}");
+    assert_eq!(read("0 2048 multipath 0").slower_than(limit), None);
+}
+
+#[test]
 fn nvme_with_its_own_multipath_has_the_time_outs_of_its_paths() {
     let sys = Sys::new();
     sys.write("subsys/nvme0n1/ro", "0");
