@@ -311,3 +311,26 @@ fn two_groups_that_find_the_table_full_do_not_take_turns() {
         assert_eq!((0..4).filter(|&host| world.is_connected(host)).count(), 2);
     });
 }
+
+/// Only the hub reaches a quorum, and it is the last to stand. The first leader is deposed, and is
+/// elected again before the hub.
+#[test]
+fn a_leader_that_was_deposed_before_still_makes_room() {
+    let usual = |options: &mut Options| (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
+    voters(5).with(usual).seeds(4).play(|world| {
+        let leader = world.expect_server();
+        world.expect_connected_all();
+        world.run_for(5_000);
+        let rid = |host: &usize| world.procs[world.newest_process_of(*host)].rid;
+        let hub = world.other_voters(leader).into_iter().min_by_key(rid);
+        let spokes = world.other_voters(hub.expect("four are left"));
+        for (at, &one) in spokes.iter().enumerate() {
+            for &other in &spokes[..at] {
+                world.cut_link(one, other);
+            }
+        }
+        world.expect_within(20_000, "the hub serves", |world| world.server() == hub);
+        world.expect_connected_all();
+        assert_eq!(world.check.counts.evicted, 0);
+    });
+}

@@ -78,6 +78,8 @@ pub(super) struct Yielded {
     pub(super) to: Option<Rid>,
     /// When this mount yielded.
     at: Instant,
+    /// Whether this mount has yielded for lack of a quorum since its last calm time.
+    pub(super) made_room: bool,
 }
 
 /// How long a voter that won and could not serve leaves candidacies to others.
@@ -156,6 +158,7 @@ impl Voter {
                 again: 0,
                 to: None,
                 at: Instant(0),
+                made_room: false,
             },
             only_votes: OnlyVotes {
                 in_a_row: 0,
@@ -309,7 +312,7 @@ impl Yielded {
     /// Whether this leader may yield again for lack of a quorum. It does so rarely, because there
     /// may be no better leader.
     pub(super) fn may_make_room(&self, now: Instant) -> bool {
-        self.at == Instant(0) || now.since(self.at) >= self.memory()
+        !self.made_room || now.since(self.at) >= self.memory()
     }
 
     /// Remembers how many voters this leader had when it yields. The memory lasts longer if it
@@ -317,6 +320,7 @@ impl Yielded {
     pub(super) fn remember(&mut self, now: Instant, had: u16) {
         let (since, memory) = (now.since(self.at), self.memory());
         self.again = if since >= memory.times(4) || self.at == Instant(0) {
+            self.made_room = false;
             0
         } else {
             self.again + u8::from(since >= memory && self.again < HAD_AGAIN_MAX)

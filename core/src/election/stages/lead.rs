@@ -199,6 +199,7 @@ impl Lead {
             return false;
         }
         voter.yielded.remember(now, answer.voters);
+        voter.yielded.made_room = true;
         voter.only_votes.let_others_try(now, all - 1, STALLED_MIN);
         true
     }
