@@ -5,7 +5,7 @@
 
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_tests::sim::handicap::Handicap;
-use ostrakon_tests::sim::options::Span;
+use ostrakon_tests::sim::options::{FenceKind, Span};
 use ostrakon_tests::sim::{Options, World, voters};
 
 fn elections(world: &World) -> usize {
@@ -332,5 +332,49 @@ fn a_leader_that_was_deposed_before_still_makes_room() {
         world.expect_within(20_000, "the hub serves", |world| world.server() == hub);
         world.expect_connected_all();
         assert_eq!(world.check.counts.evicted, 0);
+    });
+}
+
+/// The leader crashes while fences are refused. Returns it, and the first candidate whose fence
+/// has failed.
+fn fail_a_fence(world: &mut World) -> (usize, usize) {
+    let victim = world.expect_server();
+    world.expect_connected_all();
+    world.options.fence.refuse_ppm = 1_000_000;
+    world.crash(victim);
+    let failed = |event: &Event| matches!(event, Event::FenceFailed { .. });
+    let candidate = |world: &World| (0..world.hosts.len()).find(|&host| world.told(host, failed) > 0);
+    world.expect("a fence that fails", |world| candidate(world).is_some());
+    (victim, candidate(world).expect("it was there a moment ago"))
+}
+
+/// It cannot learn that another leader has silenced the victim.
+#[test]
+fn a_candidate_without_a_disk_repeats_no_fence() {
+    voters(3).seeds(3).play(|world| {
+        let (_, candidate) = fail_a_fence(world);
+        world.lose_disk(candidate, false);
+        world.run_for(5_000);
+        assert_eq!(
+            world.told(candidate, |event| matches!(event, Event::Fencing { .. })),
+            1
+        );
+    });
+}
+
+#[test]
+fn a_candidate_that_was_frozen_does_not_fence_a_host_that_is_back() {
+    // This fence lets the candidate's process go on.
+    voters(5).fence(FenceKind::CutDisk).seeds(3).play(|world| {
+        let (victim, candidate) = fail_a_fence(world);
+        world.pause(candidate);
+        world.options.fence.refuse_ppm = 0;
+        world.expect_server();
+        world.options.fence.kind = FenceKind::PowerOff;
+        world.restart(victim);
+        world.run_for(1_000);
+        world.resume(candidate);
+        world.run_for(3_000);
+        assert!(world.is_connected(victim), "a healthy host was switched off");
     });
 }

@@ -193,9 +193,14 @@ impl Stage {
         if !matches!(self, Self::Silence(_)) {
             return None;
         }
+        // A fence is repeated only after a new collect. Another leader may have silenced the victim
+        // while this mount was frozen or had no disk, and the victim's host may be in use again.
+        let (began, completed) = (voter.seen.collect_began, voter.seen.seal.has_completed());
         let log = &mut voter.seen.log;
         let (victim, entry, attempt) = voter.victims.iter_mut().find_map(|victim| match victim.state {
-            VictimState::FenceDue { attempt } if victim.due <= now => {
+            VictimState::FenceDue { attempt }
+                if victim.due <= now && (attempt == 1 || completed && victim.due <= began) =>
+            {
                 // The log keeps the highest ballot of a rid, and a fence of the rid covers all its
                 // ballots. A victim that has left the log is void or stopped. The next look finds
                 // that.
