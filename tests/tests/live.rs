@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_tests::sim::handicap::Handicap;
 use ostrakon_tests::sim::options::{FenceKind, Span};
@@ -376,5 +377,22 @@ fn a_candidate_that_was_frozen_does_not_fence_a_host_that_is_back() {
         world.resume(candidate);
         world.run_for(3_000);
         assert!(world.is_connected(victim), "a healthy host was switched off");
+    });
+}
+
+#[test]
+fn a_failed_write_to_the_region_is_reported_with_its_block() {
+    voters(3).seeds(2).play(|world| {
+        let server = world.expect_server();
+        world.expect_connected_all();
+        let state = world.check.super_block().expect("a valid super block");
+        let bad = BlockNo(state.geometry.region.0 + 20);
+        world.refuse_writes(bad);
+        world.isolate((server + 1) % 3);
+        world.expect("a report of the block", |world| {
+            let names =
+                |event: &Event| matches!(event, Event::Fault(Fault::Disk { first, .. }) if *first == bad);
+            world.told_by_anybody(names) > 0
+        });
     });
 }

@@ -374,14 +374,12 @@ impl Election {
         let voter = &mut self.voter;
         voter.pace.io_took(now, took);
         if let Some(error) = outcome.write_error() {
-            if !ring {
-                voter.seen.seal.refuse();
-            }
+            let index = if ring { 0 } else { voter.seen.seal.refuse() };
             let at = voter.seen.state().map_or(BlockNo(0), |state| {
                 if ring {
                     state.geometry.doorbell
                 } else {
-                    state.geometry.region
+                    BlockNo(state.geometry.region.0 + index as u64)
                 }
             });
             return self.write_failed(now, at, error);

@@ -227,14 +227,14 @@ impl SealCheck {
     }
 
     /// Records that the newest write failed, so that later writes avoid its block. If more than T
-    /// blocks failed, the cause is elsewhere, and all blocks are used again.
-    pub const fn refuse(&mut self) {
-        if let Some((index, ..)) = self.own {
-            self.refused.set(index, true);
-        }
+    /// blocks failed, the cause is elsewhere, and all blocks are used again. Returns the block.
+    pub const fn refuse(&mut self) -> usize {
+        let Some((index, ..)) = self.own else { return 0 };
+        self.refused.set(index, true);
         if self.refused.count() > TORN_MAX {
             self.refused = Blocks::NONE;
         }
+        index
     }
 
     /// This mount issues a write to block `index` (whether or not it will complete).

@@ -168,10 +168,9 @@ fn a_vote_whose_write_did_not_end_as_a_write_is_outstanding_until_w_has_passed()
         world.pass(Duration(write_time_max.0 - 1_000));
         assert!(held(&world), "R2: one write at a time");
         assert_eq!(world.hosts[0].writes, 0);
-        assert_eq!(
-            world.count(0, |event| is_disk_fault(event, in_region(0), true)),
-            1
-        );
+        let refused = world.nodes[0].election.voter.seen.seal.refused();
+        let block = in_region(refused.nth(0).unwrap() as u64);
+        assert_eq!(world.count(0, |event| is_disk_fault(event, block, true)), 1);
         world.expect_leader(SECOND);
     }
 }
