@@ -10,6 +10,8 @@ pub(super) struct Admission {
     pub(super) welcome: Option<Welcome>,
     /// A greeting was not answered, and may have made a record.
     pub(super) greeting_open: bool,
+    /// This mount's own server has refused the greeting, and still runs.
+    pub(super) refused_here: bool,
     /// The platform was told that this voter has no voter's place.
     told_plain: bool,
 }

@@ -37,10 +37,6 @@ impl Faults {
         (self.refusal.replace(status) != Some(status)).then_some(Fault::Refused(status))
     }
 
-    pub(super) const fn was_refused(&self) -> bool {
-        self.refusal.is_some()
-    }
-
     /// A server did not prove that it knows the key. Returns whether to report that now.
     pub(super) const fn unproven(&mut self, certain: bool) -> bool {
         if self.unproven == UNPROVEN_MAX {

@@ -202,6 +202,7 @@ impl Client {
             return;
         }
         self.directory.set_local(server);
+        self.admission.refused_here = false;
         // Any present connection goes to the wrong server now.
         self.disconnect(now, Parting::Broke);
         if server.is_some() {
@@ -493,7 +494,7 @@ impl Client {
 
     /// Whether this mount's own server has answered the greeting. A refusal counts as an answer.
     pub(crate) fn is_answered_here(&self) -> bool {
-        matches!(self.connected_to(), Some((_, None))) || self.seek.faults.was_refused()
+        matches!(self.connected_to(), Some((_, None))) || self.admission.refused_here
     }
 
     /// The newest welcome: whether the mount was ever admitted, and as what.

@@ -190,6 +190,7 @@ impl Client {
                 // With these refusals the server has made no record.
                 let no_record = matches!(status, Status::Full | Status::Stopping);
                 self.admission.greeting_open &= !no_record;
+                self.admission.refused_here = to.addr.is_none();
                 self.hang_up();
                 let fault = self.seek.refused(status);
                 if no_record || status == Status::WrongVersion {

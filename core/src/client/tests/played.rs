@@ -330,6 +330,19 @@ fn whoever_was_not_admitted_has_no_record_to_take_back() {
 }
 
 #[test]
+fn the_refusal_of_an_earlier_server_is_no_answer_of_the_own_one() {
+    let mut pair = Pair::new();
+    for term in [1, 2] {
+        pair.begin(term);
+        assert!(!pair.client.is_answered_here());
+        pair.answer(Command::GREETING, Status::Full, 0, &[]);
+        assert!(pair.client.is_answered_here());
+        pair.client.set_local_server(pair.now, None);
+        assert!(!pair.client.is_answered_here());
+    }
+}
+
+#[test]
 fn a_client_asks_as_often_as_its_server_wants_and_answers_when_it_is_asked() {
     let mut pair = Pair::welcomed();
     let from = pair.now;
