@@ -349,7 +349,7 @@ fn fail_a_fence(world: &mut World) -> (usize, usize) {
     (victim, candidate(world).expect("it was there a moment ago"))
 }
 
-/// It cannot learn that another leader has silenced the victim.
+/// Without a disk, a candidate cannot learn that another leader has silenced the victim.
 #[test]
 fn a_candidate_without_a_disk_repeats_no_fence() {
     voters(3).seeds(3).play(|world| {
