@@ -13,6 +13,7 @@ use clap::{CommandFactory, Parser};
 use ostrakon_core::safety::Rule;
 use ostrakon_tests::sim::course::Courses;
 use ostrakon_tests::sim::machine::Rules;
+use ostrakon_tests::sim::options::Options;
 use ostrakon_tests::sim::run::{Outcome, catch_panics, drawn_run, random_run_under, random_world};
 #[cfg(feature = "rules-off")]
 use ostrakon_tests::sim::runner::{EXIT_NO_PROGRESS, EXIT_SAFETY};
@@ -41,6 +42,9 @@ struct Arguments {
     /// Go on for this many minutes
     #[arg(long, value_parser = minutes)]
     minutes: Option<Duration>,
+    /// Skip the seeds whose run lacks this condition, and name each seed with a needless fence
+    #[arg(long, value_name = "CONDITION", value_parser = condition)]
+    only: Option<&'static str>,
     /// Number of threads; all cores unless given
     #[arg(long, value_parser = one_or_more)]
     jobs: Option<u64>,
@@ -88,6 +92,12 @@ fn one_or_more(text: &str) -> Result<u64, String> {
     count.ok_or_else(|| "expected a whole number, 1 or more".to_owned())
 }
 
+/// Finds the condition with this name.
+fn condition(text: &str) -> Result<&'static str, String> {
+    let known = Options::condition_names().find(|name| *name == text);
+    known.ok_or_else(|| format!("expected one of {:?}", Vec::from_iter(Options::condition_names())))
+}
+
 /// Parses a positive number of minutes.
 fn minutes(text: &str) -> Result<Duration, String> {
     let minutes = text.parse::<f64>().ok().filter(|minutes| *minutes > 0.0);
@@ -110,7 +120,7 @@ impl Arguments {
     /// Whether an option is given that makes no sense for a single run.
     const fn is_about_many(&self) -> bool {
         let many = self.runs.is_some() || self.minutes.is_some();
-        many || self.jobs.is_some() || self.failures.is_some()
+        many || self.only.is_some() || self.jobs.is_some() || self.failures.is_some()
     }
 
     /// Checks for options that contradict each other.
@@ -141,6 +151,7 @@ impl Arguments {
         Plan {
             rules: self.rules.rules(),
             first_seed: self.seed.unwrap_or(1),
+            only: self.only,
             runs: if self.minutes.is_none() {
                 Some(self.runs.unwrap_or(1_000))
             } else {
@@ -301,6 +312,9 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
     let mut last = Instant::now();
     let summary = run_many(plan, |seed, outcome, summary| {
         report(seed, outcome, replay);
+        if plan.only.is_some() && outcome.counts.innocent_fenced > 0 {
+            eprintln!("seed {seed} has a needless fence");
+        }
         if last.elapsed() >= Duration::from_secs(5) {
             last = Instant::now();
             progress(start, summary);

@@ -238,6 +238,9 @@ pub struct Chaos {
 /// took a third of the time.
 pub(super) const CHAOS_EVENTS: u64 = 15_000;
 
+/// Whether a run has a condition.
+type Applies = fn(&Options) -> bool;
+
 /// All options of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
@@ -390,31 +393,40 @@ impl Options {
     /// The name of the condition that a block takes no write until the end of the faults.
     pub(super) const BAD_BLOCK: &'static str = "a block takes no write";
 
+    /// The other conditions, by name.
+    const CONDITIONS: [(&'static str, Applies); 10] = [
+        ("all", |_| true),
+        ("writes outlive fences", |run| run.fence.late_ppm > 0),
+        ("the region is lost", |run| run.strikes(Mischief::LoseRegion)),
+        (Self::BAD_BLOCK, |run| run.strikes(Mischief::RefuseWrites)),
+        ("hosts are far apart", |run| {
+            run.net.delay.1 >= ROUND_TRIP_MAX.0 / 20
+        }),
+        ("7 voters or more", |run| run.voters > 6),
+        ("the client table is full", |run| {
+            run.clients_max as usize == run.hosts()
+        }),
+        ("links stay cut", |run| !run.parted.is_empty()),
+        ("a core first", |run| run.core_first.is_some()),
+        ("leases", |run| run.silence.has_lease()),
+    ];
+
+    const fn strikes(&self, mischief: Mischief) -> bool {
+        self.chaos.weights[mischief as usize] > 0
+    }
+
+    /// The names of all conditions.
+    pub fn condition_names() -> impl Iterator<Item = &'static str> {
+        let weak = Self::WEAK.map(|(_, name)| name);
+        Self::CONDITIONS.map(|(name, _)| name).into_iter().chain(weak)
+    }
+
     /// The rare conditions of this run. Runs with each of them are counted separately.
     pub fn conditions(&self) -> impl Iterator<Item = &'static str> {
-        let strikes = |mischief| self.chaos.weights[mischief as usize] > 0;
-        let all = [
-            (true, "all"),
-            (self.fence.late_ppm > 0, "writes outlive fences"),
-            (strikes(Mischief::LoseRegion), "the region is lost"),
-            (strikes(Mischief::RefuseWrites), Self::BAD_BLOCK),
-            (self.net.delay.1 >= ROUND_TRIP_MAX.0 / 20, "hosts are far apart"),
-            (self.voters > 6, "7 voters or more"),
-            (
-                self.clients_max as usize == self.hosts(),
-                "the client table is full",
-            ),
-            (!self.parted.is_empty(), "links stay cut"),
-            (self.core_first.is_some(), "a core first"),
-            (self.silence.has_lease(), "leases"),
-        ];
-        let weak = Self::WEAK.into_iter().map(|(what, name)| {
-            let suffers = self.weak.is_some_and(|(_, suffers)| suffers == what);
-            (suffers, name)
-        });
-        all.into_iter()
-            .chain(weak)
-            .filter_map(|(has, name)| has.then_some(name))
+        let others = Self::CONDITIONS.into_iter().filter(|(_, applies)| applies(self));
+        let suffers = |what| self.weak.is_some_and(|(_, suffers)| suffers == what);
+        let weak = Self::WEAK.into_iter().filter(move |&(what, _)| suffers(what));
+        others.map(|(name, _)| name).chain(weak.map(|(_, name)| name))
     }
 
     /// Duration of a normal succession: the loss of the leader is noticed, the leader is silenced,

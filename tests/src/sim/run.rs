@@ -96,13 +96,24 @@ pub fn drawn_run(rules: Rules, seed: u64, listen: Listen) -> (Outcome, String) {
 
 /// The world of a random run at its beginning.
 pub fn random_world(rules: Rules, seed: u64, listen: Listen) -> World {
+    let (options, dice) = random_options(rules, seed);
+    World::new(options, dice, listen)
+}
+
+/// Whether the run of this seed has the condition with this name.
+pub fn has_condition(seed: u64, name: &str) -> bool {
+    let (options, _) = random_options(Rules::Ours, seed);
+    options.conditions().any(|condition| condition == name)
+}
+
+fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
     let mut dice = Dice::new(seed);
     let mut options = Options {
         rules,
         ..Options::draw(&mut dice)
     };
     options.draw_extras(seed);
-    World::new(options, dice, listen)
+    (options, dice)
 }
 
 static LAST_PANIC: Mutex<String> = Mutex::new(String::new());

@@ -10,7 +10,7 @@ use super::check::{Counts, INNOCENT_PERCENT_MAX, INNOCENT_PERCENT_MAX_BESIDE_WEA
 use super::course::Courses;
 use super::machine::Rules;
 use super::options::Options;
-use super::run::{Outcome, Verdict, random_run_under};
+use super::run::{Outcome, Verdict, has_condition, random_run_under};
 use super::trace::Listen;
 use super::world::Wrong;
 
@@ -30,7 +30,9 @@ pub struct Plan {
     pub rules: Rules,
     /// The first seed; the others follow it.
     pub first_seed: u64,
-    /// Number of runs. `None` for as many as fit into the time.
+    /// Only seeds whose run has this condition are run.
+    pub only: Option<&'static str>,
+    /// Number of seeds. `None` for as many as fit into the time.
     pub runs: Option<u64>,
     /// Time limit. `None` for no limit.
     pub time: Option<Duration>,
@@ -212,6 +214,9 @@ pub fn run_many(plan: Plan, mut tell: impl FnMut(u64, &Outcome, &Summary)) -> Su
                         break;
                     }
                     let seed = plan.first_seed.wrapping_add(index);
+                    if plan.only.is_some_and(|name| !has_condition(seed, name)) {
+                        continue;
+                    }
                     if send
                         .send((seed, random_run_under(plan.rules, seed, Listen::Nobody)))
                         .is_err()
@@ -269,6 +274,7 @@ mod tests {
         let plan = |runs, failures_max| Plan {
             rules: Rules::Of2019,
             first_seed: 1,
+            only: None,
             runs: Some(runs),
             time: None,
             jobs: 1,

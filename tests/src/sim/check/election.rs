@@ -8,6 +8,7 @@ use super::Leader;
 use crate::sim::checksum::{checksum, padded};
 use crate::sim::disk::{Area, Path};
 use crate::sim::host::ProcId;
+use crate::sim::trace::note;
 use crate::sim::world::{World, violate};
 
 /// The content of a region block.
@@ -323,7 +324,14 @@ impl World {
         let void = self.is_void(ballot);
         self.check.counts.void_fenced += u64::from(void);
         self.check.counts.stopped_fenced += u64::from(stopped);
-        self.check.counts.innocent_fenced += u64::from(healthy || void || stopped);
+        if healthy || void || stopped {
+            self.check.counts.innocent_fenced += 1;
+            note!(
+                self,
+                &self.procs[victim].name,
+                "is fenced needlessly under {ballot}"
+            );
+        }
     }
 
     /// Whether an earlier leader can do no more harm, by the rules (R7).
