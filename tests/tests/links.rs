@@ -50,3 +50,35 @@ fn a_voter_that_reaches_a_quorum_leads() {
         });
     }
 }
+
+/// Only the hub reaches a quorum, and it is the last to stand. Returns the elections until it serves.
+fn cut_to_a_star(world: &mut World, within_ms: u64) -> u64 {
+    let leader = world.expect_server();
+    world.expect_connected_all();
+    world.run_for(5_000);
+    let rid = |host: &usize| world.procs[world.newest_process_of(*host)].rid;
+    let hub = world.other_voters(leader).into_iter().min_by_key(rid);
+    let spokes = world.other_voters(hub.expect("there are other voters"));
+    for (at, &one) in spokes.iter().enumerate() {
+        for &other in &spokes[..at] {
+            world.cut_link(one, other);
+        }
+    }
+    let before = world.check.counts.elected;
+    world.expect_within(within_ms, "the hub serves", |world| world.server() == hub);
+    world.expect_connected_all();
+    world.check.counts.elected - before
+}
+
+/// A leader that was deposed may be elected again before the hub, and must then make room again.
+#[test]
+fn each_voter_leads_at_most_twice_until_the_hub_of_a_star_leads() {
+    let usual = |options: &mut Options| (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
+    for (count, seeds) in [(5, 4), (9, 2), (16, 1)] {
+        voters(count as usize).with(usual).seeds(seeds).play(|world| {
+            let elections = cut_to_a_star(world, 4_000 + count * 2_500);
+            assert!(elections <= 2 * count, "{elections} elections");
+            assert_eq!((world.check.counts.evicted, world.check.counts.fences), (0, 0));
+        });
+    }
+}

@@ -5,6 +5,7 @@
 
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_tests::sim::disk::{Area, Plot};
 use ostrakon_tests::sim::handicap::Handicap;
 use ostrakon_tests::sim::options::{FenceKind, Span};
 use ostrakon_tests::sim::{Options, World, voters};
@@ -313,29 +314,6 @@ fn two_groups_that_find_the_table_full_do_not_take_turns() {
     });
 }
 
-/// Only the hub reaches a quorum, and it is the last to stand. The first leader is deposed, and is
-/// elected again before the hub.
-#[test]
-fn a_leader_that_was_deposed_before_still_makes_room() {
-    let usual = |options: &mut Options| (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
-    voters(5).with(usual).seeds(4).play(|world| {
-        let leader = world.expect_server();
-        world.expect_connected_all();
-        world.run_for(5_000);
-        let rid = |host: &usize| world.procs[world.newest_process_of(*host)].rid;
-        let hub = world.other_voters(leader).into_iter().min_by_key(rid);
-        let spokes = world.other_voters(hub.expect("four are left"));
-        for (at, &one) in spokes.iter().enumerate() {
-            for &other in &spokes[..at] {
-                world.cut_link(one, other);
-            }
-        }
-        world.expect_within(20_000, "the hub serves", |world| world.server() == hub);
-        world.expect_connected_all();
-        assert_eq!(world.check.counts.evicted, 0);
-    });
-}
-
 /// The leader crashes while fences are refused. Returns it, and the first candidate whose fence
 /// has failed.
 fn fail_a_fence(world: &mut World) -> (usize, usize) {
@@ -394,5 +372,51 @@ fn a_failed_write_to_the_region_is_reported_with_its_block() {
                 |event: &Event| matches!(event, Event::Fault(Fault::Disk { first, .. }) if *first == bad);
             world.told_by_anybody(names) > 0
         });
+    });
+}
+
+/// The leader leaves. Returns the voter that is elected next, when its ballot is in a few blocks.
+fn interrupt_a_seal(world: &mut World) -> usize {
+    let first = world.expect_server();
+    world.expect_connected_all();
+    let before = world.history.len();
+    world.unmount(first);
+    let elected = |world: &World| {
+        let mut since = world.history[before..].iter();
+        let found = since.find(|(_, _, event)| matches!(event, Event::Elected(_)));
+        found.map(|&(_, proc, _)| world.procs[proc].host)
+    };
+    world.expect("an election", |world| elected(world).is_some());
+    let candidate = elected(world).expect("it was there a moment ago");
+    let requests = world.requests_of(candidate);
+    world.expect("some writes", |world| world.requests_of(candidate) > requests + 4);
+    candidate
+}
+
+/// After a failed write, the candidate may not write for W (R2). So it cannot give up sooner.
+#[test]
+fn a_candidate_whose_write_failed_is_not_fenced() {
+    voters(9).play(|world| {
+        let candidate = interrupt_a_seal(world);
+        world.hosts[candidate].plot = Some(Plot {
+            kind: |area| matches!(area, Area::Region(_)),
+            lands_after: None,
+            rest_later: None,
+            fails: true,
+        });
+        world.expect_server();
+        world.expect_connected_all();
+        assert_eq!(world.check.counts.fences, 0);
+    });
+}
+
+#[test]
+fn a_candidate_whose_disk_stalls_is_not_fenced() {
+    voters(9).play(|world| {
+        let candidate = interrupt_a_seal(world);
+        world.stall_disk(candidate, world.options.write_time_max_ms * 500);
+        world.expect_server();
+        world.expect_connected_all();
+        assert_eq!(world.check.counts.fences, 0);
     });
 }

@@ -344,7 +344,8 @@ impl Voter {
     ///
     /// - A leader may be waiting for the last write of its own predecessor. It gets W or its quiet
     ///   time more, whichever is longer.
-    /// - A candidate that gives up is waiting for its own fences. It gets half of `fence_time_max`.
+    /// - A candidate may be waiting for its own fences, and gets half of `fence_time_max`. After a
+    ///   write that stalled or failed it seems dead for W (R2), so it gets that long at least.
     fn withdraws(&self, now: Instant, sealed_at: Instant, victim: &Victim) -> bool {
         let ballot = victim.ballot;
         // This holds even if one copy of the super block has the victim's clean stop already.
@@ -356,13 +357,12 @@ impl Voter {
             let quiet = Duration::from_millis(victim.quiet_ms.into()).max(self.config.write_time_max);
             (self.recently(now), ASK_TIME + quiet)
         } else {
-            (
-                self.seen.collect_began,
-                Duration(self.settings.fence_time_max.0 / 2),
-            )
+            let mute = self.config.write_time_max + self.ask_time(ballot);
+            let since = Instant(now.0.saturating_sub(mute.0));
+            (since, mute.max(Duration(self.settings.fence_time_max.0 / 2)))
         };
         let owner = self.seen.peers.find(ballot.rid);
-        let owner = owner.filter(|peer| peer.own() == Some(ballot) && (leads || !peer.won()));
+        let owner = owner.filter(|peer| peer.own() == Some(ballot));
         owner.is_some_and(|peer| peer.is_active(since))
             && !self.is_dead(ballot)
             && now.since(sealed_at) < patience
