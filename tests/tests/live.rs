@@ -420,3 +420,24 @@ fn a_candidate_whose_disk_stalls_is_not_fenced() {
         assert_eq!(world.check.counts.fences, 0);
     });
 }
+
+#[test]
+fn a_voter_avoids_an_unwritable_block_also_in_later_elections() {
+    voters(3).seeds(3).play(|world| {
+        world.expect_server();
+        world.expect_connected_all();
+        let state = world.check.super_block().expect("a valid super block");
+        world.refuse_writes(BlockNo(state.geometry.region.0 + 20));
+        let failed = |event: &Event| matches!(event, Event::Fault(Fault::Disk { write: true, .. }));
+        let server = world.expect_server();
+        let follower = (server + 1) % 3;
+        for _ in 0..4 {
+            world.isolate(follower);
+            world.run_for(world.options.recovery_ms / 2);
+            world.heal();
+            world.expect_connected_all();
+            world.run_for(5_000);
+        }
+        assert_eq!(world.told(follower, failed), 1);
+    });
+}

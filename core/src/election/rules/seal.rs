@@ -149,12 +149,11 @@ impl SealCheck {
         }
     }
 
-    /// Forgets all collects.
+    /// Forgets all collects. Blocks that refused a write are still avoided.
     pub fn forget(&mut self) {
         self.seen.of.fill((0, 0));
         (self.seen.written, self.seen.bad) = (Blocks::NONE, Blocks::NONE);
         (self.carries, self.damaged, self.target) = (Blocks::NONE, Blocks::NONE, None);
-        self.refused = Blocks::NONE;
         self.fail();
     }
 
