@@ -278,8 +278,8 @@ pub(crate) const UNREACHABLE_TIME: Duration = Duration::from_secs(4);
 /// living leader that has as many.
 pub(crate) const UNREACHABLE_FORGOTTEN: Duration = Duration::from_secs(60);
 
-/// How often [`UNREACHABLE_FORGOTTEN`] doubles if a leader keeps yielding: up to 64 minutes.
-pub(crate) const HAD_AGAIN_MAX: u8 = 6;
+/// How often the pause between changes of leader doubles if they do not help: up to 64 minutes.
+pub const DOUBLINGS_MAX: u8 = 6;
 
 /// How long an asker that is outvoted goes on asking: others may join it.
 pub(crate) const OUTVOTED_TIME: Duration = Duration::from_secs(2);

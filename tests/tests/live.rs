@@ -421,6 +421,24 @@ fn a_candidate_whose_disk_stalls_is_not_fenced() {
     });
 }
 
+/// Each evicted voter mounts anew, and has then forgotten that it yielded.
+#[test]
+fn where_nobody_reaches_anybody_new_mounts_depose_less_and_less_often() {
+    let restarts = |options: &mut Options| options.restart_after = Some(Span(500_000, 1_000_000));
+    voters(3).with(restarts).seeds(2).play(|world| {
+        world.expect_server();
+        world.expect_connected_all();
+        for host in 0..3 {
+            world.isolate(host);
+        }
+        world.run_for(480_000);
+        let before = elections(world);
+        world.run_for(360_000);
+        let late = elections(world) - before;
+        assert!(late <= 6, "{late} elections in six minutes");
+    });
+}
+
 #[test]
 fn a_voter_avoids_an_unwritable_block_also_in_later_elections() {
     voters(3).seeds(3).play(|world| {

@@ -41,6 +41,7 @@ impl Election {
             won,
             sealed: won && !matches!(stage, Stage::Seal(_)) && stage.ballot_in_log().is_some(),
             unreachable: voter.yielded.was_alone(),
+            doublings: voter.yielded.next_doublings(voter.seen.collect_began),
             round,
             answer: match stage {
                 Stage::Lead(lead) => lead.answer(voter),

@@ -4,6 +4,7 @@ use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro128PlusPlus;
 
 use super::rules::timeouts::Pace;
+use super::rules::votes::Peer;
 use super::seen::Seen;
 use super::stages::Stage;
 use super::stages::clean_stop::Stop;
@@ -12,7 +13,7 @@ use super::stages::follow::{Timer, TimerKind};
 use super::super_writes::SuperWrites;
 use super::{LeaderFacts, Lost};
 use crate::bounds::{
-    ASKING_TIME, HAD_AGAIN_MAX, ONLY_VOTES_MAX, ONLY_VOTES_MIN, STALLED_MIN, UNREACHABLE_FORGOTTEN,
+    ASKING_TIME, DOUBLINGS_MAX, ONLY_VOTES_MAX, ONLY_VOTES_MIN, STALLED_MIN, UNREACHABLE_FORGOTTEN,
     UNREACHABLE_TIME, VOID_WRITES_MAX,
 };
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
@@ -72,8 +73,8 @@ pub(super) struct Published {
 pub(super) struct Yielded {
     /// The voters that this mount heard when it last led, including itself; `None` once forgotten.
     had: Option<u16>,
-    /// How often in a row this mount yielded again soon after it forgot `had`.
-    again: u8,
+    /// How often the time for which this mount remembers `had` has doubled.
+    doublings: u8,
     /// The asker to which this leader yielded because no remote client had reached it.
     pub(super) to: Option<Rid>,
     /// When this mount yielded.
@@ -155,7 +156,7 @@ impl Voter {
             },
             yielded: Yielded {
                 had: None,
-                again: 0,
+                doublings: 0,
                 to: None,
                 at: Instant(0),
                 made_room: false,
@@ -279,6 +280,16 @@ impl Voter {
         let _ = self.settle_log(None);
     }
 
+    /// Remembers how many voters this leader had when it yields. The other voters say how long,
+    /// too: an evicted voter mounts anew, and then does not know how often it has yielded.
+    pub(super) fn remember_yield(&mut self, now: Instant, had: u16) {
+        let others = self.seen.peers.active(self.recently(now)).map(Peer::doublings);
+        let yielded = &mut self.yielded;
+        yielded.made_room &= !yielded.is_calm(now);
+        yielded.doublings = others.fold(yielded.next_doublings(now), u8::max);
+        (yielded.had, yielded.at) = (Some(had), now);
+    }
+
     /// Begins the stop of a leader. `by` is the successor that deposed it, if any.
     pub(super) fn stop_leading(&mut self, now: Instant, ballot: Ballot, by: Option<Ballot>) -> Stage {
         if let Some(by) = by {
@@ -315,17 +326,18 @@ impl Yielded {
         !self.made_room || now.since(self.at) >= self.memory()
     }
 
-    /// Remembers how many voters this leader had when it yields. The memory lasts longer if it
-    /// yields again soon. Otherwise leaders would keep taking turns while the network is down.
-    pub(super) fn remember(&mut self, now: Instant, had: u16) {
-        let (since, memory) = (now.since(self.at), self.memory());
-        self.again = if since >= memory.times(4) || self.at == Instant(0) {
-            self.made_room = false;
-            0
-        } else {
-            self.again + u8::from(since >= memory && self.again < HAD_AGAIN_MAX)
-        };
-        (self.had, self.at) = (Some(had), now);
+    /// Whether this mount has not yielded for a long time, or never.
+    fn is_calm(&self, now: Instant) -> bool {
+        now.since(self.at) >= self.memory().times(4) || self.at == Instant(0)
+    }
+
+    /// The value of `doublings` if this mount yields now. It grows if the mount yields soon after
+    /// it forgot `had`. Otherwise leaders would keep taking turns while the network is down.
+    pub(super) fn next_doublings(&self, now: Instant) -> u8 {
+        if self.is_calm(now) {
+            return 0;
+        }
+        DOUBLINGS_MAX.min(self.doublings + u8::from(now.since(self.at) >= self.memory()))
     }
 
     /// Forgets `had` after a while, because the network may work again.
@@ -336,7 +348,7 @@ impl Yielded {
     }
 
     fn memory(&self) -> Duration {
-        UNREACHABLE_FORGOTTEN.times(1 << self.again)
+        UNREACHABLE_FORGOTTEN.times(1 << self.doublings)
     }
 }
 

@@ -10,7 +10,7 @@ use super::field::{self, AddrBytes, BadField, check, zero, zero_array};
 use super::header::{self, Header};
 use super::ids::{Ballot, BlockNo, BootId, HostId, Rid, Term, VolumeId, WriteNr};
 use super::{BlockError, Kind};
-use crate::bounds::{BLOCK_BYTES, FENCE_PARAM_BYTES, LOG_ENTRIES_MAX, QUIET_MS_MAX};
+use crate::bounds::{BLOCK_BYTES, DOUBLINGS_MAX, FENCE_PARAM_BYTES, LOG_ENTRIES_MAX, QUIET_MS_MAX};
 use crate::platform::checksum::{Checksum, PaddedChecksum, Zeros, padded};
 use crate::platform::time::Duration;
 
@@ -95,6 +95,9 @@ pub struct QuorumHead {
     pub sealed: bool,
     /// The writer heard no other voter when it last led.
     pub unreachable: bool,
+    /// How often the pause between changes of leader that did not help has doubled. At most
+    /// [`DOUBLINGS_MAX`].
+    pub doublings: u8,
     /// Number of its pre-vote; a `Yes` repeats the asker's.
     pub round: u32,
     /// A leader's answer to the doorbell.
@@ -120,6 +123,7 @@ impl QuorumHead {
             won: false,
             sealed: false,
             unreachable: false,
+            doublings: 0,
             round: 0,
             answer: None,
             cycle: Duration(1_000),
@@ -197,7 +201,8 @@ struct HeadBytes {
     kind: u8,
     flags: u8,
     log_count: U16,
-    reserved_162: [u8; 46],
+    doublings: u8,
+    reserved_163: [u8; 45],
 }
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -224,7 +229,8 @@ const _: () = assert!(offset_of!(HeadBytes, answer_voters) == 156 - 64);
 const _: () = assert!(offset_of!(HeadBytes, kind) == 158 - 64);
 const _: () = assert!(offset_of!(HeadBytes, flags) == 159 - 64);
 const _: () = assert!(offset_of!(HeadBytes, log_count) == 160 - 64);
-const _: () = assert!(offset_of!(HeadBytes, reserved_162) == 162 - 64);
+const _: () = assert!(offset_of!(HeadBytes, doublings) == 162 - 64);
+const _: () = assert!(offset_of!(HeadBytes, reserved_163) == 163 - 64);
 const _: () = assert!(offset_of!(QuorumBytes, log) == 208);
 
 impl<'a> RegionBlock<'a> {
@@ -303,7 +309,12 @@ const UNUSED: [Zeros; LOG_ENTRIES_MAX + 1] = {
 
 impl HeadBytes {
     fn read(&self, writer: Rid) -> Result<QuorumHead, BadField> {
-        zero_array("reserved_162", &self.reserved_162)?;
+        zero_array("reserved_163", &self.reserved_163)?;
+        check(
+            self.doublings <= DOUBLINGS_MAX,
+            "doublings",
+            self.doublings.into(),
+        )?;
         field::flags("flags", u64::from(self.flags), u64::from(FLAGS_KNOWN))?;
         let own_term = field::term("own_term", self.own_term)?;
         Ok(QuorumHead {
@@ -322,6 +333,7 @@ impl HeadBytes {
             won: self.flags & FLAG_WON != 0,
             sealed: self.flags & FLAG_SEALED != 0,
             unreachable: self.flags & FLAG_UNREACHABLE != 0,
+            doublings: self.doublings,
             round: self.round.get(),
             answer: self.answer()?,
             cycle: Duration(self.cycle_us.get()),
@@ -383,7 +395,8 @@ impl From<&QuorumHead> for HeadBytes {
             kind: head.kind as u8,
             flags,
             log_count: 0.into(),
-            reserved_162: [0; 46],
+            doublings: head.doublings,
+            reserved_163: [0; 45],
         }
     }
 }

@@ -260,6 +260,7 @@ fn head(writer: u64, write_nr: u64) -> QuorumHead {
         won: false,
         sealed: false,
         unreachable: false,
+        doublings: 0,
         round: 0,
         answer: None,
         cycle: Duration::from_millis(3),

@@ -41,6 +41,8 @@ const UNREACHABLE: u8 = 4;
 const KNOWN: u8 = 8;
 /// `advanced` is valid.
 const SEEN_WRITING: u8 = 16;
+/// The bits from this one on hold `doublings`.
+const DOUBLINGS_SHIFT: u32 = 5;
 
 const _: () = assert!(size_of::<Peer>() == 72, "firmware has room for that, 32 times");
 
@@ -74,7 +76,9 @@ impl Peer {
                 (head.unreachable, UNREACHABLE),
             ]
             .iter()
-            .fold(0, |flags, &(set, flag)| if set { flags | flag } else { flags }),
+            .fold(head.doublings << DOUBLINGS_SHIFT, |flags, &(set, flag)| {
+                if set { flags | flag } else { flags }
+            }),
         }
     }
 
@@ -95,6 +99,11 @@ impl Peer {
     /// The voter heard no other voter when it last led.
     pub const fn unreachable(&self) -> bool {
         self.is(UNREACHABLE)
+    }
+
+    /// See [`QuorumHead::doublings`].
+    pub const fn doublings(&self) -> u8 {
+        self.flags >> DOUBLINGS_SHIFT
     }
 
     /// The voter's live ballot.

@@ -131,7 +131,7 @@ impl Lead {
         let ballot = self.ballot;
         if let Some(by) = voter.successor(now, ballot) {
             if let Some(answer) = self.answer(voter) {
-                voter.yielded.remember(now, answer.voters);
+                voter.remember_yield(now, answer.voters);
             }
             return (voter.stop_leading(now, ballot, Some(by)), Next::AT_ONCE);
         }
@@ -162,7 +162,7 @@ impl Lead {
         }
         let mine = facts.voters.max(1);
         if voter.is_outvoted(self.ballot, mine) {
-            voter.yielded.remember(now, mine);
+            voter.remember_yield(now, mine);
             return true;
         }
         if facts.remote_seen {
@@ -172,14 +172,13 @@ impl Lead {
             return false;
         }
         let (alone, before) = (voter.yielded.was_alone(), voter.yielded.to);
-        let mut active = voter.seen.peers.active(voter.seen.collect_began);
-        let asker = active.find(|peer| {
+        let asker = voter.seen.peers.active(voter.seen.collect_began).find(|peer| {
             peer.kind == VoteKind::Ask && !peer.unreachable() && (!alone || before != Some(peer.rid))
         });
         let Some(asker) = asker.map(|peer| peer.rid) else {
             return false;
         };
-        voter.yielded.remember(now, 1);
+        voter.remember_yield(now, 1);
         voter.yielded.to = Some(asker);
         true
     }
@@ -198,7 +197,7 @@ impl Lead {
         if !lacks || !voter.yielded.may_make_room(now) {
             return false;
         }
-        voter.yielded.remember(now, answer.voters);
+        voter.remember_yield(now, answer.voters);
         voter.yielded.made_room = true;
         voter.only_votes.let_others_try(now, all - 1, STALLED_MIN);
         true

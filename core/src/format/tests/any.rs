@@ -105,6 +105,7 @@ pub(crate) fn any_head(u: &mut Unstructured<'_>) -> Result<QuorumHead> {
         won: u.arbitrary()?,
         sealed: u.arbitrary()?,
         unreachable: u.arbitrary()?,
+        doublings: u.int_in_range(0..=crate::bounds::DOUBLINGS_MAX)?,
         round: u.arbitrary()?,
         answer: maybe(u, |u| {
             Ok(Answer {

@@ -235,8 +235,9 @@ fn impossible_quorum_blocks() {
             (160, &[0xff, 0xff], "log_count", 0xffff),
             (160, &[1, 0], "log", 9),
             (160, &[3, 0], "log.term", 0),
-            (162, &[1], "reserved_162", 1),
-            (207, &[1], "reserved_162", 1),
+            (162, &[7], "doublings", 7),
+            (163, &[1], "reserved_163", 1),
+            (207, &[1], "reserved_163", 1),
             (208, &ZERO, "log.term", 0),
             (216, &ZERO, "log.rid", 0),
             // The first entry gets the second's rid (a duplicate), then a higher one.

@@ -110,6 +110,7 @@ fn sample_head() -> QuorumHead {
         won: true,
         sealed: true,
         unreachable: false,
+        doublings: 0,
         round: 0x0a0b_0c0d,
         answer: Some(Answer {
             voters: 3,

@@ -220,6 +220,7 @@ fn block_that_says(
         won: false,
         sealed: false,
         unreachable: false,
+        doublings: 0,
         round: 0,
         answer: None,
         cycle: Duration::from_millis(1),
