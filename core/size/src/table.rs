@@ -19,10 +19,10 @@ const GROWTH_PERCENT: u64 = 2;
 const HEAD: &str = "\
 # Size of core on small targets
 
-All figures are bytes. `cargo xtask size` measures what a firmware links: a mount, its two buffers, and
-`Mount::run` on an invented board (`core/size/probe`). The disk buffer has 4 KiB and the message buffer
-1 KiB. The mount has room for eight clients and four unauthenticated connections. Each further client
-takes 368 bytes, and each further connection 144.
+All figures are bytes. `cargo xtask size` measures what a firmware links: a mount, its two buffers,
+and `Mount::run` on an invented board (`core/size/probe`). The disk buffer has 4 KiB and the message
+buffer 1 KiB. The mount has room for eight clients and four unauthenticated connections. Each
+further client takes 368 bytes, and each further connection 144.
 
 | column | meaning |
 |---|---|
@@ -30,21 +30,21 @@ takes 368 bytes, and each further connection 144.
 | mount | The mount alone |
 | RAM | The mount and both buffers. The budget is 24576. The buffers of a TCP stack are not included |
 | stack | The deepest chain of calls of the loop. Core has no recursion. Interrupts need stack of their own |
-| start | The same for `Mount::new`, once |
+| start | The stack that `Mount::new` needs, once at the start |
 
-- Only thumbv7em meets the budget for code. riscv32imac and thumbv6m need a third and a sixth more
-  instructions for the same source. Linker relaxation, common prologues and repeated outlining did
-  not help with the stable compiler.
-- The C interface exceeds it, too. One structure holds the functions of every kind of board, so a
-  voter also links what it may not need.
+- The budgets apply to targets of 32 bits. Of the voters, only the one for thumbv7em meets the
+  budget for code. The same source takes 28 % more code on riscv32imac, and 16 % more on thumbv6m.
+  Linker relaxation, common prologues and repeated outlining did not help with the stable compiler.
+- The C interface exceeds the budget for code on every target. One structure holds the functions of
+  every kind of board, so a voter also links what it may not need.
 - A plain client is core without its default feature `voter`.
 - The code includes 4.5 KiB from the compiler, for 64-bit division and memory copies. Many firmwares
   have these already.
 
-`cargo xtask size --parts TARGET` lists the largest functions. `cargo xtask size --write` updates this
-table. `cargo xtask size --check` is a step of CI. It fails when a figure has grown by more than 2 %, or
-exceeds a budget that the table kept. With another compiler it checks only the mount, the RAM and the
-budgets.
+`cargo xtask size --parts TARGET` lists the largest functions. `cargo xtask size --write` updates
+this table. `cargo xtask size --check` is a step of CI. It fails when a figure has grown by more
+than 2 %. It also fails when a figure that is within its budget in this table now exceeds the
+budget. With another compiler it checks only the mount, the RAM and the budgets.
 
 ";
 
