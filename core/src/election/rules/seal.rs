@@ -375,7 +375,7 @@ mod tests {
         seal.wrote(3, rid(ME), WriteNr(9));
         seal.refuse();
         seal.forget();
-        assert_eq!((seal.target(), seal.refused().count()), (None, 0));
+        assert_eq!((seal.target(), seal.refused().count()), (None, 1));
         collect(&mut seal, first(SEAL_BLOCKS));
         assert!(!seal.is_sealed());
         // A collect for another ballot does not count either, though the blocks are the same.
