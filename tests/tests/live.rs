@@ -459,3 +459,19 @@ fn a_voter_avoids_an_unwritable_block_also_in_later_elections() {
         assert_eq!(world.told(follower, failed), 1);
     });
 }
+
+#[test]
+fn a_leader_that_answers_the_doorbell_avoids_an_unwritable_block() {
+    voters(2).quorum(1).nobody_started().seeds(4).play(|world| {
+        world.restart(0);
+        world.expect_server();
+        world.restart(1);
+        world.expect_connected_all();
+        let state = world.check.super_block().expect("a valid super block");
+        let unused = world.check.region.iter().position(|view| view.writer.is_none());
+        let index = unused.expect("a seal needs 28 blocks") as u64;
+        world.refuse_writes(BlockNo(state.geometry.region.0 + index));
+        world.cut_link(0, 1);
+        expect_it_stays(world, 30_000);
+    });
+}

@@ -361,13 +361,16 @@ impl Election {
         let random = self.voter.random();
         let spreads_void = self.voter.has_void_to_overwrite();
         let seal = &self.voter.seen.seal;
-        let carriers = if spreads_void {
+        // A leader stops if a write fails. So it keeps to the blocks that have taken its ballot,
+        // as long as these are enough for the seal.
+        let is_careful = matches!(self.stage, Stage::Lead(_)) && seal.carriers().count() >= SEAL_BLOCKS;
+        let avoided = if spreads_void || is_careful {
             seal.carriers().complement()
         } else {
             seal.carriers()
         };
         let damage = seal.damage().or(self.collect.lasting());
-        crate::election::rules::block_choice::choose(carriers, damage, seal.refused(), random)
+        crate::election::rules::block_choice::choose(avoided, damage, seal.refused(), random)
     }
 
     fn write_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration, ring: bool) {
