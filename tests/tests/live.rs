@@ -460,6 +460,28 @@ fn a_voter_avoids_an_unwritable_block_also_in_later_elections() {
     });
 }
 
+/// Each change of leader helps, and the network is whole for more than a minute in between.
+#[test]
+fn links_that_fail_now_and_then_do_not_lengthen_the_pause_between_leaders() {
+    voters(3).quorum(3).seeds(2).play(|world| {
+        for _ in 0..6 {
+            let leader = world.expect_server();
+            world.expect_connected_all();
+            world.run_for(100_000);
+            let other = world.other_voters(leader)[0];
+            world.cut_link(leader, other);
+            world.expect_within(10_000, "another server", |world| {
+                world.server().is_some_and(|next| next != leader)
+            });
+            world.heal();
+            for host in 0..3 {
+                // The voter may have been evicted.
+                world.restart(host);
+            }
+        }
+    });
+}
+
 #[test]
 fn a_leader_that_answers_the_doorbell_avoids_an_unwritable_block() {
     voters(2).quorum(1).nobody_started().seeds(4).play(|world| {

@@ -501,7 +501,7 @@ impl Election {
         };
         self.voter.disk_failing = false;
         let next = match &mut self.stage {
-            Stage::Lead(lead) => lead.bell_seen(now, bell, &self.voter),
+            Stage::Lead(lead) => lead.bell_seen(now, bell, &mut self.voter),
             _ => Next::AT_ONCE,
         };
         self.take_step(now, next);

@@ -81,6 +81,8 @@ pub(super) struct Yielded {
     at: Instant,
     /// Whether this mount has yielded for lack of a quorum since its last calm time.
     pub(super) made_room: bool,
+    /// Nobody rang for a minute while this mount led. So the last change of leader has helped.
+    pub(super) has_helped: bool,
 }
 
 /// How long a voter that won and could not serve leaves candidacies to others.
@@ -160,6 +162,7 @@ impl Voter {
                 to: None,
                 at: Instant(0),
                 made_room: false,
+                has_helped: false,
             },
             only_votes: OnlyVotes {
                 in_a_row: 0,
@@ -286,8 +289,12 @@ impl Voter {
         let others = self.seen.peers.active(self.recently(now)).map(Peer::doublings);
         let yielded = &mut self.yielded;
         yielded.made_room &= !yielded.is_calm(now);
-        yielded.doublings = others.fold(yielded.next_doublings(now), u8::max);
-        (yielded.had, yielded.at) = (Some(had), now);
+        yielded.doublings = if yielded.has_helped {
+            0
+        } else {
+            others.fold(yielded.next_doublings(now), u8::max)
+        };
+        (yielded.had, yielded.at, yielded.has_helped) = (Some(had), now, false);
     }
 
     /// Begins the stop of a leader. `by` is the successor that deposed it, if any.
@@ -323,12 +330,12 @@ impl Yielded {
     /// Whether this leader may yield again for lack of a quorum. It does so rarely, because there
     /// may be no better leader.
     pub(super) fn may_make_room(&self, now: Instant) -> bool {
-        !self.made_room || now.since(self.at) >= self.memory()
+        self.has_helped || !self.made_room || now.since(self.at) >= self.memory()
     }
 
-    /// Whether this mount has not yielded for a long time, or never.
+    /// Whether this mount has not yielded for a long time, or never, or has led undisturbed since.
     fn is_calm(&self, now: Instant) -> bool {
-        now.since(self.at) >= self.memory().times(4) || self.at == Instant(0)
+        self.has_helped || now.since(self.at) >= self.memory().times(4) || self.at == Instant(0)
     }
 
     /// The value of `doublings` if this mount yields now. It grows if the mount yields soon after

@@ -4,7 +4,7 @@
 use super::{Next, Stage, Turn};
 use crate::bounds::{
     BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX, PONG_TIME,
-    RESEAL_INTERVAL, RINGING_TIME, STALLED_MIN, UNREACHABLE_AFTER,
+    RESEAL_INTERVAL, RINGING_TIME, STALLED_MIN, UNREACHABLE_AFTER, UNREACHABLE_FORGOTTEN,
 };
 use crate::election::LeaderFacts;
 use crate::election::rules::succession;
@@ -50,6 +50,7 @@ pub(in crate::election) struct Lead {
 impl Lead {
     pub(in crate::election) fn begin(now: Instant, ballot: Ballot, voter: &mut Voter) -> Stage {
         voter.told.facts = LeaderFacts::default();
+        voter.yielded.has_helped = false;
         Stage::Lead(Self {
             ballot,
             since: now,
@@ -243,10 +244,11 @@ impl Lead {
         &mut self,
         now: Instant,
         bell: Result<Doorbell, BlockError>,
-        voter: &Voter,
+        voter: &mut Voter,
     ) -> Next {
         self.reads_failed = 0;
         self.bell_looked = now;
+        voter.yielded.has_helped |= now.since(self.ringing_until) >= UNREACHABLE_FORGOTTEN;
         self.doubts_volume = matches!(bell, Err(BlockError::Magic { .. } | BlockError::Volume { .. }));
         // Ignore a damaged doorbell: the askers ring again.
         let ring = bell.ok().and_then(|bell| Some((bell.rid?, bell.ring)));
