@@ -11,7 +11,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-pub use reader::{Belief, OnlyCopy, SuperError, SuperReader, belief};
+pub use reader::{SuperError, SuperReader, belief};
 pub use reading::Reading;
 pub use view::{Copies, SuperView};
 pub use writer::{Refused, SuperWriter};

@@ -26,24 +26,19 @@ pub enum SuperError {
     Unsettled,
 }
 
-/// The state of one copy in one pass.
+/// Why a copy cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Look {
-    Valid,
+enum Flaw {
     Invalid(BlockError),
     Medium,
 }
 
-/// The only valid copy of a pass: which one it is, and what it says.
-pub type OnlyCopy = (usize, SuperBlock);
-
-/// The result of one pass over both copies (rule R10).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Belief {
-    /// The pass may be believed.
-    Believed(SuperView),
-    /// Another pass is needed. It is compared with the only valid copy of this one.
-    Again(Option<OnlyCopy>),
+/// How far the read of one copy is in this pass.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum Read {
+    Due,
+    Issued(IoId),
+    Done,
 }
 
 /// The order of two states: a later leader has a higher ballot, and the updates of one leader are
@@ -54,29 +49,24 @@ fn order(state: &SuperBlock) -> (Option<Ballot>, u64) {
     (server, state.seq)
 }
 
-/// Judges a pass over both copies; `None` stands for an invalid copy. The pass is believed if both
-/// copies are valid. It is also believed if one copy is valid and the pass before found the same.
-pub fn belief(first: Option<&SuperBlock>, second: Option<&SuperBlock>, previous: Option<OnlyCopy>) -> Belief {
+/// Judges a pass over both copies (rule R10); `None` stands for an invalid copy. The pass is believed
+/// if both copies are valid. It is also believed if one copy is valid and the pass `repeats` what
+/// the pass before found. Otherwise another pass is needed.
+pub fn belief(pass: [Option<&SuperBlock>; 2], repeats: bool) -> Option<SuperView> {
     use core::cmp::Ordering::{Equal, Greater, Less};
-    let believed = |state, copies| Belief::Believed(SuperView { state, copies });
-    let only = match (first, second) {
-        (Some(&a), Some(&b)) => match (order(&a).cmp(&order(&b)), a == b) {
-            (Equal, true) => return believed(a, Copies::Equal),
-            (Greater, _) => return believed(a, Copies::Newer(0)),
-            (Less, _) => return believed(b, Copies::Newer(1)),
+    let (&state, copies) = match pass {
+        [Some(a), Some(b)] => match order(a).cmp(&order(b)) {
+            Greater => (a, Copies::Newer(0)),
+            Less => (b, Copies::Newer(1)),
+            Equal if a == b => (a, Copies::Equal),
             // No leader writes two states with the same number, so neither copy is accepted.
-            (Equal, false) => None,
+            Equal => return None,
         },
-        (Some(&a), None) => Some((0, a)),
-        (None, Some(&b)) => Some((1, b)),
-        (None, None) => None,
+        _ if !repeats && safety::holds(Rule::TwoPasses) => return None,
+        [Some(a), None] => (a, Copies::Only(0)),
+        [None, b] => (b?, Copies::Only(1)),
     };
-    match only {
-        Some((copy, state)) if only == previous || safety::left_out(Rule::TwoPasses) => {
-            believed(state, Copies::Only(copy))
-        }
-        _ => Belief::Again(only),
-    }
+    Some(SuperView { state, copies })
 }
 
 /// Reads both copies until a pass may be believed.
@@ -89,14 +79,10 @@ pub struct SuperReader {
     volume: Option<VolumeId>,
     running: bool,
     passes: u32,
-    issued: [Option<IoId>; 2],
-    /// The copy that arrived first in this pass, and its state. A valid copy is in `kept`.
-    found: Option<(usize, Look)>,
-    /// The first copy of this pass if it is valid, or else the only valid copy of the previous
-    /// pass. One place is enough, because the new copy is compared with the old one when it
-    /// replaces it.
-    kept: Option<OnlyCopy>,
-    /// The first copy of this pass equals the only valid copy of the previous pass.
+    reads: [Read; 2],
+    /// What each copy held when it was read last.
+    found: [Result<SuperBlock, Flaw>; 2],
+    /// This pass has found the same as the pass before, so far.
     repeats: bool,
 }
 
@@ -107,19 +93,16 @@ impl SuperReader {
             volume,
             running: false,
             passes: 0,
-            issued: [None; 2],
-            found: None,
-            kept: None,
+            reads: [Read::Due; 2],
+            found: [Err(Flaw::Medium); 2],
             repeats: false,
         }
     }
 
     /// Begins a reading; forgets an earlier one, whose completions are ignored from now on.
     pub const fn start(&mut self) {
-        *self = Self {
-            running: true,
-            ..Self::new(self.volume)
-        };
+        (self.running, self.passes) = (true, 0);
+        (self.reads, self.repeats) = ([Read::Due; 2], false);
     }
 
     /// Whether a reading is under way.
@@ -132,8 +115,8 @@ impl SuperReader {
         if !self.running {
             return None;
         }
-        let copy = (0..2).find(|&copy| self.issued[copy].is_none() && !self.has_found(copy))?;
-        self.issued[copy] = Some(id);
+        let copy = self.reads.iter().position(|&read| read == Read::Due)?;
+        self.reads[copy] = Read::Issued(id);
         Some(DiskRequest::Read {
             id,
             first: SUPER_COPIES[copy],
@@ -161,78 +144,49 @@ impl SuperReader {
         checksum: Checksum,
         merge: &mut dyn FnMut(&PackedEntry),
     ) -> Option<Result<Reading, SuperError>> {
-        let copy = (0..2).find(|&copy| self.issued[copy] == Some(id))?;
-        self.issued[copy] = None;
-        let (look, state) = match outcome {
+        let copy = self.reads.iter().position(|&read| read == Read::Issued(id))?;
+        self.reads[copy] = Read::Done;
+        let found = match outcome {
             DiskOutcome::Read(bytes) => {
-                match SuperBlock::decode(bytes, SUPER_COPIES[copy], self.volume, checksum) {
-                    Ok(state) => {
-                        SuperBlock::leader(bytes).into_iter().for_each(merge);
-                        (Look::Valid, Some(state))
-                    }
-                    Err(error) => (Look::Invalid(error), None),
+                let state = SuperBlock::decode(bytes, SUPER_COPIES[copy], self.volume, checksum);
+                if state.is_ok() {
+                    SuperBlock::leader(bytes).into_iter().for_each(merge);
                 }
+                state.map_err(Flaw::Invalid)
             }
-            DiskOutcome::Failed(DiskError::Medium) => (Look::Medium, None),
-            DiskOutcome::Failed(error) => return Some(self.end(Err(SuperError::Io(error)))),
-            DiskOutcome::Done => return Some(self.end(Err(SuperError::Io(DiskError::Failed)))),
+            DiskOutcome::Failed(DiskError::Medium) => Err(Flaw::Medium),
+            DiskOutcome::Failed(error) => return self.fail(SuperError::Io(error)),
+            DiskOutcome::Done => return self.fail(SuperError::Io(DiskError::Failed)),
         };
-        match self.found.take() {
-            Some(first) => self.judge(first, (copy, look), state),
-            None => {
-                self.found = Some((copy, look));
-                if let Some(state) = state {
-                    let before = self.kept.replace((copy, state));
-                    self.repeats = before == self.kept;
-                }
-                None
-            }
-        }
-    }
-
-    fn has_found(&self, copy: usize) -> bool {
-        matches!(self.found, Some((first, _)) if first == copy)
-    }
-
-    fn end(&mut self, result: Result<SuperView, SuperError>) -> Result<Reading, SuperError> {
-        self.running = false;
-        let view = result?;
-        self.volume = Some(view.state.volume);
-        Ok(Reading::new(view))
-    }
-
-    /// Judges a completed pass. `state` is the content of the second copy, if that is valid.
-    fn judge(
-        &mut self,
-        (at, first): (usize, Look),
-        (_, second): (usize, Look),
-        state: Option<SuperBlock>,
-    ) -> Option<Result<Reading, SuperError>> {
-        let is_valid = first == Look::Valid;
-        let kept = self.kept.as_ref();
-        let of_first = kept.map(|(_, state)| state).filter(|_| is_valid);
-        let previous = self.kept.filter(|_| !is_valid || self.repeats);
-        let (a, b) = if at == 0 {
-            (of_first, state.as_ref())
-        } else {
-            (state.as_ref(), of_first)
-        };
-        match belief(a, b, previous) {
-            Belief::Believed(view) => return Some(self.end(Ok(view))),
-            Belief::Again(only) => self.kept = only,
-        }
-        self.repeats = false;
-        self.passes += 1;
-        if self.passes < PASSES_MAX {
+        self.repeats &= self.found[copy].as_ref().ok() == found.as_ref().ok();
+        self.found[copy] = found;
+        if self.reads[1 - copy] != Read::Done {
             return None;
         }
-        let (a, b) = if at == 0 { (first, second) } else { (second, first) };
-        Some(self.end(Err(match (a, b) {
-            (Look::Invalid(a), Look::Invalid(b)) => SuperError::Invalid([a, b]),
-            (Look::Medium, Look::Medium | Look::Invalid(_)) | (Look::Invalid(_), Look::Medium) => {
-                SuperError::Medium
-            }
+        self.judge()
+    }
+
+    fn fail(&mut self, error: SuperError) -> Option<Result<Reading, SuperError>> {
+        self.running = false;
+        Some(Err(error))
+    }
+
+    /// Judges a completed pass, and begins the next one if that is needed.
+    fn judge(&mut self) -> Option<Result<Reading, SuperError>> {
+        let [a, b] = &self.found;
+        if let Some(view) = belief([a.as_ref().ok(), b.as_ref().ok()], self.repeats) {
+            (self.running, self.volume) = (false, Some(view.state.volume));
+            return Some(Ok(Reading::new(view)));
+        }
+        self.passes += 1;
+        if self.passes < PASSES_MAX {
+            (self.reads, self.repeats) = ([Read::Due; 2], true);
+            return None;
+        }
+        self.fail(match (a, b) {
+            (&Err(Flaw::Invalid(a)), &Err(Flaw::Invalid(b))) => SuperError::Invalid([a, b]),
+            (Err(_), Err(_)) => SuperError::Medium,
             _ => SuperError::Unsettled,
-        })))
+        })
     }
 }

@@ -10,7 +10,7 @@ use ostrakon_core::format::ids::{
 };
 use ostrakon_core::format::{FenceParam, Geometry, LogEntry, SuperBlock};
 use ostrakon_core::platform::time::Duration;
-use ostrakon_core::superblock::{Belief, Copies, SuperView, belief};
+use ostrakon_core::superblock::{Copies, SuperView, belief};
 
 use crate::config::Config;
 use crate::state::{Ballots, Process, State, Super, members, seen};
@@ -281,19 +281,13 @@ impl<'a> Real<'a> {
                 }),
             };
         }
-        let previous = match only {
-            (0, _) => None,
-            (copy, state) => self.state_of(state).map(|state| (usize::from(copy - 1), state)),
+        let found = match (&first, &second) {
+            (Some(state), None) => (1, self.copy_of(state)),
+            (None, Some(state)) => (2, self.copy_of(state)),
+            _ => (0, Super::default()),
         };
-        match belief(first.as_ref(), second.as_ref(), previous) {
-            Belief::Believed(view) => Ok(view),
-            Belief::Again(None) => Err((0, Super::default())),
-            Belief::Again(Some((copy, state))) if !self.config.rules.two_passes => Ok(SuperView {
-                state,
-                copies: Copies::Only(copy),
-            }),
-            Belief::Again(Some((copy, state))) => Err((copy as u8 + 1, self.copy_of(&state))),
-        }
+        let repeats = found == only || !self.config.rules.two_passes;
+        belief([first.as_ref(), second.as_ref()], repeats).ok_or(found)
     }
 
     /// The state of an atomic super block, which has only one copy.
