@@ -124,10 +124,8 @@ impl Seen {
     pub(super) fn rival(&self) -> Option<Ballot> {
         let silent_up_to = self.silent_up_to();
         let active = self.peers.active(self.collect_began);
-        active
-            .filter_map(|peer| peer.taking_over())
-            .filter(|&ballot| !silent_up_to.covers(ballot))
-            .max()
+        let highest = Ballot::highest(active.filter_map(Peer::taking_over));
+        highest.filter(|&ballot| !silent_up_to.covers(ballot))
     }
 
     /// A voter that asked in this collect.
@@ -157,14 +155,14 @@ impl Seen {
 
     /// The highest term in blocks, entries and super block.
     pub(super) fn highest_term(&self) -> Term {
-        let entries = self.log.ballots().map(|ballot| ballot.term).max();
+        let entries = Ballot::highest(self.log.ballots());
         let state = self.state().map_or(Term(0), |state| {
             let server = state.server.map_or(Term(0), |server| server.term);
             server.max(state.silent_up_to.term)
         });
         self.peers
             .highest_term()
-            .max(entries.unwrap_or(Term(0)))
+            .max(entries.map_or(Term(0), |ballot| ballot.term))
             .max(state)
     }
 }

@@ -56,6 +56,13 @@ pub struct Ballot {
     pub rid: Rid,
 }
 
+impl Ballot {
+    /// The highest of these ballots. [`Iterator::max`] takes twice the code.
+    pub(crate) fn highest(ballots: impl Iterator<Item = Self>) -> Option<Self> {
+        ballots.map(Some).fold(None, Option::max)
+    }
+}
+
 /// An upper bound of ballots, used for `silent_up_to`. A mark need not be a valid [`Ballot`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Mark {
@@ -73,6 +80,7 @@ impl Mark {
     };
 
     /// Whether `ballot` is at or below this mark.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub const fn covers(self, ballot: Ballot) -> bool {
         ballot.term.0 < self.term.0 || (ballot.term.0 == self.term.0 && ballot.rid.value() <= self.rid)
     }

@@ -62,7 +62,7 @@ impl Log {
     /// The highest ballot that is live: its fence was not confirmed.
     pub fn highest(&self) -> Option<Ballot> {
         let live = self.entries.iter().filter(|entry| !entry.fence_confirmed());
-        live.map(PackedEntry::ballot).max()
+        Ballot::highest(live.map(PackedEntry::ballot))
     }
 
     /// Whether the fence of exactly this ballot was confirmed.

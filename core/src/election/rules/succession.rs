@@ -14,7 +14,7 @@ use crate::superblock::{Copies, SuperView};
 /// confirmed counts too, because its claim may still land.
 pub fn aborts_for(log: &Log, own: Ballot) -> Option<Ballot> {
     let highest = if safety::holds(Rule::AbortForFenced) {
-        log.ballots().max()
+        Ballot::highest(log.ballots())
     } else {
         log.highest()
     };

@@ -239,10 +239,8 @@ impl Peers {
 
     /// The slowest published cycle of the voters that take part.
     pub fn slowest_cycle(&self, since: Instant) -> Duration {
-        self.taking_part(since)
-            .map(Peer::cycle)
-            .max()
-            .unwrap_or(Duration::ZERO)
+        let cycles = self.taking_part(since).map(Peer::cycle);
+        cycles.fold(Duration::ZERO, Duration::max)
     }
 
     /// Counts the votes of others for `candidate` in `term`. A vote counts in its own term only.
@@ -271,12 +269,10 @@ impl Peers {
         supporters.count() as u16
     }
 
-    /// The candidate with the highest ballot in a term above `term`. A follower adopts its term.
-    pub fn newest_candidate(&self, term: Term) -> Option<&Peer> {
-        self.peers
-            .iter()
-            .filter(|peer| peer.is_candidate() && peer.term > term)
-            .max_by_key(|peer| (peer.term, peer.rid))
+    /// The highest term in which a voter is a candidate, or 0. A follower adopts this term.
+    pub fn candidates_term(&self) -> Term {
+        let candidates = self.peers.iter().filter(|peer| peer.is_candidate());
+        candidates.map(|peer| peer.term).fold(Term(0), Term::max)
     }
 
     /// The highest term that any voter names.
@@ -285,7 +281,7 @@ impl Peers {
             .peers
             .iter()
             .map(|peer| peer.term.max(peer.void_term).max(peer.own_term));
-        terms.max().unwrap_or(Term(0))
+        terms.fold(Term(0), Term::max)
     }
 }
 
@@ -338,12 +334,7 @@ mod tests {
             "an older write of rid 1 does not count"
         );
         assert_eq!(peers.votes(Term(6), rid(3)), 0);
-        assert_eq!(peers.newest_candidate(Term(4)).map(|peer| peer.rid), Some(rid(3)));
-        assert_eq!(
-            peers.newest_candidate(Term(5)),
-            None,
-            "terms are adopted from higher ones only"
-        );
+        assert_eq!(peers.candidates_term(), Term(5));
     }
 
     #[test]

@@ -39,7 +39,7 @@ impl Candidate {
     pub(super) fn count_votes(self, now: Instant, voter: &mut Voter) -> Stage {
         let ballot = self.ballot;
         let votes = 1 + voter.seen.peers.votes(ballot.term, ballot.rid);
-        let outdone = voter.seen.peers.newest_candidate(ballot.term).is_some();
+        let outdone = voter.seen.peers.candidates_term() > ballot.term;
         if let Some(rival) = voter.seen.rival() {
             voter.give_up(now, ballot, false, GaveUp::Higher(rival))
         } else if votes >= voter.seen.quorum_count() {

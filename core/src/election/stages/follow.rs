@@ -171,8 +171,9 @@ impl Voter {
     /// Returns whether this call cast the vote.
     fn adopt_term_and_vote(&mut self) -> bool {
         let (peers, published) = (&self.seen.peers, &mut self.published);
-        if let Some(candidate) = peers.newest_candidate(published.term) {
-            published.term = candidate.term;
+        let newest = peers.candidates_term();
+        if newest > published.term {
+            published.term = newest;
             published.voted = None;
         }
         let term = published.term;
