@@ -105,6 +105,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
+    #[cfg_attr(all(feature = "voter", not(target_pointer_width = "64")), inline(never))]
     fn parts(&mut self) -> Option<Parts<'_, S>> {
         if cfg!(not(feature = "voter")) {
             // A plain client is never a server. This lets the compiler leave the code out.
