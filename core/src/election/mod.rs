@@ -126,7 +126,7 @@ impl Election {
         }
     }
 
-    /// Sets whether the server is off and has no write outstanding.
+    /// Sets whether the server is off with no write outstanding, and the platform has stepped down.
     pub fn set_server_off(&mut self, now: Instant, off: bool) {
         if off {
             self.wake(now);

@@ -40,7 +40,7 @@ pub(super) struct Told {
     pub(super) admitted: bool,
     pub(super) lost: Option<Lost>,
     pub(super) facts: LeaderFacts,
-    /// This mount's server is off, and has no write outstanding.
+    /// This mount's server is off and has no write outstanding, and its platform has stepped down.
     pub(super) server_off: bool,
 }
 

@@ -128,8 +128,10 @@ impl Voter {
         now.since(timer.since) >= length && !self.yielded.is_fresh(now)
     }
 
+    /// An overtaken leader only votes until its old leadership has ended on this host (R3).
     fn may_ask(&self, now: Instant, timer: Timer) -> bool {
-        self.only_votes.is_over(now) && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
+        let may_stand = self.told.server_off && self.only_votes.is_over(now);
+        may_stand && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
     }
 
     /// Whether this voter may ask without waiting: the server's process has died, and this is the

@@ -256,7 +256,7 @@ fn replace(world: &mut World, leader: Ballot) -> Ballot {
         rid: Rid::new(77).unwrap(),
     };
     world.disk.change_super(|state| {
-        (state.server, state.server_addr) = (None, None);
+        (state.server, state.server_addr) = (Some(by), None);
         state.silent_up_to = Mark::at(by);
     });
     by
@@ -282,15 +282,15 @@ fn a_new_ballot_of_its_own_waits_for_what_runs_under_the_old_one() {
     world.hosts[0].busy = true;
     // Another host waited for the end of the lease, served, and left.
     let by = replace(&mut world, first);
-    assert!(world.run_until(SECOND.times(30), |world| {
-        world.disk.super_block().server.is_some()
-    }));
-    world.pass(Duration::from_millis(500));
-    assert_eq!(
-        (world.count(0, serving), world.leads(0)),
-        (1, None),
-        "it was elected again"
-    );
+    let superseded = |event: &Event| matches!(event, Event::Superseded { .. });
+    world.until(0, SECOND, superseded);
+    let until = world.now + SECOND.times(4);
+    while world.now < until {
+        assert_eq!(world.nodes[0].writes_until(world.now), None, "a watchdog is fed");
+        world.pass(Duration::from_millis(10));
+    }
+    assert_eq!(world.count(0, elected), 1);
+    assert_eq!(world.disk.super_block().server, Some(by));
     world.hosts[0].busy = false;
     world.pass(SECOND.times(2));
     assert_eq!(world.count(0, serving), 2);
