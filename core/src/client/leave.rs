@@ -107,9 +107,12 @@ impl Client {
         }
     }
 
-    pub(super) fn poll_leaving(&mut self, now: Instant) {
+    pub(super) fn poll_leaving(&mut self, now: Instant, view: Option<&SuperView>) {
         let Some(leaving) = self.leaving else { return };
-        if self.leaving_deadline().is_some_and(|deadline| now >= deadline) {
+        if self
+            .leaving_deadline(view)
+            .is_some_and(|deadline| now >= deadline)
+        {
             self.end_left(Unmounted::LeftRecord);
             return;
         }
@@ -117,7 +120,7 @@ impl Client {
             self.end_left(Unmounted::NeverMounted);
             return;
         }
-        if self.directory.view().is_some_and(|view| self.released_by(view)) {
+        if view.is_some_and(|view| self.released_by(view)) {
             self.end_left(Unmounted::Barrier);
             return;
         }
@@ -130,16 +133,11 @@ impl Client {
     }
 
     /// When the mount stops waiting for a server to delete its record.
-    pub(super) fn leaving_deadline(&self) -> Option<Instant> {
+    pub(crate) fn leaving_deadline(&self, view: Option<&SuperView>) -> Option<Instant> {
         let leaving = self.leaving?;
         let time = if leaving.evicted {
             Some(EVICTED_FAREWELL_TIME)
-        } else if self.admission.welcome.is_none()
-            && self
-                .directory
-                .view()
-                .is_some_and(|view| view.live_server().is_none())
-        {
+        } else if self.admission.welcome.is_none() && view.is_some_and(|view| view.live_server().is_none()) {
             // No server ever said that this mount is mounted, and none is there to ask. If it has a
             // record, the next recovery deletes it.
             let patience = self.config.recovery_time;

@@ -8,7 +8,8 @@
 //! - `admission`: what servers have granted to this mount.
 //! - `leave`: the ways in which a mount ends.
 //!
-//! The client does no disk I/O. The mount reads the super block for it while it looks for a server.
+//! The client does no disk I/O. The mount reads the super block for it while it looks for a server,
+//! and lends it the newest `view` in each call that needs one.
 
 mod admission;
 mod directory;
@@ -164,13 +165,12 @@ impl Client {
         let _ = self.events.push_back(event);
     }
 
-    /// Takes a valid reading of the super block from the election. The client asks for no reading
-    /// of its own while one comes every [`RECONNECT_WAIT_MIN`](crate::bounds::RECONNECT_WAIT_MIN).
+    /// Takes a new view from the election. The client asks for no reading of its own
+    /// while one comes every [`RECONNECT_WAIT_MIN`](crate::bounds::RECONNECT_WAIT_MIN).
     pub fn see_super(&mut self, now: Instant, view: &SuperView) {
         self.directory.awaits_reading = false;
-        if self.adopt(now, view) {
-            self.directory.shared_at = now;
-        }
+        self.directory.shared_at = now;
+        self.adopt(now, view);
         // A client goes to the successor of its server, whether that server has answered it or not.
         if let Some(to) = self.to()
             && view.live_server().is_some_and(|server| server > to.server)
@@ -181,27 +181,28 @@ impl Client {
         }
     }
 
-    /// Acts on a reading. Returns `false` if the reading is ignored.
-    fn adopt(&mut self, now: Instant, view: &SuperView) -> bool {
-        if self.ended.is_some() || !self.directory.adopt(view) {
-            return false;
+    /// Acts on a new view.
+    fn adopt(&mut self, now: Instant, view: &SuperView) {
+        if self.ended.is_some() {
+            return;
         }
         self.seek.faults.readable();
         if self.released_by(view) {
             self.end_left(Unmounted::Barrier);
-        } else if self.phase == Phase::Seeking && self.directory.target(self.config.rid) != self.seek.tried {
+        } else if self.phase == Phase::Seeking
+            && self.directory.target(view, self.config.rid) != self.seek.tried
+        {
             self.seek.hurry(now);
         }
-        true
     }
 
     /// Sets the ballot under which this mount's own server serves. While there is one, the client
     /// connects only to that server.
     pub fn set_local_server(&mut self, now: Instant, server: Option<Ballot>) {
-        if self.directory.local() == server || self.ended.is_some() {
+        if self.directory.local == server || self.ended.is_some() {
             return;
         }
-        self.directory.set_local(server);
+        self.directory.local = server;
         self.admission.refused_here = false;
         // Any present connection goes to the wrong server now.
         self.disconnect(now, Parting::Broke);
@@ -243,18 +244,22 @@ impl Client {
         self.directory.awaits_reading && looking && self.ended.is_none()
     }
 
-    /// Takes the result of the reading that the client asked for.
-    pub fn super_read(&mut self, now: Instant, result: Result<&SuperView, SuperError>) {
+    /// Takes the result of the reading that the client asked for. `Ok(None)` says that the reading
+    /// named an older server than the view does.
+    pub fn super_read(&mut self, now: Instant, result: Result<Option<&SuperView>, SuperError>) {
         if !core::mem::take(&mut self.directory.awaits_reading) {
             // The election has shared another reading meanwhile.
             return;
         }
         match result {
             // The client still has a connection, and only looked for a successor.
-            Ok(view) if self.phase != Phase::Seeking => self.see_super(now, view),
-            Err(_) if self.phase != Phase::Seeking => {}
-            Ok(view) if self.adopt(now, view) => self.seek.read(now),
-            Ok(_) => self.seek.found_nobody(now),
+            Ok(Some(view)) if self.phase != Phase::Seeking => self.see_super(now, view),
+            _ if self.phase != Phase::Seeking => {}
+            Ok(Some(view)) => {
+                self.adopt(now, view);
+                self.seek.read(now);
+            }
+            Ok(None) => self.seek.found_nobody(now),
             Err(error) => {
                 if let Some(fault) = self.seek.could_not_read(now, error) {
                     self.tell(Event::Fault(fault));
@@ -293,14 +298,20 @@ impl Client {
 
     /// Takes received bytes, starting at the first unconsumed one, and returns how many it
     /// consumed. It consumes only whole messages, and decrypts them in place.
-    pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
+    pub fn handle_bytes(
+        &mut self,
+        now: Instant,
+        view: Option<&SuperView>,
+        conn: ConnId,
+        bytes: &mut [u8],
+    ) -> usize {
         let mut used = 0;
         loop {
             let listening = matches!(self.phase, Phase::Greeting { .. } | Phase::Connected { .. });
             if !listening || self.to().is_none_or(|to| to.conn != conn) {
                 return bytes.len();
             }
-            match self.take_first(now, &mut bytes[used..]) {
+            match self.take_first(now, view, &mut bytes[used..]) {
                 Ok(0) => return used,
                 Ok(length) => used += length,
                 Err(Violation) => {
@@ -373,16 +384,16 @@ impl Client {
     }
 
     /// Acts on the deadlines that have passed.
-    pub fn poll(&mut self, now: Instant) {
+    pub fn poll(&mut self, now: Instant, view: Option<&SuperView>) {
         if self.ended.is_some() {
             return;
         }
-        self.poll_leaving(now);
+        self.poll_leaving(now, view);
         if self.ended.is_some() {
             return;
         }
         match self.phase {
-            Phase::Seeking => self.poll_seeking(now),
+            Phase::Seeking => self.poll_seeking(now, view),
             Phase::Greeting { to, until, looks } if now >= until && looks < WELCOME_LOOKS_MAX => {
                 self.look_around(now, to, looks + 1)
             }
@@ -420,9 +431,14 @@ impl Client {
     }
 
     /// The next message to send: its connection, and its length in `buffer`.
-    pub fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<(ConnId, usize)> {
+    pub fn poll_transmit(
+        &mut self,
+        now: Instant,
+        view: Option<&SuperView>,
+        buffer: &mut [u8],
+    ) -> Option<(ConnId, usize)> {
         let conn = self.to()?.conn;
-        let length = self.transmit(now, buffer)?;
+        let length = self.transmit(now, view?, buffer)?;
         Some((conn, length))
     }
 
@@ -442,7 +458,7 @@ impl Client {
     }
 
     /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens.
-    pub fn next_deadline(&self) -> Option<Instant> {
+    pub fn next_deadline(&self, view: Option<&SuperView>) -> Option<Instant> {
         if self.ended.is_some() {
             return None;
         }
@@ -456,7 +472,7 @@ impl Client {
                     .deadline(self.config.silence_max, self.admission.ping_ms()),
             ),
         };
-        earliest(&[phase, self.leaving_deadline()])
+        earliest(&[phase, self.leaving_deadline(view)])
     }
 
     /// The state of the connection.
@@ -500,11 +516,6 @@ impl Client {
     /// The newest welcome: whether the mount was ever admitted, and as what.
     pub const fn welcome(&self) -> Option<&Welcome> {
         self.admission.welcome.as_ref()
-    }
-
-    /// The newest reading of the super block that the client knows of.
-    pub const fn super_view(&self) -> Option<&SuperView> {
-        self.directory.view()
     }
 
     /// How the client ended, if it has. The mount still polls the network until all is closed.

@@ -11,7 +11,7 @@ use crate::format::ids::Ballot;
 use crate::format::wire::Status;
 use crate::platform::event::Fault;
 use crate::platform::time::{Duration, Instant};
-use crate::superblock::SuperError;
+use crate::superblock::{SuperError, SuperView};
 
 /// The pace of the tries to reach a server, and what they found.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -221,21 +221,21 @@ impl Client {
     }
 
     /// The next try to reach a server, if it is time for one.
-    pub(super) fn poll_seeking(&mut self, now: Instant) {
+    pub(super) fn poll_seeking(&mut self, now: Instant, view: Option<&SuperView>) {
         if !self.seek.is_due(now) {
             return;
         }
         let fresh = self.directory.is_fresh(now) || self.seek.has_read() || self.seek.trusts_old_view();
-        if self.directory.local().is_none() && !fresh {
+        let Some(view) = view.filter(|_| fresh || self.directory.local.is_some()) else {
             if !core::mem::replace(&mut self.directory.awaits_reading, true) {
                 self.seek.begin(now);
             }
             return;
-        }
+        };
         if !self.seek.has_read() {
             self.seek.begin(now);
         }
-        let target = self.directory.target(self.config.rid);
+        let target = self.directory.target(view, self.config.rid);
         self.seek.tried = target;
         let Some(to) = target.filter(|&to| !self.seek.has_just_failed(now, to)) else {
             self.seek.found_nobody(now);

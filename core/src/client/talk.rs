@@ -4,6 +4,7 @@ use super::{Client, Parting, Phase};
 use crate::bounds::LOST_WAIT_MAX;
 use crate::format::VERSION;
 use crate::format::hello::Offer;
+use crate::format::ids::VolumeId;
 use crate::format::wire::{
     BODY_BYTES_MAX, Command, Greeting, Message, RequestId, Status, Welcome, decode_pong,
 };
@@ -11,6 +12,7 @@ use crate::platform::event::{Event, Fault};
 use crate::platform::time::{Duration, Instant};
 use crate::session::handshake::{Broken, Heard, Initiator, KeyPair, Secret};
 use crate::session::{Violation, ping_times};
+use crate::superblock::SuperView;
 
 /// The state of one connection: keys, keep-alive, and the due messages other than requests.
 #[derive(Clone, Debug)]
@@ -118,10 +120,13 @@ impl Talk {
 
 impl Client {
     /// Handles the first message in `bytes`. Returns its length, or 0 if it is incomplete.
-    pub(super) fn take_first(&mut self, now: Instant, bytes: &mut [u8]) -> Result<usize, Violation> {
-        let Some(view) = self.directory.view() else {
-            return Err(Violation);
-        };
+    pub(super) fn take_first(
+        &mut self,
+        now: Instant,
+        view: Option<&SuperView>,
+        bytes: &mut [u8],
+    ) -> Result<usize, Violation> {
+        let view = view.ok_or(Violation)?;
         let secret = Secret::from(&view.state);
         let identity = KeyPair::kept(&mut self.identity, &mut self.entropy);
         let taken = self.talk.line.take(&secret, identity, bytes);
@@ -131,7 +136,7 @@ impl Client {
             Heard::Reply(offer) => self.take_offer(now, offer),
             Heard::Frame(frame) => {
                 let message = Message::decode(frame).map_err(|_| Violation)?;
-                self.take(now, &message)?;
+                self.take(now, view, &message)?;
             }
             Heard::Death => {
                 self.disconnect(now, Parting::Died);
@@ -154,9 +159,9 @@ impl Client {
         self.seek.turned_away(now);
     }
 
-    fn take(&mut self, now: Instant, message: &Message<'_>) -> Result<(), Violation> {
+    fn take(&mut self, now: Instant, view: &SuperView, message: &Message<'_>) -> Result<(), Violation> {
         match (self.phase, message.command, message.answer) {
-            (Phase::Greeting { .. }, Command::GREETING, true) => self.take_welcome(now, message)?,
+            (Phase::Greeting { .. }, Command::GREETING, true) => self.take_welcome(now, view, message)?,
             (Phase::Connected { .. }, Command::GREETING, true) => self.take_welcome_again(message)?,
             (_, Command::PING, true) => {
                 let ping_ms = decode_pong(message.body).map_err(|_| Violation)?;
@@ -174,7 +179,12 @@ impl Client {
         Ok(())
     }
 
-    fn take_welcome(&mut self, now: Instant, message: &Message<'_>) -> Result<(), Violation> {
+    fn take_welcome(
+        &mut self,
+        now: Instant,
+        view: &SuperView,
+        message: &Message<'_>,
+    ) -> Result<(), Violation> {
         let Phase::Greeting { to, .. } = self.phase else {
             return Err(Violation);
         };
@@ -206,7 +216,7 @@ impl Client {
         let welcome = Welcome::decode(message.body).map_err(|_| Violation)?;
         // A peer that knows the key can claim any ballot, so the super block decides who serves.
         // The client also rejects a server that has a successor and does not know it yet.
-        if welcome.server != to.server || self.directory.has_successor(welcome.server) {
+        if welcome.server != to.server || Some(welcome.server) < view.state.server {
             return Err(Violation);
         }
         self.admission.greeting_open = false;
@@ -248,15 +258,14 @@ impl Client {
     }
 
     /// Writes the next message.
-    pub(super) fn transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<usize> {
+    pub(super) fn transmit(&mut self, now: Instant, view: &SuperView, buffer: &mut [u8]) -> Option<usize> {
         let connected = matches!(self.phase, Phase::Greeting { .. } | Phase::Connected { .. });
         if connected && !self.talk.line.is_open() {
-            let view = self.directory.view()?;
             let secret = Secret::from(&view.state);
             let identity = KeyPair::kept(&mut self.identity, &mut self.entropy);
             return self.talk.line.hello(&secret, identity, &mut self.entropy, buffer);
         }
-        let length = self.next_message(buffer)?;
+        let length = self.next_message(view.state.volume, buffer)?;
         let encrypted = self.talk.line.encrypt(buffer, length);
         if encrypted.is_none() {
             // The keys of this connection are used up. A new connection has new keys.
@@ -265,16 +274,15 @@ impl Client {
         encrypted
     }
 
-    fn next_message(&mut self, buffer: &mut [u8]) -> Option<usize> {
+    fn next_message(&mut self, volume: VolumeId, buffer: &mut [u8]) -> Option<usize> {
         match self.phase {
-            Phase::Greeting { .. } if self.talk.greeting_due => self.send_greeting(buffer),
+            Phase::Greeting { .. } if self.talk.greeting_due => self.send_greeting(volume, buffer),
             Phase::Connected { .. } => self.send_next(buffer),
             _ => None,
         }
     }
 
-    fn send_greeting(&mut self, buffer: &mut [u8]) -> Option<usize> {
-        let volume = self.directory.view()?.state.volume;
+    fn send_greeting(&mut self, volume: VolumeId, buffer: &mut [u8]) -> Option<usize> {
         let leaving = self.leaving.is_some();
         self.talk.greeting_due = false;
         self.talk.greeted_leaving = leaving;

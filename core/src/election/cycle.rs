@@ -6,16 +6,15 @@ use crate::bounds::{
 };
 use crate::election::rules::votes::{CYCLES_MAX, Peer};
 use crate::format::ids::BlockNo;
-use crate::format::{BlockError, Doorbell, PackedEntry, SUPER_COPIES};
+use crate::format::{BlockError, Doorbell};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
-use crate::platform::event::{Event, Fault, GaveUp};
+use crate::platform::event::{Event, Fault};
 use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
-use crate::superblock::{Reading, Refused, SuperError, SuperReader};
+use crate::superblock::SuperStore;
 
 use super::Election;
 use super::region_reader::Progress;
-use super::stages::lead::Lead;
 use super::stages::{Next, Stage, Turn};
 use super::voter::Voter;
 
@@ -68,7 +67,7 @@ impl Election {
         core::mem::replace(&mut self.stage, Stage::Off)
     }
 
-    fn go_on(&mut self, now: Instant, (stage, next): Turn) {
+    pub(super) fn go_on(&mut self, now: Instant, (stage, next): Turn) {
         self.stage = stage;
         self.take_step(now, next);
     }
@@ -84,6 +83,7 @@ impl Election {
             Next::Vote => self.begin_collect(now),
             Next::Bell => self.step = Step::BellDue,
             Next::Update => self.step = Step::SuperWrite,
+            Next::Claimed => self.pause(now, Duration::ZERO),
         }
     }
 
@@ -149,13 +149,11 @@ impl Election {
     pub fn poll_disk(
         &mut self,
         now: Instant,
-        reader: &mut SuperReader,
+        supers: &mut SuperStore,
         buffer: &mut [u8],
     ) -> Option<DiskRequest> {
         if let Step::SuperDue { after } = self.step {
-            reader.start();
-            self.voter.super_writes.reading_begins(now);
-            self.step = Step::Super { after };
+            self.begin_reading(now, supers, after);
         }
         let limit = self.voter.config.write_time_max;
         let read = |id, first, count| DiskRequest::Read {
@@ -174,7 +172,7 @@ impl Election {
         let request = match self.step {
             Step::Super { .. } => {
                 let id = self.ids.draw();
-                reader.poll_disk(id, limit)
+                supers.poll_read(id, limit)
             }
             Step::Collect => {
                 let id = self.ids.draw();
@@ -203,11 +201,11 @@ impl Election {
             }
             Step::BellDue => {
                 let id = self.ids.draw();
-                let first = self.voter.seen.state()?.geometry.doorbell;
+                let first = self.voter.seen.volume?.doorbell;
                 self.step = Step::Bell(id);
                 Some(read(id, first, 1))
             }
-            Step::SuperWrite => self.request_super_write(now, buffer),
+            Step::SuperWrite => self.request_super_write(now, supers, buffer),
             _ => None,
         };
         if request.is_some() {
@@ -216,60 +214,11 @@ impl Election {
         request
     }
 
-    /// Issues the next write to the super block, if this mount has the right to act now.
-    fn request_super_write(&mut self, now: Instant, buffer: &mut [u8]) -> Option<DiskRequest> {
-        let voter = &mut self.voter;
-        if !voter.super_writes.update.as_ref()?.is_due() {
-            return None;
-        }
-        let stops = matches!(self.stage, Stage::Stop(_)) && safety::left_out(Rule::StopWithinRight);
-        if !voter.lease_holds(now) && !stops {
-            // If a later look renews the right, the update begins again from a fresh reading.
-            voter.super_writes.update = None;
-            self.pause(now, Duration::ZERO);
-            return None;
-        }
-        let id = self.ids.draw();
-        let leader = self
-            .stage
-            .ballot()
-            .map(|own| PackedEntry::from(&voter.entry(own)));
-        let (limit, checksum) = (voter.config.write_time_max, voter.config.checksum);
-        let update = voter.super_writes.update.as_mut()?;
-        let request = update.poll_disk(id, limit, checksum, leader.as_ref(), buffer);
-        if let Stage::Claim(claim) = &mut self.stage {
-            claim.issued = true;
-        }
-        request
-    }
-
-    /// Takes the outcome of a disk request. `reader` belongs to the mount.
-    pub fn handle_disk(
-        &mut self,
-        now: Instant,
-        reader: &mut SuperReader,
-        id: IoId,
-        outcome: DiskOutcome<'_>,
-    ) {
+    /// Takes the outcome of a disk request.
+    pub fn handle_disk(&mut self, now: Instant, supers: &mut SuperStore, id: IoId, outcome: DiskOutcome<'_>) {
         let took = now.since(self.io_began);
         match self.step {
-            Step::Super { after } => {
-                let checksum = self.voter.config.checksum;
-                let voter = &mut self.voter;
-                // R1: each copy of the super block holds the log entry of its server.
-                let mut merge = |entry: &PackedEntry| {
-                    if safety::holds(Rule::SilenceNamed) {
-                        voter.merge(entry);
-                    }
-                };
-                let result = reader.handle_disk_and(id, outcome, checksum, &mut merge);
-                let Some(result) = result else { return };
-                self.voter.pace.io_took(now, took);
-                match result {
-                    Ok(reading) => self.super_read(now, reading, after),
-                    Err(error) => self.super_failed(now, error),
-                }
-            }
+            Step::Super { after } => self.handle_reading(now, supers, id, outcome, after),
             Step::Collect => {
                 let Some(result) = self.collect.handle(now, id, outcome, &mut self.voter) else {
                     return;
@@ -288,46 +237,9 @@ impl Election {
                 self.voter.pace.io_took(now, took);
                 self.bell_read(now, outcome);
             }
-            Step::SuperWrite => {
-                let update = self.voter.super_writes.update.as_mut();
-                let Some(result) = update.and_then(|update| update.handle_disk(id, outcome)) else {
-                    return;
-                };
-                self.voter.pace.io_took(now, took);
-                match result {
-                    Ok(()) => self.super_written(now),
-                    Err(refused) => self.super_write_failed(now, refused),
-                }
-            }
+            Step::SuperWrite => self.handle_update(now, supers, id, outcome),
             _ => {}
         }
-    }
-
-    fn super_read(&mut self, now: Instant, reading: Reading, after: bool) {
-        self.voter.seen.show(*reading);
-        if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
-            self.stage = self.take_stage().overtaken(now, &mut self.voter);
-        }
-        let turn = match self.take_stage() {
-            stage if after => stage.look_again(now, reading, &mut self.voter),
-            Stage::Stop(stop) => stop.go_on(now, reading, false, &mut self.voter),
-            Stage::Off => (Stage::Off, Next::AT_ONCE),
-            stage => (stage, Next::Collect),
-        };
-        self.go_on(now, turn);
-    }
-
-    /// The update of the super block has completed.
-    fn super_written(&mut self, now: Instant) {
-        if let Some(update) = self.voter.super_writes.update.take() {
-            self.voter.seen.show(update.view());
-        }
-        self.stage = match self.take_stage() {
-            Stage::Claim(claim) => Lead::begin(now, claim.ballot, &mut self.voter),
-            Stage::Stop(stop) => self.voter.stopped(now, stop.ballot, true),
-            stage => stage,
-        };
-        self.pause(now, Duration::ZERO);
     }
 
     /// The collect is complete: merge, decide, and write or look again.
@@ -374,15 +286,13 @@ impl Election {
         let voter = &mut self.voter;
         voter.pace.io_took(now, took);
         if let Some(error) = outcome.write_error() {
-            let index = if ring { 0 } else { voter.seen.seal.refuse() };
-            let at = voter.seen.state().map_or(BlockNo(0), |state| {
-                if ring {
-                    state.geometry.doorbell
-                } else {
-                    BlockNo(state.geometry.region.0 + index as u64)
-                }
-            });
-            return self.write_failed(now, at, error);
+            let at = if ring {
+                voter.seen.volume.map(|volume| volume.doorbell)
+            } else {
+                let index = voter.seen.seal.refuse();
+                voter.seen.region_block(index)
+            };
+            return self.write_failed(now, at.unwrap_or_default(), error);
         }
         if ring {
             self.stage.has_rung(now);
@@ -406,7 +316,7 @@ impl Election {
 
     /// The time after which a write that has just failed cannot land. W counts from now, because
     /// the process may have been frozen between the request and the write.
-    fn over_at(&self, now: Instant) -> Instant {
+    pub(super) fn over_at(&self, now: Instant) -> Instant {
         let outstanding = if safety::holds(Rule::OneWrite) {
             self.voter.config.write_time_max
         } else {
@@ -422,30 +332,7 @@ impl Election {
         self.leader_failed(now);
     }
 
-    /// The same update may go to the other copy at once. Any other update waits until the failed
-    /// write cannot land.
-    fn super_write_failed(&mut self, now: Instant, Refused { copy, error }: Refused) {
-        self.disk_fault(SUPER_COPIES[copy], true, error);
-        let quiet_at = self.over_at(now);
-        self.voter.super_writes.failed(now, copy, quiet_at);
-        // Keep writing to the region, or the others elect a new leader.
-        self.pause(now, Duration::ZERO);
-        if matches!(self.stage, Stage::Claim(_)) && safety::left_out(Rule::NoVoidAfterClaim) {
-            self.stage = self
-                .take_stage()
-                .withdraw(now, &mut self.voter, GaveUp::ServerFailed);
-        }
-    }
-
-    fn super_failed(&mut self, now: Instant, error: SuperError) {
-        if !self.voter.disk_failing {
-            self.voter.tell(Event::Fault(Fault::Super(error)));
-        }
-        self.voter.disk_failing = true;
-        self.read_failed(now, None);
-    }
-
-    fn read_failed(&mut self, now: Instant, error: Option<DiskError>) {
+    pub(super) fn read_failed(&mut self, now: Instant, error: Option<DiskError>) {
         self.voter.seen.seal.fail();
         if let (Some(error), Some(region)) = (error, self.voter.seen.region_block(0)) {
             self.disk_fault(region, false, error);
@@ -454,7 +341,7 @@ impl Election {
         self.leader_read_failed(now);
     }
 
-    fn disk_fault(&mut self, first: BlockNo, write: bool, error: DiskError) {
+    pub(super) fn disk_fault(&mut self, first: BlockNo, write: bool, error: DiskError) {
         if !self.voter.disk_failing {
             self.voter.tell(Event::Fault(Fault::Disk { first, write, error }));
         }
@@ -481,10 +368,10 @@ impl Election {
     }
 
     fn bell_read(&mut self, now: Instant, outcome: DiskOutcome<'_>) {
-        let Some(state) = self.voter.seen.state() else {
+        let Some(volume) = self.voter.seen.volume else {
             return;
         };
-        let (at, volume) = (state.geometry.doorbell, state.volume);
+        let (at, volume) = (volume.doorbell, volume.id);
         let bell = match outcome {
             DiskOutcome::Read(bytes) => Doorbell::decode(bytes, at, volume, self.voter.config.checksum),
             DiskOutcome::Failed(DiskError::Medium) | DiskOutcome::Done => {
@@ -566,7 +453,7 @@ impl Voter {
         }
         let lonely = |since| Duration(now.since(since).0 / 64).clamp(short, LONELY_PAUSE_MAX);
         match stage {
-            Stage::Claim(_) if self.super_writes.may_outdate_reading() => short,
+            Stage::Claim(_) if self.failed_writes.may_outdate_reading() => short,
             Stage::Seal(_) | Stage::Claim(_) => Duration::ZERO,
             Stage::Silence(silence) if silence.is_over(self) => Duration::ZERO,
             Stage::Stop(_) => RETRY_PAUSE,

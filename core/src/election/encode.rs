@@ -9,10 +9,7 @@ use super::stages::Stage;
 impl Election {
     /// Encodes the vote for block `index` of the region, under a new write number.
     pub(super) fn encode_vote(&mut self, index: usize, block: &mut [u8]) -> Option<BlockNo> {
-        let (at, volume) = (
-            self.voter.seen.region_block(index)?,
-            self.voter.seen.state()?.volume,
-        );
+        let (at, volume) = (self.voter.seen.region_block(index)?, self.voter.seen.volume?.id);
         let write_nr = WriteNr(self.voter.published.write_nr.0 + 1);
         self.voter.published.write_nr = write_nr;
         let head = self.head();
@@ -69,15 +66,14 @@ impl Election {
     }
 
     pub(super) fn encode_ring(&mut self, block: &mut [u8]) -> Option<BlockNo> {
-        let state = self.voter.seen.state()?;
-        let (at, volume) = (state.geometry.doorbell, state.volume);
+        let volume = self.voter.seen.volume?;
         self.voter.published.ring += 1;
         let bell = Doorbell {
             rid: Some(self.voter.config.rid),
             ring: self.voter.published.ring,
             term: self.voter.published.term,
         };
-        bell.encode(at, volume, self.voter.config.checksum, block);
-        Some(at)
+        bell.encode(volume.doorbell, volume.id, self.voter.config.checksum, block);
+        Some(volume.doorbell)
     }
 }

@@ -2,23 +2,25 @@
 //! R10, and those for progress.
 //!
 //! - `cycle`: the order of reads, writes and pauses.
+//! - `super_steps`: the steps of the cycle that read and write the super block.
 //! - `region_reader`: reads the region, and tells valid blocks from invalid ones.
 //! - `stages`: the stages of a voter, from taking no part to leading and stopping.
 //! - `seen`: what was read from the device.
 //! - `voter`: the state that all stages share.
 //! - `encode`: the blocks that a voter writes.
-//! - `super_writes`: the update of the super block, and writes to it that failed.
+//! - `failed_writes`: writes to the super block that failed, and may still land.
 //! - `right_to_act`: whether a leader may act, and until when.
 //! - [`rules`]: the decisions that safety rests on, without I/O.
 
 mod cycle;
 mod encode;
+mod failed_writes;
 mod region_reader;
 mod right_to_act;
 pub mod rules;
 mod seen;
 mod stages;
-mod super_writes;
+mod super_steps;
 mod voter;
 
 #[cfg(test)]
@@ -30,7 +32,6 @@ use crate::platform::event::Event;
 use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::request_ids::{IoIds, Owner};
 use crate::platform::time::Instant;
-use crate::superblock::SuperView;
 
 use cycle::Step;
 use region_reader::Collect;
@@ -134,10 +135,10 @@ impl Election {
         self.voter.told.server_off = off;
     }
 
-    /// The ballot under which the server should run, with the super block as last read or written.
-    pub const fn elected(&self) -> Option<(Ballot, &SuperView)> {
-        match (&self.stage, self.voter.seen.view()) {
-            (Stage::Lead(lead), Some((view, _))) => Some((lead.ballot, view)),
+    /// The ballot under which the server should run.
+    pub const fn elected(&self) -> Option<Ballot> {
+        match &self.stage {
+            Stage::Lead(lead) => Some(lead.ballot),
             _ => None,
         }
     }
@@ -230,11 +231,6 @@ impl Election {
             (&self.stage, self.step),
             (Stage::Off | Stage::Abandoned(_), Step::Pause(_))
         )
-    }
-
-    /// The newest super block, and a counter that grows with each reading or update.
-    pub const fn view(&self) -> Option<(&SuperView, u32)> {
-        self.voter.seen.view()
     }
 
     /// During a pre-vote: the votes for this voter, including its own, and the votes needed.

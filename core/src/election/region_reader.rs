@@ -177,12 +177,12 @@ impl Collect {
         newest: &mut Option<(RegionEntries<'a>, bool)>,
         voter: &mut Voter,
     ) {
-        let (Some(at), Some(state)) = (voter.seen.region_block(index), voter.seen.state()) else {
+        let (Some(at), Some(volume)) = (voter.seen.region_block(index), voter.seen.volume) else {
             return;
         };
         let before = newest.as_ref().map(|(entries, _)| entries);
         let (checksum, padded) = (voter.config.checksum, voter.config.padded);
-        match RegionBlock::decode_after(bytes, at, state.volume, checksum, padded, before) {
+        match RegionBlock::decode_after(bytes, at, volume.id, checksum, padded, before) {
             Err(_) if safety::left_out(Rule::InvalidIsNotEmpty) => voter.seen.seal.empty(index),
             Err(_) => self.block_is_invalid(now, index, checksum(bytes), voter),
             Ok(RegionBlock::Empty) => {

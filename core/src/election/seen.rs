@@ -4,15 +4,30 @@
 use super::rules::log::{Log, LogFull};
 use super::rules::seal::SealCheck;
 use super::rules::votes::{Peer, Peers};
-use crate::format::ids::{Ballot, BlockNo, Mark, Rid, Term};
-use crate::format::{LogEntry, PackedEntry, SuperBlock, VoteKind};
+use crate::format::ids::{Ballot, BlockNo, Mark, Rid, Term, VolumeId};
+use crate::format::{LogEntry, PackedEntry, VoteKind};
 use crate::platform::time::Instant;
 use crate::superblock::SuperView;
 
+/// Where the blocks of the election lie. This never changes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Volume {
+    pub(super) id: VolumeId,
+    region: BlockNo,
+    pub(super) doorbell: BlockNo,
+}
+
+/// The first five fields come from the election's own readings and updates of the super block. A
+/// reading for the client does not change them, because the rules prescribe the order of readings.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
-    view: Option<SuperView>,
-    views: u32,
+    pub(super) volume: Option<Volume>,
+    quorum_count: u16,
+    silent_up_to: Mark,
+    /// The ballot that is named as server, and whether it is live.
+    server: Option<(Ballot, bool)>,
+    /// The highest term in the super block.
+    term: Term,
     pub(super) log: Log,
     pub(super) peers: Peers,
     pub(super) seal: SealCheck,
@@ -27,8 +42,11 @@ impl Seen {
     #[inline(always)]
     pub(super) const fn new() -> Self {
         Self {
-            view: None,
-            views: 0,
+            volume: None,
+            quorum_count: u16::MAX,
+            silent_up_to: Mark::NONE,
+            server: None,
+            term: Term(0),
             log: Log::new(),
             peers: Peers::new(),
             seal: SealCheck::new(),
@@ -45,67 +63,60 @@ impl Seen {
         self.seal.forget();
     }
 
-    /// Records a super block that this mount has read or written.
-    pub(super) fn show(&mut self, view: SuperView) {
-        self.view = Some(view);
-        self.views = self.views.wrapping_add(1);
-    }
-
-    /// The newest super block, and a counter that grows with each reading or update.
-    pub(super) const fn view(&self) -> Option<(&SuperView, u32)> {
-        match &self.view {
-            Some(view) => Some((view, self.views)),
-            None => None,
-        }
-    }
-
-    /// The content of the newest super block.
-    pub(super) const fn state(&self) -> Option<&SuperBlock> {
-        match &self.view {
-            Some(view) => Some(&view.state),
-            None => None,
-        }
+    /// Takes what the rules need from a super block that the election has read or written.
+    pub(super) fn show(&mut self, view: &SuperView) {
+        let state = &view.state;
+        self.volume = Some(Volume {
+            id: state.volume,
+            region: state.geometry.region,
+            doorbell: state.geometry.doorbell,
+        });
+        self.quorum_count = state.quorum_count;
+        self.silent_up_to = view.silent_up_to();
+        self.server = state.server.map(|server| (server, view.live_server().is_some()));
+        let term = state.server.map_or(Term(0), |server| server.term);
+        self.term = term.max(state.silent_up_to.term);
     }
 
     /// See [`SuperView::silent_up_to`].
-    #[inline(never)]
-    pub(super) fn silent_up_to(&self) -> Mark {
-        self.view.as_ref().map_or(Mark::NONE, SuperView::silent_up_to)
+    pub(super) const fn silent_up_to(&self) -> Mark {
+        self.silent_up_to
+    }
+
+    /// The ballot that the super block names as server.
+    pub(super) fn server(&self) -> Option<Ballot> {
+        self.server.map(|(server, _)| server)
     }
 
     /// See [`SuperView::live_server`].
-    #[inline(never)]
     pub(super) fn live_server(&self) -> Option<Ballot> {
-        self.view.as_ref().and_then(SuperView::live_server)
+        self.server.and_then(|(server, live)| live.then_some(server))
     }
 
     /// Block `index` of the region.
     pub(super) fn region_block(&self, index: usize) -> Option<BlockNo> {
-        Some(BlockNo(self.state()?.geometry.region.0 + index as u64))
+        Some(BlockNo(self.volume?.region.0 + index as u64))
     }
 
-    pub(super) fn quorum_count(&self) -> u16 {
-        self.state().map_or(u16::MAX, |state| state.quorum_count)
+    pub(super) const fn quorum_count(&self) -> u16 {
+        self.quorum_count
     }
 
     /// Merges a log entry (R1). `own` says up to which term this mount's own ballots are void.
     pub(super) fn merge(&mut self, entry: &PackedEntry, own: (Rid, Term)) {
-        let silent_up_to = self.silent_up_to();
         let void_term = voids(&self.peers, own);
-        self.log.add(entry, silent_up_to, &void_term);
+        self.log.add(entry, self.silent_up_to, &void_term);
     }
 
     /// Adds the entry of this mount's ballot.
     pub(super) fn add_own(&mut self, entry: &PackedEntry) {
-        let silent_up_to = self.silent_up_to();
-        self.log.add(entry, silent_up_to, &|_| Term(0));
+        self.log.add(entry, self.silent_up_to, &|_| Term(0));
     }
 
     /// Ends a merge; see [`Log::settle`].
     pub(super) fn settle(&mut self, entry: Option<&LogEntry>, own: (Rid, Term)) -> Result<(), LogFull> {
-        let silent_up_to = self.silent_up_to();
         let void_term = voids(&self.peers, own);
-        self.log.settle(silent_up_to, &void_term, entry)
+        self.log.settle(self.silent_up_to, &void_term, entry)
     }
 
     /// Whether this rid was seen to write in the region at `since` or later.
@@ -122,10 +133,9 @@ impl Seen {
 
     /// The highest ballot of a voter that is taking over, and was seen to write in this collect.
     pub(super) fn rival(&self) -> Option<Ballot> {
-        let silent_up_to = self.silent_up_to();
         let active = self.peers.active(self.collect_began);
         let highest = Ballot::highest(active.filter_map(Peer::taking_over));
-        highest.filter(|&ballot| !silent_up_to.covers(ballot))
+        highest.filter(|&ballot| !self.silent_up_to.covers(ballot))
     }
 
     /// A voter that asked in this collect.
@@ -155,15 +165,8 @@ impl Seen {
 
     /// The highest term in blocks, entries and super block.
     pub(super) fn highest_term(&self) -> Term {
-        let entries = Ballot::highest(self.log.ballots());
-        let state = self.state().map_or(Term(0), |state| {
-            let server = state.server.map_or(Term(0), |server| server.term);
-            server.max(state.silent_up_to.term)
-        });
-        self.peers
-            .highest_term()
-            .max(entries.map_or(Term(0), |ballot| ballot.term))
-            .max(state)
+        let entries = Ballot::highest(self.log.ballots()).map_or(Term(0), |ballot| ballot.term);
+        self.peers.highest_term().max(entries).max(self.term)
     }
 }
 

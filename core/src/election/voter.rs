@@ -3,6 +3,7 @@
 use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro128PlusPlus;
 
+use super::failed_writes::FailedWrites;
 use super::rules::timeouts::Pace;
 use super::rules::votes::Peer;
 use super::seen::Seen;
@@ -10,7 +11,6 @@ use super::stages::Stage;
 use super::stages::clean_stop::Stop;
 use super::stages::fence_predecessors::Victims;
 use super::stages::follow::{Timer, TimerKind};
-use super::super_writes::SuperWrites;
 use super::{LeaderFacts, Lost};
 use crate::bounds::{
     ASKING_TIME, DOUBLINGS_MAX, ONLY_VOTES_MAX, ONLY_VOTES_MIN, STALLED_MIN, UNREACHABLE_FORGOTTEN,
@@ -114,7 +114,7 @@ pub(super) struct Voter {
     pub(super) dead: Option<(Ballot, Instant)>,
     /// When the right to act ends. Used only under a lease.
     pub(super) right_until: Instant,
-    pub(super) super_writes: SuperWrites,
+    pub(super) failed_writes: FailedWrites,
     /// The time after which no write of a fenced predecessor can land (A4). It also covers the
     /// writes that this host made while its disk failed.
     pub(super) victims_quiet_at: Instant,
@@ -170,7 +170,7 @@ impl Voter {
             victims: Victims::new(),
             dead: None,
             right_until: Instant(0),
-            super_writes: SuperWrites::new(),
+            failed_writes: FailedWrites::new(),
             victims_quiet_at: Instant(0),
             disk_failing: false,
             events: heapless::Deque::new(),

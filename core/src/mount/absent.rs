@@ -7,7 +7,7 @@ use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::Event;
 use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::time::Instant;
-use crate::superblock::{SuperReader, SuperView};
+use crate::superblock::SuperStore;
 
 /// An empty type with the methods of [`crate::election::Election`] that a mount calls.
 pub(super) enum Election {}
@@ -36,15 +36,15 @@ impl Election {
         resign(&mut self, Instant);
         leave_to_others(&mut self, Instant);
         only_vote(&mut self);
-        handle_disk(&mut self, Instant, &mut SuperReader, IoId, DiskOutcome<'_>);
+        handle_disk(&mut self, Instant, &mut SuperStore, IoId, DiskOutcome<'_>);
         handle_fence(&mut self, Instant, Ballot, FenceOutcome);
         poll(&mut self, Instant);
-        poll_disk(&mut self, Instant, &mut SuperReader, &mut [u8]) -> Option<DiskRequest>;
+        poll_disk(&mut self, Instant, &mut SuperStore, &mut [u8]) -> Option<DiskRequest>;
         poll_fence(&mut self, Instant) -> Option<FenceRequest>;
         poll_event(&mut self) -> Option<Event>;
     }
     never! {
-        elected(&self) -> Option<(Ballot, &SuperView)>;
+        elected(&self) -> Option<Ballot>;
         fenced_predecessors(&self) -> core::iter::Empty<Rid>;
         own(&self) -> Option<Ballot>;
         wrote_since(&self, Rid, Instant) -> bool;
@@ -56,7 +56,6 @@ impl Election {
         is_abandoned(&self) -> bool;
         right_until(&self) -> Instant;
         settles_at(&self) -> Instant;
-        view(&self) -> Option<(&SuperView, u32)>;
         votes_while_asking(&self) -> Option<(u16, u16)>;
         next_deadline(&self) -> Option<Instant>;
     }

@@ -37,7 +37,7 @@ use crate::platform::time::{Instant, earliest};
 use crate::server::service::Service;
 use crate::server::{Memory, Server, State};
 use crate::session::handshake::{Entropy, SEED_BYTES};
-use crate::superblock::{SuperReader, SuperView};
+use crate::superblock::{SuperStore, SuperView};
 #[cfg(not(feature = "voter"))]
 use absent::Election;
 use events::OwnEvents;
@@ -84,8 +84,7 @@ pub struct Mount<M, S> {
     /// Voters only.
     election: Option<Election>,
     server: Server<M, S>,
-    /// Reads the super block for the election, or else for the client.
-    reader: SuperReader,
+    supers: SuperStore,
     reader_ids: IoIds,
     server_ids: IoIds,
     life: Life,
@@ -97,8 +96,6 @@ pub struct Mount<M, S> {
     poll_again: bool,
     /// The start of the ringing for which the server last pinged its voters.
     pinged: Option<Instant>,
-    /// The number of the election's last reading of the super block that the client got.
-    views_shown: u32,
     /// How often in a row the server of this mount has failed.
     start_failures: u32,
     events: OwnEvents,
@@ -134,7 +131,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             client: Client::new(now, config, client),
             election,
             server: Server::new(&config, memory, service, server),
-            reader: SuperReader::new(None),
+            supers: SuperStore::EMPTY,
             reader_ids: IoIds::new(Owner::Client),
             server_ids: IoIds::new(Owner::Server),
             life: Life::Mounted,
@@ -142,7 +139,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
             polled_at: now,
             poll_again: false,
             pinged: None,
-            views_shown: 0,
             start_failures: 0,
             events: OwnEvents::default(),
         }
@@ -153,15 +149,22 @@ impl<M: Memory, S: Service> Mount<M, S> {
         match Owner::of(id) {
             Some(Owner::Election) => {
                 if let Some(election) = &mut self.election {
-                    election.handle_disk(now, &mut self.reader, id, outcome);
+                    election.handle_disk(now, &mut self.supers, id, outcome);
+                }
+                if let Some(view) = self.supers.take_news() {
+                    self.client.see_super(now, view);
                 }
             }
-            Some(Owner::Server) => self.server.handle_disk(now, id, outcome),
+            Some(Owner::Server) => {
+                if let Some(writer) = self.supers.writer() {
+                    self.server.handle_disk(now, writer, id, outcome);
+                }
+            }
             Some(Owner::Client) => {
                 let checksum = self.client.config().checksum;
-                if let Some(result) = self.reader.handle_disk(id, outcome, checksum) {
+                if let Some(result) = self.supers.handle_read(id, outcome, checksum, &mut |_| {}) {
                     self.client
-                        .super_read(now, result.as_deref().map_err(|&error| error));
+                        .super_read(now, result.map(|_| self.supers.take_news()));
                 }
             }
             None => {}
@@ -208,7 +211,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// nothing while more than that many bytes wait to be sent on this connection.
     pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         if conn == ConnId::CLIENT {
-            self.client.handle_bytes(now, conn, bytes)
+            self.client.handle_bytes(now, self.supers.view(), conn, bytes)
         } else {
             self.server.handle_bytes(now, conn, bytes)
         }
@@ -272,30 +275,24 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if let Some(request) = self
             .election
             .as_mut()
-            .and_then(|election| election.poll_disk(now, &mut self.reader, buffer))
+            .and_then(|election| election.poll_disk(now, &mut self.supers, buffer))
         {
             return Some(request);
         }
         let may_act = self.may_act(now);
-        let id = self.server_ids.draw();
-        if let Some(request) =
-            self.server
-                .poll_disk(now, may_act, id, self.client.config().voter.as_ref(), buffer)
+        let (id, config) = (self.server_ids.draw(), self.client.config());
+        if let Some(writer) = self.supers.writer()
+            && let Some(request) =
+                self.server
+                    .poll_disk(now, may_act, writer, id, config.voter.as_ref(), buffer)
         {
             return Some(request);
         }
-        self.read_for_client()
-    }
-
-    fn read_for_client(&mut self) -> Option<DiskRequest> {
         if !self.client.wants_reading() {
             return None;
         }
-        let id = self.reader_ids.draw();
-        if !self.reader.is_running() {
-            self.reader.start();
-        }
-        self.reader.poll_disk(id, self.client.config().write_time_max)
+        self.supers
+            .poll_read(self.reader_ids.draw(), config.write_time_max)
     }
 
     /// The next network request.
@@ -334,7 +331,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         loop {
             // The client goes first. It sends little, while peers can keep the server busy forever.
-            let from_client = self.client.poll_transmit(now, buffer);
+            let from_client = self.client.poll_transmit(now, self.supers.view(), buffer);
             let may_act = self.may_act(now);
             match from_client.or_else(|| self.server.poll_transmit(now, may_act, buffer))? {
                 (ConnId::LOCAL, length) if from_client.is_some() => {
@@ -345,7 +342,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 (ConnId::LOCAL, length) => {
                     self.poll_again = true;
                     self.client
-                        .handle_bytes(now, ConnId::LOCAL, &mut buffer[..length]);
+                        .handle_bytes(now, self.supers.view(), ConnId::LOCAL, &mut buffer[..length]);
                 }
                 message => return Some(message),
             }
@@ -371,7 +368,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     fn next_event(&mut self) -> Option<Event> {
-        if let Some(event) = self.events.next(self.client.super_view().is_some()) {
+        if let Some(event) = self.events.next(self.supers.view().is_some()) {
             return Some(event);
         }
         let election = self.election.as_mut().and_then(|election| election.poll_event());
@@ -409,7 +406,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         earliest(&[
             election,
             self.server.next_deadline(),
-            self.client.next_deadline(),
+            self.client.next_deadline(self.supers.view()),
             self.election_due(),
             self.wind_up_due(),
             self.platform_due(),
@@ -450,7 +447,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// The newest reading of the super block.
     pub fn super_view(&self) -> Option<&SuperView> {
-        self.client.super_view()
+        self.supers.view()
     }
 
     /// The number of clients that are mounted at this mount's server, or 0 without a server.

@@ -35,7 +35,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.tell_client(now);
         let votes = self.election.as_ref().is_some_and(|election| !election.is_off());
         self.client.hold_farewell(votes && self.served.is_none());
-        self.client.poll(now);
+        self.client.poll(now, self.supers.view());
         self.join_or_leave_election(now);
         if let Some(election) = &mut self.election {
             election.poll(now);
@@ -88,7 +88,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if self.served.is_some() {
             return true;
         }
-        let Some(view) = self.client.super_view() else {
+        let Some(view) = self.supers.view() else {
             return false;
         };
         match self.client.link() {
@@ -138,14 +138,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return;
         };
         match (self.served, election.elected()) {
-            (None, Some((ballot, view))) => {
-                if let (true, Some(voter)) = (self.server.is_off(), &self.client.config().voter) {
-                    self.server.start(now, view, ballot, voter.server_addr);
+            (None, Some(ballot)) => {
+                if let (Some(writer), Some(voter)) = (self.supers.writer(), &self.client.config().voter) {
+                    self.server
+                        .start(now, writer.current(), ballot, voter.server_addr);
                     election.set_server_off(now, false);
                     self.served = Some(ServedBallot::begin(ballot));
                 }
             }
-            (Some(served), Some((ballot, _))) if served.ballot == ballot => {
+            (Some(served), Some(ballot)) if served.ballot == ballot => {
                 if self.server.state() == State::Failed {
                     self.depose(now);
                     self.give_up_election(now);
@@ -219,12 +220,5 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let local = self.served.filter(|_| self.server.state() == State::Serving);
         self.client
             .set_local_server(now, local.map(|served| served.ballot));
-        let Some((view, views)) = self.election.as_ref().and_then(|election| election.view()) else {
-            return;
-        };
-        if views != self.views_shown {
-            self.views_shown = views;
-            self.client.see_super(now, view);
-        }
     }
 }

@@ -33,6 +33,7 @@ use run::{Completed, Listener, Run, Table};
 use timers::Timer;
 
 use crate::bounds::{EVENTS_MAX, GREETING_TIMEOUT, RESIGNING_TIME};
+use crate::format::SuperBlock;
 use crate::format::ids::{Ballot, Fingerprint};
 use crate::platform::config::{Basics, Config, VoterConfig};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
@@ -42,7 +43,7 @@ use crate::platform::time::{Instant, earliest};
 use crate::server::service::Service;
 use crate::session::Violation;
 use crate::session::handshake::{Entropy, KeyPair};
-use crate::superblock::SuperView;
+use crate::superblock::SuperWriter;
 
 /// The server of one mount. It is off until the super block names the mount's ballot.
 ///
@@ -137,16 +138,16 @@ impl<M: Memory, S: Service> Server<M, S> {
         let _ = self.events.push_back(event);
     }
 
-    /// Starts the server after the claim (R8). `view` is the super block that names `ballot`.
+    /// Starts the server after the claim (R8). `state` is the super block that names `ballot`.
     ///
     /// # Panics
     /// If the server is not off.
-    pub fn start(&mut self, now: Instant, view: &SuperView, ballot: Ballot, server_addr: SocketAddr) {
+    pub fn start(&mut self, now: Instant, state: &SuperBlock, ballot: Ballot, server_addr: SocketAddr) {
         assert!(self.is_off(), "the server is off");
         let (clients, slots) = self.memory.slots();
         self.conns = Conns::new(slots, clients.len());
         let identity = KeyPair::draw(&mut self.entropy);
-        let run = Run::new(now, view, ballot, server_addr, identity, &self.config);
+        let run = Run::new(now, state, ballot, server_addr, identity, &self.config);
         let volume = run.layout.clients();
         self.run = Some(run);
         self.state = State::Starting;
@@ -212,9 +213,15 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// Takes a completion. Ignores it if the request was not the server's.
-    pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
+    pub fn handle_disk(
+        &mut self,
+        now: Instant,
+        writer: &mut SuperWriter,
+        id: IoId,
+        outcome: DiskOutcome<'_>,
+    ) {
         let Some(mut parts) = self.parts() else { return };
-        let completed = parts.handle_disk(now, id, outcome);
+        let completed = parts.handle_disk(now, writer, id, outcome);
         if matches!(completed, Completed::WriteFailed(_) | Completed::Refused) {
             let quiet_at = now + parts.config.write_time_max;
             parts.run.timers.set(Timer::Quiet, quiet_at);
@@ -353,7 +360,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if !matches!(parts.run.table, Table::Ready(_)) {
             return;
         }
-        let published = parts.run.publisher.is_published();
+        let published = parts.run.publisher.is_published;
         let addr = parts.run.publisher.addr;
         match self.listener {
             Listener::Closed => {
@@ -393,11 +400,12 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// The next disk request, which gets this `id`. The bytes of a write are put into `buffer`.
-    /// `voter` supplies the leader's log entry for the super block.
+    /// `writer` holds the claim. `voter` supplies the leader's log entry for the super block.
     pub fn poll_disk(
         &mut self,
         now: Instant,
         may_act: bool,
+        writer: &mut SuperWriter,
         id: IoId,
         voter: Option<&VoterConfig>,
         buffer: &mut [u8],
@@ -405,7 +413,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if matches!(self.state, State::Off | State::Failed) {
             return None;
         }
-        self.parts()?.poll_disk(now, may_act, id, voter, buffer)
+        self.parts()?.poll_disk(now, may_act, writer, id, voter, buffer)
     }
 
     /// The next network request.
@@ -495,12 +503,6 @@ impl<M: Memory, S: Service> Server<M, S> {
             && self.conns.open_count() == 0
             && self.listener == Listener::Closed
             && !self.run.as_ref().is_some_and(Run::is_outstanding)
-    }
-
-    /// The server's copy of the super block. `None` before the first start.
-    #[cfg(test)]
-    pub(crate) fn super_block(&self) -> Option<&crate::format::SuperBlock> {
-        self.run.as_ref().map(|run| run.publisher.writer.current())
     }
 
     /// The number of clients that are connected, away or being admitted.

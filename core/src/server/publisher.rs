@@ -2,8 +2,11 @@
 
 use core::net::SocketAddr;
 
+use crate::format::SuperBlock;
+use crate::format::ids::{Fingerprint, VolumeId, VolumeKey};
+use crate::platform::disk::IoId;
 use crate::session::handshake::{KeyPair, Secret};
-use crate::superblock::{SuperView, SuperWriter};
+use crate::superblock::SuperWriter;
 
 /// The purpose of an update of the super block.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -14,73 +17,78 @@ pub(super) enum Update {
     Barrier,
 }
 
-/// Updates the super block for a server, one update at a time.
+/// Asks for one update of the super block at a time. The mount lends its writer for it.
 #[derive(Clone, Debug)]
 pub(super) struct Publisher {
     pub(super) addr: SocketAddr,
     /// Proves to clients that this is the server that the super block names.
     pub(super) identity: KeyPair,
-    pub(super) writer: SuperWriter,
+    fingerprint: Fingerprint,
+    volume: VolumeId,
+    key: VolumeKey,
+    pub(super) quorum_count: u16,
+    /// The barrier that new records carry. It is ahead of the device while it is being raised.
+    pub(super) barrier: u64,
     update: Option<Update>,
-    barrier: u64,
+    /// The writer was given the update.
+    begun: bool,
+    /// The write that is under way.
+    pub(super) issued: Option<IoId>,
+    pub(super) is_published: bool,
 }
 
 impl Publisher {
-    pub(super) fn new(view: &SuperView, addr: SocketAddr, identity: KeyPair) -> Self {
+    pub(super) fn new(state: &SuperBlock, addr: SocketAddr, identity: KeyPair) -> Self {
         Self {
             addr,
+            fingerprint: identity.fingerprint(),
             identity,
-            writer: SuperWriter::new(view),
+            volume: state.volume,
+            key: state.key,
+            quorum_count: state.quorum_count,
+            barrier: state.unmount_barrier,
             update: None,
-            barrier: view.state.unmount_barrier,
+            begun: false,
+            issued: None,
+            is_published: false,
         }
     }
 
     /// Volume id and key, for the handshake.
-    pub(super) fn secret(&self) -> Secret<'_> {
-        self.writer.current().into()
+    pub(super) const fn secret(&self) -> Secret<'_> {
+        Secret {
+            volume: self.volume,
+            key: &self.key,
+            server: self.fingerprint,
+        }
     }
 
-    pub(super) fn quorum_count(&self) -> u16 {
-        self.writer.current().quorum_count
-    }
-
-    /// The barrier that new records carry. It is ahead of the device while it is being raised.
-    pub(super) const fn barrier(&self) -> u64 {
-        self.barrier
-    }
-
-    /// Begins an update, unless one is under way.
+    /// Asks for an update, unless one is under way.
     pub(super) fn begin(&mut self, update: Update) {
-        if self.writer.is_busy() {
-            return;
+        if self.update.is_none() {
+            (self.update, self.begun) = (Some(update), false);
+            self.barrier += u64::from(update == Update::Barrier);
         }
-        let (addr, fingerprint) = (Some(self.addr), self.identity.fingerprint());
-        self.writer.start(|state| match update {
-            Update::Publish => (state.server_addr, state.server_fingerprint) = (addr, fingerprint),
-            Update::Barrier => state.unmount_barrier += 1,
-        });
-        if update == Update::Barrier {
-            self.barrier += 1;
+    }
+
+    /// Gives a new update to the writer. Returns whether one of its writes is due.
+    pub(super) fn is_due(&mut self, writer: &mut SuperWriter) -> bool {
+        if self.update.is_some() && !core::mem::replace(&mut self.begun, true) {
+            writer.start(|state| {
+                (state.server_addr, state.server_fingerprint) = (Some(self.addr), self.fingerprint);
+                state.unmount_barrier = self.barrier;
+            });
         }
-        self.update = Some(update);
+        self.update.is_some() && writer.is_due()
     }
 
     /// Ends the update that the writer has completed, and returns its purpose.
     pub(super) const fn finish(&mut self) -> Option<Update> {
+        self.is_published = true;
         self.update.take()
     }
 
     pub(super) fn is_raising_barrier(&self) -> bool {
         self.update == Some(Update::Barrier)
-    }
-
-    pub(super) fn is_published(&self) -> bool {
-        self.update.is_none() && self.writer.current().server_addr == Some(self.addr)
-    }
-
-    /// Whether a write is under way.
-    pub(super) fn is_outstanding(&self) -> bool {
-        self.writer.is_busy() && !self.writer.is_due()
     }
 }

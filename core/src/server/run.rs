@@ -15,14 +15,14 @@ use super::publisher::{Publisher, Update};
 use super::timers::{Timer, Timers};
 use crate::bounds::{BLOCK_BYTES, LISTEN_RETRY_WAIT, LISTEN_TRIES_MAX, PLACES_MAX, RENEW_WAIT};
 use crate::format::ids::{Ballot, BlockNo, Rid};
-use crate::format::{PackedEntry, SUPER_COPIES};
+use crate::format::{PackedEntry, SUPER_COPIES, SuperBlock};
 use crate::platform::config::{Basics, VoterConfig};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::Instant;
 use crate::server::service::Service;
 use crate::session::handshake::KeyPair;
-use crate::superblock::{Refused, SuperView};
+use crate::superblock::{Refused, SuperWriter};
 
 /// The state of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -103,17 +103,17 @@ pub(super) struct Run {
 impl Run {
     pub(super) fn new(
         now: Instant,
-        view: &SuperView,
+        state: &SuperBlock,
         ballot: Ballot,
         addr: SocketAddr,
         identity: KeyPair,
         config: &Basics,
     ) -> Self {
-        let layout = Layout::new(&view.state, config.checksum);
-        let barrier = view.state.unmount_barrier;
+        let layout = Layout::new(state, config.checksum);
+        let barrier = state.unmount_barrier;
         Self {
             ballot,
-            publisher: Publisher::new(view, addr, identity),
+            publisher: Publisher::new(state, addr, identity),
             layout,
             table: Table::Loading(Loader::new(layout, barrier, config.transfer_blocks)),
             places: heapless::Vec::new(),
@@ -154,7 +154,7 @@ impl Run {
             Table::Loading(loader) => loader.is_outstanding(),
             Table::Ready(committer) => committer.is_outstanding(),
         };
-        table || self.publisher.is_outstanding() || self.timers.is_set(Timer::Quiet)
+        table || self.publisher.issued.is_some() || self.timers.is_set(Timer::Quiet)
     }
 
     /// The client in `slot` changed and must be written.
@@ -166,9 +166,24 @@ impl Run {
 }
 
 impl<S: Service> Parts<'_, S> {
-    pub(super) fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) -> Completed {
-        match self.run.publisher.writer.handle_disk(id, outcome) {
-            None => self.handle_table(now, id, outcome),
+    pub(super) fn handle_disk(
+        &mut self,
+        now: Instant,
+        writer: &mut SuperWriter,
+        id: IoId,
+        outcome: DiskOutcome<'_>,
+    ) -> Completed {
+        if self
+            .run
+            .publisher
+            .issued
+            .take_if(|issued| *issued == id)
+            .is_none()
+        {
+            return self.handle_table(now, id, outcome);
+        }
+        match writer.handle_disk(id, outcome) {
+            None => Completed::Fine,
             Some(Ok(())) => {
                 self.updated(now);
                 Completed::Fine
@@ -300,6 +315,7 @@ impl<S: Service> Parts<'_, S> {
         &mut self,
         now: Instant,
         may_act: bool,
+        writer: &mut SuperWriter,
         id: IoId,
         voter: Option<&VoterConfig>,
         buffer: &mut [u8],
@@ -314,10 +330,10 @@ impl<S: Service> Parts<'_, S> {
         if !may_act {
             return None;
         }
-        if self.run.publisher.writer.is_due() {
+        if self.run.publisher.is_due(writer) {
             let leader = voter.map(|voter| PackedEntry::from(&voter.entry(self.config, self.run.ballot)));
-            let (supers, checksum) = (&mut self.run.publisher.writer, self.config.checksum);
-            return supers.poll_disk(id, limit, checksum, leader.as_ref(), buffer);
+            self.run.publisher.issued = Some(id);
+            return writer.poll_disk(id, limit, self.config.checksum, leader.as_ref(), buffer);
         }
         let Table::Ready(committer) = &mut self.run.table else {
             return None;

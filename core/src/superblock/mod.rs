@@ -1,10 +1,12 @@
 //! Reading and writing the super block in its two copies, exactly as rules R8 and R10 say.
 //!
-//! A mount has one [`SuperReader`]. Its result is a [`Reading`], which cannot be copied, and which
-//! an update consumes. So a claim or a clean stop starts from a fresh reading.
+//! A mount has one [`SuperStore`], with one [`SuperReader`], one [`SuperWriter`] and one
+//! [`SuperView`]. The reader's result is a [`Reading`], which cannot be copied, and which an update
+//! consumes. So a claim or a clean stop starts from a fresh reading.
 
 mod reader;
 mod reading;
+mod store;
 mod view;
 mod writer;
 
@@ -13,5 +15,7 @@ mod tests;
 
 pub use reader::{SuperError, SuperReader, belief};
 pub use reading::Reading;
+#[doc(hidden)]
+pub use store::SuperStore;
 pub use view::{Copies, SuperView};
 pub use writer::{Refused, SuperWriter};

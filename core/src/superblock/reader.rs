@@ -105,6 +105,11 @@ impl SuperReader {
         (self.reads, self.repeats) = ([Read::Due; 2], false);
     }
 
+    /// Drops the reading that is under way.
+    pub(super) const fn stop(&mut self) {
+        (self.running, self.reads) = (false, [Read::Due; 2]);
+    }
+
     /// Whether a reading is under way.
     pub const fn is_running(&self) -> bool {
         self.running

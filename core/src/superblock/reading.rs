@@ -2,8 +2,7 @@
 
 use core::ops::Deref;
 
-use super::{SuperView, SuperWriter};
-use crate::format::SuperBlock;
+use super::SuperView;
 
 /// The result of a reading that has just ended. The claim (R8) and the clean stop (R9) each need a
 /// fresh reading. So a reading cannot be copied, and an update consumes it.
@@ -18,17 +17,6 @@ impl Reading {
     /// Treats an old reading as fresh. Only builds that leave a rule out use this.
     pub(crate) const fn stale(view: SuperView) -> Self {
         Self(view)
-    }
-
-    /// Begins an update of what was read. A copy that refused a write is left out.
-    pub fn update(self, refused: Option<usize>, change: impl FnOnce(&mut SuperBlock)) -> SuperWriter {
-        let writer = SuperWriter::new(&self.0);
-        let mut writer = match refused {
-            Some(copy) => writer.without(copy),
-            None => writer,
-        };
-        writer.start(change);
-        writer
     }
 }
 

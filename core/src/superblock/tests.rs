@@ -355,15 +355,15 @@ fn a_crash_at_any_write_of_an_update_leaves_the_old_state_or_the_new_one() {
 fn a_failed_write_ends_the_update_and_says_so() {
     let view = Device::holding(&state(5), &state(5)).look().unwrap();
     let mut writer = SuperWriter::new(&view);
-    assert!(!writer.is_busy() && !writer.is_due());
+    assert!(!writer.is_writing() && !writer.is_due());
     writer.start(|state| state.unmount_barrier = 1);
-    assert!(writer.is_busy() && writer.is_due());
+    assert!(!writer.is_writing() && writer.is_due());
     let mut block = std::vec![0; BLOCK_BYTES];
     let id = writer
         .poll_disk(IoId(1), LIMIT, portable, None, &mut block)
         .unwrap()
         .id();
-    assert!(writer.is_busy() && !writer.is_due(), "issued");
+    assert!(writer.is_writing() && !writer.is_due(), "issued");
     assert_eq!(
         writer.handle_disk(IoId(7), DiskOutcome::Done),
         None,
@@ -375,7 +375,7 @@ fn a_failed_write_ends_the_update_and_says_so() {
         error: DiskError::Failed,
     };
     assert_eq!(writer.handle_disk(id, failed), Some(Err(refused)));
-    assert!(!writer.is_busy());
+    assert!(!writer.is_writing() && !writer.is_due());
     assert!(!writer.is_due(), "a failed update is not tried again");
 }
 
@@ -389,7 +389,8 @@ fn r8_an_update_rests_on_one_copy_if_the_other_takes_no_write() {
                 device.0[copy] = Ok(encoded(&state, copy));
             }
         };
-        let mut writer = SuperWriter::new(&device.look().unwrap()).without(bad);
+        let mut writer = SuperWriter::new(&device.look().unwrap());
+        writer.leave_out(bad);
         update(&mut device, &mut writer);
         let view = device.look().unwrap();
         assert_eq!((view, view.is_complete()), (writer.view(), true));

@@ -18,7 +18,7 @@ enum Step {
 /// valid state. When that write has completed, it goes to the other copy.
 ///
 /// A write that failed may still land until W has passed. So after it the caller may only read the
-/// super block again, and begin an update that [rests on the other copy](Self::without). Anything
+/// super block again, and begin an update that [rests on the other copy](Self::leave_out). Anything
 /// else has to wait.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SuperWriter {
@@ -57,14 +57,9 @@ impl SuperWriter {
 
     /// Leaves out a copy to which a write failed, until the next leader tries both again. Skips the
     /// sequence number of that write, which may still land.
-    #[must_use]
-    pub fn without(mut self, copy: usize) -> Self {
+    pub fn leave_out(&mut self, copy: usize) {
         self.state.seq += 1;
-        Self {
-            first: copy,
-            refused: safety::holds(Rule::OneCopyIsEnough),
-            ..self
-        }
+        (self.first, self.refused) = (copy, safety::holds(Rule::OneCopyIsEnough));
     }
 
     /// The state that was read, or that of the newest update, even if this update has not
@@ -73,9 +68,9 @@ impl SuperWriter {
         &self.state
     }
 
-    /// Whether an update is under way.
-    pub const fn is_busy(&self) -> bool {
-        self.update.is_some()
+    /// Whether a write was issued and has not completed.
+    pub const fn is_writing(&self) -> bool {
+        matches!(self.update, Some(Step::Issued(..)))
     }
 
     /// Begins an update: applies `change` to the current state, and raises the sequence number.

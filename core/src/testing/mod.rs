@@ -11,6 +11,8 @@
 
 extern crate std;
 
+#[cfg(test)]
+pub(crate) mod client;
 mod disk;
 mod host;
 #[cfg(test)]

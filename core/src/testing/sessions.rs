@@ -7,18 +7,17 @@ use core::iter::from_fn;
 use std::boxed::Box;
 use std::vec::Vec;
 
+use super::client::TestClient;
 use super::net::LOCAL_CLIENT;
 use super::{Disk, Host, Node, VOLUME, Wire, addr, fencing, rid};
 use crate::bounds::{BLOCK_BYTES, UNAUTHENTICATED_MAX};
-use crate::client::Client;
 use crate::format::ids::{Mark, Term};
 use crate::format::wire::{Command, RequestId, Status};
-use crate::platform::checksum::portable;
 use crate::platform::time::earliest;
 use crate::server::Server;
 use crate::server::service::{Reply, Request};
 use crate::session::handshake::Entropy;
-use crate::superblock::{Copies, SuperReader, SuperView};
+use crate::superblock::{Copies, SuperView, SuperWriter};
 use crate::{
     Ballot, Config, ConnId, DiskOutcome, Duration, FixedMemory, Instant, IoId, NetRequest, Platform, Rid,
     Service, Unmounted,
@@ -79,10 +78,11 @@ impl Service for Counter {
 /// network, so that a test can break it.
 pub(crate) struct Pair {
     pub(crate) config: Config,
-    pub(crate) client: Client,
+    pub(crate) client: TestClient,
     pub(crate) may_act: bool,
     server: Option<Box<TestServer>>,
-    reader: SuperReader,
+    /// The writer of the super block that the server borrows.
+    writer: Option<SuperWriter>,
 }
 
 /// The network's name for a connection of the client.
@@ -117,10 +117,7 @@ impl Pair {
             host.send(on_wire(conn), length).unwrap();
         }
         if client.wants_reading() {
-            if !self.reader.is_running() {
-                self.reader.start();
-            }
-            while let Some(request) = self.reader.poll_disk(next_id(host), self.config.write_time_max) {
+            while let Some(request) = client.supers.poll_read(next_id(host), self.config.write_time_max) {
                 host.disk(request);
             }
         }
@@ -128,7 +125,7 @@ impl Pair {
     }
 }
 
-fn server_turn(server: &mut TestServer, may_act: bool, host: &mut Host) -> bool {
+fn server_turn(server: &mut TestServer, may_act: bool, writer: &mut SuperWriter, host: &mut Host) -> bool {
     let (now, served, mut again) = (host.now(), server.serving(), false);
     server.poll(now, may_act);
     host.events.extend(from_fn(|| server.poll_event()));
@@ -144,7 +141,9 @@ fn server_turn(server: &mut TestServer, may_act: bool, host: &mut Host) -> bool 
         host.send(conn, length).unwrap();
     }
     let room = ..8 * BLOCK_BYTES;
-    while let Some(request) = server.poll_disk(now, may_act, next_id(host), None, &mut host.blocks[room]) {
+    while let Some(request) =
+        server.poll_disk(now, may_act, writer, next_id(host), None, &mut host.blocks[room])
+    {
         host.disk(request);
     }
     again || server.serving() != served
@@ -155,7 +154,8 @@ impl Node for Pair {
         let server = self.server.as_mut();
         let serving = server.as_ref().and_then(|server| server.serving());
         self.client.set_local_server(host.now(), serving);
-        let again = server.is_some_and(|server| server_turn(server, self.may_act, host));
+        let again = server
+            .is_some_and(|server| server_turn(server, self.may_act, self.writer.as_mut().unwrap(), host));
         again | self.client_turn(host) || !host.outputs.is_empty()
     }
     fn deadline(&mut self, _now: Instant) -> Option<Instant> {
@@ -163,12 +163,9 @@ impl Node for Pair {
         earliest(&[server, self.client.next_deadline()])
     }
     fn io_ended(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
-        if let Some(result) = self.reader.handle_disk(id, outcome, portable) {
-            let reading = result.as_deref().map_err(|&error| error);
-            self.client.super_read(now, reading);
-        }
+        self.client.handle_disk(now, id, outcome);
         if let Some(server) = &mut self.server {
-            server.handle_disk(now, id, outcome);
+            server.handle_disk(now, self.writer.as_mut().unwrap(), id, outcome);
         }
     }
     fn accept(&mut self, now: Instant, local: bool) -> Option<ConnId> {
@@ -223,10 +220,10 @@ impl World {
         change(&mut config);
         self.start(Pair {
             config,
-            client: Client::new(self.now, config, Entropy::new([n as u8; 32])),
+            client: TestClient::new(self.now, config, Entropy::new([n as u8; 32])),
             may_act: true,
             server: None,
-            reader: SuperReader::new(None),
+            writer: None,
         })
     }
 
@@ -275,7 +272,8 @@ impl World {
         });
         let (config, entropy) = (&self.nodes[n].config, Entropy::new([term.0 as u8; 32]));
         let mut server = Server::new(config, FixedMemory::default(), Counter::default(), entropy);
-        server.start(self.now, &self.view(), ballot, addr(n));
+        server.start(self.now, &self.view().state, ballot, addr(n));
+        self.nodes[n].writer = Some(SuperWriter::new(&self.view()));
         self.nodes[n].server = Some(Box::new(server));
     }
 
@@ -287,7 +285,7 @@ impl World {
     pub(crate) fn kill(&mut self, n: usize) {
         self.kill_server(n);
         self.cut(n);
-        self.nodes[n].client = Client::new(self.now, self.nodes[n].config, Entropy::new([0; 32]));
+        self.nodes[n].client = TestClient::new(self.now, self.nodes[n].config, Entropy::new([0; 32]));
         self.nodes[n].client.force();
     }
 

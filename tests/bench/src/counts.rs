@@ -18,7 +18,7 @@ use ostrakon_core::platform::checksum::{Checksum, portable};
 use ostrakon_core::platform::config::{Config, VoterConfig};
 use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
 use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::superblock::SuperReader;
+use ostrakon_core::superblock::SuperStore;
 use ostrakon_harness::failure::{During, Failure, Result, ensure, exit};
 use ostrakon_harness::processes::is_there;
 
@@ -193,7 +193,7 @@ fn collect(measured: fn(&mut dyn FnMut()), leaders: u64, checksum: Checksum, tra
     };
     let (mut now, mut collects) = (Instant(1_000_000), 0);
     let mut election = Election::new(&config, voter, 1);
-    let mut reader = SuperReader::new(None);
+    let mut supers = SuperStore::EMPTY;
     election.set_wanted(now, true, None);
     election.set_admitted(true);
     let mut buffer = vec![0; REGION_BLOCKS * BLOCK_BYTES];
@@ -201,11 +201,11 @@ fn collect(measured: fn(&mut dyn FnMut()), leaders: u64, checksum: Checksum, tra
         now += Duration(1_000);
         election.poll(now);
         while election.poll_event().is_some() {}
-        while let Some(request) = election.poll_disk(now, &mut reader, &mut buffer) {
+        while let Some(request) = election.poll_disk(now, &mut supers, &mut buffer) {
             match request {
                 DiskRequest::Read { id, first, count, .. } => {
                     let read = &volume[bytes(first, count)];
-                    let mut answer = || election.handle_disk(now, &mut reader, id, DiskOutcome::Read(read));
+                    let mut answer = || election.handle_disk(now, &mut supers, id, DiskOutcome::Read(read));
                     let is_last = first.0 + u64::from(count) == geometry.region.0 + REGION_BLOCKS as u64;
                     collects += u32::from(is_last);
                     match is_last && collects == 2 {
@@ -215,10 +215,10 @@ fn collect(measured: fn(&mut dyn FnMut()), leaders: u64, checksum: Checksum, tra
                 }
                 DiskRequest::Write { id, first, count, .. } => {
                     volume[bytes(first, count)].copy_from_slice(&buffer[..count as usize * BLOCK_BYTES]);
-                    election.handle_disk(now, &mut reader, id, DiskOutcome::Done);
+                    election.handle_disk(now, &mut supers, id, DiskOutcome::Done);
                 }
                 DiskRequest::Flush { id, .. } => {
-                    election.handle_disk(now, &mut reader, id, DiskOutcome::Done)
+                    election.handle_disk(now, &mut supers, id, DiskOutcome::Done)
                 }
             }
         }

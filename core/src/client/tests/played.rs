@@ -9,7 +9,7 @@ use crate::bounds::{
     CONNECT_TIMEOUT, EVENTS_MAX, EVICTED_FAREWELL_TIME, MESSAGE_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX,
     WELCOME_TIMEOUT,
 };
-use crate::client::{Client, Link};
+use crate::client::Link;
 use crate::format::FenceParam;
 use crate::format::ids::{Ballot, Mark};
 use crate::format::wire::{Command, Greeting, Message, RequestId, Status, Welcome, encode_pong};
@@ -19,12 +19,13 @@ use crate::platform::net::{ConnId, NetRequest};
 use crate::platform::time::{Duration, Instant};
 use crate::session::handshake::Entropy;
 use crate::superblock::SuperView;
+use crate::testing::client::TestClient;
 use crate::testing::sessions::{ADD, World};
 use crate::testing::{addr, rid};
 
 /// A voter that has read the super block. The test plays its local server, so nothing is encrypted.
 struct Pair {
-    client: Client,
+    client: TestClient,
     now: Instant,
 }
 
@@ -33,7 +34,7 @@ impl Pair {
         let mut config = Config::client(rid(0));
         config.voter = Some(VoterConfig::fencing(addr(0), FenceParam::default()));
         let now = Instant(1_000_000);
-        let mut client = Client::new(now, config, Entropy::new([3; 32]));
+        let mut client = TestClient::new(now, config, Entropy::new([3; 32]));
         client.see_super(now, &World::new(1).view());
         Self { client, now }
     }
@@ -437,7 +438,7 @@ fn a_connection_that_stands_too_late_is_not_used() {
     let mut pair = Pair::new();
     let mut config = *pair.client.config();
     config.rid = rid(3);
-    pair.client = Client::new(pair.now, config, Entropy::new([3; 32]));
+    pair.client = TestClient::new(pair.now, config, Entropy::new([3; 32]));
     let connect = Some(NetRequest::Connect(ConnId::CLIENT, addr(7)));
     pair.client.see_super(pair.now, &names(ballot(1)));
     pair.client.poll(pair.now);

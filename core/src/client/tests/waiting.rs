@@ -111,7 +111,7 @@ fn whoever_waits_at_a_server_leaves_it_for_its_successor_and_for_no_other() {
     let plain = world.informed();
     world.settle();
     let client = &mut world.nodes[plain].client;
-    let same = *client.super_view().unwrap();
+    let same = *client.supers.view().unwrap();
     for view in [same, older] {
         client.see_super(world.now, &view);
         client.poll(world.now);

@@ -24,23 +24,23 @@ impl Claim {
     }
 
     /// Decides on a fresh reading of the super block whose `silent_up_to` is below this ballot.
-    pub(super) fn go_on(self, now: Instant, reading: Reading, voter: &mut Voter) -> Turn {
+    pub(super) fn go_on(self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
         let ballot = self.ballot;
-        voter.extend_right(succession::look_gives_right(&voter.seen.log, &reading, ballot));
-        let waits = match voter.super_writes.refused_copy {
+        voter.extend_right(succession::look_gives_right(&voter.seen.log, reading, ballot));
+        let waits = match voter.failed_writes.refused_copy {
             // The claim will stand in one copy alone. A late write of a fenced predecessor would
             // destroy it.
             Some(_) if self.issued => now < voter.victims_quiet_at,
             // A copy that refused a write of an earlier ballot is tried again.
             Some(_) => false,
             // Two writes failed. The second one may still land over what the server writes.
-            None => voter.super_writes.may_outdate_reading(),
+            None => voter.failed_writes.may_outdate_reading(),
         };
         if reading.state.server == Some(ballot) && reading.is_complete() && !waits {
-            return (Lead::begin(now, ballot, voter), Next::AT_ONCE);
+            return (Lead::begin(now, ballot, voter), Next::Claimed);
         }
         let silenced = voter.victims.iter().map(|victim| victim.ballot);
-        if succession::is_named_beside(&reading, ballot, silenced) {
+        if succession::is_named_beside(reading, ballot, silenced) {
             if self.issued {
                 return (voter.stop_leading(now, ballot, None), Next::AT_ONCE);
             }
@@ -51,8 +51,6 @@ impl Claim {
         if waits {
             return (Stage::Claim(self), Next::Vote);
         }
-        let refused = voter.super_writes.refused_copy.take().filter(|_| self.issued);
-        voter.super_writes.update = Some(reading.update(refused, |state| succession::claim(state, ballot)));
         (Stage::Claim(self), Next::Update)
     }
 }

@@ -44,9 +44,6 @@ impl Stop {
         let quiet = voter.told.server_off && now >= voter.victims_quiet_at;
         if quiet || safety::left_out(Rule::StopLast) {
             self.fresh = true;
-            if let (false, Some((&seen, _))) = (safety::holds(Rule::StopReads), voter.seen.view()) {
-                return self.write(Reading::stale(seen), voter);
-            }
             return (Stage::Stop(self), Next::ReadSuper);
         }
         let next = if now.since(self.since) >= RETRY_PAUSE {
@@ -67,7 +64,7 @@ impl Stop {
     pub(in crate::election) fn go_on(
         self,
         now: Instant,
-        reading: Reading,
+        reading: &Reading,
         after: bool,
         voter: &mut Voter,
     ) -> Turn {
@@ -81,12 +78,12 @@ impl Stop {
         // writes are over. That includes a failed write of the stop itself: if it lands late, the
         // stop is complete, and nobody fences this mount. Meanwhile, writes to the region show that
         // this mount lives.
-        if !self.fresh || voter.super_writes.may_outdate_reading() {
+        if !self.fresh || voter.failed_writes.may_outdate_reading() {
             return (Stage::Stop(self), if after { Next::Vote } else { Next::Collect });
         }
-        match succession::stopping(&reading, ballot) {
+        match succession::stopping(reading, ballot) {
             Stopping::Over { clean } => return (voter.stopped(now, ballot, clean), Next::AT_ONCE),
-            Stopping::Unnamed => return self.not_named(now, &reading, voter),
+            Stopping::Unnamed => return self.not_named(now, reading, voter),
             // This ballot counts as fenced, though its mount lives. A successor that believed the
             // fence may be writing the super block.
             Stopping::Named if voter.seen.log.fence_confirmed(ballot) => return voter.abandon(ballot),
@@ -96,17 +93,10 @@ impl Stop {
             voter.lease_holds(now) || safety::left_out(Rule::StopWithinRight),
             after,
         ) {
-            (true, _) => self.write(reading, voter),
+            (true, _) => (Stage::Stop(self), Next::Update),
             (false, false) => (Stage::Stop(self), Next::Collect),
             (false, true) => self.wait_or_abandon(now, voter),
         }
-    }
-
-    fn write(self, reading: Reading, voter: &mut Voter) -> Turn {
-        let refused = voter.super_writes.refused_copy.take();
-        voter.super_writes.update =
-            Some(reading.update(refused, |state| succession::stop(state, self.ballot)));
-        (Stage::Stop(self), Next::Update)
     }
 
     /// Waits for a stop that is blocked, and abandons the ballot after a while. The cause is a

@@ -11,7 +11,6 @@ use crate::platform::event::{Event, GaveUp, Silenced};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
-use crate::superblock::Reading;
 
 /// The stage that silences the predecessors. It follows the seal. If the log is crowded, it also
 /// runs before the seal.
@@ -138,7 +137,7 @@ impl Silence {
             voter.victims[at] = victim;
         }
         if voter.victims.iter().all(Victim::is_silent) {
-            return self.all_are_silent(now, voter);
+            return self.all_are_silent(voter);
         }
         let stage = Stage::Silence(self);
         match refused {
@@ -147,17 +146,12 @@ impl Silence {
         }
     }
 
-    fn all_are_silent(self, now: Instant, voter: &mut Voter) -> Turn {
+    fn all_are_silent(self, voter: &mut Voter) -> Turn {
         if !self.sealed {
             // R7 runs again after the seal, and finds these confirmed fences in the log.
             return (voter.begin_seal(self.ballot), Next::Vote);
         }
-        let claim = Claim::begin(self.ballot);
-        if safety::holds(Rule::ReadAgain) {
-            return (Stage::Claim(claim), Next::ReadSuperAgain);
-        }
-        let (&seen, _) = voter.seen.view().expect("a look led here");
-        claim.go_on(now, Reading::stale(seen), voter)
+        (Stage::Claim(Claim::begin(self.ballot)), Next::ReadSuperAgain)
     }
 
     /// Whether the doorbell is to be rung for a predecessor that may still stop.
@@ -349,10 +343,7 @@ impl Voter {
     fn withdraws(&self, now: Instant, sealed_at: Instant, victim: &Victim) -> bool {
         let ballot = victim.ballot;
         // This holds even if one copy of the super block has the victim's clean stop already.
-        let leads = self
-            .seen
-            .state()
-            .is_some_and(|state| state.server == Some(ballot));
+        let leads = self.seen.server() == Some(ballot);
         let (since, patience) = if leads {
             let quiet = Duration::from_millis(victim.quiet_ms.into()).max(self.config.write_time_max);
             (self.recently(now), ASK_TIME + quiet)

@@ -84,8 +84,10 @@ pub(super) enum Next {
     Vote,
     /// Looks at the doorbell.
     Bell,
-    /// Carries out the update of the super block that has begun.
+    /// Writes the claim or the clean stop, starting from the reading that has just ended.
     Update,
+    /// The reading shows the claim complete. The server's updates start from that reading.
+    Claimed,
 }
 
 /// The next stage, and the next step.
@@ -227,7 +229,7 @@ impl Stage {
             return self.withdraw(now, voter, GaveUp::Overtaken);
         }
         // Nothing is left to void or to stop: a successor has silenced this ballot.
-        if let Some(by) = voter.seen.state().and_then(|state| state.server) {
+        if let Some(by) = voter.seen.server() {
             voter.tell(Event::Superseded { ballot, by });
         }
         voter.tell(Event::StoppedServing { ballot, clean: false });
@@ -236,7 +238,7 @@ impl Stage {
 
     /// Decides on the super block that was read again: after the seal (R6), before the claim (R8),
     /// or as the end of a look.
-    pub(super) fn look_again(self, now: Instant, reading: Reading, voter: &mut Voter) -> Turn {
+    pub(super) fn look_again(self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
         match self {
             Self::Seal(ballot) => {
                 let (stage, next) = Silence::begin(now, ballot, true, voter).go_on(now, voter);
@@ -254,7 +256,7 @@ impl Stage {
                 )
             }
             Self::Claim(claim) => claim.go_on(now, reading, voter),
-            Self::Lead(lead) => lead.look_ended(now, &reading, voter),
+            Self::Lead(lead) => lead.look_ended(now, reading, voter),
             Self::Stop(stop) => stop.go_on(now, reading, true, voter),
             _ => (self, Next::AT_ONCE),
         }

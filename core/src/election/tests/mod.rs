@@ -18,7 +18,7 @@ use crate::format::ids::{BootId, HostId, Mark};
 use crate::format::{Doorbell, RegionBlock, SUPER_COPIES, encode_empty};
 use crate::platform::checksum::portable;
 use crate::platform::event::{GaveUp, Silenced};
-use crate::superblock::SuperReader;
+use crate::superblock::SuperStore;
 use crate::testing::{Disk, FAILS, Host, Io, Node, SECOND, Trouble, VOLUME, fencing, rid};
 use crate::{
     Ballot, BlockNo, Config, DiskError, DiskOutcome, DiskRequest, Duration, Event, FenceOutcome, Geometry,
@@ -31,7 +31,7 @@ type World = crate::testing::World<Voter>;
 
 struct Voter {
     election: Election,
-    reader: SuperReader,
+    supers: SuperStore,
     facts: LeaderFacts,
     /// The ballot under which the server runs.
     served: Option<Ballot>,
@@ -58,14 +58,14 @@ impl Node for Voter {
         let (now, election) = (host.now(), &mut self.election);
         election.set_facts(now, self.facts);
         election.poll(now);
-        let elected = election.elected().map(|(ballot, _)| ballot);
+        let elected = election.elected();
         let held = self.hold_server && elected.is_none();
         if self.served != elected && !held {
             self.facts.serving = elected.is_some() && !self.starts_slowly;
             election.set_server_off(now, elected.is_none());
             self.served = elected;
         }
-        while let Some(request) = election.poll_disk(now, &mut self.reader, &mut host.blocks[..BLOCK_BYTES]) {
+        while let Some(request) = election.poll_disk(now, &mut self.supers, &mut host.blocks[..BLOCK_BYTES]) {
             let region = in_region(0)..in_region(64);
             match request {
                 DiskRequest::Read { first, count, .. } if region.contains(&first) => self.collected += count,
@@ -93,10 +93,10 @@ impl Node for Voter {
         if self.strays {
             let (wrong, failed) = (IoId(id.0.wrapping_sub(1)), DiskOutcome::Failed(DiskError::Failed));
             for outcome in [failed, DiskOutcome::Read(&[]), DiskOutcome::Done] {
-                self.election.handle_disk(now, &mut self.reader, wrong, outcome);
+                self.election.handle_disk(now, &mut self.supers, wrong, outcome);
             }
         }
-        self.election.handle_disk(now, &mut self.reader, id, outcome);
+        self.election.handle_disk(now, &mut self.supers, id, outcome);
     }
 
     fn fence_ended(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
@@ -145,7 +145,7 @@ impl World {
         election.set_wanted(self.now, true, None);
         self.start(Voter {
             election,
-            reader: SuperReader::new(None),
+            supers: SuperStore::EMPTY,
             facts: LeaderFacts {
                 voters: 1,
                 in_reach: 1,

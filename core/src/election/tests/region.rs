@@ -194,12 +194,12 @@ fn a_voter_that_froze_between_its_collect_and_its_write_reads_again() {
         world.expect(Duration::from_secs(1), collects);
         assert!(world.hosts[0].ios[0].reads(in_region(0)));
         world.complete(0, 0);
-        let Voter { election, reader, .. } = &mut world.nodes[0];
+        let Voter { election, supers, .. } = &mut world.nodes[0];
         assert!(matches!(election.step, Step::WriteDue(_)));
         let later = world.now + frozen;
         election.poll(later);
         let mut buffer = vec![0; BLOCK_BYTES];
-        let next = election.poll_disk(later, reader, &mut buffer);
+        let next = election.poll_disk(later, supers, &mut buffer);
         assert_eq!(
             matches!(next, Some(DiskRequest::Write { .. })),
             writes,
@@ -207,7 +207,7 @@ fn a_voter_that_froze_between_its_collect_and_its_write_reads_again() {
         );
         election.poll(later);
         let reads = matches!(
-            election.poll_disk(later, reader, &mut buffer),
+            election.poll_disk(later, supers, &mut buffer),
             Some(DiskRequest::Read { .. })
         );
         assert_eq!(reads, !writes);

@@ -60,7 +60,10 @@ fn the_leaders_own_client_speaks_before_its_server() {
     let mut buffer = [0; MESSAGE_BYTES_MAX];
     let said = mount.poll_transmit(now, &mut buffer);
     assert_eq!(said.map(|(conn, _)| conn), Some(stranger));
-    assert_eq!(mount.client.poll_transmit(now, &mut buffer), None);
+    assert_eq!(
+        mount.client.poll_transmit(now, mount.supers.view(), &mut buffer),
+        None
+    );
 }
 
 #[test]

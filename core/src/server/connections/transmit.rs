@@ -131,7 +131,7 @@ impl<S: Service> Parts<'_, S> {
         };
         let welcome = Welcome {
             server: self.run.ballot,
-            barrier: record.map_or(self.run.publisher.barrier(), |record| record.barrier),
+            barrier: record.map_or(self.run.publisher.barrier, |record| record.barrier),
             voter,
             known: conn.known,
             ping_ms,

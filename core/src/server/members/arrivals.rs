@@ -160,7 +160,7 @@ impl<S: Service> Parts<'_, S> {
         let voter = greeting.voter && self.take_place(client as u32, own);
         let record = ClientRecord {
             rid: greeting.rid,
-            barrier: self.run.publisher.barrier(),
+            barrier: self.run.publisher.barrier,
             voter,
             evicted: false,
             host: greeting.host,

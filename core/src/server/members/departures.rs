@@ -93,7 +93,7 @@ impl<S: Service> Parts<'_, S> {
     /// Counts who is mounted and who wants to leave.
     pub(crate) fn census(&self) -> Census {
         let mut census = Census {
-            quorum_count: self.run.publisher.quorum_count(),
+            quorum_count: self.run.publisher.quorum_count,
             ..Census::default()
         };
         for client in self.clients.iter().filter(|client| client.is_mounted()) {
@@ -231,7 +231,7 @@ impl<S: Service> Parts<'_, S> {
             let client = &self.clients[slot];
             if client
                 .record
-                .is_some_and(|record| record.barrier < self.run.publisher.barrier())
+                .is_some_and(|record| record.barrier < self.run.publisher.barrier)
             {
                 self.depart(now, slot as u32);
             }

@@ -15,6 +15,7 @@ use crate::platform::time::{Duration, Instant};
 use crate::server::service::NoService;
 use crate::server::{FixedMemory, Server, State};
 use crate::session::handshake::Entropy;
+use crate::superblock::SuperWriter;
 use crate::testing::sessions::{ADD, CLIENTS, World};
 use crate::testing::{Io, Trouble, addr, rid};
 
@@ -31,7 +32,8 @@ fn server() -> AnyServer {
 /// Checks that a server that is off ignores every input, and has no output.
 fn nothing_happens(server: &mut AnyServer) {
     let mut buffer = [0; BLOCK_BYTES];
-    server.handle_disk(NOW, IoId(1), DiskOutcome::Done);
+    let mut writer = SuperWriter::new(&World::new(1).view());
+    server.handle_disk(NOW, &mut writer, IoId(1), DiskOutcome::Done);
     server.handle_listening(NOW, Ok(()));
     server.handle_listening(NOW, Err(Closed));
     assert_eq!(server.handle_accept(NOW), None);
@@ -49,7 +51,10 @@ fn nothing_happens(server: &mut AnyServer) {
     server.ping_voters();
     server.stop(NOW, true);
     server.poll(NOW, true);
-    assert_eq!(server.poll_disk(NOW, true, IoId(2), None, &mut buffer), None);
+    assert_eq!(
+        server.poll_disk(NOW, true, &mut writer, IoId(2), None, &mut buffer),
+        None
+    );
     assert_eq!(server.poll_net(), None);
     assert_eq!(server.poll_transmit(NOW, true, &mut buffer), None);
     assert_eq!(server.poll_event(), None);
@@ -64,7 +69,6 @@ fn a_server_that_was_never_started_takes_no_notice() {
     server.abort();
     nothing_happens(&mut server);
     assert_eq!(server.state(), State::Off);
-    assert!(server.super_block().is_none());
     assert_eq!(
         (server.voters_heard(NOW, |_| true), server.next_deadline()),
         (0, None)
@@ -80,7 +84,7 @@ fn a_server_that_has_failed_says_nothing_more() {
         term: Term(1),
         rid: rid(0),
     };
-    server.start(NOW, &world.view(), ballot, addr(0));
+    server.start(NOW, &world.view().state, ballot, addr(0));
     assert!(!server.is_off() || server.state() == State::Starting);
     // The server accepts nothing before it has read the table.
     server.handle_listening(NOW, Ok(()));
@@ -102,12 +106,13 @@ fn start_reading(reads: impl Fn(u32) -> Option<DiskOutcome<'static>>) -> (AnySer
         term: Term(1),
         rid: rid(0),
     };
-    server.start(NOW, &world.view(), ballot, addr(0));
+    server.start(NOW, &world.view().state, ballot, addr(0));
     let mut buffer = std::vec![0; BLOCK_BYTES * 8];
+    let mut writer = SuperWriter::new(&world.view());
     let (mut now, mut count) = (NOW, 0);
     for _ in 0..200 {
         server.poll(now, true);
-        while let Some(request) = server.poll_disk(now, true, IoId(count), None, &mut buffer) {
+        while let Some(request) = server.poll_disk(now, true, &mut writer, IoId(count), None, &mut buffer) {
             let DiskRequest::Read {
                 id,
                 first,
@@ -119,12 +124,12 @@ fn start_reading(reads: impl Fn(u32) -> Option<DiskOutcome<'static>>) -> (AnySer
             };
             count += 1;
             match reads(count) {
-                Some(outcome) => server.handle_disk(now, id, outcome),
+                Some(outcome) => server.handle_disk(now, &mut writer, id, outcome),
                 None => {
                     let bytes: std::vec::Vec<u8> = (first.0..first.0 + u64::from(blocks))
                         .flat_map(|at| world.disk.block(crate::format::ids::BlockNo(at)).to_vec())
                         .collect();
-                    server.handle_disk(now, id, DiskOutcome::Read(&bytes));
+                    server.handle_disk(now, &mut writer, id, DiskOutcome::Read(&bytes));
                 }
             }
         }

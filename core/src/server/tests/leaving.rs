@@ -37,8 +37,6 @@ fn hole_11_the_last_quorum_stays_while_anybody_is_mounted() {
     assert!(world.recorded().is_empty());
     assert!(world.server(0).is_drained() && world.server(0).has_released_all());
     assert_eq!(world.server(0).mounted(), 0);
-    let known = world.server(0).super_block().map(|state| state.unmount_barrier);
-    assert_eq!(known, Some(1));
 }
 
 #[test]

@@ -298,7 +298,7 @@ fn a_volume_for_more_clients_than_memory_is_refused() {
         crate::server::service::NoService,
         crate::session::handshake::Entropy::new([0; 32]),
     );
-    server.start(world.now, &view, FIRST, addr(0));
+    server.start(world.now, &view.state, FIRST, addr(0));
     assert_eq!(server.state(), State::Failed);
     let (volume, memory) = (CLIENTS as u32, 8);
     let fault = Event::Fault(Fault::TableTooLarge { volume, memory });

@@ -17,6 +17,7 @@ use ostrakon_core::platform::net::NetRequest;
 use ostrakon_core::server::service::NoService;
 use ostrakon_core::server::{Server, State};
 use ostrakon_core::session::handshake::Entropy;
+use ostrakon_core::superblock::SuperWriter;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::processes::children;
@@ -28,7 +29,7 @@ use rustix::process::{Signal, kill_process};
 
 use crate::support::{leader, voters, without};
 
-type FalseServer = Server<HeapMemory, NoService>;
+type FalseServer = (Server<HeapMemory, NoService>, SuperWriter);
 
 /// A server as any host of the cluster could run it, with a ballot that nobody elected. It reads
 /// the device, but writes nothing.
@@ -46,7 +47,8 @@ fn false_server(volume: &Volume, image: &[u8], absurd: bool) -> FalseServer {
     };
     let memory = HeapMemory::clients(volume.state().geometry.clients_max);
     let mut server = Server::new(&config, memory, NoService, Entropy::new(entropy::bytes()));
-    server.start(clock::now(), volume.view(), ballot, addr);
+    let mut writer = SuperWriter::new(volume.view());
+    server.start(clock::now(), volume.state(), ballot, addr);
     let mut buffer = vec![0; config.transfer_blocks as usize * BLOCK_BYTES];
     for id in 0.. {
         let now = clock::now();
@@ -58,20 +60,24 @@ fn false_server(volume: &Volume, image: &[u8], absurd: bool) -> FalseServer {
             assert!(matches!(request, NetRequest::Listen(_)), "{request:?}");
             server.handle_listening(now, Ok(()));
         }
-        match server.poll_disk(now, true, IoId(id), None, &mut buffer) {
+        match server.poll_disk(now, true, &mut writer, IoId(id), None, &mut buffer) {
             Some(DiskRequest::Read { id, first, count, .. }) => {
                 let bytes = &image[first.0 as usize * BLOCK_BYTES..][..count as usize * BLOCK_BYTES];
-                server.handle_disk(now, id, DiskOutcome::Read(bytes));
+                server.handle_disk(now, &mut writer, id, DiskOutcome::Read(bytes));
             }
-            Some(request) => server.handle_disk(now, request.id(), DiskOutcome::Done),
+            Some(request) => server.handle_disk(now, &mut writer, request.id(), DiskOutcome::Done),
             None => {}
         }
     }
-    server
+    (server, writer)
 }
 
 /// Serves one connection until it ends, or until the test is over.
-fn serve(mut server: FalseServer, mut stream: TcpStream, over: &AtomicBool) -> std::io::Result<()> {
+fn serve(
+    (mut server, mut writer): FalseServer,
+    mut stream: TcpStream,
+    over: &AtomicBool,
+) -> std::io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_millis(5)))?;
     let conn = server.handle_accept(clock::now()).expect("nobody else is there");
     let (mut input, mut buffer) = (Vec::new(), [0; MESSAGE_BYTES_MAX]);
@@ -83,8 +89,8 @@ fn serve(mut server: FalseServer, mut stream: TcpStream, over: &AtomicBool) -> s
         }
         // Records are not written to any device.
         let mut blocks = vec![0; 64 * BLOCK_BYTES];
-        while let Some(request) = server.poll_disk(now, true, IoId(0), None, &mut blocks) {
-            server.handle_disk(now, request.id(), DiskOutcome::Done);
+        while let Some(request) = server.poll_disk(now, true, &mut writer, IoId(0), None, &mut blocks) {
+            server.handle_disk(now, &mut writer, request.id(), DiskOutcome::Done);
         }
         if server.poll_net().is_some() {
             return Ok(());

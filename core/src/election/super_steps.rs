@@ -1,0 +1,155 @@
+//! The steps of the cycle that read and write the super block, through the mount's [`SuperStore`].
+
+use super::Election;
+use super::cycle::Step;
+use super::rules::succession;
+use super::stages::lead::Lead;
+use super::stages::{Next, Stage};
+use crate::format::{PackedEntry, SUPER_COPIES};
+use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
+use crate::platform::event::{Event, Fault, GaveUp};
+use crate::platform::time::{Duration, Instant};
+use crate::safety::{self, Rule};
+use crate::superblock::{Reading, Refused, SuperError, SuperStore};
+
+impl Election {
+    /// Begins a reading, before a collect or `after` it.
+    pub(super) fn begin_reading(&mut self, now: Instant, supers: &mut SuperStore, after: bool) {
+        self.voter.failed_writes.reading_begins(now);
+        let skipped = match self.stage {
+            Stage::Claim(claim) => after && !claim.issued && safety::left_out(Rule::ReadAgain),
+            Stage::Stop(_) => !after && safety::left_out(Rule::StopReads),
+            _ => false,
+        };
+        if let (true, Some(&old)) = (skipped, supers.view()) {
+            return self.super_read(now, supers, Reading::stale(old), after);
+        }
+        supers.read_afresh();
+        self.step = Step::Super { after };
+    }
+
+    /// Takes the completion of a read.
+    pub(super) fn handle_reading(
+        &mut self,
+        now: Instant,
+        supers: &mut SuperStore,
+        id: IoId,
+        outcome: DiskOutcome<'_>,
+        after: bool,
+    ) {
+        let (checksum, voter) = (self.voter.config.checksum, &mut self.voter);
+        // R1: each copy of the super block holds the log entry of its server.
+        let mut merge = |entry: &PackedEntry| {
+            if safety::holds(Rule::SilenceNamed) {
+                voter.merge(entry);
+            }
+        };
+        let Some(result) = supers.handle_read(id, outcome, checksum, &mut merge) else {
+            return;
+        };
+        self.voter.pace.io_took(now, now.since(self.io_began));
+        match result {
+            Ok(reading) => self.super_read(now, supers, reading, after),
+            Err(error) => self.super_failed(now, error),
+        }
+    }
+
+    fn super_read(&mut self, now: Instant, supers: &mut SuperStore, reading: Reading, after: bool) {
+        self.voter.seen.show(&reading);
+        if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
+            self.stage = self.take_stage().overtaken(now, &mut self.voter);
+        }
+        let (stage, next) = match self.take_stage() {
+            stage if after => stage.look_again(now, &reading, &mut self.voter),
+            Stage::Stop(stop) => stop.go_on(now, &reading, false, &mut self.voter),
+            Stage::Off => (Stage::Off, Next::AT_ONCE),
+            stage => (stage, Next::Collect),
+        };
+        self.go_on(now, (stage, next));
+        match next {
+            Next::Update => self.begin_update(supers, reading),
+            Next::Claimed => _ = supers.write_from(reading),
+            _ => {}
+        }
+    }
+
+    fn super_failed(&mut self, now: Instant, error: SuperError) {
+        if !self.voter.disk_failing {
+            self.voter.tell(Event::Fault(Fault::Super(error)));
+        }
+        self.voter.disk_failing = true;
+        self.read_failed(now, None);
+    }
+
+    /// Begins the claim or the clean stop. The first claim of a ballot tries both copies.
+    fn begin_update(&mut self, supers: &mut SuperStore, reading: Reading) {
+        let refused = self.voter.failed_writes.refused_copy.take();
+        let refused = refused.filter(|_| self.stage.is_claimed());
+        supers.update(reading, refused, |state| match &self.stage {
+            Stage::Claim(claim) => succession::claim(state, claim.ballot),
+            Stage::Stop(stop) => succession::stop(state, stop.ballot),
+            _ => unreachable!("no other stage writes the super block"),
+        });
+    }
+
+    /// Issues the next write of the update, if this mount has the right to act now.
+    pub(super) fn request_super_write(
+        &mut self,
+        now: Instant,
+        supers: &mut SuperStore,
+        buffer: &mut [u8],
+    ) -> Option<DiskRequest> {
+        let writer = supers.writer().filter(|writer| writer.is_due())?;
+        let stops = matches!(self.stage, Stage::Stop(_)) && safety::left_out(Rule::StopWithinRight);
+        if !self.voter.lease_holds(now) && !stops {
+            // If a later look renews the right, the update begins again from a fresh reading.
+            self.pause(now, Duration::ZERO);
+            return None;
+        }
+        if let Stage::Claim(claim) = &mut self.stage {
+            claim.issued = true;
+        }
+        let (voter, own) = (&self.voter, self.stage.ballot());
+        let leader = own.map(|own| PackedEntry::from(&voter.entry(own)));
+        let (limit, checksum) = (voter.config.write_time_max, voter.config.checksum);
+        writer.poll_disk(self.ids.draw(), limit, checksum, leader.as_ref(), buffer)
+    }
+
+    /// Takes the completion of a write.
+    pub(super) fn handle_update(
+        &mut self,
+        now: Instant,
+        supers: &mut SuperStore,
+        id: IoId,
+        outcome: DiskOutcome<'_>,
+    ) {
+        let Some(result) = supers.handle_update(id, outcome) else {
+            return;
+        };
+        self.voter.pace.io_took(now, now.since(self.io_began));
+        // The cycle goes on after a failure too, or the others elect a new leader.
+        self.pause(now, Duration::ZERO);
+        match &result {
+            Ok(view) => self.voter.seen.show(view),
+            &Err(refused) => return self.super_write_failed(now, refused),
+        }
+        self.stage = match self.take_stage() {
+            Stage::Claim(claim) => Lead::begin(now, claim.ballot, &mut self.voter),
+            Stage::Stop(stop) => self.voter.stopped(now, stop.ballot, true),
+            stage => stage,
+        };
+    }
+
+    /// The same update may go to the other copy at once. Any other update waits until the failed
+    /// write cannot land.
+    fn super_write_failed(&mut self, now: Instant, Refused { copy, error }: Refused) {
+        self.disk_fault(SUPER_COPIES[copy], true, error);
+        let quiet_at = self.over_at(now);
+        self.voter.failed_writes.failed(now, copy, quiet_at);
+        if matches!(self.stage, Stage::Claim(_)) && safety::left_out(Rule::NoVoidAfterClaim) {
+            self.stage = self
+                .take_stage()
+                .withdraw(now, &mut self.voter, GaveUp::ServerFailed);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The super block of one mount: its only reader, its only writer, and the copy that it keeps.
+
+use super::{Reading, Refused, SuperError, SuperReader, SuperView, SuperWriter};
+use crate::format::{PackedEntry, SuperBlock};
+use crate::platform::checksum::Checksum;
+use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
+use crate::platform::time::Duration;
+use crate::safety::{self, Rule};
+
+/// Reads and writes the super block for one mount.
+///
+/// | who | reads | writes |
+/// |---|---|---|
+/// | election | in its cycle. Its reading replaces one for the client | the claim and the clean stop |
+/// | server | never | between these two: its address and the unmount barrier |
+/// | client | while the election does not | never |
+#[derive(Clone, Debug)]
+pub struct SuperStore {
+    reader: SuperReader,
+    /// Starts anew from a fresh reading for each claim and each clean stop.
+    writer: Option<SuperWriter>,
+    view: Option<SuperView>,
+    /// `view` was set since the last call of [`take_news`](Self::take_news).
+    news: bool,
+}
+
+impl SuperStore {
+    /// A store that has read nothing yet.
+    pub const EMPTY: Self = Self {
+        reader: SuperReader::new(None),
+        writer: None,
+        view: None,
+        news: false,
+    };
+
+    /// The newest reading, claim or clean stop. It never goes back to an older server, although a
+    /// late write can make the device do so.
+    pub const fn view(&self) -> Option<&SuperView> {
+        self.view.as_ref()
+    }
+
+    /// Gives out the view once each time that it was set.
+    pub(crate) fn take_news(&mut self) -> Option<&SuperView> {
+        let news = core::mem::take(&mut self.news);
+        self.view().filter(|_| news)
+    }
+
+    pub(crate) fn keep(&mut self, view: &SuperView) {
+        if view.state.server >= self.view().and_then(|kept| kept.state.server) {
+            (self.view, self.news) = (Some(*view), true);
+        }
+    }
+
+    /// Begins a fresh reading, and drops the one that is under way.
+    pub(crate) const fn read_afresh(&mut self) {
+        self.reader.start();
+    }
+
+    /// The next read to issue. Begins a reading if none is under way.
+    pub(crate) fn poll_read(&mut self, id: IoId, limit: Duration) -> Option<DiskRequest> {
+        if !self.reader.is_running() {
+            self.reader.start();
+        }
+        self.reader.poll_disk(id, limit)
+    }
+
+    /// Takes the completion of a read; see [`SuperReader::handle_disk_and`].
+    pub(crate) fn handle_read(
+        &mut self,
+        id: IoId,
+        outcome: DiskOutcome<'_>,
+        checksum: Checksum,
+        merge: &mut dyn FnMut(&PackedEntry),
+    ) -> Option<Result<Reading, SuperError>> {
+        let result = self.reader.handle_disk_and(id, outcome, checksum, merge);
+        if let Some(Ok(reading)) = &result {
+            self.keep(reading);
+        }
+        result
+    }
+
+    /// Lets the next update start from this reading.
+    ///
+    /// # Panics
+    /// If a write is under way, because the next update could overtake it.
+    pub(crate) fn write_from(&mut self, reading: Reading) -> &mut SuperWriter {
+        let writes = self.writer.as_ref().is_some_and(SuperWriter::is_writing);
+        assert!(
+            !writes || safety::left_out(Rule::StopLast),
+            "one writer at a time"
+        );
+        self.writer.insert(SuperWriter::new(&reading))
+    }
+
+    /// Begins a claim or a clean stop. A copy that `refused` a write is left out.
+    pub(crate) fn update(
+        &mut self,
+        reading: Reading,
+        refused: Option<usize>,
+        change: impl FnOnce(&mut SuperBlock),
+    ) {
+        let writer = self.write_from(reading);
+        if let Some(copy) = refused {
+            writer.leave_out(copy);
+        }
+        writer.start(change);
+    }
+
+    /// Takes a completion for the claim or the clean stop. Returns the result when the update has
+    /// ended.
+    pub(crate) fn handle_update(
+        &mut self,
+        id: IoId,
+        outcome: DiskOutcome<'_>,
+    ) -> Option<Result<SuperView, Refused>> {
+        let writer = self.writer.as_mut()?;
+        if let Err(refused) = writer.handle_disk(id, outcome)? {
+            return Some(Err(refused));
+        }
+        let view = writer.view();
+        *writer = SuperWriter::new(&view);
+        // A reading for the client may have seen the state before the update.
+        self.reader.stop();
+        self.keep(&view);
+        Some(Ok(view))
+    }
+
+    /// The writer. `None` before the first claim.
+    pub(crate) const fn writer(&mut self) -> Option<&mut SuperWriter> {
+        self.writer.as_mut()
+    }
+}
