@@ -40,10 +40,21 @@ impl Client {
         }
     }
 
-    /// Whether the farewell has to wait. A farewell frees the voter's place for another one, so no
-    /// write of this mount may reach the quorum region after it (assumption A5).
-    pub const fn hold_farewell(&mut self, held: bool) {
+    /// Submits the farewell if it is due and not `held`. Call this after each [`poll`](Self::poll).
+    ///
+    /// A farewell frees the voter's place for another one, so no write of this mount may reach the
+    /// quorum region after it (assumption A5). It is the last request, and takes the place of a kept
+    /// answer. So the platform must have been told of every answer in an earlier turn.
+    pub fn poll_farewell(&mut self, held: bool) {
         self.farewell_held = held;
+        let due = !held && matches!(self.phase, Phase::Connected { .. }) && self.requests.all_answered();
+        if let Some(leaving) = self
+            .leaving
+            .as_mut()
+            .filter(|leaving| due && leaving.farewell.is_none())
+        {
+            leaving.farewell = self.requests.submit(Command::FAREWELL, &[]);
+        }
     }
 
     /// Whether the mount is leaving.
@@ -108,27 +119,18 @@ impl Client {
     }
 
     pub(super) fn poll_leaving(&mut self, now: Instant, view: Option<&SuperView>) {
-        let Some(leaving) = self.leaving else { return };
+        if !self.is_leaving() {
+            return;
+        }
         if self
             .leaving_deadline(view)
             .is_some_and(|deadline| now >= deadline)
         {
             self.end_left(Unmounted::LeftRecord);
-            return;
-        }
-        if !self.admission.may_have_record() {
+        } else if !self.admission.may_have_record() {
             self.end_left(Unmounted::NeverMounted);
-            return;
-        }
-        if view.is_some_and(|view| self.released_by(view)) {
+        } else if view.is_some_and(|view| self.released_by(view)) {
             self.end_left(Unmounted::Barrier);
-            return;
-        }
-        // The farewell is the last request, so every earlier request is answered first.
-        let connected = matches!(self.phase, Phase::Connected { .. });
-        if connected && !self.farewell_held && leaving.farewell.is_none() && self.requests.all_answered() {
-            let farewell = self.requests.submit(Command::FAREWELL, &[]);
-            self.leaving = Some(Leaving { farewell, ..leaving });
         }
     }
 

@@ -90,7 +90,7 @@ struct Wires {
 ///
 /// 1. Any input: `handle_*`, [`Self::see_super`], [`Self::set_local_server`], [`Self::submit`],
 ///    [`Self::unmount`] or [`Self::force`].
-/// 2. [`Self::poll`], once.
+/// 2. [`Self::poll`] and [`Self::poll_farewell`], once.
 /// 3. [`Self::poll_event`], [`Self::poll_net`] and [`Self::poll_transmit`], until each returns
 ///    `None`.
 /// 4. [`Self::next_deadline`].

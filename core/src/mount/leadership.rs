@@ -188,7 +188,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             // Only the right ran out.
             return;
         };
-        self.poll_again = true;
+        self.has_input = true;
         match then {
             Then::Stop => {}
             Then::Resign => self.give_up_election(now),

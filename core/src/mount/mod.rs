@@ -92,8 +92,9 @@ pub struct Mount<M, S> {
     /// stepped down.
     served: Option<ServedBallot>,
     polled_at: Instant,
-    /// The last poll left work to do, so the next one is due at once.
-    poll_again: bool,
+    /// An input came while the mount gave out its requests, so the next poll is due at once. Such
+    /// inputs are the platform's immediate answers, and all that passes over the local connection.
+    has_input: bool,
     /// The start of the ringing for which the server last pinged its voters.
     pinged: Option<Instant>,
     /// How often in a row the server of this mount has failed.
@@ -137,7 +138,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             life: Life::Mounted,
             served: None,
             polled_at: now,
-            poll_again: false,
+            has_input: false,
             pinged: None,
             start_failures: 0,
             events: OwnEvents::default(),
@@ -173,6 +174,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// Takes the result of [`NetRequest::Listen`].
     pub fn handle_listening(&mut self, now: Instant, listens: Result<(), Closed>) {
+        self.has_input = true;
         self.server.handle_listening(now, listens);
     }
 
@@ -197,6 +199,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// A connection has closed, or could not be made. Its id is free again.
     pub fn handle_closed(&mut self, now: Instant, conn: ConnId) {
+        self.has_input = true;
         if conn == ConnId::CLIENT {
             self.client.handle_closed(now, conn);
         } else {
@@ -248,7 +251,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// Acts on inputs, and on the deadlines that have passed. Does a bounded amount of work.
     pub fn poll(&mut self, now: Instant) {
         if !self.has_ended() {
-            self.poll_again = false;
+            self.has_input = false;
             self.wire(now);
             self.watch_quorum();
             self.wind_up(now);
@@ -298,20 +301,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// The next network request.
     pub fn poll_net(&mut self, now: Instant) -> Option<NetRequest> {
         while let Some(request) = self.server.poll_net() {
-            // The last close turns the server off, and only another poll notices that.
-            self.poll_again |= !matches!(self.server.state(), State::Starting | State::Serving);
-            if request == NetRequest::Close(ConnId::LOCAL) {
-                self.poll_again = true;
-                self.client.handle_closed(now, ConnId::LOCAL);
-            } else {
+            // The last close turns a stopping server off. That is an input for the other machines.
+            self.has_input |= !matches!(self.server.state(), State::Starting | State::Serving);
+            if request != NetRequest::Close(ConnId::LOCAL) {
                 return Some(request);
             }
+            self.has_input = true;
+            self.client.handle_closed(now, ConnId::LOCAL);
         }
-        while let Some(request) = self.client.poll_net() {
-            self.poll_again = true;
-            match request {
-                NetRequest::Close(ConnId::LOCAL) => self.server.handle_closed(now, ConnId::LOCAL),
+        loop {
+            match self.client.poll_net()? {
+                NetRequest::Close(ConnId::LOCAL) => self.handle_closed(now, ConnId::LOCAL),
                 NetRequest::Connect(ConnId::LOCAL, _) => {
+                    self.has_input = true;
                     match self.server.handle_accept_local(now, self.client.fingerprint()) {
                         Some(conn) => self.client.handle_connected(now, conn),
                         None => self.client.handle_closed(now, ConnId::LOCAL),
@@ -320,7 +322,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 request => return Some(request),
             }
         }
-        None
     }
 
     /// The next message to send: its connection, and its length in `buffer`, which holds
@@ -333,19 +334,16 @@ impl<M: Memory, S: Service> Mount<M, S> {
             // The client goes first. It sends little, while peers can keep the server busy forever.
             let from_client = self.client.poll_transmit(now, self.supers.view(), buffer);
             let may_act = self.may_act(now);
-            match from_client.or_else(|| self.server.poll_transmit(now, may_act, buffer))? {
-                (ConnId::LOCAL, length) if from_client.is_some() => {
-                    self.poll_again = true;
-                    self.server
-                        .handle_bytes(now, ConnId::LOCAL, &mut buffer[..length]);
-                }
-                (ConnId::LOCAL, length) => {
-                    self.poll_again = true;
-                    self.client
-                        .handle_bytes(now, self.supers.view(), ConnId::LOCAL, &mut buffer[..length]);
-                }
-                message => return Some(message),
+            let (conn, length) = from_client.or_else(|| self.server.poll_transmit(now, may_act, buffer))?;
+            if conn != ConnId::LOCAL {
+                return Some((conn, length));
             }
+            self.has_input = true;
+            let message = &mut buffer[..length];
+            match from_client {
+                Some(_) => self.server.handle_bytes(now, conn, message),
+                None => self.client.handle_bytes(now, self.supers.view(), conn, message),
+            };
         }
     }
 
@@ -386,8 +384,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     fn client_event(&mut self) -> Option<Event> {
         let event = self.client.poll_event()?;
-        // The farewell is the last request: it waits until the platform was told of every answer.
-        self.poll_again |= self.client.is_leaving();
+        // The farewell waits for this input: that the platform has taken the last answer.
+        self.has_input |= self.client.is_leaving();
         Some(event)
     }
 
@@ -396,7 +394,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if self.has_ended() {
             return None;
         }
-        if self.poll_again {
+        if self.has_input {
             return Some(self.polled_at);
         }
         let election = self

@@ -91,10 +91,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         while let Some(request) = self.poll_net(platform.now()) {
             let begun = platform.net(request);
             match (request, begun) {
-                (NetRequest::Listen(_), listens) => {
-                    self.poll_again = true;
-                    self.handle_listening(platform.now(), listens);
-                }
+                (NetRequest::Listen(_), listens) => self.handle_listening(platform.now(), listens),
                 (NetRequest::Connect(conn, _), Err(Closed)) => self.handle_closed(platform.now(), conn),
                 _ => {}
             }
@@ -138,11 +135,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 return;
             };
             if let Err(Closed) = platform.send(conn, length) {
-                self.poll_again = true;
                 self.handle_closed(platform.now(), conn);
             }
         }
-        self.poll_again = true;
+        // The remaining messages wait like an input.
+        self.has_input = true;
     }
 }
 

@@ -28,20 +28,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.start_or_stop_server(now);
         let may_act = self.may_act(now);
         self.server.poll(now, may_act);
-        // The server may have turned off just now, and no other call would notice that.
-        self.poll_again |= self.served.is_some_and(|served| served.is_over()) && self.server.is_off();
+        self.forget_ended_leadership(now);
         self.release_evicted(now, may_act);
         self.tell_election_of_server(now);
-        self.tell_client(now);
-        let votes = self.election.as_ref().is_some_and(|election| !election.is_off());
-        self.client.hold_farewell(votes && self.served.is_none());
+        let local = self.served.filter(|_| self.server.state() == State::Serving);
+        self.client
+            .set_local_server(now, local.map(|served| served.ballot));
         self.client.poll(now, self.supers.view());
         self.join_or_leave_election(now);
         if let Some(election) = &mut self.election {
             election.poll(now);
-            // A farewell that waited for the end of the election is due now.
-            self.poll_again |= votes && election.is_off() && self.client.is_leaving();
         }
+        let votes = self.election.as_ref().is_some_and(|election| !election.is_off());
+        self.client.poll_farewell(votes && self.served.is_none());
     }
 
     fn join_or_leave_election(&mut self, now: Instant) {
@@ -174,6 +173,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 self.server.abort()
             }
         }
+    }
+
+    /// A leadership has ended when its server is off and its platform has stepped down.
+    fn forget_ended_leadership(&mut self, now: Instant) {
         let over = self.server.is_off() && self.served.is_some_and(|served| served.is_over());
         if let (true, Some(election)) = (over, &mut self.election) {
             self.served = None;
@@ -214,11 +217,5 @@ impl<M: Memory, S: Service> Mount<M, S> {
             remote_seen: serving && self.server.remote_client_seen(),
         };
         election.set_facts(now, facts);
-    }
-
-    fn tell_client(&mut self, now: Instant) {
-        let local = self.served.filter(|_| self.server.state() == State::Serving);
-        self.client
-            .set_local_server(now, local.map(|served| served.ballot));
     }
 }

@@ -42,6 +42,7 @@ impl TestClient {
 
     pub(crate) fn poll(&mut self, now: Instant) {
         self.client.poll(now, self.supers.view());
+        self.client.poll_farewell(false);
     }
 
     pub(crate) fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<(ConnId, usize)> {

@@ -5,7 +5,7 @@ use crate::bounds::{DRAIN_TIME, RESIGNING_TIME};
 use crate::mount::Life;
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::time::{Duration, Instant};
-use crate::testing::{Port, SECOND, Trouble};
+use crate::testing::{FAILS, Port, SECOND, Trouble};
 
 /// W, by default.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(4);
@@ -82,6 +82,28 @@ fn a_voter_leaves_while_another_one_leads_and_the_leader_leaves_while_a_quorum_s
             .silent_up_to
             .covers(world.disk.super_block().server.unwrap())
     );
+}
+
+/// An election without a device ends within a poll. No input follows that would cause another poll.
+#[test]
+fn a_held_farewell_is_sent_in_the_turn_in_which_the_election_ends() {
+    let mut world = World::with_voters(1, 2);
+    let (leader, voter) = (world.leader(), world.followers()[0]);
+    let votes = |world: &World| !world.nodes[voter].election.as_ref().unwrap().is_off();
+    (world.hosts[leader].frozen, world.hosts[voter].fault) = (true, FAILS.always());
+    assert!(world.run_until(SECOND.times(2), votes));
+    let sent = world.hosts[voter].messages;
+    world.nodes[voter].unmount(world.now);
+    world.pass(Duration::from_millis(10));
+    assert_eq!(world.hosts[voter].messages, sent, "the farewell is held");
+    world.hosts[leader].frozen = false;
+    assert!(world.run_until(SECOND, |world| !votes(world)));
+    assert_eq!(
+        world.hosts[voter].messages,
+        sent + 2,
+        "the next ping, and the farewell"
+    );
+    world.until(voter, Duration::from_millis(10), unmounted(Unmounted::Farewell));
 }
 
 #[test]
