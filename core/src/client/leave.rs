@@ -40,10 +40,21 @@ impl Client {
         }
     }
 
-    /// Whether the farewell has to wait. A farewell frees the voter's place for another one, so no
-    /// write of this mount may reach the quorum region after it (assumption A5).
-    pub const fn hold_farewell(&mut self, held: bool) {
+    /// Submits the farewell if it is due and not `held`. Call this after each [`poll`](Self::poll).
+    ///
+    /// A farewell frees the voter's place for another one, so no write of this mount may reach the
+    /// quorum region after it (assumption A5). It is the last request, and takes the place of a kept
+    /// answer. So the platform must have been told of every answer in an earlier turn.
+    pub fn poll_farewell(&mut self, held: bool) {
         self.farewell_held = held;
+        let due = !held && matches!(self.phase, Phase::Connected { .. }) && self.requests.all_answered();
+        if let Some(leaving) = self
+            .leaving
+            .as_mut()
+            .filter(|leaving| due && leaving.farewell.is_none())
+        {
+            leaving.farewell = self.requests.submit(Command::FAREWELL, &[]);
+        }
     }
 
     /// Whether the mount is leaving.
@@ -107,39 +118,28 @@ impl Client {
         }
     }
 
-    pub(super) fn poll_leaving(&mut self, now: Instant) {
-        let Some(leaving) = self.leaving else { return };
-        if self.leaving_deadline().is_some_and(|deadline| now >= deadline) {
+    pub(super) fn poll_leaving(&mut self, now: Instant, view: Option<&SuperView>) {
+        if !self.is_leaving() {
+            return;
+        }
+        if self
+            .leaving_deadline(view)
+            .is_some_and(|deadline| now >= deadline)
+        {
             self.end_left(Unmounted::LeftRecord);
-            return;
-        }
-        if !self.admission.may_have_record() {
+        } else if !self.admission.may_have_record() {
             self.end_left(Unmounted::NeverMounted);
-            return;
-        }
-        if self.directory.view().is_some_and(|view| self.released_by(view)) {
+        } else if view.is_some_and(|view| self.released_by(view)) {
             self.end_left(Unmounted::Barrier);
-            return;
-        }
-        // The farewell is the last request, so every earlier request is answered first.
-        let connected = matches!(self.phase, Phase::Connected { .. });
-        if connected && !self.farewell_held && leaving.farewell.is_none() && self.requests.all_answered() {
-            let farewell = self.requests.submit(Command::FAREWELL, &[]);
-            self.leaving = Some(Leaving { farewell, ..leaving });
         }
     }
 
     /// When the mount stops waiting for a server to delete its record.
-    pub(super) fn leaving_deadline(&self) -> Option<Instant> {
+    pub(crate) fn leaving_deadline(&self, view: Option<&SuperView>) -> Option<Instant> {
         let leaving = self.leaving?;
         let time = if leaving.evicted {
             Some(EVICTED_FAREWELL_TIME)
-        } else if self.admission.welcome.is_none()
-            && self
-                .directory
-                .view()
-                .is_some_and(|view| view.live_server().is_none())
-        {
+        } else if self.admission.welcome.is_none() && view.is_some_and(|view| view.live_server().is_none()) {
             // No server ever said that this mount is mounted, and none is there to ask. If it has a
             // record, the next recovery deletes it.
             let patience = self.config.recovery_time;

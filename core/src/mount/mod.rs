@@ -37,7 +37,7 @@ use crate::platform::time::{Instant, earliest};
 use crate::server::service::Service;
 use crate::server::{Memory, Server, State};
 use crate::session::handshake::{Entropy, SEED_BYTES};
-use crate::superblock::{SuperReader, SuperView};
+use crate::superblock::{SuperStore, SuperView};
 #[cfg(not(feature = "voter"))]
 use absent::Election;
 use events::OwnEvents;
@@ -84,8 +84,7 @@ pub struct Mount<M, S> {
     /// Voters only.
     election: Option<Election>,
     server: Server<M, S>,
-    /// Reads the super block for the election, or else for the client.
-    reader: SuperReader,
+    supers: SuperStore,
     reader_ids: IoIds,
     server_ids: IoIds,
     life: Life,
@@ -93,12 +92,11 @@ pub struct Mount<M, S> {
     /// stepped down.
     served: Option<ServedBallot>,
     polled_at: Instant,
-    /// The last poll left work to do, so the next one is due at once.
-    poll_again: bool,
+    /// An input came while the mount gave out its requests, so the next poll is due at once. Such
+    /// inputs are the platform's immediate answers, and all that passes over the local connection.
+    has_input: bool,
     /// The start of the ringing for which the server last pinged its voters.
     pinged: Option<Instant>,
-    /// The number of the election's last reading of the super block that the client got.
-    views_shown: u32,
     /// How often in a row the server of this mount has failed.
     start_failures: u32,
     events: OwnEvents,
@@ -134,15 +132,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
             client: Client::new(now, config, client),
             election,
             server: Server::new(&config, memory, service, server),
-            reader: SuperReader::new(None),
+            supers: SuperStore::EMPTY,
             reader_ids: IoIds::new(Owner::Client),
             server_ids: IoIds::new(Owner::Server),
             life: Life::Mounted,
             served: None,
             polled_at: now,
-            poll_again: false,
+            has_input: false,
             pinged: None,
-            views_shown: 0,
             start_failures: 0,
             events: OwnEvents::default(),
         }
@@ -153,15 +150,22 @@ impl<M: Memory, S: Service> Mount<M, S> {
         match Owner::of(id) {
             Some(Owner::Election) => {
                 if let Some(election) = &mut self.election {
-                    election.handle_disk(now, &mut self.reader, id, outcome);
+                    election.handle_disk(now, &mut self.supers, id, outcome);
+                }
+                if let Some(view) = self.supers.take_news() {
+                    self.client.see_super(now, view);
                 }
             }
-            Some(Owner::Server) => self.server.handle_disk(now, id, outcome),
+            Some(Owner::Server) => {
+                if let Some(writer) = self.supers.writer() {
+                    self.server.handle_disk(now, writer, id, outcome);
+                }
+            }
             Some(Owner::Client) => {
                 let checksum = self.client.config().checksum;
-                if let Some(result) = self.reader.handle_disk(id, outcome, checksum) {
+                if let Some(result) = self.supers.handle_read(id, outcome, checksum, &mut |_| {}) {
                     self.client
-                        .super_read(now, result.as_deref().map_err(|&error| error));
+                        .super_read(now, result.map(|_| self.supers.take_news()));
                 }
             }
             None => {}
@@ -170,6 +174,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// Takes the result of [`NetRequest::Listen`].
     pub fn handle_listening(&mut self, now: Instant, listens: Result<(), Closed>) {
+        self.has_input = true;
         self.server.handle_listening(now, listens);
     }
 
@@ -194,6 +199,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// A connection has closed, or could not be made. Its id is free again.
     pub fn handle_closed(&mut self, now: Instant, conn: ConnId) {
+        self.has_input = true;
         if conn == ConnId::CLIENT {
             self.client.handle_closed(now, conn);
         } else {
@@ -208,7 +214,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// nothing while more than that many bytes wait to be sent on this connection.
     pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         if conn == ConnId::CLIENT {
-            self.client.handle_bytes(now, conn, bytes)
+            self.client.handle_bytes(now, self.supers.view(), conn, bytes)
         } else {
             self.server.handle_bytes(now, conn, bytes)
         }
@@ -245,7 +251,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// Acts on inputs, and on the deadlines that have passed. Does a bounded amount of work.
     pub fn poll(&mut self, now: Instant) {
         if !self.has_ended() {
-            self.poll_again = false;
+            self.has_input = false;
             self.wire(now);
             self.watch_quorum();
             self.wind_up(now);
@@ -272,49 +278,42 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if let Some(request) = self
             .election
             .as_mut()
-            .and_then(|election| election.poll_disk(now, &mut self.reader, buffer))
+            .and_then(|election| election.poll_disk(now, &mut self.supers, buffer))
         {
             return Some(request);
         }
         let may_act = self.may_act(now);
-        let id = self.server_ids.draw();
-        if let Some(request) =
-            self.server
-                .poll_disk(now, may_act, id, self.client.config().voter.as_ref(), buffer)
+        let (id, config) = (self.server_ids.draw(), self.client.config());
+        if let Some(writer) = self.supers.writer()
+            && let Some(request) =
+                self.server
+                    .poll_disk(now, may_act, writer, id, config.voter.as_ref(), buffer)
         {
             return Some(request);
         }
-        self.read_for_client()
-    }
-
-    fn read_for_client(&mut self) -> Option<DiskRequest> {
         if !self.client.wants_reading() {
             return None;
         }
-        let id = self.reader_ids.draw();
-        if !self.reader.is_running() {
-            self.reader.start();
-        }
-        self.reader.poll_disk(id, self.client.config().write_time_max)
+        self.supers
+            .poll_read(self.reader_ids.draw(), config.write_time_max)
     }
 
     /// The next network request.
     pub fn poll_net(&mut self, now: Instant) -> Option<NetRequest> {
         while let Some(request) = self.server.poll_net() {
-            // The last close turns the server off, and only another poll notices that.
-            self.poll_again |= !matches!(self.server.state(), State::Starting | State::Serving);
-            if request == NetRequest::Close(ConnId::LOCAL) {
-                self.poll_again = true;
-                self.client.handle_closed(now, ConnId::LOCAL);
-            } else {
+            // The last close turns a stopping server off. That is an input for the other machines.
+            self.has_input |= !matches!(self.server.state(), State::Starting | State::Serving);
+            if request != NetRequest::Close(ConnId::LOCAL) {
                 return Some(request);
             }
+            self.has_input = true;
+            self.client.handle_closed(now, ConnId::LOCAL);
         }
-        while let Some(request) = self.client.poll_net() {
-            self.poll_again = true;
-            match request {
-                NetRequest::Close(ConnId::LOCAL) => self.server.handle_closed(now, ConnId::LOCAL),
+        loop {
+            match self.client.poll_net()? {
+                NetRequest::Close(ConnId::LOCAL) => self.handle_closed(now, ConnId::LOCAL),
                 NetRequest::Connect(ConnId::LOCAL, _) => {
+                    self.has_input = true;
                     match self.server.handle_accept_local(now, self.client.fingerprint()) {
                         Some(conn) => self.client.handle_connected(now, conn),
                         None => self.client.handle_closed(now, ConnId::LOCAL),
@@ -323,7 +322,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 request => return Some(request),
             }
         }
-        None
     }
 
     /// The next message to send: its connection, and its length in `buffer`, which holds
@@ -334,21 +332,18 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         loop {
             // The client goes first. It sends little, while peers can keep the server busy forever.
-            let from_client = self.client.poll_transmit(now, buffer);
+            let from_client = self.client.poll_transmit(now, self.supers.view(), buffer);
             let may_act = self.may_act(now);
-            match from_client.or_else(|| self.server.poll_transmit(now, may_act, buffer))? {
-                (ConnId::LOCAL, length) if from_client.is_some() => {
-                    self.poll_again = true;
-                    self.server
-                        .handle_bytes(now, ConnId::LOCAL, &mut buffer[..length]);
-                }
-                (ConnId::LOCAL, length) => {
-                    self.poll_again = true;
-                    self.client
-                        .handle_bytes(now, ConnId::LOCAL, &mut buffer[..length]);
-                }
-                message => return Some(message),
+            let (conn, length) = from_client.or_else(|| self.server.poll_transmit(now, may_act, buffer))?;
+            if conn != ConnId::LOCAL {
+                return Some((conn, length));
             }
+            self.has_input = true;
+            let message = &mut buffer[..length];
+            match from_client {
+                Some(_) => self.server.handle_bytes(now, conn, message),
+                None => self.client.handle_bytes(now, self.supers.view(), conn, message),
+            };
         }
     }
 
@@ -371,7 +366,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     fn next_event(&mut self) -> Option<Event> {
-        if let Some(event) = self.events.next(self.client.super_view().is_some()) {
+        if let Some(event) = self.events.next(self.supers.view().is_some()) {
             return Some(event);
         }
         let election = self.election.as_mut().and_then(|election| election.poll_event());
@@ -389,8 +384,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     fn client_event(&mut self) -> Option<Event> {
         let event = self.client.poll_event()?;
-        // The farewell is the last request: it waits until the platform was told of every answer.
-        self.poll_again |= self.client.is_leaving();
+        // The farewell waits for this input: that the platform has taken the last answer.
+        self.has_input |= self.client.is_leaving();
         Some(event)
     }
 
@@ -399,7 +394,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if self.has_ended() {
             return None;
         }
-        if self.poll_again {
+        if self.has_input {
             return Some(self.polled_at);
         }
         let election = self
@@ -409,7 +404,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         earliest(&[
             election,
             self.server.next_deadline(),
-            self.client.next_deadline(),
+            self.client.next_deadline(self.supers.view()),
             self.election_due(),
             self.wind_up_due(),
             self.platform_due(),
@@ -450,7 +445,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// The newest reading of the super block.
     pub fn super_view(&self) -> Option<&SuperView> {
-        self.client.super_view()
+        self.supers.view()
     }
 
     /// The number of clients that are mounted at this mount's server, or 0 without a server.

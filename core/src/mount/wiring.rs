@@ -28,20 +28,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.start_or_stop_server(now);
         let may_act = self.may_act(now);
         self.server.poll(now, may_act);
-        // The server may have turned off just now, and no other call would notice that.
-        self.poll_again |= self.served.is_some_and(|served| served.is_over()) && self.server.is_off();
+        self.forget_ended_leadership(now);
         self.release_evicted(now, may_act);
         self.tell_election_of_server(now);
-        self.tell_client(now);
-        let votes = self.election.as_ref().is_some_and(|election| !election.is_off());
-        self.client.hold_farewell(votes && self.served.is_none());
-        self.client.poll(now);
+        let local = self.served.filter(|_| self.server.state() == State::Serving);
+        self.client
+            .set_local_server(now, local.map(|served| served.ballot));
+        self.client.poll(now, self.supers.view());
         self.join_or_leave_election(now);
         if let Some(election) = &mut self.election {
             election.poll(now);
-            // A farewell that waited for the end of the election is due now.
-            self.poll_again |= votes && election.is_off() && self.client.is_leaving();
         }
+        let votes = self.election.as_ref().is_some_and(|election| !election.is_off());
+        self.client.poll_farewell(votes && self.served.is_none());
     }
 
     fn join_or_leave_election(&mut self, now: Instant) {
@@ -88,7 +87,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if self.served.is_some() {
             return true;
         }
-        let Some(view) = self.client.super_view() else {
+        let Some(view) = self.supers.view() else {
             return false;
         };
         match self.client.link() {
@@ -138,14 +137,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return;
         };
         match (self.served, election.elected()) {
-            (None, Some((ballot, view))) => {
-                if let (true, Some(voter)) = (self.server.is_off(), &self.client.config().voter) {
-                    self.server.start(now, view, ballot, voter.server_addr);
+            (None, Some(ballot)) => {
+                if let (Some(writer), Some(voter)) = (self.supers.writer(), &self.client.config().voter) {
+                    self.server
+                        .start(now, writer.current(), ballot, voter.server_addr);
                     election.set_server_off(now, false);
                     self.served = Some(ServedBallot::begin(ballot));
                 }
             }
-            (Some(served), Some((ballot, _))) if served.ballot == ballot => {
+            (Some(served), Some(ballot)) if served.ballot == ballot => {
                 if self.server.state() == State::Failed {
                     self.depose(now);
                     self.give_up_election(now);
@@ -173,6 +173,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 self.server.abort()
             }
         }
+    }
+
+    /// A leadership has ended when its server is off and its platform has stepped down.
+    fn forget_ended_leadership(&mut self, now: Instant) {
         let over = self.server.is_off() && self.served.is_some_and(|served| served.is_over());
         if let (true, Some(election)) = (over, &mut self.election) {
             self.served = None;
@@ -213,18 +217,5 @@ impl<M: Memory, S: Service> Mount<M, S> {
             remote_seen: serving && self.server.remote_client_seen(),
         };
         election.set_facts(now, facts);
-    }
-
-    fn tell_client(&mut self, now: Instant) {
-        let local = self.served.filter(|_| self.server.state() == State::Serving);
-        self.client
-            .set_local_server(now, local.map(|served| served.ballot));
-        let Some((view, views)) = self.election.as_ref().and_then(|election| election.view()) else {
-            return;
-        };
-        if views != self.views_shown {
-            self.views_shown = views;
-            self.client.see_super(now, view);
-        }
     }
 }

@@ -128,8 +128,10 @@ impl Voter {
         now.since(timer.since) >= length && !self.yielded.is_fresh(now)
     }
 
+    /// An overtaken leader only votes until its old leadership has ended on this host (R3).
     fn may_ask(&self, now: Instant, timer: Timer) -> bool {
-        self.only_votes.is_over(now) && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
+        let may_stand = self.told.server_off && self.only_votes.is_over(now);
+        may_stand && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
     }
 
     /// Whether this voter may ask without waiting: the server's process has died, and this is the
@@ -171,8 +173,9 @@ impl Voter {
     /// Returns whether this call cast the vote.
     fn adopt_term_and_vote(&mut self) -> bool {
         let (peers, published) = (&self.seen.peers, &mut self.published);
-        if let Some(candidate) = peers.newest_candidate(published.term) {
-            published.term = candidate.term;
+        let newest = peers.candidates_term();
+        if newest > published.term {
+            published.term = newest;
             published.voted = None;
         }
         let term = published.term;
