@@ -171,3 +171,24 @@ fn a_copy_of_the_super_block_that_takes_no_write_is_no_outage() {
         });
     }
 }
+
+/// The first voter that is back gets the slot of the fenced leader. Its own old record must go too.
+#[test]
+fn all_hosts_get_back_into_a_full_table_after_a_power_cut() {
+    voters(3)
+        .clients(2)
+        .with(|options| options.clients_max = 5)
+        .play(|world| {
+            world.expect_server();
+            world.expect_connected_all();
+            for host in 0..5 {
+                world.power_off(host);
+            }
+            for host in 0..5 {
+                world.restart(host);
+            }
+            world.expect_within(20_000, "all are back", |world| {
+                (0..5).all(|host| world.is_connected(host))
+            });
+        });
+}

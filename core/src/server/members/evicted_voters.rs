@@ -4,8 +4,7 @@
 //! such a claim must not switch off a host.
 
 use crate::bounds::EVICTED_SILENT_TIME;
-use crate::format::ids::Rid;
-use crate::format::wire::Greeting;
+use crate::format::ids::{BootId, HostId, Rid};
 use crate::platform::event::Event;
 use crate::platform::time::Instant;
 use crate::server::memory::{NONE, Standing};
@@ -14,19 +13,31 @@ use crate::server::{Memory, Parts, Server};
 
 impl<S: Service> Parts<'_, S> {
     /// Gives the place of an evicted voter to a voter from another boot of the same host. No
-    /// process outlives its boot. The server cannot verify the boot id, so only this newcomer gets
-    /// the place.
-    pub(crate) fn replace_earlier_boot(&mut self, now: Instant, newcomer: &Greeting) {
+    /// process outlives its boot. The server cannot verify the boot id, so only that voter gets the
+    /// place.
+    pub(crate) fn replace_earlier_boot(&mut self, now: Instant, host: HostId, boot: BootId) {
         let gone = self.run.places.iter().copied().find(|&slot| {
             let client = &self.clients[slot as usize];
             client.standing == Standing::EvictedVoter
-                && client.record.is_some_and(|evicted| {
-                    evicted.host.0 != 0 && evicted.host == newcomer.host && evicted.boot != newcomer.boot
-                })
+                && client
+                    .record
+                    .is_some_and(|evicted| host.0 != 0 && evicted.host == host && evicted.boot != boot)
         });
-        if let Some(slot) = gone.filter(|_| newcomer.voter) {
+        if let Some(slot) = gone {
             self.run.mark(slot, self.clients);
             self.depart(now, slot);
+        }
+    }
+
+    /// Makes room in a full table. A voter that came back before its earlier boot was evicted has
+    /// two records.
+    pub(crate) fn replace_earlier_boots(&mut self, now: Instant) {
+        for at in 0..self.run.places.len() {
+            let client = self.run.places.get(at).map(|&slot| &self.clients[slot as usize]);
+            let connected = client.filter(|client| client.conn != NONE);
+            if let Some(record) = connected.and_then(|client| client.record.as_ref()) {
+                self.replace_earlier_boot(now, record.host, record.boot);
+            }
         }
     }
 
