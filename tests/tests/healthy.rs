@@ -192,3 +192,27 @@ fn all_hosts_get_back_into_a_full_table_after_a_power_cut() {
             });
         });
 }
+
+/// A stop takes W if one copy of the super block takes no write. That is longer than the first
+/// pauses of a voter that cannot serve.
+#[test]
+fn voters_that_cannot_serve_and_stop_slowly_let_the_others_try() {
+    voters(5)
+        .with(|options| options.write_time_max_ms = 4_000)
+        .seeds(4)
+        .play(|world| {
+            let server = world.expect_server();
+            world.expect_connected_all();
+            let mut others = world.other_voters(server);
+            others.sort_by_key(|&host| world.procs[world.newest_process_of(host)].rid);
+            for &first_to_stand in &others[1..] {
+                world.handicap(first_to_stand, Some(Handicap::PortTaken));
+            }
+            world.refuse_writes(SUPER_COPIES[0]);
+            world.power_off(server);
+            let before = world.check.counts.elected;
+            assert_eq!(world.expect_server(), others[0]);
+            let elections = world.check.counts.elected - before;
+            assert!(elections <= 6, "{elections} elections");
+        });
+}

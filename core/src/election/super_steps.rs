@@ -135,7 +135,7 @@ impl Election {
         }
         self.stage = match self.take_stage() {
             Stage::Claim(claim) => Lead::begin(now, claim.ballot, &mut self.voter),
-            Stage::Stop(stop) => self.voter.stopped(now, stop.ballot, true),
+            Stage::Stop(stop) => self.voter.stopped(now, stop, true),
             stage => stage,
         };
     }

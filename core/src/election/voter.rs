@@ -257,11 +257,10 @@ impl Voter {
     pub(super) fn give_up(&mut self, now: Instant, ballot: Ballot, in_log: bool, why: GaveUp) -> Stage {
         if matches!(why, GaveUp::FenceRefused(_) | GaveUp::CannotFence(_)) {
             self.only_votes.begin(now);
-            let others = self.seen.peers.active(self.recently(now)).count();
             let took = now.since(self.only_votes.stood_at);
             // The next candidate also needs time to find that the predecessor is dead.
             let turn = STALLED_MIN + took.min(self.settings.fence_time_max.times(2));
-            self.only_votes.let_others_try(now, others, turn);
+            self.let_others_try(now, turn);
         }
         self.published.void_term = self.published.void_term.max(ballot.term);
         self.published.void_due = true;
@@ -276,6 +275,12 @@ impl Voter {
         };
         self.tell(Event::GaveUp { ballot, why });
         stage
+    }
+
+    /// Gives each other active voter a turn of this length to become a candidate.
+    pub(super) fn let_others_try(&mut self, now: Instant, turn: Duration) {
+        let others = self.seen.peers.active(self.recently(now)).count();
+        self.only_votes.let_others_try(now, others, turn);
     }
 
     pub(super) fn drop_own_from_log(&mut self) {

@@ -1,7 +1,7 @@
 //! Writes that a leader has stopped cleanly (R9). `mount/leave.rs` lists all steps of a clean end.
 
 use super::{Next, Stage, Turn};
-use crate::bounds::RETRY_PAUSE;
+use crate::bounds::{RETRY_PAUSE, STALLED_MIN};
 use crate::election::rules::succession::{self, Stopping};
 use crate::election::voter::Voter;
 use crate::format::ids::Ballot;
@@ -39,7 +39,7 @@ impl Stop {
     /// writes.
     pub(in crate::election) fn next_try(mut self, now: Instant, voter: &mut Voter) -> Turn {
         if safety::left_out(Rule::OneBallot) && voter.disk_failing {
-            return (voter.stopped(now, self.ballot, false), Next::AT_ONCE);
+            return (voter.stopped(now, self, false), Next::AT_ONCE);
         }
         let quiet = voter.told.server_off && now >= voter.victims_quiet_at;
         if quiet || safety::left_out(Rule::StopLast) {
@@ -82,7 +82,7 @@ impl Stop {
             return (Stage::Stop(self), if after { Next::Vote } else { Next::Collect });
         }
         match succession::stopping(reading, ballot) {
-            Stopping::Over { clean } => return (voter.stopped(now, ballot, clean), Next::AT_ONCE),
+            Stopping::Over { clean } => return (voter.stopped(now, self, clean), Next::AT_ONCE),
             Stopping::Unnamed => return self.not_named(now, reading, voter),
             // This ballot counts as fenced, though its mount lives. A successor that believed the
             // fence may be writing the super block.
@@ -131,7 +131,12 @@ impl Voter {
     }
 
     /// Reports the end of the leadership, and returns the next stage.
-    pub(in crate::election) fn stopped(&mut self, now: Instant, ballot: Ballot, clean: bool) -> Stage {
+    pub(in crate::election) fn stopped(&mut self, now: Instant, stop: Stop, clean: bool) -> Stage {
+        let Stop { ballot, since, .. } = stop;
+        if !self.only_votes.is_over(since) {
+            // This mount could not serve. The others may fail too, and need as long to stop.
+            self.let_others_try(now, now.since(since).min(STALLED_MIN));
+        }
         self.disk_failing = false;
         self.drop_own_from_log();
         self.tell(Event::StoppedServing { ballot, clean });
