@@ -77,6 +77,10 @@ pub struct Election {
     cycle_began: Instant,
     io_began: Instant,
     log_full: bool,
+    /// Takes the place of a reading that is left out. The store's view would be too fresh, because
+    /// readings for the client renew it.
+    #[cfg(feature = "rules-off")]
+    last_read: Option<crate::superblock::SuperView>,
 }
 
 impl Election {
@@ -93,6 +97,8 @@ impl Election {
             cycle_began: Instant(0),
             io_began: Instant(0),
             log_full: false,
+            #[cfg(feature = "rules-off")]
+            last_read: None,
         }
     }
 

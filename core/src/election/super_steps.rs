@@ -10,22 +10,34 @@ use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault, GaveUp};
 use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
-use crate::superblock::{Reading, Refused, SuperError, SuperStore};
+use crate::superblock::{Reading, Refused, SuperError, SuperStore, SuperView};
 
 impl Election {
     /// Begins a reading, before a collect or `after` it.
     pub(super) fn begin_reading(&mut self, now: Instant, supers: &mut SuperStore, after: bool) {
         self.voter.failed_writes.reading_begins(now);
-        let skipped = match self.stage {
-            Stage::Claim(claim) => after && !claim.issued && safety::left_out(Rule::ReadAgain),
-            Stage::Stop(_) => !after && safety::left_out(Rule::StopReads),
-            _ => false,
-        };
-        if let (true, Some(&old)) = (skipped, supers.view()) {
+        #[cfg(feature = "rules-off")]
+        if let Some(old) = self.last_read.filter(|_| self.skips_reading(after)) {
             return self.super_read(now, supers, Reading::stale(old), after);
         }
         supers.read_afresh();
         self.step = Step::Super { after };
+    }
+
+    /// Whether the rule that demands this reading is left out.
+    #[cfg(feature = "rules-off")]
+    fn skips_reading(&self, after: bool) -> bool {
+        match self.stage {
+            Stage::Claim(claim) => after && !claim.issued && safety::left_out(Rule::ReadAgain),
+            Stage::Stop(_) => !after && safety::left_out(Rule::StopReads),
+            _ => false,
+        }
+    }
+
+    fn see(&mut self, view: &SuperView) {
+        self.voter.seen.show(view);
+        #[cfg(feature = "rules-off")]
+        self.last_read.replace(*view);
     }
 
     /// Takes the completion of a read.
@@ -55,7 +67,7 @@ impl Election {
     }
 
     fn super_read(&mut self, now: Instant, supers: &mut SuperStore, reading: Reading, after: bool) {
-        self.voter.seen.show(&reading);
+        self.see(&reading);
         if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
             self.stage = self.take_stage().overtaken(now, &mut self.voter);
         }
@@ -130,7 +142,7 @@ impl Election {
         // The cycle goes on after a failure too, or the others elect a new leader.
         self.pause(now, Duration::ZERO);
         match &result {
-            Ok(view) => self.voter.seen.show(view),
+            Ok(view) => self.see(view),
             &Err(refused) => return self.super_write_failed(now, refused),
         }
         self.stage = match self.take_stage() {

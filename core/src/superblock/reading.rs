@@ -15,6 +15,7 @@ impl Reading {
     }
 
     /// Treats an old reading as fresh. Only builds that leave a rule out use this.
+    #[cfg(feature = "rules-off")]
     pub(crate) const fn stale(view: SuperView) -> Self {
         Self(view)
     }
