@@ -7,6 +7,7 @@
 //! - `talk`: messages in both directions.
 //! - `admission`: what servers have granted to this mount.
 //! - `leave`: the ways in which a mount ends.
+//! - `timers`: the deadlines.
 //!
 //! The client does no disk I/O. The mount reads the super block for it while it looks for a server,
 //! and lends it the newest `view` in each call that needs one.
@@ -19,6 +20,7 @@ mod seek;
 mod talk;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 use core::net::SocketAddr;
 
@@ -28,6 +30,7 @@ use leave::Leaving;
 pub use seek::Parting;
 use seek::Seek;
 use talk::Talk;
+use timers::Timer;
 
 use crate::bounds::{EVENTS_MAX, WELCOME_LOOKS_MAX, WELCOME_TIMEOUT};
 use crate::format::ids::{Ballot, Fingerprint};
@@ -35,7 +38,7 @@ use crate::format::wire::{Command, RequestId, Welcome};
 use crate::platform::config::Config;
 use crate::platform::event::{Event, Fault, Unmounted};
 use crate::platform::net::{ConnId, NetRequest};
-use crate::platform::time::{Duration, Instant, earliest};
+use crate::platform::time::{Duration, Instant};
 use crate::session::handshake::{Entropy, KeyPair};
 use crate::session::{Requests, Violation};
 use crate::superblock::{SuperError, SuperView};
@@ -376,7 +379,7 @@ impl Client {
         if was_connected {
             let server = self.admission.welcome.map_or(to.server, |welcome| welcome.server);
             self.seek
-                .lost(now, to.addr.map(|_| server), parting, self.talk.heard());
+                .lost(now, to.addr.map(|_| server), parting, self.talk.heard);
             self.tell(Event::Disconnected { server });
         } else {
             self.seek.failed(now);
@@ -392,23 +395,15 @@ impl Client {
         if self.ended.is_some() {
             return;
         }
+        let late = self.is_due(Timer::Arrival, now);
         match self.phase {
             Phase::Seeking => self.poll_seeking(now, view),
-            Phase::Greeting { to, until, looks } if now >= until && looks < WELCOME_LOOKS_MAX => {
+            Phase::Greeting { to, looks, .. } if late && looks < WELCOME_LOOKS_MAX => {
                 self.look_around(now, to, looks + 1)
             }
-            Phase::Connecting { until, .. } | Phase::Greeting { until, .. } if now >= until => {
-                self.disconnect(now, Parting::Broke);
-            }
+            Phase::Connecting { .. } | Phase::Greeting { .. } if late => self.disconnect(now, Parting::Broke),
             Phase::Connecting { .. } | Phase::Greeting { .. } => {}
-            Phase::Connected { to } => {
-                let ping_ms = self.admission.ping_ms();
-                if !self.talk.keep_alive(now, self.config.silence_max, ping_ms) {
-                    self.disconnect(now, Parting::Silent);
-                } else if self.talk.looks_around(now, ping_ms) && to.addr.is_some() {
-                    self.directory.refresh(now);
-                }
-            }
+            Phase::Connected { to } => self.keep_alive(now, to.addr.is_some()),
         }
     }
 
@@ -457,24 +452,6 @@ impl Client {
         Some(event)
     }
 
-    /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens.
-    pub fn next_deadline(&self, view: Option<&SuperView>) -> Option<Instant> {
-        if self.ended.is_some() {
-            return None;
-        }
-        let phase = match self.phase {
-            // The end of the reading wakes the mount.
-            Phase::Seeking if self.directory.awaits_reading => None,
-            Phase::Seeking => Some(self.seek.deadline()),
-            Phase::Connecting { until, .. } | Phase::Greeting { until, .. } => Some(until),
-            Phase::Connected { .. } => Some(
-                self.talk
-                    .deadline(self.config.silence_max, self.admission.ping_ms()),
-            ),
-        };
-        earliest(&[phase, self.leaving_deadline(view)])
-    }
-
     /// The state of the connection.
     pub fn link(&self) -> Link {
         if self.ended.is_some() {
@@ -495,7 +472,7 @@ impl Client {
     /// When the client last heard its present or lost server.
     pub const fn heard(&self) -> Instant {
         match self.phase {
-            Phase::Connected { .. } => self.talk.heard(),
+            Phase::Connected { .. } => self.talk.heard,
             _ => self.seek.heard,
         }
     }

@@ -2,7 +2,7 @@
 
 use super::directory::Target;
 use super::faults::Faults;
-use super::{Client, Link, Phase};
+use super::{Client, Link, Phase, Timer};
 use crate::bounds::{
     CONNECT_TIMEOUT, LOST_TIME, LOST_WAIT_MAX, LOST_WAIT_MIN, LOST_WAIT_PART, RECONNECT_WAIT_MAX,
     RECONNECT_WAIT_MIN, TRY_PAUSES,
@@ -24,7 +24,7 @@ pub(super) struct Seek {
     pub(super) heard: Instant,
     failures: u32,
     /// When the next try is due, and the shortest wait after that.
-    next_try: Instant,
+    pub(super) next_try: Instant,
     wait: Duration,
     /// When the client lost its server, or last learned of a change. A server is likely to appear
     /// soon after that.
@@ -77,14 +77,6 @@ impl Seek {
             tried: None,
             faults: Faults::NONE,
         }
-    }
-
-    pub(super) fn is_due(&self, now: Instant) -> bool {
-        now >= self.next_try
-    }
-
-    pub(super) const fn deadline(&self) -> Instant {
-        self.next_try
     }
 
     pub(super) const fn trusts_old_view(&self) -> bool {
@@ -222,7 +214,7 @@ impl Client {
 
     /// The next try to reach a server, if it is time for one.
     pub(super) fn poll_seeking(&mut self, now: Instant, view: Option<&SuperView>) {
-        if !self.seek.is_due(now) {
+        if !self.is_due(Timer::Try, now) {
             return;
         }
         let fresh = self.directory.is_fresh(now) || self.seek.has_read() || self.seek.trusts_old_view();

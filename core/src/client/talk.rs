@@ -1,6 +1,6 @@
 //! Messages between the client and a server.
 
-use super::{Client, Parting, Phase};
+use super::{Client, Parting, Phase, Timer};
 use crate::bounds::LOST_WAIT_MAX;
 use crate::format::VERSION;
 use crate::format::hello::Offer;
@@ -10,8 +10,8 @@ use crate::format::wire::{
 };
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::{Duration, Instant};
+use crate::session::Violation;
 use crate::session::handshake::{Broken, Heard, Initiator, KeyPair, Secret};
-use crate::session::{Violation, ping_times};
 use crate::superblock::SuperView;
 
 /// The state of one connection: keys, keep-alive, and the due messages other than requests.
@@ -20,12 +20,12 @@ pub(super) struct Talk {
     /// Encrypts and decrypts the messages of this connection.
     pub(super) line: Initiator,
     /// When the server last answered. Other messages do not count, because they may be old.
-    heard: Instant,
-    pinged: Instant,
+    pub(super) heard: Instant,
+    pub(super) pinged: Instant,
     /// The server did not answer the newest ping in time.
     pub(super) is_doubted: bool,
     /// When the client looks next whether a doubted server was succeeded.
-    look_at: Instant,
+    pub(super) look_at: Instant,
     greeting_due: bool,
     ping_due: bool,
     pong_due: bool,
@@ -59,66 +59,32 @@ impl Talk {
         }
     }
 
-    /// When the server was heard last.
-    pub(super) const fn heard(&self) -> Instant {
-        self.heard
-    }
-
     /// Drops the keys as soon as the connection ends, because they could decrypt its messages.
     pub(super) fn forget_keys(&mut self) {
         self.line = Initiator::new(Offer::OURS);
     }
-
-    /// Schedules a ping when one is due. Returns `false` if the server was silent for too long.
-    pub(super) fn keep_alive(&mut self, now: Instant, silence_max: Duration, ping_ms: u16) -> bool {
-        if now >= self.ping_at(ping_ms) {
-            self.pinged = now;
-            self.ping_due = true;
-        }
-        self.is_doubted = now >= self.doubt_at(silence_max, ping_ms);
-        now < self.lost_at(silence_max, ping_ms)
-    }
-
-    pub(super) fn deadline(&self, silence_max: Duration, ping_ms: u16) -> Instant {
-        let silent = if self.is_doubted {
-            self.lost_at(silence_max, ping_ms).min(self.look_at)
-        } else {
-            self.doubt_at(silence_max, ping_ms)
-        };
-        self.ping_at(ping_ms).min(silent)
-    }
-
-    /// Whether it is time to look for a successor of a server that is not heard.
-    pub(super) fn looks_around(&mut self, now: Instant, ping_ms: u16) -> bool {
-        let due = self.is_doubted && now >= self.look_at;
-        if due {
-            // Many clients must not read the device all at once. The ping interval grows with their
-            // number, so the pause follows it.
-            let pause = Duration::from_millis(ping_ms.into()).divided(4);
-            self.look_at = now + pause.max(LOST_WAIT_MAX);
-        }
-        due
-    }
-
-    /// When the next ping is due. It waits for the answer to the previous one. So if only the
-    /// direction to the client is cut, the server hears nothing either, and looks at the doorbell.
-    fn ping_at(&self, ping_ms: u16) -> Instant {
-        if self.heard < self.pinged {
-            return Instant::NEVER;
-        }
-        self.pinged + Duration::from_millis(u64::from(ping_ms))
-    }
-
-    fn doubt_at(&self, silence_max: Duration, ping_ms: u16) -> Instant {
-        self.heard + ping_times::doubt(silence_max, ping_ms)
-    }
-
-    fn lost_at(&self, silence_max: Duration, ping_ms: u16) -> Instant {
-        self.heard + ping_times::patience(silence_max, ping_ms)
-    }
 }
 
 impl Client {
+    /// Pings the server, and acts on its silence. Only a `remote` server can have a successor.
+    pub(super) fn keep_alive(&mut self, now: Instant, remote: bool) {
+        if self.is_due(Timer::Ping, now) {
+            (self.talk.pinged, self.talk.ping_due) = (now, true);
+        }
+        self.talk.is_doubted = self.is_due(Timer::Doubt, now);
+        if self.is_due(Timer::Silence, now) {
+            self.disconnect(now, Parting::Silent);
+        } else if self.talk.is_doubted && self.is_due(Timer::Look, now) {
+            // Many clients must not read the device all at once. The ping interval grows with their
+            // number, so the pause follows it.
+            let pause = Duration::from_millis(self.admission.ping_ms().into()).divided(4);
+            self.talk.look_at = now + pause.max(LOST_WAIT_MAX);
+            if remote {
+                self.directory.refresh(now);
+            }
+        }
+    }
+
     /// Handles the first message in `bytes`. Returns its length, or 0 if it is incomplete.
     pub(super) fn take_first(
         &mut self,

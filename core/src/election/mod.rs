@@ -274,7 +274,7 @@ impl Election {
     /// The latest time for the next call of [`poll`](Self::poll).
     pub fn next_deadline(&self) -> Option<Instant> {
         match self.step {
-            Step::Pause(at) | Step::Hold(at) | Step::Reread(at) if at != Instant::NEVER => Some(at),
+            Step::Pause(at) | Step::Hold(at) | Step::Reread(at) => at.if_ever(),
             _ => None,
         }
     }

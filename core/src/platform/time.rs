@@ -75,6 +75,11 @@ impl Instant {
     /// A moment that never comes.
     pub const NEVER: Self = Self(u64::MAX);
 
+    /// This moment, or `None` for [`NEVER`](Self::NEVER).
+    pub(crate) fn if_ever(self) -> Option<Self> {
+        (self != Self::NEVER).then_some(self)
+    }
+
     /// Time since `earlier`; zero if `earlier` lies ahead.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub const fn since(self, earlier: Self) -> Duration {

@@ -90,6 +90,6 @@ impl Timers {
     /// The earliest of the timers that wake a server in this state.
     pub(super) fn next_deadline(&self, state: State) -> Option<Instant> {
         let times = Timer::waking(state).iter().map(|&timer| self.due_at(timer));
-        Some(times.fold(Instant::NEVER, Instant::min)).filter(|&at| at != Instant::NEVER)
+        times.fold(Instant::NEVER, Instant::min).if_ever()
     }
 }

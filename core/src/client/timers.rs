@@ -1,0 +1,74 @@
+//! The deadlines of a client, in one table.
+//!
+//! Each deadline follows from the client's state. So no change of that state can leave an old
+//! deadline behind.
+
+use super::{Client, Phase};
+use crate::platform::time::{Duration, Instant};
+use crate::session::ping_times;
+use crate::superblock::SuperView;
+
+/// The name of a deadline.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Timer {
+    /// The next try to reach a server.
+    Try,
+    /// The connection or the welcome is late.
+    Arrival,
+    /// The next ping. It waits for the answer to the previous one. So if only the direction to the
+    /// client is cut, the server hears nothing either, and looks at the doorbell.
+    Ping,
+    /// The server has not answered a ping in time.
+    Doubt,
+    /// The client looks whether a doubted server has a successor.
+    Look,
+    /// The server was silent for so long that the client closes the connection.
+    Silence,
+}
+
+impl Client {
+    /// [`Instant::NEVER`] for a timer that does not run.
+    fn due_at(&self, timer: Timer) -> Instant {
+        let (talk, ping_ms, silence_max) = (&self.talk, self.admission.ping_ms(), self.config.silence_max);
+        match (&self.phase, timer) {
+            (Phase::Seeking, Timer::Try) => self.seek.next_try,
+            (Phase::Connecting { until, .. } | Phase::Greeting { until, .. }, Timer::Arrival) => *until,
+            (Phase::Connected { .. }, Timer::Ping) if talk.heard >= talk.pinged => {
+                talk.pinged + Duration::from_millis(ping_ms.into())
+            }
+            (Phase::Connected { .. }, Timer::Doubt) => talk.heard + ping_times::doubt(silence_max, ping_ms),
+            (Phase::Connected { .. }, Timer::Look) => talk.look_at,
+            (Phase::Connected { .. }, Timer::Silence) => {
+                talk.heard + ping_times::patience(silence_max, ping_ms)
+            }
+            _ => Instant::NEVER,
+        }
+    }
+
+    /// The timers that wake the client.
+    const fn waking(&self) -> &'static [Timer] {
+        match self.phase {
+            // The end of the reading wakes the mount.
+            Phase::Seeking if self.directory.awaits_reading => &[],
+            Phase::Seeking => &[Timer::Try],
+            Phase::Connecting { .. } | Phase::Greeting { .. } => &[Timer::Arrival],
+            Phase::Connected { .. } if self.talk.is_doubted => &[Timer::Ping, Timer::Look, Timer::Silence],
+            Phase::Connected { .. } => &[Timer::Ping, Timer::Doubt],
+        }
+    }
+
+    pub(super) fn is_due(&self, timer: Timer, now: Instant) -> bool {
+        now >= self.due_at(timer)
+    }
+
+    /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens. A leaving
+    /// client has one more deadline in every phase.
+    pub fn next_deadline(&self, view: Option<&SuperView>) -> Option<Instant> {
+        let leaving = self.leaving_deadline(view).unwrap_or(Instant::NEVER);
+        let times = self.waking().iter().map(|&timer| self.due_at(timer));
+        times
+            .fold(leaving, Instant::min)
+            .if_ever()
+            .filter(|_| self.ended.is_none())
+    }
+}
