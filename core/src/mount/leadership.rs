@@ -11,8 +11,8 @@
 //! | `Server::state` | How far is the server: starting, serving, stopping? |
 //! | [`Mount::leadership`] | What must the platform do? |
 
-use super::{Life, Mount};
-use crate::bounds::{DEPOSED_TIME, STEP_DOWN_LATE_MAX};
+use super::{Life, Mount, Timer};
+use crate::bounds::DEPOSED_TIME;
 use crate::format::ids::Ballot;
 use crate::platform::event::Unmounted;
 use crate::platform::time::Instant;
@@ -105,11 +105,19 @@ impl ServedBallot {
         }
     }
 
-    const fn platform_acts(&self) -> bool {
+    pub(super) const fn platform_acts(&self) -> bool {
         matches!(
             self.platform,
             PlatformPart::Leads | PlatformPart::StepsDown { .. }
         )
+    }
+
+    /// When the platform's answer is due, if it was asked to step down.
+    pub(super) const fn steps_down_by(&self) -> Option<Instant> {
+        match self.platform {
+            PlatformPart::StepsDown { by, .. } => Some(by),
+            PlatformPart::Waits | PlatformPart::Leads => None,
+        }
     }
 
     /// Whether the leadership ends as soon as the server is off.
@@ -168,8 +176,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// ballot.
     ///
     /// The mount ends as [`Unmounted::NotSteppedDown`] if the answer is [`Remains::Something`], or
-    /// is [`STEP_DOWN_LATE_MAX`] late. The next leader then fences this host, or waits for the end
-    /// of its lease.
+    /// is [`STEP_DOWN_LATE_MAX`](crate::bounds::STEP_DOWN_LATE_MAX) late. The next leader then
+    /// fences this host, or waits for the end of its lease.
     ///
     /// If only the lease has run out, the mount needs no answer. The next look may renew the right.
     pub fn stepped_down(&mut self, now: Instant, ballot: Ballot, remains: Remains) {
@@ -262,7 +270,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let may_lead = self.life == Life::Mounted
             && !self.client.is_leaving()
             && self.client.is_answered_here()
-            && self.settles_at().is_none_or(|at| now >= at)
+            && self.is_due(Timer::Settled)
             && self.may_act(now);
         let serving = self.server.state() == State::Serving;
         let Some(served) = self.served.as_mut().filter(|_| serving) else {
@@ -276,16 +284,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
             served.platform = PlatformPart::Leads;
         }
         begins
-    }
-
-    /// When the last write of a fenced predecessor can no longer land. `None` unless the platform
-    /// waits to lead.
-    pub(super) fn settles_at(&self) -> Option<Instant> {
-        let waits = self
-            .served
-            .is_some_and(|served| served.platform == PlatformPart::Waits);
-        let election = self.election.as_ref().filter(|_| waits)?;
-        Some(election.settles_at())
     }
 
     /// Tells the platform to step down, and marks the server as stopping. Returns `false` if that
@@ -302,14 +300,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let by = now + DEPOSED_TIME + self.client.config().write_time_max;
         served.ask(by, Then::Stop);
         true
-    }
-
-    /// When the mount stops waiting for its platform.
-    pub(super) fn platform_due(&self) -> Option<Instant> {
-        match self.served.as_ref()?.platform {
-            PlatformPart::StepsDown { by, .. } => Some(by + STEP_DOWN_LATE_MAX),
-            PlatformPart::Waits | PlatformPart::Leads => None,
-        }
     }
 
     /// Ends the mount because the platform has not stepped down. The ballot stays live.

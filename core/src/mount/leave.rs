@@ -11,7 +11,7 @@
 //!
 //! [`Mount::force`] ends a mount without these steps.
 
-use super::{Life, Mount};
+use super::{Life, Mount, Timer};
 use crate::platform::event::Unmounted;
 use crate::platform::time::Instant;
 use crate::server::Memory;
@@ -70,10 +70,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.life = Life::WindingUp { how, until };
             self.client.force();
         }
-        let Life::WindingUp { how, until } = self.life else {
+        let Life::WindingUp { how, .. } = self.life else {
             return;
         };
-        if until.is_some_and(|until| now >= until) {
+        if self.is_due(Timer::WindUp) {
             self.server.abort();
             self.life = Life::Ended(self.end_of(how));
             return;
@@ -92,18 +92,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// When a mount that winds up ends at the latest.
-    pub(super) const fn wind_up_due(&self) -> Option<Instant> {
-        match self.life {
-            Life::WindingUp { until, .. } => until,
-            Life::Mounted | Life::Ended(_) => None,
-        }
-    }
-
     /// How a mount ends. If its ballot still counts, the next leader silences that ballot, perhaps
     /// with a fence. The mount did not leave cleanly then, even if its farewell was answered.
     fn end_of(&self, how: Unmounted) -> Unmounted {
-        if self.platform_due().is_some() {
+        if self.served.is_some_and(|served| served.steps_down_by().is_some()) {
             return Unmounted::NotSteppedDown;
         }
         match how {

@@ -4,6 +4,7 @@
 //! - `run`: the loop around a mount, and the trait [`Platform`] that a port implements.
 //! - `leadership`: who leads, and what the platform may do because of it.
 //! - `leave`: how a mount comes to its end.
+//! - `timers`: the deadlines.
 //! - `events`: the events of the mount itself.
 //! - `absent`: what stands for the election in a build without voters.
 
@@ -13,6 +14,7 @@ mod events;
 mod leadership;
 mod leave;
 mod run;
+mod timers;
 mod wiring;
 
 #[cfg(test)]
@@ -33,7 +35,7 @@ use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::logging;
 use crate::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
 use crate::platform::request_ids::{IoIds, Owner};
-use crate::platform::time::{Instant, earliest};
+use crate::platform::time::Instant;
 use crate::server::service::Service;
 use crate::server::{Memory, Server, State};
 use crate::session::handshake::{Entropy, SEED_BYTES};
@@ -44,6 +46,7 @@ use events::OwnEvents;
 use leadership::ServedBallot;
 pub use leadership::{Leadership, Remains};
 pub use run::Platform;
+use timers::Timer;
 
 /// The state of a mount.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -255,7 +258,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.wire(now);
             self.watch_quorum();
             self.wind_up(now);
-            if self.platform_due().is_some_and(|due| now >= due) {
+            if self.is_due(Timer::StepDown) {
                 self.leave_behind();
             }
         }
@@ -387,29 +390,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
         // The farewell waits for this input: that the platform has taken the last answer.
         self.has_input |= self.client.is_leaving();
         Some(event)
-    }
-
-    /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens.
-    pub fn next_deadline(&mut self) -> Option<Instant> {
-        if self.has_ended() {
-            return None;
-        }
-        if self.has_input {
-            return Some(self.polled_at);
-        }
-        let election = self
-            .election
-            .as_ref()
-            .and_then(|election| election.next_deadline());
-        earliest(&[
-            election,
-            self.server.next_deadline(),
-            self.client.next_deadline(self.supers.view()),
-            self.election_due(),
-            self.wind_up_due(),
-            self.platform_due(),
-            self.settles_at().filter(|&at| at > self.polled_at),
-        ])
     }
 
     /// Whether the mount has ended, and makes no more requests. Reads may still be outstanding.

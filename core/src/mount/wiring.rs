@@ -1,23 +1,17 @@
 //! What client, election and server of one mount tell one another, in one place and one order.
 
 use super::leadership::ServedBallot;
+use super::timers::{RECONNECT_TIME, UNPUBLISHED_TIME};
 use super::{Life, Mount};
 use crate::client::{Link, Parting};
 use crate::election::{LeaderFacts, Lost};
-use crate::platform::time::{Duration, Instant};
+use crate::platform::time::Instant;
 use crate::server::service::Service;
 use crate::server::{Memory, State};
 
 /// A voter that was never connected to the server joins the election after this many failed tries.
 /// One failed connect does not show that the server is dead.
 const FAILURES_BEFORE_ASKING: u32 = 2;
-
-/// The time to reconnect after a connection broke. The voter waits this long before it joins the
-/// election, which costs disk I/O.
-const RECONNECT_TIME: Duration = Duration::from_millis(200);
-
-/// A voter joins the election if the named server publishes no address for this long.
-const UNPUBLISHED_TIME: Duration = Duration::from_secs(1);
 
 impl<M: Memory, S: Service> Mount<M, S> {
     /// One round, which polls each machine once. The outcome of the election decides whether the
@@ -115,21 +109,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.server
                 .release_silent_evicted(now, |rid, since| election.wrote_since(rid, since));
         }
-    }
-
-    /// When a voter that looks for a server has looked long enough to join the election.
-    pub(super) fn election_due(&self) -> Option<Instant> {
-        self.election.as_ref()?;
-        let Link::Seeking { since, lost, .. } = self.client.link() else {
-            return None;
-        };
-        let due = since
-            + if lost.is_some() {
-                RECONNECT_TIME
-            } else {
-                UNPUBLISHED_TIME
-            };
-        (self.polled_at < due).then_some(due)
     }
 
     fn start_or_stop_server(&mut self, now: Instant) {

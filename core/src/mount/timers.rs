@@ -1,0 +1,78 @@
+//! The deadlines of a mount itself, in one table. Each follows from the mount's state. Client,
+//! election and server have their own deadlines.
+
+use super::{Life, Mount};
+use crate::bounds::STEP_DOWN_LATE_MAX;
+use crate::client::Link;
+use crate::platform::time::{Duration, Instant, earliest};
+use crate::server::Memory;
+use crate::server::service::Service;
+
+/// The time to reconnect after a connection broke. The voter waits this long before it joins the
+/// election, which costs disk I/O.
+pub(super) const RECONNECT_TIME: Duration = Duration::from_millis(200);
+
+/// A voter joins the election if the named server publishes no address for this long.
+pub(super) const UNPUBLISHED_TIME: Duration = Duration::from_secs(1);
+
+/// The name of a deadline.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Timer {
+    /// An input came after the last poll.
+    Input,
+    /// A voter has looked for a server long enough to join the election.
+    Seeking,
+    /// The last write of a fenced predecessor can no longer land, so the platform may lead.
+    Settled,
+    /// The mount stops waiting for its platform to step down.
+    StepDown,
+    /// A mount that winds up stops waiting for its device.
+    WindUp,
+}
+
+impl<M: Memory, S: Service> Mount<M, S> {
+    /// `None` for a timer that does not run.
+    fn due_at(&self, timer: Timer) -> Option<Instant> {
+        match timer {
+            Timer::Input => self.has_input.then_some(self.polled_at),
+            Timer::Seeking => match self.election.as_ref().map(|_| self.client.link())? {
+                Link::Seeking { since, lost, .. } => {
+                    Some(since + lost.map_or(UNPUBLISHED_TIME, |_| RECONNECT_TIME))
+                }
+                Link::Connected | Link::Ended => None,
+            },
+            Timer::Settled if self.served?.platform_acts() => None,
+            Timer::Settled => Some(self.election.as_ref()?.settles_at()),
+            Timer::StepDown => Some(self.served?.steps_down_by()? + STEP_DOWN_LATE_MAX),
+            Timer::WindUp => match self.life {
+                Life::WindingUp { until, .. } => until,
+                Life::Mounted | Life::Ended(_) => None,
+            },
+        }
+    }
+
+    /// Whether the timer runs, and was due at the last poll.
+    pub(super) fn is_due(&self, timer: Timer) -> bool {
+        self.due_at(timer).is_some_and(|at| self.polled_at >= at)
+    }
+
+    /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens.
+    pub fn next_deadline(&mut self) -> Option<Instant> {
+        if self.has_ended() {
+            return None;
+        }
+        // These two timers stay due after a poll has acted on them.
+        let once = |timer| self.due_at(timer).filter(|_| !self.is_due(timer));
+        self.due_at(Timer::Input).or(earliest(&[
+            once(Timer::Seeking),
+            once(Timer::Settled),
+            self.due_at(Timer::StepDown),
+            self.due_at(Timer::WindUp),
+            self.election
+                .as_ref()
+                .and_then(|election| election.next_deadline()),
+            self.client.next_deadline(self.supers.view()),
+            self.server.next_deadline(),
+        ]))
+    }
+}
