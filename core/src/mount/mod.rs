@@ -135,7 +135,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             client: Client::new(now, config, client),
             election,
             server: Server::new(&config, memory, service, server),
-            supers: SuperStore::EMPTY,
+            supers: SuperStore::empty(),
             reader_ids: IoIds::new(Owner::Client),
             server_ids: IoIds::new(Owner::Server),
             life: Life::Mounted,

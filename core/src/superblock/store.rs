@@ -26,12 +26,16 @@ pub struct SuperStore {
 
 impl SuperStore {
     /// A store that has read nothing yet.
-    pub const EMPTY: Self = Self {
-        reader: SuperReader::new(None),
-        writer: None,
-        view: None,
-        news: false,
-    };
+    // Not a constant, which would take its whole size in a firmware's flash.
+    #[inline(always)]
+    pub fn empty() -> Self {
+        Self {
+            reader: SuperReader::new(None),
+            writer: None,
+            view: None,
+            news: false,
+        }
+    }
 
     /// The newest reading, claim or clean stop. It never goes back to an older server, although a
     /// late write can make the device do so.

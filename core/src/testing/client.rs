@@ -18,7 +18,7 @@ impl TestClient {
     pub(crate) fn new(now: Instant, config: Config, entropy: Entropy) -> Self {
         Self {
             client: Client::new(now, config, entropy),
-            supers: SuperStore::EMPTY,
+            supers: SuperStore::empty(),
         }
     }
 

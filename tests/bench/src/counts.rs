@@ -193,7 +193,7 @@ fn collect(measured: fn(&mut dyn FnMut()), leaders: u64, checksum: Checksum, tra
     };
     let (mut now, mut collects) = (Instant(1_000_000), 0);
     let mut election = Election::new(&config, voter, 1);
-    let mut supers = SuperStore::EMPTY;
+    let mut supers = SuperStore::empty();
     election.set_wanted(now, true, None);
     election.set_admitted(true);
     let mut buffer = vec![0; REGION_BLOCKS * BLOCK_BYTES];

@@ -145,7 +145,7 @@ impl World {
         election.set_wanted(self.now, true, None);
         self.start(Voter {
             election,
-            supers: SuperStore::EMPTY,
+            supers: SuperStore::empty(),
             facts: LeaderFacts {
                 voters: 1,
                 in_reach: 1,
