@@ -43,8 +43,8 @@ impl Client {
     /// Submits the farewell if it is due and not `held`. Call this after each [`poll`](Self::poll).
     ///
     /// A farewell frees the voter's place for another one, so no write of this mount may reach the
-    /// quorum region after it (assumption A5). It is the last request, and takes the place of a kept
-    /// answer. So the platform must have been told of every answer in an earlier turn.
+    /// quorum region after it (assumption A5). It is the last request, and takes the place of a
+    /// kept answer. So the platform must have been told of every answer in an earlier turn.
     pub fn poll_farewell(&mut self, held: bool) {
         self.farewell_held = held;
         let due = !held && matches!(self.phase, Phase::Connected { .. }) && self.requests.all_answered();

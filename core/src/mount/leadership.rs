@@ -145,8 +145,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// [`poll`](Self::poll).
     ///
     /// After `Lead`, this host counts as leading until the platform calls
-    /// [`stepped_down`](Self::stepped_down). Until then its clean stop (R9) is not written, and this
-    /// mount does not become a candidate (R3).
+    /// [`stepped_down`](Self::stepped_down). Until then its clean stop (R9) is not written, and
+    /// this mount does not become a candidate (R3).
     pub fn leadership(&self, now: Instant) -> Leadership {
         let (Some(served), Some(election), false) = (&self.served, &self.election, self.has_ended()) else {
             return Leadership::None;

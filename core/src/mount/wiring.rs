@@ -16,7 +16,8 @@ const FAILURES_BEFORE_ASKING: u32 = 2;
 impl<M: Memory, S: Service> Mount<M, S> {
     /// One round, which polls each machine once. The outcome of the election decides whether the
     /// server runs. The state of the server decides what the election answers, and where the client
-    /// connects. The client's link decides whether this mount takes part in the election.
+    /// connects. The client's link decides whether this mount takes part in the election. The
+    /// farewell comes last, because it waits for the end of the election.
     pub(super) fn wire(&mut self, now: Instant) {
         self.polled_at = now;
         self.start_or_stop_server(now);

@@ -49,9 +49,9 @@ fn order(state: &SuperBlock) -> (Option<Ballot>, u64) {
     (server, state.seq)
 }
 
-/// Judges a pass over both copies (rule R10); `None` stands for an invalid copy. The pass is believed
-/// if both copies are valid. It is also believed if one copy is valid and the pass `repeats` what
-/// the pass before found. Otherwise another pass is needed.
+/// Judges a pass over both copies (rule R10); `None` stands for an invalid copy. The pass is
+/// believed if both copies are valid. It is also believed if one copy is valid and the pass
+/// `repeats` what the pass before found. Otherwise another pass is needed.
 pub fn belief(pass: [Option<&SuperBlock>; 2], repeats: bool) -> Option<SuperView> {
     use core::cmp::Ordering::{Equal, Greater, Less};
     let (&state, copies) = match pass {
@@ -80,7 +80,7 @@ pub struct SuperReader {
     running: bool,
     passes: u32,
     reads: [Read; 2],
-    /// What each copy held when it was read last.
+    /// The content of each copy when it was read last.
     found: [Result<SuperBlock, Flaw>; 2],
     /// This pass has found the same as the pass before, so far.
     repeats: bool,

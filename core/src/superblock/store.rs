@@ -11,7 +11,7 @@ use crate::safety::{self, Rule};
 ///
 /// | who | reads | writes |
 /// |---|---|---|
-/// | election | in its cycle. Its reading replaces one for the client | the claim and the clean stop |
+/// | election | in its cycle, and before the client | the claim and the clean stop |
 /// | server | never | between these two: its address and the unmount barrier |
 /// | client | while the election does not | never |
 #[derive(Clone, Debug)]
