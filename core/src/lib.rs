@@ -163,6 +163,8 @@ pub use platform::time::{Duration, Instant};
 pub use server::service::{NoService, Service};
 pub use server::{FixedMemory, Memory};
 pub use session::handshake::SEED_BYTES;
+#[doc(inline)]
+pub use superblock::{Copies, SuperError, SuperView};
 
 /// The porting guide's examples are compiled with the other documentation tests.
 #[cfg(doctest)]
