@@ -88,13 +88,15 @@ pub struct SuperReader {
 
 impl SuperReader {
     /// A reader for the volume given, or for whatever volume it finds first.
+    // Inlined to build the value in place. A firmware's stack has no room for a second copy.
+    #[inline(always)]
     pub const fn new(volume: Option<VolumeId>) -> Self {
         Self {
             volume,
             running: false,
             passes: 0,
             reads: [Read::Due; 2],
-            found: [Err(Flaw::Medium); 2],
+            found: [Err(Flaw::Medium), Err(Flaw::Medium)],
             repeats: false,
         }
     }
