@@ -4,6 +4,7 @@
 
 use ostrakon_core::platform::event::Event;
 use ostrakon_tests::sim::dice::Dice;
+use ostrakon_tests::sim::handicap::Handicap;
 use ostrakon_tests::sim::options::{Options, Span};
 use ostrakon_tests::sim::{World, voters};
 
@@ -81,4 +82,24 @@ fn each_voter_leads_at_most_twice_until_the_hub_of_a_star_leads() {
             assert_eq!((world.check.counts.evicted, world.check.counts.fences), (0, 0));
         });
     }
+}
+
+/// The leader's first write after a ring has no answer yet. Voters that then stop ringing for one
+/// election time-out never get the answer, because a slow leader makes this time-out long.
+#[test]
+fn a_leader_with_a_slow_disk_that_is_cut_off_is_replaced() {
+    let by_block = |options: &mut Options| (options.transfer_blocks, options.write_time_max_ms) = (1, 4_000);
+    voters(3)
+        .disk_latency(100, 100)
+        .with(by_block)
+        .seeds(3)
+        .play(|world| {
+            let leader = world.expect_server();
+            world.expect_connected_all();
+            world.handicap(leader, Some(Handicap::SlowDisk));
+            world.isolate(leader);
+            world.expect_within(20_000, "another server", |world| {
+                world.server().is_some_and(|host| host != leader)
+            });
+        });
 }

@@ -55,9 +55,14 @@ impl Stage {
         voter.yielded.forget_in_time(now);
         let on_disk = voter.highest_term();
         voter.published.abstain.get_or_insert(on_disk);
-        let beaten = voter.adopt_term_and_vote() || voter.seen.rival().is_some();
+        let (voted, rival) = (voter.adopt_term_and_vote(), voter.seen.rival());
+        let beaten = voted || rival.is_some();
         match self {
             Self::Entry(entry) => entry.go_on(now, voter),
+            Self::Ask(mut ask) if beaten && !voted && rival == ask.leader => {
+                ask.leader_wrote(now);
+                ask.go_on(now, voter)
+            }
             _ if beaten => {
                 let stage = voter.follow_anew(now);
                 (stage, voter.vote_as_follower(now))

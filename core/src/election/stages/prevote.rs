@@ -184,6 +184,14 @@ impl Ask {
             && self.rang.is_none_or(|(_, last)| now.since(last) >= RING_PAUSE)
     }
 
+    /// The leader has written, but has not counted its voters yet. The wait for its answer begins
+    /// anew. This asker goes on ringing, because the leader stops counting when the bell is quiet.
+    pub(super) fn leader_wrote(&mut self, now: Instant) {
+        if let Some((first, _)) = &mut self.rang {
+            *first = now;
+        }
+    }
+
     pub(super) fn has_rung(&mut self, now: Instant) {
         self.rang = Some((self.rang.map_or(now, |(first, _)| first), now));
     }
