@@ -28,10 +28,12 @@
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 //! - `remains`: devices and addresses that a program leaves behind.
 //! - [`Added`]: mounts and addresses that an --on-elected command has added.
+//! - `caches`: the kernel's caches of disks and network filesystems.
 //! - `disk_errors`: failed writes that a disk may still carry out.
 //! - `iscsi`: failed writes that a socket may still deliver.
 
 mod added;
+mod caches;
 mod disk_errors;
 mod iscsi;
 pub mod namespace;
@@ -50,9 +52,10 @@ use rustix::fs::Access;
 use rustix::process::Signal;
 
 pub use added::Added;
+pub use caches::{refresh_disks, write_out_disks};
 pub(crate) use disk_errors::DiskErrors;
 pub(crate) use iscsi::Iscsi;
-pub use remains::{refresh_disks, unmount, write_out_disks};
+pub use remains::unmount;
 pub use runner::{End, Limit, Runner, RunnerEvent, Wants};
 pub use wire::Ending;
 

@@ -22,7 +22,8 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space}
 use super::remains::{self, Addresses};
 use super::wire::{Ending, Order, Report, Right};
 use super::{
-    DiskErrors, OnExit, ProgramOptions, SUPERVISOR_ARGUMENT, StopSignal, WITH_BLOCK_DEVICES, supervisor,
+    DiskErrors, OnExit, ProgramOptions, SUPERVISOR_ARGUMENT, StopSignal, WITH_BLOCK_DEVICES, caches,
+    supervisor,
 };
 use crate::runtime::MountLock;
 use crate::{clock, kernel};
@@ -446,7 +447,7 @@ impl Attended {
     /// supervisor.
     fn start(&self, mut command: Command) -> io::Result<(Child, Addresses)> {
         let before = Addresses::now()?;
-        remains::refresh_disks();
+        caches::refresh_disks();
         let own = File::open("/proc/thread-self/ns/pid")?;
         if self.namespaces {
             kernel::unshare(UnshareFlags::NEWPID)?;
@@ -523,7 +524,7 @@ impl Attended {
         if let Some(address) = Addresses::now()?.added_since(before).first() {
             return left(format!("address {address}"));
         }
-        if let Some(written) = remains::write_out_disks() {
+        if let Some(written) = caches::write_out_disks() {
             return left(written);
         }
         let write_time_max = clock::std_duration(self.write_time_max);

@@ -26,8 +26,8 @@ use rustix::process::{Pid, Signal, WaitOptions, WaitStatus};
 use rustix::thread::ClockId;
 use signal_hook::consts;
 
+use super::caches;
 use super::namespace::{self, Mounts};
-use super::remains;
 use super::wire::{Ending, Lines, Order, Report, Right};
 use crate::{clock, kernel, runtime};
 
@@ -223,7 +223,7 @@ impl Supervisor {
         self.report_mounts()?;
         // Only this process sees the network filesystems that the program has mounted.
         if let Some(mounts) = &self.mounts {
-            self.unseen |= !remains::write_out_new_shares(&mounts.shares_before);
+            self.unseen |= !caches::write_out_new_shares(&mounts.shares_before);
         }
         Ok(())
     }
