@@ -183,10 +183,10 @@ fn run_noted(job: Job, hooked: Option<&Path>, added: &mut Added) -> Option<Strin
     let command = |note, undoes| run(&job.command, job.environment, note, undoes);
     match job.occasion {
         Occasion::Connected => command(None, false),
-        Occasion::Elected => {
-            program::refresh_disks();
-            added.watch(hooked, || command(hooked, false))
-        }
+        Occasion::Elected => match program::refresh_disks() {
+            Ok(()) => added.watch(hooked, || command(hooked, false)),
+            Err(why) => Some(format!("not started: {why}")),
+        },
         Occasion::Deposed => program::unmount(hooked, added, || command(hooked, true)).or_else(|| {
             *added = Added::default();
             program::write_out_disks()

@@ -13,88 +13,119 @@ use rustix::io::Errno;
 
 use super::namespace::{self, Device};
 use super::remains::{name, numbers, open};
+use super::under_way::{self, Disk};
 use crate::kernel;
 
 /// How long writes may take after the program has ended. Less than the mount waits for its platform
 /// to step down, so that an event gives the reason.
 const WRITE_TIME: Duration = Duration::from_secs(8);
 
-/// How long the refresh of disks may take.
+/// How long each step of the refresh of disks may take.
 const REFRESH_TIME: Duration = Duration::from_secs(3);
 
-/// How often flushes are checked for their end.
-const FLUSH_INTERVAL: Duration = Duration::from_millis(1);
+/// How often steps are checked for their end.
+const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
 /// How often a file server that cannot be reached is asked again.
 const SHARE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The latest flush of each disk. A disk has at most one flush under way. So a disk that hangs
-/// holds only one thread, however often it is tried.
-static FLUSHES: Mutex<BTreeMap<PathBuf, JoinHandle<()>>> = Mutex::new(BTreeMap::new());
+/// A step for one disk or network filesystem. It may hang.
+#[derive(Clone, Copy)]
+struct Step {
+    run: fn(&Path),
+    /// The message if the step takes too long, with `DISK` for the path. It also names the step.
+    late: &'static str,
+}
+
+const FLUSH: Step = Step {
+    run: flush,
+    late: "the kernel's cache of DISK is not written yet",
+};
+
+const FLUSH_SHARE: Step = Step {
+    run: flush_share,
+    ..FLUSH
+};
+
+const AWAIT_READS: Step = Step {
+    run: under_way::await_reads,
+    late: "DISK may still have a read under way that brings old data (check the path to this disk)",
+};
+
+const AWAIT_WRITES: Step = Step {
+    run: under_way::await_writes,
+    late: "DISK may still have a write under way (check the path to this disk)",
+};
+
+/// The latest thread for each disk and step. So a disk that hangs holds only one thread for each
+/// step, however often it is tried.
+static THREADS: Mutex<BTreeMap<(PathBuf, &str), JoinHandle<()>>> = Mutex::new(BTreeMap::new());
 
 /// Makes the kernel drop its cache of all disks. A new program then reads what earlier leaders
 /// wrote. The kernel drops the cache when the last process closes a disk, but a monitor may always
 /// have it open. A flush that takes too long is ignored: this host writes to that disk, so it is
 /// not the disk of another leader.
-pub fn refresh_disks() {
-    flush_all(free_disks(), flush, Instant::now() + REFRESH_TIME);
+///
+/// # Errors
+/// If a read of a disk does not end in time. The kernel does not drop a page while it reads it.
+pub fn refresh_disks() -> Result<(), String> {
+    let disks = FreeDisks::now();
+    let deadline = Instant::now() + REFRESH_TIME;
+    run_all(&disks.unshared, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
+    run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
+    Ok(())
 }
 
-/// Makes the kernel write its cache of all disks and network filesystems. Describes one that takes
-/// too long.
+/// Makes the kernel write its cache of all disks and network filesystems, and waits for the writes
+/// that are under way. Describes a disk or filesystem that takes too long.
 pub fn write_out_disks() -> Option<String> {
     let deadline = Instant::now() + WRITE_TIME;
+    let disks = FreeDisks::now();
+    let round =
+        |_| run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.unshared, AWAIT_WRITES, deadline));
     // Twice, because a loop device writes to another disk.
-    let late = (0..2).find_map(|_| flush_all(free_disks(), flush, deadline));
-    late.or_else(|| flush_all(namespace::shares(), flush_share, deadline))
+    let late = (0..2).find_map(round);
+    late.or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
 }
 
-/// Flushes the network filesystems that were mounted since `before`. Returns whether that ended in
-/// time.
-pub(super) fn write_out_new_shares(before: &BTreeSet<PathBuf>) -> bool {
-    flush_all(
-        &namespace::shares() - before,
-        flush_share,
+/// Flushes the network filesystems, except those in `left_out`. Describes one that takes too long.
+pub(super) fn write_out_shares(left_out: &BTreeSet<PathBuf>) -> Option<String> {
+    run_all(
+        &(&namespace::shares() - left_out),
+        FLUSH_SHARE,
         Instant::now() + WRITE_TIME,
     )
-    .is_none()
 }
 
-/// Flushes all disks at once, so that a disk that hangs does not delay the others. Describes a disk
-/// that is not flushed at the deadline.
-fn flush_all(
-    disks: impl IntoIterator<Item = PathBuf>,
-    flush: fn(&Path),
-    deadline: Instant,
-) -> Option<String> {
+/// Runs a step for all disks at once, so that a disk that hangs does not delay the others.
+/// Describes a disk whose step is not over at the deadline.
+fn run_all(disks: &BTreeSet<PathBuf>, step: Step, deadline: Instant) -> Option<String> {
     let mut disks = Vec::from_iter(disks);
     let mut begun = BTreeSet::new();
     loop {
-        disks.retain(|disk| !is_flushed(disk, flush, &mut begun));
+        disks.retain(|disk| !is_over(disk, step, &mut begun));
         let late = disks.first()?;
         if Instant::now() >= deadline {
-            return Some(format!(
-                "the kernel's cache of {} is not written yet",
-                late.display()
-            ));
+            return Some(step.late.replace("DISK", &late.to_string_lossy()));
         }
-        thread::sleep(FLUSH_INTERVAL);
+        thread::sleep(STEP_INTERVAL);
     }
 }
 
-/// Starts a flush of this disk unless `begun` lists it, and returns whether that flush is over. The
-/// start is put off while an earlier flush runs, or while the system grants no thread.
-fn is_flushed(disk: &Path, flush: fn(&Path), begun: &mut BTreeSet<PathBuf>) -> bool {
-    let mut flushes = FLUSHES.lock().expect("no holder panics");
-    if flushes.get(disk).is_some_and(|flush| !flush.is_finished()) {
+/// Starts a step for this disk unless `begun` lists it, and returns whether that step is over. The
+/// start is put off while the step runs from an earlier call, or while the system grants no thread.
+fn is_over(disk: &Path, step: Step, begun: &mut BTreeSet<PathBuf>) -> bool {
+    let mut threads = THREADS.lock().expect("no holder panics");
+    let key = (disk.to_owned(), step.late);
+    if threads.get(&key).is_some_and(|thread| !thread.is_finished()) {
         return false;
     }
     if begun.contains(disk) {
         return true;
     }
-    let flushed = disk.to_owned();
-    if let Ok(flush) = thread::Builder::new().spawn(move || flush(&flushed)) {
-        flushes.insert(disk.to_owned(), flush);
+    let path = disk.to_owned();
+    if let Ok(thread) = thread::Builder::new().spawn(move || (step.run)(&path)) {
+        threads.insert(key, thread);
         begun.insert(disk.to_owned());
     }
     false
@@ -112,11 +143,27 @@ fn in_use() -> BTreeSet<Device> {
 }
 
 /// The block devices of this host that are not in use.
-fn free_disks() -> impl Iterator<Item = PathBuf> {
-    let mounted = in_use();
-    let disks = fs::read_dir("/sys/dev/block").into_iter().flatten().flatten();
-    let disks = disks.filter_map(|disk| namespace::number(disk.file_name().to_str()?));
-    disks.filter(move |disk| !mounted.contains(disk)).filter_map(name)
+#[derive(Default)]
+struct FreeDisks {
+    all: BTreeSet<PathBuf>,
+    /// Those that carry no device in use. The others may have requests under way all the time.
+    unshared: BTreeSet<PathBuf>,
+}
+
+impl FreeDisks {
+    fn now() -> Self {
+        let (mounted, mut free) = (in_use(), Self::default());
+        let disks = fs::read_dir("/sys/dev/block").into_iter().flatten().flatten();
+        let disks = disks.filter_map(|disk| namespace::number(disk.file_name().to_str()?));
+        for device in disks.filter(|device| !mounted.contains(device)) {
+            let Some(node) = name(device) else { continue };
+            if !Disk::of(device).carries(&mounted) {
+                free.unshared.insert(node.clone());
+            }
+            free.all.insert(node);
+        }
+        free
+    }
 }
 
 /// Writes the cache of a disk, and then drops it.
@@ -163,12 +210,15 @@ mod tests {
         let disk = Path::new("/dev/hangs");
         let (recover, hang) = mpsc::channel::<()>();
         let hanging = thread::spawn(move || assert!(hang.recv().is_err()));
-        FLUSHES.lock().unwrap().insert(disk.to_owned(), hanging);
+        THREADS
+            .lock()
+            .unwrap()
+            .insert((disk.to_owned(), FLUSH.late), hanging);
         let mut begun = BTreeSet::new();
-        assert!(!is_flushed(disk, flush, &mut begun));
+        assert!(!is_over(disk, FLUSH, &mut begun));
         assert!(begun.is_empty());
         drop(recover);
-        while !is_flushed(disk, flush, &mut begun) {
+        while !is_over(disk, FLUSH, &mut begun) {
             thread::yield_now();
         }
         assert!(begun.contains(disk));

@@ -29,6 +29,7 @@
 //! - `remains`: devices and addresses that a program leaves behind.
 //! - [`Added`]: mounts and addresses that an --on-elected command has added.
 //! - `caches`: the kernel's caches of disks and network filesystems.
+//! - `under_way`: requests that a disk has not answered yet.
 //! - `disk_errors`: failed writes that a disk may still carry out.
 //! - `iscsi`: failed writes that a socket may still deliver.
 
@@ -40,6 +41,7 @@ pub mod namespace;
 mod remains;
 mod runner;
 mod supervisor;
+mod under_way;
 mod wire;
 
 use std::ffi::OsString;

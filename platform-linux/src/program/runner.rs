@@ -447,7 +447,9 @@ impl Attended {
     /// supervisor.
     fn start(&self, mut command: Command) -> io::Result<(Child, Addresses)> {
         let before = Addresses::now()?;
-        caches::refresh_disks();
+        if self.reaches_disks() {
+            caches::refresh_disks().map_err(io::Error::other)?;
+        }
         let own = File::open("/proc/thread-self/ns/pid")?;
         if self.namespaces {
             kernel::unshare(UnshareFlags::NEWPID)?;
@@ -470,6 +472,11 @@ impl Attended {
         (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
         order(&self.orders, Order::Start);
         Ok((supervisor, before))
+    }
+
+    /// Only namespaces can keep the program from block devices.
+    const fn reaches_disks(&self) -> bool {
+        self.disk_errors.is_some() || !self.namespaces
     }
 
     /// Whether the program ended with exit code 0, by the stop signal, or by SIGKILL.
@@ -524,7 +531,11 @@ impl Attended {
         if let Some(address) = Addresses::now()?.added_since(before).first() {
             return left(format!("address {address}"));
         }
-        if let Some(written) = caches::write_out_disks() {
+        let late = match self.reaches_disks() {
+            true => caches::write_out_disks(),
+            false => caches::write_out_shares(&BTreeSet::new()),
+        };
+        if let Some(written) = late {
             return left(written);
         }
         let write_time_max = clock::std_duration(self.write_time_max);

@@ -223,7 +223,7 @@ impl Supervisor {
         self.report_mounts()?;
         // Only this process sees the network filesystems that the program has mounted.
         if let Some(mounts) = &self.mounts {
-            self.unseen |= !caches::write_out_new_shares(&mounts.shares_before);
+            self.unseen |= caches::write_out_shares(&mounts.shares_before).is_some();
         }
         Ok(())
     }

@@ -1,0 +1,178 @@
+//! Waits for requests that a disk has not answered yet.
+//!
+//! A request can outlive its process: Linux AIO, a raw SCSI command, or a read ahead. The kernel
+//! counts only requests that it has sent. It does not count those in a blocked session, or in a
+//! multipath device without a path. A new read waits in the same place. So a disk must first answer
+//! a read, and then its counters must reach zero.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+
+use super::namespace::{self, Device};
+use super::remains::{numbers, open};
+use crate::disk::AlignedBuffer;
+
+/// Shortest pause between two looks at the counters. The pause grows while a disk hangs.
+const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A disk that answers this many reads, and takes this long for them, has a steady reader. Its
+/// counter of reads may never reach zero.
+const STEADY_READS: u64 = 16;
+/// See [`STEADY_READS`].
+const STEADY_TIME: Duration = Duration::from_secs(1);
+
+/// Positions of numbers in the files `inflight` and `stat`.
+const READS: usize = 0;
+const WRITES: usize = 1;
+
+/// The folder of a block device in sysfs.
+pub(super) struct Disk(PathBuf);
+
+/// Returns when the disk has no write that began before this call.
+pub(super) fn await_writes(node: &Path) {
+    if let Some(disk) = Disk::ask(node) {
+        wait_while(|_| disk.may_write());
+    }
+}
+
+/// Returns when the disk has no read that began before this call, or has a steady reader.
+pub(super) fn await_reads(node: &Path) {
+    let Some(disk) = Disk::ask(node) else { return };
+    let before = disk.number("stat", READS);
+    let is_steady = |waited| waited >= STEADY_TIME && disk.number("stat", READS) >= before + STEADY_READS;
+    wait_while(|waited| disk.number("inflight", READS) > 0 && !is_steady(waited));
+}
+
+fn wait_while(goes_on: impl Fn(Duration) -> bool) {
+    let begun = Instant::now();
+    while goes_on(begun.elapsed()) {
+        thread::sleep(LOOK_INTERVAL.max(begun.elapsed() / 1000));
+    }
+}
+
+impl Disk {
+    pub(super) fn of((major, minor): Device) -> Self {
+        Self(format!("/sys/dev/block/{major}:{minor}").into())
+    }
+
+    /// Reads the first block past the cache. An error is an answer too: the kernel has then given
+    /// up earlier requests as well. `None` if the disk is hidden from this process, and so from all
+    /// that it starts.
+    fn ask(node: &Path) -> Option<Self> {
+        let disk = Self::of(numbers(fs::metadata(node).ok()?.rdev()));
+        match open(node, OFlags::DIRECT) {
+            Ok(file) if disk.takes_reads() => {
+                let mut block = AlignedBuffer::blocks(1);
+                let _ = rustix::io::retry_on_intr(|| rustix::io::pread(&file, block.bytes_mut(), 0));
+            }
+            Err(Errno::ACCESS | Errno::PERM) => return None,
+            Ok(_) | Err(_) => {}
+        }
+        Some(disk)
+    }
+
+    /// A drive for removable media may need long for a read. A read of one path of a multipath
+    /// device may make the storage change its controller.
+    fn takes_reads(&self) -> bool {
+        let is_path = self
+            .holders()
+            .any(|above| above.text("dm/uuid").starts_with("mpath-"));
+        !is_path && self.number("removable", 0) == 0
+    }
+
+    /// `inflight` leaves out raw SCSI commands, and `device_busy` those of a blocked disk.
+    fn may_write(&self) -> bool {
+        self.number("inflight", WRITES) > 0
+            || self.number("device/device_busy", 0) > 0
+            || self.text("device/state").trim() == "blocked"
+    }
+
+    /// Whether one of these devices is this disk, or is made from it.
+    pub(super) fn carries(&self, devices: &BTreeSet<Device>) -> bool {
+        let partitions = Self::all_in(&self.0).filter(|part| part.0.join("partition").exists());
+        namespace::number(self.text("dev").trim()).is_some_and(|own| devices.contains(&own))
+            || self
+                .holders()
+                .chain(partitions)
+                .any(|above| above.carries(devices))
+    }
+
+    fn holders(&self) -> impl Iterator<Item = Self> + use<> {
+        Self::all_in(&self.0.join("holders"))
+    }
+
+    fn all_in(folder: &Path) -> impl Iterator<Item = Self> + use<> {
+        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+        entries.map(|entry| Self(entry.path()))
+    }
+
+    /// 0 if this kind of disk has no such number.
+    fn number(&self, file: &str, position: usize) -> u64 {
+        let text = self.text(file);
+        let word = text.split_whitespace().nth(position);
+        word.and_then(|word| word.parse().ok()).unwrap_or(0)
+    }
+
+    fn text(&self, file: &str) -> String {
+        fs::read_to_string(self.0.join(file)).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(folder: &Path, files: &[(&str, &str)]) -> Disk {
+        for (name, text) in files {
+            let path = folder.join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, format!("{text}\n")).unwrap();
+        }
+        Disk(folder.to_owned())
+    }
+
+    #[test]
+    fn writes_raw_commands_and_a_blocked_disk_count_but_reads_do_not() {
+        for (file, text, counts) in [
+            ("inflight", "       3        0", false),
+            ("inflight", "       0        1", true),
+            ("device/device_busy", "1", true),
+            ("device/state", "blocked", true),
+            ("device/state", "transport-offline", false),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            assert_eq!(disk(folder.path(), &[(file, text)]).may_write(), counts, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_disk_carries_what_is_made_from_its_partitions() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = [
+            ("dev", "8:0"),
+            ("sda1/partition", "1"),
+            ("sda1/dev", "8:1"),
+            ("sda1/holders/dm-0/dev", "254:0"),
+        ];
+        let disk = disk(folder.path(), &files);
+        for (mounted, carries) in [((8, 0), true), ((8, 1), true), ((254, 0), true), ((8, 16), false)] {
+            assert_eq!(disk.carries(&[mounted].into()), carries, "{mounted:?}");
+        }
+    }
+
+    #[test]
+    fn a_path_of_a_multipath_device_gets_no_read() {
+        for (uuid, takes_reads) in [("mpath-3600", false), ("LVM-abc", true)] {
+            let folder = tempfile::tempdir().unwrap();
+            let disk = disk(folder.path(), &[("holders/dm-0/dm/uuid", uuid)]);
+            assert_eq!(disk.takes_reads(), takes_reads, "{uuid}");
+        }
+    }
+}
