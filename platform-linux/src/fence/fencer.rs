@@ -309,7 +309,8 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
         return Tried::failed(why);
     }
     if means.runtime.had_duties(means.volume, victim.ballot.rid)
-        && let Some(why) = program::write_out_disks().or_else(|| program::Iscsi::of_this_host().unsent())
+        && let Some(why) =
+            program::write_out_disks().or_else(|| program::DiskSockets::of_this_host().unsent())
     {
         return Tried::failed(why);
     }

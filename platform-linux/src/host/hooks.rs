@@ -91,7 +91,7 @@ impl Hooks {
     /// Starts the threads. `environment` is for the commands. `wake` is called when one has ended.
     /// The file `hooked` exists from the start of the elected hook until the deposed hook has
     /// succeeded. That hook is reported no sooner than `write_time_max` after a SCSI error. It
-    /// counts as failed if a failed iSCSI connection may still deliver a write.
+    /// counts as failed if a failed connection to a disk may still deliver a write.
     ///
     /// # Errors
     /// An error of the system, if it grants no thread.

@@ -1,5 +1,5 @@
 //! Notices failed commands of SCSI disks. A disk may still carry out a failed write within W.
-//! With iSCSI, this time begins only when the write has left its socket.
+//! With iSCSI and NBD, this time begins only when the write has left its socket.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use super::Iscsi;
+use super::DiskSockets;
 
 /// How often the counters are read. They also grow on healthy hosts, for example by SMART queries,
 /// so the time of the last error matters.
@@ -22,21 +22,21 @@ pub(crate) struct DiskErrors(Arc<Mutex<Seen>>);
 
 struct Seen {
     counters: BTreeMap<PathBuf, String>,
-    iscsi: Iscsi,
-    /// The last answer of [`Iscsi::unsent`].
+    sockets: DiskSockets,
+    /// The last answer of [`DiskSockets::unsent`].
     unsent: Option<String>,
     changed_at: Option<Instant>,
 }
 
 impl DiskErrors {
     pub(crate) fn watch() -> Self {
-        Self::watch_with(Iscsi::of_this_host())
+        Self::watch_with(DiskSockets::of_this_host())
     }
 
-    fn watch_with(iscsi: Iscsi) -> Self {
+    fn watch_with(sockets: DiskSockets) -> Self {
         let seen = Arc::new(Mutex::new(Seen {
             counters: counters(),
-            iscsi,
+            sockets,
             unsent: None,
             changed_at: None,
         }));
@@ -78,12 +78,10 @@ impl DiskErrors {
         if counters != seen.counters {
             (seen.counters, seen.changed_at) = (counters, Some(Instant::now()));
         }
-        if seen.unsent.is_some() || seen.iscsi.has_failed() {
-            let unsent = seen.iscsi.unsent();
-            // A socket that has become empty may have delivered its write just now.
-            if unsent != seen.unsent {
-                (seen.unsent, seen.changed_at) = (unsent, Some(Instant::now()));
-            }
+        let unsent = seen.sockets.unsent();
+        // A socket that has become empty may have delivered its write just now.
+        if unsent != seen.unsent {
+            (seen.unsent, seen.changed_at) = (unsent, Some(Instant::now()));
         }
         seen.unsent.clone().map_or(Ok(seen.changed_at), Err)
     }
@@ -107,14 +105,14 @@ fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::program::iscsi::tests::Host;
+    use crate::program::disk_sockets::tests::Host;
 
     #[test]
     fn the_wait_for_a_write_begins_when_it_has_left_its_socket() {
         let write_time_max = Duration::from_millis(200);
         let host = Host::new("failed");
         host.sockets("tcp", &[(3261, 4, 561)]);
-        let errors = DiskErrors::watch_with(host.iscsi());
+        let errors = DiskErrors::watch_with(host.disk_sockets());
         assert!(errors.outwait(write_time_max).is_some());
 
         let delivered = Instant::now();

@@ -31,12 +31,12 @@
 //! - `caches`: the kernel's caches of disks and network filesystems.
 //! - `under_way`: requests that a disk has not answered yet.
 //! - `disk_errors`: failed writes that a disk may still carry out.
-//! - `iscsi`: failed writes that a socket may still deliver.
+//! - `disk_sockets`: failed writes that a socket may still deliver.
 
 mod added;
 mod caches;
 mod disk_errors;
-mod iscsi;
+mod disk_sockets;
 pub mod namespace;
 mod remains;
 mod runner;
@@ -56,7 +56,7 @@ use rustix::process::Signal;
 pub use added::Added;
 pub use caches::{refresh_disks, write_out_disks};
 pub(crate) use disk_errors::DiskErrors;
-pub(crate) use iscsi::Iscsi;
+pub(crate) use disk_sockets::DiskSockets;
 pub use remains::unmount;
 pub use runner::{End, Limit, Runner, RunnerEvent, Wants};
 pub use wire::Ending;

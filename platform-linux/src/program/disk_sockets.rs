@@ -1,13 +1,18 @@
-//! Finds failed iSCSI connections that can still deliver a write.
+//! Finds failed connections to iSCSI and NBD disks that can still deliver a write.
 //!
 //! When a connection fails, the kernel shuts its socket down and fails its commands. But TCP goes
 //! on sending what is queued, until `iscsid` closes the socket too. sysfs calls the connection
 //! `failed` before and after this, so only the socket tells the difference.
+//!
+//! NBD shuts its socket down in the same way, and nobody withdraws the data. The kernel does not
+//! tell which socket that is. So every outgoing connection counts on a host that has used NBD.
 
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::{fs, io};
 
-/// The usual port of a target. It also counts if no session names it, as after a logout.
+/// The usual port of a target. It also counts if no session has named it.
 const USUAL_PORT: u16 = 3260;
 
 /// TCP states after a shutdown, in which data may be queued: `FIN_WAIT1`, `LAST_ACK`, `CLOSING`.
@@ -16,10 +21,17 @@ const SHUT_DOWN: [u8; 3] = [4, 9, 11];
 /// TCP states before a shutdown: `ESTABLISHED`, `CLOSE_WAIT`.
 const OPEN: [u8; 2] = [1, 8];
 
-/// The iSCSI connections of a host.
-pub(crate) struct Iscsi {
+/// The ports that the kernel gives to outgoing connections.
+const OUTGOING_PORTS: &str = "proc/sys/net/ipv4/ip_local_port_range";
+
+/// The connections of a host to its disks.
+pub(crate) struct DiskSockets {
     /// The folder with `sys` and `proc`.
     root: PathBuf,
+    /// The ports of all targets that were seen. A socket may outlive its session.
+    ports: BTreeSet<u16>,
+    /// Whether an NBD device was seen in use. A socket may outlive its device.
+    has_nbd: bool,
 }
 
 struct Connection {
@@ -28,6 +40,7 @@ struct Connection {
 }
 
 struct Socket {
+    own_port: u16,
     /// The port of the other end.
     port: u16,
     state: u8,
@@ -35,29 +48,74 @@ struct Socket {
     queued: u32,
 }
 
-impl Iscsi {
+impl DiskSockets {
     pub(crate) fn of_this_host() -> Self {
-        Self { root: "/".into() }
+        Self::below("/".into())
     }
 
-    /// Whether a connection has failed. This is cheap, because it looks at no socket.
-    pub(super) fn has_failed(&self) -> bool {
-        self.connections()
-            .iter()
-            .flatten()
-            .any(|connection| connection.has_failed)
+    fn below(root: PathBuf) -> Self {
+        let mut new = Self {
+            root,
+            ports: [USUAL_PORT].into(),
+            has_nbd: false,
+        };
+        new.look_at_disks();
+        new
     }
 
     /// Describes a failed connection whose socket still has data to send.
-    pub(crate) fn unsent(&self) -> Option<String> {
+    pub(crate) fn unsent(&mut self) -> Option<String> {
+        let connections = self.look_at_disks();
+        if connections.is_none() && !self.has_nbd {
+            return None;
+        }
+        match self.sockets() {
+            Ok(sockets) => connections
+                .and_then(|connections| self.unsent_by_iscsi(&connections, &sockets))
+                .or_else(|| self.unsent_by_nbd(&sockets)),
+            Err(error) => Some(format!("the sockets of iSCSI and NBD cannot be checked: {error}")),
+        }
+    }
+
+    /// Notes what is in use now, and returns the [`connections`](Self::connections) of iSCSI.
+    fn look_at_disks(&mut self) -> Option<Vec<Connection>> {
+        let disks = fs::read_dir(self.root.join("sys/class/block"))
+            .into_iter()
+            .flatten();
+        self.has_nbd |= disks.flatten().any(|disk| {
+            let stat = || fs::read_to_string(disk.path().join("stat")).unwrap_or_default();
+            disk.file_name().as_encoded_bytes().starts_with(b"nbd")
+                && stat().split_whitespace().any(|count| count != "0")
+        });
         let connections = self.connections()?;
-        let mut sockets = match self.sockets() {
-            Ok(sockets) => sockets,
-            Err(error) => return Some(format!("the sockets of iSCSI cannot be checked: {error}")),
-        };
+        self.ports
+            .extend(connections.iter().filter_map(|connection| connection.port));
+        Some(connections)
+    }
+
+    fn unsent_by_nbd(&self, sockets: &[Socket]) -> Option<String> {
+        if !self.has_nbd {
+            return None;
+        }
+        let outgoing = self.outgoing_ports().unwrap_or(0..=u16::MAX);
+        let socket = sockets.iter().find(|socket| {
+            socket.queued > 1 && SHUT_DOWN.contains(&socket.state) && outgoing.contains(&socket.own_port)
+        })?;
+        Some(format!(
+            "a closed connection to port {} may still deliver a write of NBD (check the path to the NBD server)",
+            socket.port
+        ))
+    }
+
+    fn outgoing_ports(&self) -> Option<RangeInclusive<u16>> {
+        let range = fs::read_to_string(self.root.join(OUTGOING_PORTS)).ok()?;
+        let (first, last) = range.trim().split_once('\t')?;
+        Some(first.parse().ok()?..=last.parse().ok()?)
+    }
+
+    fn unsent_by_iscsi(&self, connections: &[Connection], sockets: &[Socket]) -> Option<String> {
         // Addresses are not compared, because a target may redirect a login to another one.
-        let is_named = |port| connections.iter().any(|connection| connection.port == Some(port));
-        sockets.retain(|socket| socket.port == USUAL_PORT || is_named(socket.port));
+        let sockets = Vec::from_iter(sockets.iter().filter(|socket| self.ports.contains(&socket.port)));
         // A kernel that does not shut the socket down leaves one open socket too many.
         let working = connections
             .iter()
@@ -110,11 +168,13 @@ impl Socket {
     /// Parses a line of `/proc/net/tcp`.
     fn parse(line: &str) -> Option<Self> {
         let fields = Vec::from_iter(line.split_whitespace());
-        let [_, _, remote, state, queues, ..] = fields[..] else {
+        let [_, own, remote, state, queues, ..] = fields[..] else {
             return None;
         };
+        let port = |address: &str| u16::from_str_radix(address.split_once(':')?.1, 16).ok();
         Some(Self {
-            port: u16::from_str_radix(remote.split_once(':')?.1, 16).ok()?,
+            own_port: port(own)?,
+            port: port(remote)?,
             state: u8::from_str_radix(state, 16).ok()?,
             queued: u32::from_str_radix(queues.split_once(':')?.0, 16).ok()?,
         })
@@ -136,9 +196,8 @@ pub(super) mod tests {
             host
         }
 
-        pub(crate) fn iscsi(&self) -> Iscsi {
-            let root = self.0.path().to_owned();
-            Iscsi { root }
+        pub(crate) fn disk_sockets(&self) -> DiskSockets {
+            DiskSockets::below(self.0.path().to_owned())
         }
 
         fn connection(&self, number: u8, state: &str) {
@@ -181,7 +240,7 @@ pub(super) mod tests {
             for table in ["tcp", "tcp6"] {
                 let host = Host::new(state);
                 host.sockets(table, &[socket]);
-                assert_eq!(host.iscsi().unsent().is_some(), counts, "{case}, {table}");
+                assert_eq!(host.disk_sockets().unsent().is_some(), counts, "{case}, {table}");
             }
         }
     }
@@ -191,15 +250,30 @@ pub(super) mod tests {
         let host = Host::new("failed");
         host.connection(2, "up");
         host.sockets("tcp", &[(3261, 1, 560), (3261, 2, 1)]);
-        assert_eq!(host.iscsi().unsent(), None);
+        assert_eq!(host.disk_sockets().unsent(), None);
+    }
+
+    #[test]
+    fn with_nbd_every_outgoing_connection_counts() {
+        for (case, stat, outgoing_ports, counts) in [
+            ("a device in use", "4 0 32 1", "32768\t60999", true),
+            ("the module is only loaded", "0 0 0 0", "32768\t60999", false),
+            ("a client of this host is gone", "4 0 32 1", "50000\t60999", false),
+        ] {
+            let host = Host::new("up");
+            host.write("sys/class/block/nbd0/stat", stat);
+            host.write(OUTGOING_PORTS, outgoing_ports);
+            host.sockets("tcp", &[(443, 4, 561)]);
+            assert_eq!(host.disk_sockets().unsent().is_some(), counts, "{case}");
+        }
     }
 
     #[test]
     fn unreadable_sockets_count_only_on_a_host_with_iscsi() {
         let host = Host::new("up");
         fs::remove_dir_all(host.0.path().join("proc")).unwrap();
-        assert!(host.iscsi().unsent().is_some());
+        assert!(host.disk_sockets().unsent().is_some());
         fs::remove_dir_all(host.0.path().join("sys")).unwrap();
-        assert_eq!(host.iscsi().unsent(), None);
+        assert_eq!(host.disk_sockets().unsent(), None);
     }
 }
