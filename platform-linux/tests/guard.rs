@@ -108,6 +108,36 @@ fn a_watchdog_is_fed_while_the_lease_holds_and_stopped_only_by_who_leaves() {
     assert_eq!(fed(), before);
 }
 
+/// The kernel lets nobody open a watchdog that is open, so `wdctl` cannot stop it.
+#[test]
+fn the_watchdog_stays_open_after_the_death_of_a_leader_but_not_after_a_clean_stop() {
+    let bench = Bench::formatted("1");
+    let path = bench.image().with_file_name("watchdog");
+    fs::write(&path, "").unwrap();
+    let is_open = || {
+        let processes = fs::read_dir("/proc").unwrap().flatten();
+        let files = processes.flat_map(|process| fs::read_dir(process.path().join("fd")));
+        let mut files = files.flatten().flatten();
+        files.any(|file| fs::read_link(file.path()).is_ok_and(|file| file == path))
+    };
+    for signal in [Signal::TERM, Signal::KILL] {
+        let options = [
+            "--watchdog",
+            path.to_str().unwrap(),
+            "--watchdog-pretend-ms",
+            "600",
+        ];
+        let mut host = voter(&bench, &options);
+        host.wait("connected");
+        host.signal(signal);
+        host.end();
+        if signal == Signal::KILL {
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        assert_eq!(is_open(), signal == Signal::KILL);
+    }
+}
+
 #[test]
 fn a_watchdog_that_is_none_or_too_slow_is_refused() {
     let bench = Bench::formatted("1");

@@ -237,7 +237,8 @@ impl fmt::Display for Silencing {
 /// A note on programs that run while a host leads.
 const PROGRAMS: &str = "\nWhen a program is killed, the kernel still writes its cache of the program's block devices \
     and filesystems. An agent and a watchdog also stop these writes. A lease alone does not. So with a lease alone, \
-    `ostrakon run` gives its program no block devices, and --on-elected is refused.";
+    `ostrakon run` gives its program no block devices, and --on-elected is refused. A watchdog covers \
+    nothing if another program, such as wdctl, opens it after all processes of ostrakon were killed.";
 
 /// The whole table, for `--help`.
 pub fn table() -> String {

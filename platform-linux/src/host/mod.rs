@@ -13,6 +13,7 @@ mod duties;
 mod events;
 mod guard;
 pub(crate) mod hooks;
+mod keeper;
 mod memory;
 mod orders;
 mod waits;

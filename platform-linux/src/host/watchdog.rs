@@ -2,6 +2,7 @@
 //!
 //! If a leader ends and leaves something behind, only the reset ends that. The next process on this
 //! host must not feed the watchdog then. So a *note* says whether a reset is due ([`ResetNote`]).
+//! A [`Keeper`] keeps other programs from the watchdog until then.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
@@ -13,6 +14,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, major, minor};
 use rustix::io::Errno;
 
+use super::keeper::Keeper;
 use crate::runtime::RuntimeDir;
 use crate::{kernel, machine};
 
@@ -28,6 +30,9 @@ const ONLY_WARNS: u32 = 0x400;
 /// Major number of `/dev/watchdog`, which is the same device as `/dev/watchdog0`.
 const MISC_MAJOR: u32 = 10;
 
+/// Unless this is 0, the kernel may stop a watchdog at the begin of a reboot, which may then hang.
+const STOP_ON_REBOOT: &str = "/sys/module/watchdog/parameters/stop_on_reboot";
+
 /// Why a watchdog cannot be used.
 #[derive(Debug)]
 pub enum WatchdogError {
@@ -37,6 +42,10 @@ pub enum WatchdogError {
     NotAWatchdog(PathBuf, io::Error),
     /// The watchdog would not reset the host after the end of this process.
     Harmless(PathBuf),
+    /// The kernel may stop the watchdog when the host begins to reboot. The text is its setting.
+    StopsOnReboot(PathBuf, String),
+    /// The process that keeps the watchdog open cannot be started.
+    Keeper(io::Error),
     /// An earlier leader of this host left something behind, which only a reset ends. The path is
     /// that of the note.
     ResetDue(PathBuf),
@@ -68,6 +77,13 @@ impl fmt::Display for WatchdogError {
                  one, such as that of the kernel module softdog",
                 path.display()
             ),
+            Self::StopsOnReboot(path, found) => write!(
+                f,
+                "watchdog {}: the kernel may stop it in a reboot that hangs: {STOP_ON_REBOOT} is {found}, expected 0. \
+                 Add watchdog.stop_on_reboot=0 to the kernel's command line, and reboot",
+                path.display()
+            ),
+            Self::Keeper(error) => write!(f, "/bin/sh cannot be started to keep the watchdog open: {error}"),
             Self::ResetDue(note) => write!(
                 f,
                 "an earlier leader of this host ended and may have left something running, so the watchdog has to reset \
@@ -95,6 +111,7 @@ impl std::error::Error for WatchdogError {}
 pub struct Watchdog {
     /// `None` once the watchdog was stopped.
     device: Option<File>,
+    keeper: Option<Keeper>,
     timeout: Duration,
     fed_at: Instant,
     note: ResetNote,
@@ -104,7 +121,7 @@ impl Watchdog {
     /// Starts the watchdog with the longest time-out that fits into the lease.
     ///
     /// # Errors
-    /// If there is no watchdog, if its time-out is too long, or if a reset is due.
+    /// If there is no watchdog, if its time-out is too long, if a reboot stops it, or if a reset is due.
     pub fn start(
         path: &Path,
         runtime: &RuntimeDir,
@@ -113,6 +130,7 @@ impl Watchdog {
     ) -> Result<Self, WatchdogError> {
         // Before the device is opened, because the kernel feeds it then.
         let note = ResetNote::take(path, runtime)?;
+        check_reboot(path)?;
         let device = open(path)?;
         let options = kernel::watchdog_options(&device)
             .map_err(|error| WatchdogError::NotAWatchdog(path.to_owned(), error))?;
@@ -152,11 +170,20 @@ impl Watchdog {
         now: Instant,
     ) -> Result<Self, WatchdogError> {
         let mut watchdog = Self {
-            device: Some(device),
+            device: None,
+            keeper: None,
             timeout,
             fed_at: now,
             note,
         };
+        let (note, linger) = (&watchdog.note, watchdog.linger());
+        let keeper = Keeper::start(&device, (&note.path, DUE), &nowayout(path), linger);
+        watchdog.device = Some(device);
+        watchdog.keeper = Some(
+            keeper
+                .map_err(WatchdogError::Keeper)
+                .inspect_err(|_| watchdog.disarm())?,
+        );
         if timeout == Duration::ZERO || timeout > lease {
             watchdog.disarm();
             let path = path.to_owned();
@@ -196,6 +223,10 @@ impl Watchdog {
             let _ = device.write_all(b"V");
             self.note.set(false);
         }
+        // The kernel stops the watchdog when the last process closes it.
+        if let Some(keeper) = self.keeper.take() {
+            keeper.end();
+        }
     }
 }
 
@@ -203,6 +234,7 @@ impl Watchdog {
 /// lock on it.
 #[derive(Debug)]
 struct ResetNote {
+    path: PathBuf,
     file: File,
     is_due: bool,
 }
@@ -212,12 +244,7 @@ impl ResetNote {
     fn take(watchdog: &Path, runtime: &RuntimeDir) -> Result<Self, WatchdogError> {
         let found =
             fs::metadata(watchdog).map_err(|error| WatchdogError::Open(watchdog.to_owned(), error))?;
-        let number = match found.file_type().is_char_device() {
-            true if major(found.rdev()) == MISC_MAJOR => 0,
-            true => u64::from(minor(found.rdev())),
-            // A file in place of a watchdog.
-            false => found.ino(),
-        };
+        let number = number(&found).map_or(found.ino(), u64::from);
         let path = runtime.watchdog_note(number).map_err(WatchdogError::Note)?;
         let mut options = File::options();
         let options = options
@@ -238,7 +265,11 @@ impl ResetNote {
         }
         file.write_all_at(format!("{NOT_DUE}{boot}").as_bytes(), 0)
             .map_err(WatchdogError::Note)?;
-        Ok(Self { file, is_due: false })
+        Ok(Self {
+            path,
+            file,
+            is_due: false,
+        })
     }
 
     fn set(&mut self, is_due: bool) {
@@ -255,6 +286,50 @@ impl ResetNote {
 
 const DUE: &str = "reset due ";
 const NOT_DUE: &str = "quiet now ";
+
+/// The kernel's number of a watchdog. `None` for a file in place of a watchdog.
+fn number(found: &fs::Metadata) -> Option<u32> {
+    found
+        .file_type()
+        .is_char_device()
+        .then(|| match major(found.rdev()) {
+            MISC_MAJOR => 0,
+            _ => minor(found.rdev()),
+        })
+}
+
+/// The setting with which the kernel refuses to stop this watchdog.
+fn nowayout(watchdog: &Path) -> PathBuf {
+    match fs::metadata(watchdog).ok().as_ref().and_then(number) {
+        Some(number) => format!("/sys/class/watchdog/watchdog{number}/nowayout").into(),
+        None => "/dev/null".into(),
+    }
+}
+
+/// Refuses a watchdog that a reboot may stop. Does not open it, because some cannot be stopped.
+fn check_reboot(watchdog: &Path) -> Result<(), WatchdogError> {
+    let Some(found) = fs::metadata(watchdog)
+        .ok()
+        .filter(|found| number(found).is_some())
+    else {
+        return Ok(());
+    };
+    let known = fs::read_link(format!(
+        "/sys/dev/char/{}:{}",
+        major(found.rdev()),
+        minor(found.rdev())
+    ));
+    // Another kind of device gets a better error later.
+    let is_other = known.is_ok_and(|known| !known.to_string_lossy().contains("/watchdog"));
+    let setting = fs::read_to_string(STOP_ON_REBOOT).unwrap_or_else(|_| "missing".to_owned());
+    match setting.trim() {
+        found if found == "0" || is_other => Ok(()),
+        found => Err(WatchdogError::StopsOnReboot(
+            watchdog.to_owned(),
+            found.to_owned(),
+        )),
+    }
+}
 
 fn open(path: &Path) -> Result<File, WatchdogError> {
     let opened = OpenOptions::new().write(true).open(path);
