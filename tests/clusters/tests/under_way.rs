@@ -1,0 +1,163 @@
+//! A write that no process of the service waits for may still be under way when its host stops.
+//! `cargo xtask scsi` has such cases with real iSCSI and NBD disks.
+
+mod common;
+
+use std::fs;
+use std::io::Write;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use common::stage::{AGENT, Stage, command};
+use common::{Mount, free_addr};
+use rustix::process::Signal;
+use serde_json::json;
+
+const RUNS: &str = "exec 2>/dev/null; trap 'exit 0' TERM; echo runs >>$W; while :; do sleep 0.01; done";
+
+/// The disk is a file in a frozen filesystem. So it answers reads, but holds a write.
+#[test]
+fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
+    let Some(stage) = Stage::new("a write under way") else {
+        return;
+    };
+    let (folder, file) = (stage.path("folder0"), stage.path("folder0/disk"));
+    command("mount", &[&stage.disks[0], &folder]).unwrap();
+    fs::write(&file, vec![0; 1 << 20]).unwrap();
+    let disk = command("losetup", &["--find", "--show", &file]).unwrap();
+    let mut host = stage.host(1, AGENT, RUNS);
+    stage.wait_for("runs");
+
+    command("fsfreeze", &["--freeze", &folder]).unwrap();
+    let to = format!("of={disk}");
+    let write = [
+        "if=/dev/zero",
+        &to,
+        "bs=4096",
+        "count=1",
+        "oflag=direct",
+        "status=none",
+    ];
+    let mut writer = Command::new("dd").args(write).spawn().unwrap();
+    let counter = disk.replace("/dev", "/sys/block") + "/inflight";
+    while fs::read_to_string(&counter).unwrap().ends_with(" 0\n") && writer.try_wait().unwrap().is_none() {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    host.signal(Signal::TERM);
+    host.wait("program_ended");
+    std::thread::sleep(Duration::from_millis(400));
+    let was_gone = host.so_far().iter().any(|told| told["event"] == "program_gone");
+    command("fsfreeze", &["--unfreeze", &folder]).unwrap();
+
+    writer.wait().unwrap();
+    let code = host.end().code();
+    command("losetup", &["--detach", &disk]).unwrap();
+    command("umount", &["--lazy", &folder]).unwrap();
+    assert_eq!((was_gone, code), (false, Some(0)));
+}
+
+/// A host that sees a folder in place of `/sys/class`. Its fence agent never confirms.
+fn host(stage: &Stage) -> Mount {
+    let options = ["--fence", "agent:false", "--io-timeout-ms", "500"];
+    let addr = free_addr();
+    let own = ["run", "IMAGE", "--json", "--server-addr", &addr];
+    let inner = stage
+        .bench
+        .command(&[&own, &options[..], &["--", "sh", "-c", RUNS]].concat());
+    let mut outer = Command::new("unshare");
+    outer
+        .args(["--mount", "sh", "-c", "mount --bind $0 /sys/class && exec \"$@\""])
+        .arg(stage.path("class"))
+        .arg(inner.get_program())
+        .args(inner.get_args())
+        .envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .env("W", stage.path("witness"))
+        .stdout(Stdio::null());
+    Mount::start_run(outer)
+}
+
+fn pretend(stage: &Stage, file: &str, text: &str) {
+    let path = Path::new(&stage.path("class")).join(file);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, text).unwrap();
+}
+
+/// Pretends an iSCSI session, and returns its target.
+fn log_in(stage: &Stage) -> TcpListener {
+    let target = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = target.local_addr().unwrap().port().to_string();
+    pretend(stage, "iscsi_connection/connection1:0/persistent_port", &port);
+    pretend(stage, "iscsi_connection/connection1:0/state", "up");
+    target
+}
+
+/// A socket that was shut down with data to send, because the other end reads nothing.
+fn failed_connection(to: &TcpListener) -> TcpStream {
+    let mut socket = TcpStream::connect(to.local_addr().unwrap()).unwrap();
+    socket.set_nonblocking(true).unwrap();
+    while socket.write(&[0; 1 << 16]).is_ok() {}
+    socket.shutdown(Shutdown::Write).unwrap();
+    socket
+}
+
+fn assert_left(mut host: Mount, words: &str) {
+    host.signal(Signal::TERM);
+    let gone = host.wait("program_gone");
+    assert!(
+        gone["left"].as_str().is_some_and(|left| left.contains(words)),
+        "{gone}"
+    );
+}
+
+#[test]
+fn the_socket_of_a_session_that_was_logged_out_is_no_clean_stop() {
+    let Some(stage) = Stage::new("a session that was logged out") else {
+        return;
+    };
+    let target = log_in(&stage);
+    let host = host(&stage);
+    stage.wait_for("runs");
+    let _socket = failed_connection(&target);
+    fs::remove_dir_all(stage.path("class/iscsi_connection/connection1:0")).unwrap();
+    assert_left(host, "a failed iSCSI connection");
+}
+
+#[test]
+fn a_closed_socket_with_data_is_no_clean_stop_on_a_host_with_nbd() {
+    let Some(stage) = Stage::new("a socket of NBD") else {
+        return;
+    };
+    pretend(&stage, "block/nbd0/stat", "4 0 32 1");
+    let host = host(&stage);
+    stage.wait_for("runs");
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let _socket = failed_connection(&server);
+    assert_left(host, "a write of NBD");
+}
+
+#[test]
+fn a_killed_mount_is_not_silent_while_a_socket_of_its_host_holds_a_write() {
+    let Some(stage) = Stage::new("a socket that outlives a killed mount") else {
+        return;
+    };
+    let target = log_in(&stage);
+    let mut first = host(&stage);
+    stage.wait_for("runs");
+    let socket = failed_connection(&target);
+    first.signal(Signal::KILL);
+    first.end();
+    let mut again = host(&stage);
+    let report = again.wait("fence_report");
+    assert_eq!(report["victim_rid"], json!(first.rid()));
+    assert!(
+        report["failures"]
+            .to_string()
+            .contains("a failed iSCSI connection"),
+        "{report}"
+    );
+    // The end of the listener resets the connection.
+    drop((target, socket));
+    again.wait("program_started");
+}
