@@ -1,9 +1,9 @@
 //! A write fails on a silent path, and then the leader leaves. If `iscsid` hangs, the write stays
-//! in the TCP socket.
+//! in the TCP socket. With NBD it always stays there.
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use super::guest::{Guest, OFF};
+use super::guest::Guest;
 use super::lab::Lab;
 use super::scenarios::{AGENT, WATCHDOG, report_records};
 
@@ -28,6 +28,17 @@ pub(super) fn iscsid_hook(lab: &mut Lab) -> Result<()> {
     ensure(is_off, || "host 1 was not reset".to_owned())
 }
 
+pub(super) fn nbd(lab: &mut Lab) -> Result<()> {
+    let port = lab.export_by_nbd()?;
+    // Only NBD is to lose its path.
+    lab.guests[0].must("iscsiadm -m node -T iqn.2026-01.ostrakon:data --logout")?;
+    let attach = format!("nbd-client 10.0.3.2 {port} /dev/nbd0 -name data -timeout 2");
+    lab.guests[0].must(&format!("until {attach}; do sleep 1; done"))?;
+    let writer = ("run", "-- sh -c 'write_once /dev/nbd0; exec sleep 999'");
+    let is_off = hand_over(lab, AGENT, writer, "true")?;
+    ensure(is_off, || "host 1 was not fenced".to_owned())
+}
+
 /// The first host runs the command `harm` before it loses its path. Returns whether that host was
 /// off when the next program began.
 fn hand_over(lab: &mut Lab, fence: &str, (command, writer): Writer, harm: &str) -> Result<bool> {
@@ -46,12 +57,9 @@ fn hand_over(lab: &mut Lab, fence: &str, (command, writer): Writer, harm: &str) 
     let begins = second.wait("BEGINS")?.at;
     second.wait("DURABLE")?;
 
-    let is_off = first
-        .said()
-        .iter()
-        .any(|line| line.text == OFF && line.at < begins);
+    let is_off = first.was_off_before(begins);
     if is_off {
-        first.wait("a failed iSCSI connection")?;
+        first.wait("may still deliver a write")?;
         println!("  host 1 named the connection, and was off before the next program began");
     } else {
         restore_path(first)?;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::cluster::sandbox::Sandbox;
-use ostrakon_harness::failure::{During, Failure, Result};
+use ostrakon_harness::failure::{During, Failure, Result, ensure};
 
 use super::target::Target;
 use crate::monitor;
@@ -144,6 +144,19 @@ impl Guest {
         let line = self.wait("ENDED=")?;
         let code = line.text.rsplit('=').next().and_then(|code| code.parse().ok());
         code.ok_or_else(|| Failure::new(format!("no exit code: {}", line.text)))
+    }
+
+    /// Runs a command that must succeed.
+    pub(super) fn must(&mut self, command: &str) -> Result<()> {
+        let code = self.run(command)?;
+        ensure(code == 0, || {
+            format!("guest {}: {command} ended with {code}", self.number)
+        })
+    }
+
+    /// Whether the machine had ended before this time.
+    pub(super) fn was_off_before(&mut self, time: Instant) -> bool {
+        self.said().iter().any(|line| line.text == OFF && line.at < time)
     }
 
     /// All that the guest has said until now.

@@ -13,18 +13,21 @@ use ostrakon_harness::processes::output;
 
 /// Kernel modules of a guest, as far as the kernel has them. The first watchdog becomes
 /// `/dev/watchdog0`: that of QEMU, or else that of the kernel's own timers.
-const MODULES: [&str; 7] = [
+const MODULES: [&str; 10] = [
     "virtio_pci",
     "virtio_net",
     "crc32c_generic",
     "iscsi_tcp",
     "sd_mod",
+    "sg",
+    "dm_round_robin",
+    "nbd",
     "i6300esb",
     "softdog",
 ];
 
 /// Programs that a guest runs, beside ostrakon.
-pub(super) const PROGRAMS: [&str; 3] = ["busybox", "iscsid", "iscsiadm"];
+pub(super) const PROGRAMS: [&str; 5] = ["busybox", "iscsid", "iscsiadm", "dmsetup", "nbd-client"];
 
 /// Scripts of a guest, and where they belong.
 const SCRIPTS: [(&str, &str); 4] = [
@@ -137,7 +140,7 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
         fs::create_dir_all(root.join(name)).during("making the guests' folders")?;
     }
     let programs = PROGRAMS.iter().filter_map(|name| find(name));
-    for program in programs.chain([ostrakon.to_owned()]) {
+    for program in programs.chain([ostrakon.to_owned(), compile(folder)?]) {
         copy(
             &program,
             &root.join("bin").join(program.file_name().unwrap_or_default()),
@@ -155,7 +158,8 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
         kernel.add(name, &mut order)?;
     }
     for (number, module) in order.iter().enumerate() {
-        copy(module, &root.join(format!("modules/{number:02}.ko")))?;
+        let name = module.file_name().unwrap_or_default().display();
+        copy(module, &root.join(format!("modules/{number:02}-{name}")))?;
     }
     for (name, text) in SCRIPTS {
         let script = root.join(name);
@@ -166,6 +170,17 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
     let pack = "find . | busybox cpio -o -H newc >../initrd";
     output(Command::new("sh").args(["-c", pack]).current_dir(root))?;
     Ok(folder.join("initrd"))
+}
+
+/// Compiles the program `abandon`. It is in C, because its system calls would need `unsafe`.
+fn compile(folder: &Path) -> Result<PathBuf> {
+    fs::write(folder.join("abandon.c"), include_str!("guest_files/abandon.c")).during("writing abandon.c")?;
+    output(
+        Command::new("cc")
+            .args(["-o", "abandon", "abandon.c"])
+            .current_dir(folder),
+    )?;
+    Ok(folder.join("abandon"))
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {

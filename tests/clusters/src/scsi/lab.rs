@@ -1,8 +1,9 @@
 //! Two guests on one iSCSI target.
 
 use std::net::TcpListener;
+use std::path::Path;
 
-use ostrakon_harness::cargo::{build, target_folder};
+use ostrakon_harness::cargo::target_folder;
 use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::cluster::sandbox::Sandbox;
 use ostrakon_harness::failure::{During, Result, ensure};
@@ -21,12 +22,12 @@ pub(super) struct Lab {
 
 impl Lab {
     /// Boots both guests, and formats the volume.
-    pub(super) fn start(kernel: &Kernel, verbose: bool) -> Result<Self> {
+    pub(super) fn start(kernel: &Kernel, ostrakon: &Path, verbose: bool) -> Result<Self> {
         let sandbox = Sandbox::create(&target_folder(), "scsi")?;
         let reaper = Reaper::start(sandbox.folder())?;
         let world = World {
             kernel: kernel.image.clone(),
-            initrd: image::initrd(kernel, &build("ostrakon", false)?, sandbox.folder())?,
+            initrd: image::initrd(kernel, ostrakon, sandbox.folder())?,
             target: Target::start(sandbox.folder(), free_port()?, &reaper)?,
             monitors: [free_port()?, free_port()?],
             cable: [sandbox.free_addr()?, sandbox.free_addr()?],
@@ -49,6 +50,12 @@ impl Lab {
         self.said.extend_from_slice(self.guests[index].said());
         self.guests[index] = Guest::boot(&self.world, index)?;
         self.guests[index].wait("READY").map(drop)
+    }
+
+    /// Offers the data disk by NBD too, and returns the port.
+    pub(super) fn export_by_nbd(&mut self) -> Result<u16> {
+        let port = free_port()?;
+        self.world.target.export_by_nbd(port).map(|()| port)
     }
 
     /// Checks the records of all programs on a disk, and returns how many were durable.

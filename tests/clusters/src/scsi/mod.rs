@@ -8,10 +8,13 @@ mod lab;
 mod records;
 mod scenarios;
 mod target;
+mod under_way;
+mod watchdog;
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use ostrakon_harness::cargo::build;
 use ostrakon_harness::failure::{Failure, Result};
 use ostrakon_harness::skipped;
 
@@ -35,11 +38,21 @@ pub(crate) struct Options {
     /// - iscsid-works: a write fails on a silent path; the host stops cleanly
     /// - iscsid-hangs: a program's failed write stays in its socket; the host is fenced
     /// - iscsid-hook: a hook's failed write stays in its socket; the watchdog resets the host
+    /// - nbd: a failed write stays in the socket of an NBD device; the host is fenced
+    /// - aio: a write of Linux AIO outlives its program in a blocked session; the host is fenced
+    /// - multipath: the same write waits in a multipath device
+    /// - sg: a raw SCSI write to one path outlives its program; the host is fenced
+    /// - stale-read: an old read is under way on the successor; its program sees the new data
+    /// - reboot: a watchdog that a reboot stops is refused; another one ends a reboot that hangs
+    /// - wdctl: ostrakon is killed, and another program tries to stop the watchdog
     #[arg(value_parser = scenario, verbatim_doc_comment)]
     scenarios: Vec<Scenario>,
     /// The folder with boot/vmlinuz-* and lib/modules/*
     #[arg(long, default_value = "/")]
     kernel_root: PathBuf,
+    /// The program `ostrakon` to test (default: a debug build of this source)
+    #[arg(long)]
+    binary: Option<PathBuf>,
     /// Print the output of the guests
     #[arg(long)]
     verbose: bool,
@@ -47,8 +60,8 @@ pub(crate) struct Options {
 
 /// How to install what is missing, on Debian.
 const MISSING: &str = "\
-apt-get install --yes qemu-system-x86 tgt open-iscsi busybox-static
-and a kernel, without installing it: apt-get download linux-image-VERSION-cloud-amd64 (what linux-image-cloud-amd64 depends on),
+apt-get install --yes qemu-system-x86 qemu-utils tgt open-iscsi busybox-static dmsetup nbd-client gcc
+and a kernel, without installing it: apt-get download linux-image-VERSION-amd64 (what linux-image-amd64 depends on),
 dpkg-deb --extract THAT.deb FOLDER, and --kernel-root FOLDER";
 
 pub(crate) fn run(options: Options) -> Result<()> {
@@ -64,10 +77,11 @@ pub(crate) fn run(options: Options) -> Result<()> {
             return Ok(());
         }
     };
+    let ostrakon = options.binary.map_or_else(|| build("ostrakon", false), Ok)?;
     for (name, play) in chosen {
         let begun = Instant::now();
         println!("{name}");
-        play(&mut Lab::start(&kernel, options.verbose)?)?;
+        play(&mut Lab::start(&kernel, &ostrakon, options.verbose)?)?;
         println!("  ok after {} s", begun.elapsed().as_secs());
     }
     Ok(())
@@ -80,7 +94,7 @@ fn scenario(name: &str) -> Result<Scenario> {
 
 /// Finds the kernel. The error names what is missing.
 fn missing(root: &Path) -> std::result::Result<Kernel, String> {
-    let programs = ["qemu-system-x86_64", "tgtd", "tgtadm"];
+    let programs = ["qemu-system-x86_64", "qemu-nbd", "tgtd", "tgtadm", "cc"];
     let mut programs = programs.iter().chain(&image::PROGRAMS);
     match programs.find(|program| image::find(program).is_none()) {
         Some(program) => Err(format!("{program} is not there")),

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use super::failed_write;
 use super::guest::{Guest, OFF};
 use super::lab::Lab;
+use super::{failed_write, under_way, watchdog};
 
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 8] = [
+pub(super) const ALL: [Scenario; 15] = [
     ("reservation", reservation),
     ("twin", twin),
     ("power-switch", power_switch),
@@ -20,6 +20,13 @@ pub(super) const ALL: [Scenario; 8] = [
     ("iscsid-works", failed_write::iscsid_works),
     ("iscsid-hangs", failed_write::iscsid_hangs),
     ("iscsid-hook", failed_write::iscsid_hook),
+    ("nbd", failed_write::nbd),
+    ("aio", under_way::aio),
+    ("multipath", under_way::multipath),
+    ("sg", under_way::sg),
+    ("stale-read", under_way::stale_read),
+    ("reboot", watchdog::reboot),
+    ("wdctl", watchdog::wdctl),
 ];
 
 const RESERVING_MOUNT: &str = "mount /dev/sda --fence scsi --silence-ms 1000 --io-timeout-ms 2000 --json";
@@ -27,7 +34,7 @@ pub(super) const AGENT: &str = "--fence agent:fence_qemu --fence-map /etc/fences
 pub(super) const WATCHDOG: &str = "--fence lease --lease-ms 4000 --watchdog /dev/watchdog0";
 
 /// A failure, and how to cause it.
-type Failure = (&'static str, fn(&mut Guest) -> Result<()>);
+pub(super) type Failure = (&'static str, fn(&mut Guest) -> Result<()>);
 
 fn reservation(lab: &mut Lab) -> Result<()> {
     let [first, second] = &mut lab.guests;
@@ -108,7 +115,7 @@ fn watchdog(lab: &mut Lab) -> Result<()> {
 }
 
 /// Both hosts run the program `append`. The leader fails, the other host succeeds it, and so on.
-fn fail_over(lab: &mut Lab, fence: &str, failures: &[Failure]) -> Result<()> {
+pub(super) fn fail_over(lab: &mut Lab, fence: &str, failures: &[Failure]) -> Result<()> {
     let run = format!("run /dev/sda {fence} -- append");
     lab.guests[0].start(&run)?;
     lab.guests[0].wait("DURABLE")?;

@@ -13,7 +13,8 @@ use ostrakon_harness::processes::output;
 const DISK_BYTES: u64 = 16 << 20;
 
 pub(super) struct Target {
-    child: Child,
+    /// `tgtd`, and `qemu-nbd` if it was started.
+    children: Vec<Child>,
     pub(super) port: u16,
     folder: PathBuf,
     socket: PathBuf,
@@ -36,7 +37,7 @@ impl Target {
             .during("starting tgtd")?;
         reaper.watch(child.id())?;
         let target = Self {
-            child,
+            children: vec![child],
             port,
             folder: folder.to_owned(),
             socket,
@@ -65,6 +66,24 @@ impl Target {
         Ok(target)
     }
 
+    /// Starts an NBD server for the data disk. It may not listen yet when this returns.
+    pub(super) fn export_by_nbd(&mut self, port: u16) -> Result<()> {
+        let child = Command::new("qemu-nbd")
+            .args([
+                "--format=raw",
+                "--export-name=data",
+                "--persistent",
+                "--bind=127.0.0.1",
+            ])
+            .arg(format!("--port={port}"))
+            .arg(self.disk("data"))
+            .spawn()
+            .during("starting qemu-nbd")?;
+        let watched = self.reaper.watch(child.id());
+        self.children.push(child);
+        watched
+    }
+
     /// The file behind a disk.
     pub(super) fn disk(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.img"))
@@ -80,9 +99,11 @@ impl Target {
 
 impl Drop for Target {
     fn drop(&mut self) {
-        self.reaper.forget(self.child.id());
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        for child in &mut self.children {
+            self.reaper.forget(child.id());
+            let _ = child.kill();
+            let _ = child.wait();
+        }
         for suffix in [".0", ".0.lock", ""] {
             let name = format!("{}{suffix}", self.socket.display());
             // Removes the sockets and files that tgtd made from this name.

@@ -1,0 +1,55 @@
+//! Something else than ostrakon tries to stop the watchdog of a leader.
+
+use ostrakon_harness::failure::{Result, ensure};
+
+use super::lab::Lab;
+use super::scenarios::{Failure, WATCHDOG, fail_over};
+
+/// Opens the watchdog and stops it, as `wdctl` does.
+const STOP: &str = "echo V >/dev/watchdog0";
+
+/// A watchdog that a reboot would stop is refused. Otherwise it ends a reboot that hangs.
+pub(super) fn reboot(lab: &mut Lab) -> Result<()> {
+    let guest = &mut lab.guests[1];
+    guest.must(&load_again(""))?;
+    let code = guest.run(&format!(
+        "timeout 10 ostrakon mount /dev/sda {WATCHDOG} --server-addr 10.0.0.2:7000 2>/tmp/why"
+    ))?;
+    ensure(code == 1, || {
+        format!("a watchdog that a reboot stops was not refused: exit code {code}, expected 1")
+    })?;
+    guest.must("grep watchdog.stop_on_reboot=0 /tmp/why")?;
+    guest.must(&load_again("stop_on_reboot=0"))?;
+    // The kernel waits for the data disk to write its cache.
+    let hangs: Failure = ("hung in a reboot", |guest| {
+        guest.order("set_link volume off")?;
+        guest.order("set_link data off")?;
+        guest.type_in("reboot -n -f")
+    });
+    fail_over(lab, WATCHDOG, &[hangs])
+}
+
+/// The command that loads the modules of watchdogs again, with this parameter.
+fn load_again(parameter: &str) -> String {
+    format!(
+        "rmmod i6300esb; rmmod softdog; rmmod watchdog && insmod /modules/*-watchdog.ko {parameter} && \
+         for module in /modules/*-i6300esb.ko /modules/*-softdog.ko; do insmod $module; done"
+    )
+}
+
+/// Nobody can stop the watchdog after ostrakon was killed.
+pub(super) fn wdctl(lab: &mut Lab) -> Result<()> {
+    let failures: [Failure; 2] = [
+        (
+            "had ostrakon killed, and its watchdog opened again and again",
+            |guest| guest.type_in(&format!("killall -9 ostrakon; while sleep 1; do ({STOP}); done")),
+        ),
+        // A service manager kills all other processes when the first one has ended.
+        ("had its whole service killed, and its watchdog opened", |guest| {
+            guest.type_in(&format!(
+                "kill -9 $!; sleep 1; killall -9 sleep; sleep 0.2; ({STOP})"
+            ))
+        }),
+    ];
+    fail_over(lab, WATCHDOG, &failures)
+}
