@@ -146,7 +146,7 @@ fn in_use() -> BTreeSet<Device> {
 #[derive(Default)]
 struct FreeDisks {
     all: BTreeSet<PathBuf>,
-    /// Those that carry no device in use. The others may have requests under way all the time.
+    /// The disks that carry no device in use. The others may be busy all the time.
     unshared: BTreeSet<PathBuf>,
 }
 
