@@ -1,8 +1,8 @@
 //! The *keeper*: a second process that has the watchdog open.
 //!
 //! Any program that opens a watchdog feeds it, and may stop it. `wdctl` does both. The kernel lets
-//! nobody open a watchdog that is open already. So if ostrakon dies while a reset is due, the keeper
-//! stays until that reset.
+//! nobody open a watchdog that is open already. So if ostrakon dies while a reset is due, the
+//! keeper stays until that reset.
 //!
 //! A service manager may kill the keeper next. So the keeper first tells the kernel to refuse any
 //! stop of the watchdog (`nowayout`). It cannot do so earlier, because that lasts until the next

@@ -121,7 +121,8 @@ impl Watchdog {
     /// Starts the watchdog with the longest time-out that fits into the lease.
     ///
     /// # Errors
-    /// If there is no watchdog, if its time-out is too long, if a reboot stops it, or if a reset is due.
+    /// If there is no watchdog, if its time-out is too long, if a reboot stops it, or if a reset
+    /// is due.
     pub fn start(
         path: &Path,
         runtime: &RuntimeDir,
