@@ -33,6 +33,12 @@ const RESERVING_MOUNT: &str = "mount /dev/sda --fence scsi --silence-ms 1000 --i
 pub(super) const AGENT: &str = "--fence agent:fence_qemu --fence-map /etc/fences";
 pub(super) const WATCHDOG: &str = "--fence lease --lease-ms 4000 --watchdog /dev/watchdog0";
 
+/// Logs in to the data disk again without pings, so that a silent path stays in use.
+pub(super) const NO_PINGS: &str = "node='iscsiadm -m node -T iqn.2026-01.ostrakon:data'; \
+    $node -o update -n 'node.conn[0].timeo.noop_out_interval' -v 0 && \
+    $node -o update -n 'node.conn[0].timeo.noop_out_timeout' -v 0 && \
+    $node --logout && $node --login && until [ -b /dev/sdb ]; do sleep 0.1; done";
+
 /// A failure, and how to cause it.
 pub(super) type Failure = (&'static str, fn(&mut Guest) -> Result<()>);
 

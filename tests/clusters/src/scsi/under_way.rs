@@ -4,7 +4,7 @@ use ostrakon_harness::failure::{Result, ensure};
 
 use super::guest::OFF;
 use super::lab::Lab;
-use super::scenarios::{AGENT, report_records};
+use super::scenarios::{AGENT, NO_PINGS, report_records};
 
 const AWAIT_BLOCKED: &str = "until grep -q blocked /sys/block/sdb/device/state; do sleep 0.5; done";
 
@@ -83,11 +83,7 @@ pub(super) fn stale_read(lab: &mut Lab) -> Result<()> {
     ))?;
     first.wait("WAITS TO WRITE")?;
     // A new login would read the block again.
-    second.must(
-        "node='iscsiadm -m node -T iqn.2026-01.ostrakon:data'; \
-         $node -o update -n 'node.conn[0].timeo.noop_out_interval' -v 0 && \
-         $node --logout && $node --login && until [ -b /dev/sdb ]; do sleep 0.1; done",
-    )?;
+    second.must(NO_PINGS)?;
     second.start(&format!("run /dev/sda {AGENT} --on-exit restart -- append"))?;
     second.wait("connected")?;
     second.must(&format!("exec 7</dev/sdb; {DROP_ANSWERS}"))?;

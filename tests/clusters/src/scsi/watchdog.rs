@@ -3,7 +3,7 @@
 use ostrakon_harness::failure::{Result, ensure};
 
 use super::lab::Lab;
-use super::scenarios::{Failure, WATCHDOG, fail_over};
+use super::scenarios::{Failure, NO_PINGS, WATCHDOG, fail_over};
 
 /// Opens the watchdog and stops it, as `wdctl` does.
 const STOP: &str = "echo V >/dev/watchdog0";
@@ -21,6 +21,7 @@ pub(super) fn reboot(lab: &mut Lab) -> Result<()> {
     guest.must("grep watchdog.stop_on_reboot=0 /tmp/why")?;
     guest.must(&load_again("stop_on_reboot=0"))?;
     // The kernel waits for the data disk to write its cache.
+    lab.guests[0].must(NO_PINGS)?;
     let hangs: Failure = ("hung in a reboot", |guest| {
         guest.order("set_link volume off")?;
         guest.order("set_link data off")?;
