@@ -3,23 +3,21 @@
 
 #![forbid(unsafe_code)]
 
-use std::collections::VecDeque;
-
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX, REGION_BLOCKS, SEAL_BLOCKS};
 use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term, VolumeId};
 use ostrakon_core::format::{
     Doorbell, FenceParam, RegionBlock, SUPER_COPIES, SuperBlock, TableBlock, VERSION,
 };
-use ostrakon_core::mount::Mount;
+use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
 use ostrakon_core::platform::checksum::portable;
 use ostrakon_core::platform::config::{Config, VoterConfig};
 use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
 use ostrakon_core::platform::event::{Event, Silenced};
-use ostrakon_core::platform::fence::FenceOutcome;
-use ostrakon_core::platform::net::NetRequest;
+use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
+use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
 use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::server::FixedMemory;
-use ostrakon_core::server::service::NoService;
+use ostrakon_core::server::service::{NoService, Service};
+use ostrakon_core::server::{FixedMemory, Memory};
 
 const V1: &str = include_str!("frozen/v1.txt");
 const V1_BLOCKS: usize = 1024;
@@ -111,53 +109,95 @@ fn takes_over(image: &mut [u8], transfer_blocks: u32) -> Vec<Event> {
         FixedMemory::<8, 24>::default(),
         NoService,
     );
-    let (mut now, mut told) = (Instant(0), Vec::new());
-    let mut buffer = vec![0; transfer_blocks as usize * BLOCK_BYTES];
-    let mut fences = VecDeque::new();
-    while !told.iter().any(|event| matches!(event, Event::Serving { .. })) {
-        assert!(now < Instant(0) + Duration::from_secs(60), "{told:?}");
-        while let Some(victim) = fences.pop_front() {
-            mount.handle_fence(now, victim, FenceOutcome::Done);
-        }
-        mount.poll(now);
-        told.extend(std::iter::from_fn(|| mount.poll_event()));
-        while let Some(request) = mount.poll_net(now) {
-            match request {
-                NetRequest::Listen(_) => mount.handle_listening(now, Ok(())),
-                // The dead leader's host refuses.
-                NetRequest::Connect(conn, _) => {
-                    mount.handle_closed(now, conn);
-                }
-                NetRequest::Unlisten | NetRequest::Close(_) => {}
-            }
-        }
-        assert_eq!(
-            mount.poll_transmit(now, &mut [0; MESSAGE_BYTES_MAX]),
-            None,
-            "nobody to talk to"
-        );
-        fences.extend(std::iter::from_fn(|| mount.poll_fence(now)).map(|request| request.victim.ballot));
-        while let Some(request) = mount.poll_disk(now, &mut buffer) {
-            let range = |first: BlockNo, count: u32| {
-                let first = first.0 as usize * BLOCK_BYTES;
-                first..first + count as usize * BLOCK_BYTES
-            };
-            match request {
-                DiskRequest::Read { id, first, count, .. } => {
-                    mount.handle_disk(now, id, DiskOutcome::Read(&image[range(first, count)]));
-                }
-                DiskRequest::Write { id, first, count, .. } => {
-                    let bytes = range(first, count);
-                    image[bytes.clone()].copy_from_slice(&buffer[..bytes.len()]);
-                    mount.handle_disk(now, id, DiskOutcome::Done);
-                }
-                DiskRequest::Flush { id, .. } => mount.handle_disk(now, id, DiskOutcome::Done),
-            }
-        }
-        let next = mount.next_deadline().unwrap_or(now);
-        now = next.max(now + Duration(100));
+    let mut host = Alone {
+        now: Instant(0),
+        image,
+        disk: vec![0; transfer_blocks as usize * BLOCK_BYTES],
+        request: None,
+        message: [0; MESSAGE_BYTES_MAX],
+        told: Vec::new(),
+    };
+    while !host
+        .told
+        .iter()
+        .any(|event| matches!(event, Event::Serving { .. }))
+    {
+        assert!(host.now < Instant(0) + Duration::from_secs(60), "{:?}", host.told);
+        mount.turn(&mut host);
+        let deadline = mount.next_deadline();
+        host.wait(&mut mount, deadline);
     }
-    told
+    host.told
+}
+
+/// A host whose disk is an image in memory. No other host answers.
+struct Alone<'a> {
+    now: Instant,
+    image: &'a mut [u8],
+    disk: Vec<u8>,
+    request: Option<DiskRequest>,
+    message: [u8; MESSAGE_BYTES_MAX],
+    told: Vec<Event>,
+}
+
+impl Platform for Alone<'_> {
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
+        let range = |first: BlockNo, count: u32| {
+            let first = first.0 as usize * BLOCK_BYTES;
+            first..first + count as usize * BLOCK_BYTES
+        };
+        self.now += Duration(100);
+        match self.request.take() {
+            None => self.now = self.now.max(deadline.unwrap_or(self.now)),
+            Some(DiskRequest::Read { id, first, count, .. }) => {
+                mount.handle_disk(self.now, id, DiskOutcome::Read(&self.image[range(first, count)]));
+            }
+            Some(DiskRequest::Write { id, first, count, .. }) => {
+                self.image[range(first, count)].copy_from_slice(&self.disk[range(BlockNo(0), count)]);
+                mount.handle_disk(self.now, id, DiskOutcome::Done);
+            }
+            Some(DiskRequest::Flush { id, .. }) => mount.handle_disk(self.now, id, DiskOutcome::Done),
+        }
+    }
+
+    fn follow(&mut self, _: Leadership) -> Option<Remains> {
+        Some(Remains::Nothing)
+    }
+
+    fn tell(&mut self, event: Event) {
+        self.told.push(event);
+    }
+
+    fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
+        match request {
+            NetRequest::Connect(..) => Err(Closed),
+            _ => Ok(()),
+        }
+    }
+
+    fn message_buffer(&mut self) -> &mut [u8] {
+        &mut self.message
+    }
+
+    fn send(&mut self, _: ConnId, _: usize) -> Result<(), Closed> {
+        panic!("there is nobody to talk to")
+    }
+
+    fn fence(&mut self, _: &FenceRequest) -> Option<FenceOutcome> {
+        Some(FenceOutcome::Done)
+    }
+
+    fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+        self.request.is_none().then_some(&mut self.disk)
+    }
+
+    fn disk(&mut self, request: DiskRequest) {
+        self.request = Some(request);
+    }
 }
 
 #[test]

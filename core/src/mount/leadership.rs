@@ -141,8 +141,8 @@ impl ServedBallot {
 }
 
 impl<M: Memory, S: Service> Mount<M, S> {
-    /// Says what this host has to do as leader at this moment. Read it after each
-    /// [`poll`](Self::poll).
+    /// Says what this host has to do as leader at this moment. Each turn passes it to
+    /// [`Platform::follow`](super::Platform::follow).
     ///
     /// After `Lead`, this host counts as leading until the platform calls
     /// [`stepped_down`](Self::stepped_down). Until then its clean stop (R9) is not written, and

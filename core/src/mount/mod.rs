@@ -65,22 +65,13 @@ enum Life {
 
 /// One mount of a volume.
 ///
-/// A platform implements [`Platform`], and lets [`run`](Self::run) or [`turn`](Self::turn) make the
-/// calls below. A platform that cannot use the trait, such as one in C, makes the calls itself.
+/// A platform passes its input to the `handle_*` methods. The mount has one output:
+/// [`turn`](Self::turn) gives all requests and events to the [`Platform`], in the right order.
+/// [`run`](Self::run) repeats the turn until the mount has ended.
 ///
-/// # Order of calls
-///
-/// After any input (`handle_*`, [`unmount`](Self::unmount), [`submit`](Self::submit)) and whenever
-/// [`next_deadline`](Self::next_deadline) has come, the platform calls, in this order:
-///
-/// 1. [`Self::poll`], once.
-/// 2. [`Self::poll_event`], [`Self::poll_net`], [`Self::poll_transmit`], [`Self::poll_fence`] and
-///    [`Self::poll_disk`], until each returns `None`.
-/// 3. [`Self::leadership`]. The platform acts on it, and answers with [`Self::stepped_down`].
-/// 4. [`Self::next_deadline`]. The platform waits for that time, or for an input.
-///
-/// Spurious calls do nothing. Pass all pending input to the mount before `poll`, or it may find a
-/// false time-out.
+/// A turn is due after any input (`handle_*`, [`unmount`](Self::unmount),
+/// [`submit`](Self::submit)), and at [`next_deadline`](Self::next_deadline). A needless turn does
+/// no harm. Pass all pending input before a turn, or the mount may find a false time-out.
 pub struct Mount<M, S> {
     /// The client also holds the configuration of the whole mount.
     client: Client,
@@ -176,7 +167,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// Takes the result of [`NetRequest::Listen`].
-    pub fn handle_listening(&mut self, now: Instant, listens: Result<(), Closed>) {
+    pub(crate) fn handle_listening(&mut self, now: Instant, listens: Result<(), Closed>) {
         self.has_input = true;
         self.server.handle_listening(now, listens);
     }
@@ -252,7 +243,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// Acts on inputs, and on the deadlines that have passed. Does a bounded amount of work.
-    pub fn poll(&mut self, now: Instant) {
+    pub(crate) fn poll(&mut self, now: Instant) {
         if !self.has_ended() {
             self.has_input = false;
             self.wire(now);
@@ -269,7 +260,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     ///
     /// # Panics
     /// If `buffer` holds fewer blocks.
-    pub fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<DiskRequest> {
+    pub(crate) fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<DiskRequest> {
         let blocks = self.client.config().transfer_blocks;
         assert!(
             buffer.len() / BLOCK_BYTES >= blocks as usize,
@@ -302,7 +293,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// The next network request.
-    pub fn poll_net(&mut self, now: Instant) -> Option<NetRequest> {
+    pub(crate) fn poll_net(&mut self, now: Instant) -> Option<NetRequest> {
         while let Some(request) = self.server.poll_net() {
             // The last close turns a stopping server off. That is an input for the other machines.
             self.has_input |= !matches!(self.server.state(), State::Starting | State::Serving);
@@ -329,7 +320,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// The next message to send: its connection, and its length in `buffer`, which holds
     /// [`crate::bounds::MESSAGE_BYTES_MAX`] bytes.
-    pub fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<(ConnId, usize)> {
+    pub(crate) fn poll_transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<(ConnId, usize)> {
         if self.has_ended() {
             return None;
         }
@@ -351,7 +342,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// The next mount to fence.
-    pub fn poll_fence(&mut self, now: Instant) -> Option<FenceRequest> {
+    pub(crate) fn poll_fence(&mut self, now: Instant) -> Option<FenceRequest> {
         if self.has_ended() {
             return None;
         }
@@ -360,7 +351,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// The next event. [`Event::Unmounted`] is the last. The features `log` and `defmt` also log
     /// each event.
-    pub fn poll_event(&mut self) -> Option<Event> {
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
         let event = self.next_event();
         if let Some(event) = &event {
             logging::event(event);
@@ -419,7 +410,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// The next proof of death to entrust, with the voter's connection that it is for. See
     /// [`Platform::entrust`].
-    pub fn poll_proof_of_death(&mut self) -> Option<(ConnId, ProofOfDeath)> {
+    pub(crate) fn poll_proof_of_death(&mut self) -> Option<(ConnId, ProofOfDeath)> {
         self.server.poll_proof_of_death()
     }
 

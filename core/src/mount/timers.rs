@@ -56,7 +56,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.due_at(timer).is_some_and(|at| self.polled_at >= at)
     }
 
-    /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens.
+    /// When the next [`turn`](Self::turn) is due, if no input comes earlier.
     pub fn next_deadline(&mut self) -> Option<Instant> {
         if self.has_ended() {
             return None;

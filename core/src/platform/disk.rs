@@ -34,7 +34,7 @@ pub enum DiskRequest {
         /// Time within which the platform answers.
         limit: Duration,
     },
-    /// Write `count` blocks from `first`; the bytes were put into the buffer given to `poll_disk`.
+    /// Write `count` blocks from `first`; the bytes are in the buffer that the platform gave out.
     Write {
         /// Name of the request.
         id: IoId,

@@ -29,7 +29,7 @@ impl ConnId {
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum NetRequest {
-    /// Accept connections at this address until told to stop. Answered by `handle_listening`.
+    /// Accept connections at this address until told to stop.
     Listen(SocketAddr),
     /// Close the listener.
     Unlisten,

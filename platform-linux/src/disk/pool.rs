@@ -139,7 +139,7 @@ impl Pool {
             .map(drop)
     }
 
-    /// A buffer for [`Mount::poll_disk`](ostrakon_core::mount::Mount::poll_disk). Return it with
+    /// A buffer for [`Platform::disk_buffer`](ostrakon_core::Platform::disk_buffer). Return it with
     /// [`submit`](Self::submit) or [`recycle`](Self::recycle).
     pub fn buffer(&mut self) -> AlignedBuffer {
         self.spare

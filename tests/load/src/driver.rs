@@ -6,19 +6,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mio::{Events, Poll, Token};
-use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
-use ostrakon_core::mount::Mount;
+use mio::{Events, Poll, Registry, Token};
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
 use ostrakon_core::platform::config::Config;
-use ostrakon_core::platform::disk::DiskOutcome;
+use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
 use ostrakon_core::platform::event::{Event, Unmounted};
+use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
+use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
 use ostrakon_core::platform::time::Instant;
-use ostrakon_core::server::service::NoService;
+use ostrakon_core::server::Memory;
+use ostrakon_core::server::service::{NoService, Service};
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_linux::{clock, entropy, machine, offline};
 
 use super::device::Device;
-use super::unit::{Unit, scratch};
+use super::unit::{Socket, Unit, scratch};
 use super::{LoadOptions, Shared, open};
 
 /// Socket events taken from the system at once.
@@ -39,6 +42,8 @@ pub(super) struct Driver {
     /// Clients with something to do now.
     touched: Vec<usize>,
     is_touched: Vec<bool>,
+    /// For the messages and disk requests of all clients. A plain client only reads the disk.
+    buffer: [u8; BLOCK_BYTES],
     left: bool,
     shared: Arc<Shared>,
 }
@@ -72,6 +77,7 @@ impl Driver {
             planned: vec![Instant::NEVER; count],
             touched: (0..count).collect(),
             is_touched: vec![true; count],
+            buffer: [0; BLOCK_BYTES],
             left: false,
             shared,
         })
@@ -169,22 +175,20 @@ impl Driver {
         let unit = &mut self.units[index];
         let now = clock::now();
         unit.tell_news(now);
-        unit.mount.poll(now);
-        while let Some(event) = unit.mount.poll_event() {
-            tell(&self.shared, &event);
-        }
-        while let Some(request) = unit.mount.poll_net(now) {
-            unit.request(request, self.poll.registry(), Token(index));
-        }
-        let mut message = [0; MESSAGE_BYTES_MAX];
-        while let Some((_, length)) = unit.mount.poll_transmit(now, &mut message) {
-            unit.transmit(&message[..length]);
-        }
-        unit.flush();
-        let mut block = [0; BLOCK_BYTES];
-        while let Some(request) = unit.mount.poll_disk(now, &mut block) {
+        let mut port = Port {
+            now,
+            socket: &mut unit.socket,
+            registry: self.poll.registry(),
+            token: Token(index),
+            shared: &self.shared,
+            buffer: &mut self.buffer,
+            requests: Vec::new(),
+        };
+        unit.mount.turn(&mut port);
+        for request in port.requests {
             self.device.ask(index, request)?;
         }
+        unit.socket.flush();
         let (again, deadline) = (unit.has_news(), unit.mount.next_deadline());
         if again || deadline.is_some_and(|at| at <= now) {
             self.touch(index);
@@ -195,6 +199,60 @@ impl Driver {
             self.due.push(Reverse((at, index)));
         }
         Ok(())
+    }
+}
+
+/// The platform of one client during one turn.
+struct Port<'a> {
+    now: Instant,
+    socket: &'a mut Socket,
+    registry: &'a Registry,
+    token: Token,
+    shared: &'a Shared,
+    buffer: &'a mut [u8],
+    requests: Vec<DiskRequest>,
+}
+
+impl Platform for Port<'_> {
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn wait<M: Memory, S: Service>(&mut self, _: &mut Mount<M, S>, _: Option<Instant>) {
+        unreachable!("the driver waits for all clients at once");
+    }
+
+    fn follow(&mut self, _: Leadership) -> Option<Remains> {
+        None
+    }
+
+    fn tell(&mut self, event: Event) {
+        tell(self.shared, &event);
+    }
+
+    fn net(&mut self, request: NetRequest) -> std::result::Result<(), Closed> {
+        self.socket.request(request, self.registry, self.token)
+    }
+
+    fn message_buffer(&mut self) -> &mut [u8] {
+        self.buffer
+    }
+
+    fn send(&mut self, _: ConnId, length: usize) -> std::result::Result<(), Closed> {
+        self.socket.transmit(&self.buffer[..length]);
+        Ok(())
+    }
+
+    fn fence(&mut self, _: &FenceRequest) -> Option<FenceOutcome> {
+        unreachable!("a plain client fences nobody");
+    }
+
+    fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+        Some(self.buffer)
+    }
+
+    fn disk(&mut self, request: DiskRequest) {
+        self.requests.push(request);
     }
 }
 

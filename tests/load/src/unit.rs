@@ -7,7 +7,7 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::net::{ConnId, NetRequest};
+use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::service::NoService;
 use ostrakon_linux::clock;
@@ -16,9 +16,15 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, ipproto
 /// Bytes of one read.
 const READ_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 
-/// A client, its socket and its buffers.
+/// A client and its socket.
 pub(super) struct Unit {
     pub(super) mount: Mount<(), NoService>,
+    pub(super) socket: Socket,
+}
+
+/// A connection and its buffers.
+#[derive(Default)]
+pub(super) struct Socket {
     source: Option<Ipv4Addr>,
     stream: Option<TcpStream>,
     connecting: bool,
@@ -31,44 +37,82 @@ pub(super) struct Unit {
 
 impl Unit {
     pub(super) fn new(mount: Mount<(), NoService>, source: Option<Ipv4Addr>) -> Self {
-        Self {
-            mount,
+        let socket = Socket {
             source,
-            stream: None,
-            connecting: false,
-            input: Vec::new(),
-            output: Vec::new(),
-            closed: false,
-            connected: false,
-        }
+            ..Socket::default()
+        };
+        Self { mount, socket }
     }
 
     /// Whether core must be polled at once.
     pub(super) const fn has_news(&self) -> bool {
-        self.closed || self.connected
+        self.socket.closed || self.socket.connected
     }
 
     /// Tells core how its connection changed.
     pub(super) fn tell_news(&mut self, now: Instant) {
-        if std::mem::take(&mut self.closed) {
+        if std::mem::take(&mut self.socket.closed) {
             self.mount.handle_closed(now, ConnId::CLIENT);
         }
-        if std::mem::take(&mut self.connected) {
+        if std::mem::take(&mut self.socket.connected) {
             self.mount.handle_connected(now, ConnId::CLIENT);
         }
     }
 
+    /// Reads and writes as the socket allows.
+    pub(super) fn ready(&mut self, scratch: &mut [u8]) {
+        if self.socket.connecting {
+            let Some(stream) = &self.socket.stream else { return };
+            match (stream.take_error(), stream.peer_addr()) {
+                (Ok(Some(_)) | Err(_), _) => return self.socket.lose(),
+                (Ok(None), Ok(_)) => {
+                    self.socket.connecting = false;
+                    self.socket.connected = true;
+                }
+                (Ok(None), Err(error)) if error.kind() == ErrorKind::NotConnected => return,
+                (Ok(None), Err(_)) => return self.socket.lose(),
+            }
+        }
+        // Core must hear of the connection before it gets a message from it.
+        self.tell_news(clock::now());
+        self.socket.flush();
+        self.read(scratch);
+    }
+
+    fn read(&mut self, scratch: &mut [u8]) {
+        while let Some(stream) = &mut self.socket.stream {
+            match stream.read(scratch) {
+                Ok(0) => self.socket.lose(),
+                Ok(count) => {
+                    self.socket.input.extend_from_slice(&scratch[..count]);
+                    let used = self
+                        .mount
+                        .handle_bytes(clock::now(), ConnId::CLIENT, &mut self.socket.input);
+                    self.socket.input.drain(..used);
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(_) => self.socket.lose(),
+            }
+        }
+    }
+}
+
+impl Socket {
     /// Carries out what core asks of the network.
-    pub(super) fn request(&mut self, request: NetRequest, registry: &Registry, token: Token) {
+    pub(super) fn request(
+        &mut self,
+        request: NetRequest,
+        registry: &Registry,
+        token: Token,
+    ) -> Result<(), Closed> {
         match request {
-            NetRequest::Connect(_, addr) => match self.connect(addr, registry, token) {
-                Ok(()) => {}
-                Err(_) => self.closed = true,
-            },
+            NetRequest::Connect(_, addr) => self.connect(addr, registry, token).map_err(|_| Closed)?,
             NetRequest::Close(_) => self.drop_stream(),
             // Only servers listen.
             NetRequest::Listen(_) | NetRequest::Unlisten => {}
         }
+        Ok(())
     }
 
     fn connect(&mut self, addr: SocketAddr, registry: &Registry, token: Token) -> std::io::Result<()> {
@@ -106,44 +150,6 @@ impl Unit {
         if self.stream.take().is_some() {
             self.drop_stream();
             self.closed = true;
-        }
-    }
-
-    /// Reads and writes as the socket allows.
-    pub(super) fn ready(&mut self, scratch: &mut [u8]) {
-        if self.connecting {
-            let Some(stream) = &self.stream else { return };
-            match (stream.take_error(), stream.peer_addr()) {
-                (Ok(Some(_)) | Err(_), _) => return self.lose(),
-                (Ok(None), Ok(_)) => {
-                    self.connecting = false;
-                    self.connected = true;
-                }
-                (Ok(None), Err(error)) if error.kind() == ErrorKind::NotConnected => return,
-                (Ok(None), Err(_)) => return self.lose(),
-            }
-        }
-        // Core must hear of the connection before it gets a message from it.
-        self.tell_news(clock::now());
-        self.flush();
-        self.read(scratch);
-    }
-
-    fn read(&mut self, scratch: &mut [u8]) {
-        while let Some(stream) = &mut self.stream {
-            match stream.read(scratch) {
-                Ok(0) => self.lose(),
-                Ok(count) => {
-                    self.input.extend_from_slice(&scratch[..count]);
-                    let used = self
-                        .mount
-                        .handle_bytes(clock::now(), ConnId::CLIENT, &mut self.input);
-                    self.input.drain(..used);
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => self.lose(),
-            }
         }
     }
 
