@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::thread::{self, JoinHandle};
+use std::sync::{Arc, Mutex, Weak};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{Advice, OFlags};
@@ -58,8 +58,9 @@ const AWAIT_WRITES: Step = Step {
 };
 
 /// The latest thread for each disk and step. So a disk that hangs holds only one thread for each
-/// step, however often it is tried.
-static THREADS: Mutex<BTreeMap<(PathBuf, &str), JoinHandle<()>>> = Mutex::new(BTreeMap::new());
+/// step, however often it is tried. The value lives as long as the thread. A `JoinHandle` would
+/// keep the stack of a thread that has ended.
+static THREADS: Mutex<BTreeMap<(PathBuf, &str), Weak<()>>> = Mutex::new(BTreeMap::new());
 
 /// Makes the kernel drop its cache of all disks. A new program then reads what earlier leaders
 /// wrote. The kernel drops the cache when the last process closes a disk, but a monitor may always
@@ -117,14 +118,19 @@ fn run_all(disks: &BTreeSet<PathBuf>, step: Step, deadline: Instant) -> Option<S
 fn is_over(disk: &Path, step: Step, begun: &mut BTreeSet<PathBuf>) -> bool {
     let mut threads = THREADS.lock().expect("no holder panics");
     let key = (disk.to_owned(), step.late);
-    if threads.get(&key).is_some_and(|thread| !thread.is_finished()) {
+    if threads.get(&key).is_some_and(|thread| thread.strong_count() > 0) {
         return false;
     }
     if begun.contains(disk) {
         return true;
     }
-    let path = disk.to_owned();
-    if let Ok(thread) = thread::Builder::new().spawn(move || (step.run)(&path)) {
+    let (path, running) = (disk.to_owned(), Arc::new(()));
+    let thread = Arc::downgrade(&running);
+    let run = move || {
+        (step.run)(&path);
+        drop(running);
+    };
+    if thread::Builder::new().spawn(run).is_ok() {
         threads.insert(key, thread);
         begun.insert(disk.to_owned());
     }
@@ -201,23 +207,38 @@ fn flush_share(root: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
-
     use super::*;
+
+    #[test]
+    fn a_step_that_is_over_keeps_no_stack() {
+        let reserved_mib = || {
+            let status = fs::read_to_string("/proc/self/status").unwrap();
+            let kib = status.lines().find_map(|line| line.strip_prefix("VmData:"));
+            kib.unwrap().trim_end_matches("kB").trim().parse::<i64>().unwrap() / 1024
+        };
+        let before = reserved_mib();
+        for number in 0..256 {
+            let disk = [format!("/nonexistent/{number}").into()].into();
+            let deadline = Instant::now() + Duration::from_secs(60);
+            assert_eq!(run_all(&disk, FLUSH, deadline), None);
+        }
+        // A stack has 2 MiB. Other tests of this process reserve memory too.
+        let more = reserved_mib() - before;
+        assert!(more < 384, "{more} MiB");
+    }
 
     #[test]
     fn a_disk_that_hangs_gets_no_second_flush_until_it_recovers() {
         let disk = Path::new("/dev/hangs");
-        let (recover, hang) = mpsc::channel::<()>();
-        let hanging = thread::spawn(move || assert!(hang.recv().is_err()));
+        let hanging = Arc::new(());
         THREADS
             .lock()
             .unwrap()
-            .insert((disk.to_owned(), FLUSH.late), hanging);
+            .insert((disk.to_owned(), FLUSH.late), Arc::downgrade(&hanging));
         let mut begun = BTreeSet::new();
         assert!(!is_over(disk, FLUSH, &mut begun));
         assert!(begun.is_empty());
-        drop(recover);
+        drop(hanging);
         while !is_over(disk, FLUSH, &mut begun) {
             thread::yield_now();
         }
