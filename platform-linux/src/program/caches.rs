@@ -140,6 +140,9 @@ fn is_over(disk: &Path, step: Step, begun: &mut BTreeSet<PathBuf>) -> bool {
 /// Devices that are mounted, or that the kernel swaps to. It may write to these all the time.
 fn in_use() -> BTreeSet<Device> {
     let mut devices = namespace::mounted_anywhere();
+    // The mount table names only one disk of a btrfs.
+    let members = under_way::disks_of_each_btrfs().filter(|disks| !disks.is_disjoint(&devices));
+    devices.extend(BTreeSet::from_iter(members.flatten()));
     let swaps = fs::read_to_string("/proc/swaps").unwrap_or_default();
     let swaps = swaps
         .lines()

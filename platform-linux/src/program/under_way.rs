@@ -50,6 +50,15 @@ pub(super) fn await_reads(node: &Path) {
     wait_while(|waited| disk.number("inflight", READS) > 0 && !is_steady(waited));
 }
 
+/// The disks of each btrfs that the kernel has mounted.
+pub(super) fn disks_of_each_btrfs() -> impl Iterator<Item = BTreeSet<Device>> {
+    let filesystems = fs::read_dir("/sys/fs/btrfs").into_iter().flatten().flatten();
+    filesystems.map(|filesystem| {
+        let disks = Disk::all_in(&filesystem.path().join("devices"));
+        disks.filter_map(|disk| disk.device()).collect()
+    })
+}
+
 fn wait_while(goes_on: impl Fn(Duration) -> bool) {
     let begun = Instant::now();
     while goes_on(begun.elapsed()) {
@@ -97,11 +106,15 @@ impl Disk {
     /// Whether one of these devices is this disk, or is made from it.
     pub(super) fn carries(&self, devices: &BTreeSet<Device>) -> bool {
         let partitions = Self::all_in(&self.0).filter(|part| part.0.join("partition").exists());
-        namespace::number(self.text("dev").trim()).is_some_and(|own| devices.contains(&own))
+        self.device().is_some_and(|own| devices.contains(&own))
             || self
                 .holders()
                 .chain(partitions)
                 .any(|above| above.carries(devices))
+    }
+
+    fn device(&self) -> Option<Device> {
+        namespace::number(self.text("dev").trim())
     }
 
     fn holders(&self) -> impl Iterator<Item = Self> + use<> {

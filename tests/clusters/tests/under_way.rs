@@ -58,6 +58,50 @@ fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
     assert_eq!((was_gone, code), (false, Some(0)));
 }
 
+/// Stops the host while the filesystem of another service has a write under way on each of its
+/// disks. That service has its own mount namespace. Checks that the stop is clean.
+fn stop_beside_busy_filesystem(stage: &Stage, mut host: Mount, mkfs: &str, disks: usize) {
+    stage.wait_for("runs");
+    let folder = stage.path("folder0");
+    command("mount", &[&stage.disks[0], &folder]).unwrap();
+    let disks = Vec::from_iter((0..disks).map(|number| {
+        let file = format!("{folder}/disk{number}");
+        fs::File::create(&file).unwrap().set_len(128 << 20).unwrap();
+        command("losetup", &["--find", "--show", &file]).unwrap()
+    }));
+    let script = format!(
+        "{mkfs} $@ >/dev/null && mount $1 $0 && fsfreeze --freeze {folder} && echo frozen >>{} && \
+         touch $0/new && sync $0/new; umount $0",
+        stage.path("witness")
+    );
+    let mut service = Command::new("unshare");
+    service.args(["--mount", "sh", "-c", &script, &stage.path("folder1")]);
+    let mut service = service.args(&disks).spawn().unwrap();
+    stage.wait_for("frozen");
+    std::thread::sleep(Duration::from_millis(100));
+    host.signal(Signal::TERM);
+    let gone = host.wait("program_gone");
+
+    command("fsfreeze", &["--unfreeze", &folder]).unwrap();
+    service.wait().unwrap();
+    for disk in &disks {
+        command("losetup", &["--detach", disk]).unwrap();
+    }
+    command("umount", &["--lazy", &folder]).unwrap();
+    assert_eq!(gone["in_time"], json!(true), "{gone}");
+}
+
+#[test]
+fn a_host_leaves_out_all_disks_of_a_mounted_btrfs() {
+    let test = "a btrfs on two disks";
+    if command("mkfs.btrfs", &["--version"]).is_err() || !Path::new("/sys/fs/btrfs").exists() {
+        return ostrakon_harness::skipped::note(test, "no btrfs here");
+    }
+    let Some(stage) = Stage::new(test) else { return };
+    let mkfs = "mkfs.btrfs -q --data raid1 --metadata raid1";
+    stop_beside_busy_filesystem(&stage, stage.host(1, AGENT, RUNS), mkfs, 2);
+}
+
 /// A host that sees a folder in place of `/sys/class`. Its fence agent never confirms.
 fn host(stage: &Stage) -> Mount {
     let options = ["--fence", "agent:false", "--io-timeout-ms", "500"];
