@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs::{self, File};
-use std::io::{self, Read, Seek};
+use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -233,15 +233,31 @@ fn mounted_in(process: &Path, left_out: &[&str]) -> BTreeSet<Device> {
 /// tables. They can inherit the mount of a block device, but cannot make one.
 pub(super) fn mounted_anywhere() -> BTreeSet<Device> {
     let (mut namespaces, mut devices) = (BTreeSet::new(), BTreeSet::new());
+    let mut first_mounts = BTreeSet::new();
     let user = fs::read_link("/proc/self/ns/user").ok();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let namespace = |kind| fs::read_link(process.path().join("ns").join(kind)).ok();
         // A process without a namespace has ended. Some entries are not processes.
-        if namespace("user") == user && namespace("mnt").is_some_and(|link| namespaces.insert(link)) {
+        let is_new = match namespace("mnt") {
+            Some(link) => namespace("user") == user && namespaces.insert(link),
+            None => first_mount(&process.path()).is_some_and(|line| first_mounts.insert(line)),
+        };
+        if is_new {
             devices.extend(mounted_in(&process.path(), &[]));
         }
     }
     devices
+}
+
+/// The first line of the mount table of a process, which differs between mount namespaces. A
+/// sandbox can read this line, but not the links to the namespaces. `None` if the process has
+/// another user namespace.
+fn first_mount(process: &Path) -> Option<Vec<u8>> {
+    if fs::read(process.join("uid_map")).ok() != fs::read("/proc/self/uid_map").ok() {
+        return None;
+    }
+    let table = BufReader::new(File::open(process.join("mountinfo")).ok()?);
+    table.split(b'\n').next()?.ok()
 }
 
 /// Parses a device number, as the kernel writes it.

@@ -58,6 +58,19 @@ fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
     assert_eq!((was_gone, code), (false, Some(0)));
 }
 
+/// Starts a host that sees no process with more rights than its own, as in the unit `ostrakon@`.
+fn host_in_sandbox(stage: &Stage) -> Mount {
+    let inner = stage.command(1, AGENT, RUNS);
+    let mut outer = Command::new("setpriv");
+    outer
+        .args(["--bounding-set", "-sys_ptrace"])
+        .arg(inner.get_program())
+        .args(inner.get_args())
+        .envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .stdout(Stdio::null());
+    Mount::start_run(outer)
+}
+
 /// Stops the host while the filesystem of another service has a write under way on each of its
 /// disks. That service has its own mount namespace. Checks that the stop is clean.
 fn stop_beside_busy_filesystem(stage: &Stage, mut host: Mount, mkfs: &str, disks: usize) {
@@ -89,6 +102,14 @@ fn stop_beside_busy_filesystem(stage: &Stage, mut host: Mount, mkfs: &str, disks
     }
     command("umount", &["--lazy", &folder]).unwrap();
     assert_eq!(gone["in_time"], json!(true), "{gone}");
+}
+
+#[test]
+fn a_host_in_a_sandbox_leaves_out_a_disk_that_another_service_has_mounted() {
+    let Some(stage) = Stage::new("a mount of another service") else {
+        return;
+    };
+    stop_beside_busy_filesystem(&stage, host_in_sandbox(&stage), "mkfs.ext4 -q", 1);
 }
 
 #[test]
