@@ -11,7 +11,7 @@ use super::{failed_write, under_way, watchdog};
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 15] = [
+pub(super) const ALL: [Scenario; 16] = [
     ("reservation", reservation),
     ("twin", twin),
     ("power-switch", power_switch),
@@ -27,6 +27,7 @@ pub(super) const ALL: [Scenario; 15] = [
     ("stale-read", under_way::stale_read),
     ("reboot", watchdog::reboot),
     ("wdctl", watchdog::wdctl),
+    ("clean-stop", watchdog::clean_stop),
 ];
 
 const RESERVING_MOUNT: &str = "mount /dev/sda --fence scsi --silence-ms 1000 --io-timeout-ms 2000 --json";

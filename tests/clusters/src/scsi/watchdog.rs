@@ -1,9 +1,9 @@
-//! Something else than ostrakon tries to stop the watchdog of a leader.
+//! Only a clean stop of ostrakon may stop the watchdog of a leader.
 
 use ostrakon_harness::failure::{Result, ensure};
 
 use super::lab::Lab;
-use super::scenarios::{Failure, NO_PINGS, WATCHDOG, fail_over};
+use super::scenarios::{Failure, NO_PINGS, WATCHDOG, fail_over, report_records};
 
 /// Opens the watchdog and stops it, as `wdctl` does.
 const STOP: &str = "echo V >/dev/watchdog0";
@@ -36,6 +36,25 @@ fn load_again(parameter: &str) -> String {
         "rmmod i6300esb; rmmod softdog; rmmod watchdog && insmod /modules/*-watchdog.ko {parameter} && \
          for module in /modules/*-i6300esb.ko /modules/*-softdog.ko; do insmod $module; done"
     )
+}
+
+/// A clean stop stops the watchdog, although a second process has it open.
+pub(super) fn clean_stop(lab: &mut Lab) -> Result<()> {
+    let [first, second] = &mut lab.guests;
+    let run = format!("run /dev/sda {WATCHDOG} -- append");
+    first.start(&run)?;
+    first.wait("DURABLE")?;
+    second.start(&run)?;
+    second.wait("connected")?;
+    first.type_in("kill $!")?;
+    first.wait("unmounted")?;
+    second.wait("DURABLE")?;
+    // Longer than twice the watchdog's time-out.
+    first.must("sleep 9; cd /sys/class/watchdog/watchdog0; grep -x inactive state && grep -x 0 nowayout")?;
+    first.start(&run)?;
+    first.wait("connected")?;
+    println!("  host 1 stayed on, and mounted again");
+    report_records(lab, "data")
 }
 
 /// Nobody can stop the watchdog after ostrakon was killed.
