@@ -216,3 +216,29 @@ fn voters_that_cannot_serve_and_stop_slowly_let_the_others_try() {
             assert!(elections <= 6, "{elections} elections");
         });
 }
+
+/// An asker that has been alone reads rarely. The other voter says yes only in the block that
+/// follows the question, and never asks itself.
+#[test]
+fn an_asker_that_waited_alone_finds_the_vote_of_a_voter_that_only_votes() {
+    voters(3).nobody_started().seeds(4).play(|world| {
+        world.handicap(0, Some(Handicap::SmallMemory));
+        world.restart(0);
+        world.restart(1);
+        // Voter 0 learns that it cannot serve when it has won once.
+        while world.told(0, |event| matches!(event, Event::Elected(_))) == 0 {
+            world.expect_server();
+            world.expect_connected_all();
+            world.crash(1);
+            world.restart(1);
+            world.run_for(3_000);
+        }
+        world.expect_connected_all();
+        world.pause(0);
+        world.crash(1);
+        world.restart(1);
+        world.run_for(20_000);
+        world.resume(0);
+        world.expect_within(5_000, "a server", |world| world.server().is_some());
+    });
+}

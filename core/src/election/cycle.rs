@@ -463,7 +463,7 @@ impl Voter {
             Stage::Follow(_) if self.helps_to_seal(now) => Duration::ZERO,
             Stage::Candidate(_) if self.are_few(now) => Duration::ZERO,
             Stage::Ask(ask) if ask.is_in_haste(now, self) && self.are_few(now) => Duration::ZERO,
-            Stage::Ask(ask) if ask.votes <= 1 => lonely(ask.since).min(ask.until_dead(now, self)),
+            Stage::Ask(ask) if ask.is_alone(now, self) => lonely(ask.since).min(ask.until_dead(now, self)),
             Stage::Ask(ask) => short.min(ask.until_dead(now, self)),
             // A lone follower may wait for a long time. A departing voter hurries to void its
             // ballot.

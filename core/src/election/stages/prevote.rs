@@ -172,6 +172,14 @@ impl Ask {
         }
     }
 
+    /// Whether no voter but the leader takes part. A follower says yes only in its next block, so
+    /// an asker must read often while there is one.
+    pub(in crate::election) fn is_alone(&self, now: Instant, voter: &Voter) -> bool {
+        let leader = self.leader.map(|leader| leader.rid);
+        let mut others = voter.seen.peers.taking_part(voter.recently(now));
+        self.votes <= 1 && others.all(|peer| Some(peer.rid) == leader)
+    }
+
     /// Whether this asker waits only for votes, which should come soon.
     pub(in crate::election) fn is_in_haste(&self, now: Instant, voter: &Voter) -> bool {
         let died = self.leader.is_some_and(|leader| voter.has_died(leader));

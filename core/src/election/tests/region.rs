@@ -95,6 +95,7 @@ fn hole_01_a_voter_votes_once_a_term_whoever_stands_later() {
     world.pass(SECOND);
     let term = Term(9);
     let [first, later] = [40, 50].map(|rid| Rid::new(rid).unwrap());
+    let mut votes = Vec::new();
     for nr in 1..60 {
         let candidates = if nr < 30 { &[first][..] } else { &[first, later] };
         for (index, &rid) in (60..).zip(candidates) {
@@ -104,8 +105,8 @@ fn hole_01_a_voter_votes_once_a_term_whoever_stands_later() {
             world.write_as(index, rid, stands, &[]);
         }
         world.pass(Duration::from_millis(50));
+        votes.extend(votes_of(&world, rid(0), term));
     }
-    let votes = votes_of(&world, rid(0), term);
     assert!(votes.contains(&first));
     assert!(!votes.contains(&later), "it votes again for the higher one");
 }
