@@ -22,7 +22,8 @@ pub fn note(test: &str, reason: &str) {
             .create(true)
             .append(true)
             .open(&path)
-            .and_then(|mut file| writeln!(file, "{line}"));
+            // One write, because tests in other threads append to the same file.
+            .and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()));
         if let Err(error) = written {
             eprintln!("cannot note it in {}: {error}", path.display());
         }
