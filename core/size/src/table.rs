@@ -33,7 +33,7 @@ further client takes 368 bytes, and each further connection 144.
 | start | The stack that `Mount::new` needs, once at the start |
 
 - The budgets apply to targets of 32 bits. Of the voters, only the one for thumbv7em meets the
-  budget for code. The same source takes 28 % more code on riscv32imac, and 16 % more on thumbv6m.
+  budget for code. The same source takes 29 % more code on riscv32imac, and 15 % more on thumbv6m.
   Linker relaxation, common prologues and repeated outlining did not help with the stable compiler.
 - The C interface exceeds the budget for code on every target. One structure holds the functions of
   every kind of board, so a voter also links what it may not need.
