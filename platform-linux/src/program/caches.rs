@@ -68,9 +68,11 @@ static THREADS: Mutex<BTreeMap<(PathBuf, &str), Weak<()>>> = Mutex::new(BTreeMap
 /// not the disk of another leader.
 ///
 /// # Errors
-/// If a read of a disk does not end in time. The kernel does not drop a page while it reads it.
+/// If a read of a disk does not end in time, or if a disk does not count its reads. The kernel does
+/// not drop a page while it reads it.
 pub fn refresh_disks() -> Result<(), String> {
     let disks = FreeDisks::now();
+    disks.uncounted().map_or(Ok(()), Err)?;
     let deadline = Instant::now() + REFRESH_TIME;
     run_all(&disks.unshared, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
     run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
@@ -85,7 +87,7 @@ pub fn write_out_disks() -> Option<String> {
     let round =
         |_| run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.unshared, AWAIT_WRITES, deadline));
     // Twice, because a loop device writes to another disk.
-    let late = (0..2).find_map(round);
+    let late = (0..2).find_map(round).or_else(|| disks.uncounted());
     late.or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
 }
 
@@ -172,6 +174,10 @@ impl FreeDisks {
             free.all.insert(node);
         }
         free
+    }
+
+    fn uncounted(&self) -> Option<String> {
+        self.unshared.iter().find_map(|disk| under_way::uncounted(disk))
     }
 }
 

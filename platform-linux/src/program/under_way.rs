@@ -50,6 +50,19 @@ pub(super) fn await_reads(node: &Path) {
     wait_while(|waited| disk.number("inflight", READS) > 0 && !is_steady(waited));
 }
 
+/// Describes a disk whose requests the kernel does not count. Nobody can wait for these requests.
+pub(super) fn uncounted(node: &Path) -> Option<String> {
+    let disk = Disk::of(numbers(fs::metadata(node).ok()?.rdev()));
+    let is_hidden = || matches!(open(node, OFlags::empty()), Err(Errno::ACCESS | Errno::PERM));
+    (disk.is_uncounted() && !is_hidden()).then(|| {
+        format!(
+            "{} counts no requests, so a write could be under way unnoticed. Write 1 to {}/queue/iostats",
+            node.display(),
+            disk.0.display()
+        )
+    })
+}
+
 /// The disks of each btrfs that the kernel has mounted.
 pub(super) fn disks_of_each_btrfs() -> impl Iterator<Item = BTreeSet<Device>> {
     let filesystems = fs::read_dir("/sys/fs/btrfs").into_iter().flatten().flatten();
@@ -94,6 +107,12 @@ impl Disk {
             .holders()
             .any(|above| above.text("dm/uuid").starts_with("mpath-"));
         !is_path && self.number("removable", 0) == 0
+    }
+
+    /// Whether the kernel leaves the requests of this disk out of `inflight`. A device without its
+    /// own queue passes them on to a disk, or keeps them in memory.
+    fn is_uncounted(&self) -> bool {
+        self.0.join("mq").exists() && self.text("queue/iostats").trim() == "0" && self.number("size", 0) > 0
     }
 
     /// `inflight` leaves out raw SCSI commands, and `device_busy` those of a blocked disk.

@@ -58,6 +58,39 @@ fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
     assert_eq!((was_gone, code), (false, Some(0)));
 }
 
+/// The host reads its setting `iostats` of its disk from a file. The real setting would disturb
+/// other tests.
+#[test]
+fn a_disk_that_counts_no_requests_permits_no_clean_stop_and_no_start() {
+    let Some(stage) = Stage::new("a disk without counters") else {
+        return;
+    };
+    let setting = stage.disks[1].replace("/dev", "/sys/block") + "/queue/iostats";
+    let (file, inner) = (stage.path("iostats"), stage.command(1, AGENT, RUNS));
+    let mut outer = Command::new("unshare");
+    outer
+        .args([
+            "--mount",
+            "sh",
+            "-c",
+            "mount --bind $0 $1 && shift && exec \"$@\"",
+        ])
+        .args([&file, &setting])
+        .arg(inner.get_program())
+        .args(inner.get_args())
+        .envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .stdout(Stdio::null());
+    fs::write(&file, "0\n").unwrap();
+    let mut host = Mount::start_run(outer);
+    let failed = host.wait("program_failed");
+    assert!(failed.to_string().contains("queue/iostats"), "{failed}");
+    fs::write(&file, "1\n").unwrap();
+    host.wait("program_started");
+    stage.wait_for("runs");
+    fs::write(&file, "0\n").unwrap();
+    assert_left(host, "counts no requests");
+}
+
 /// Starts a host that sees no process with more rights than its own, as in the unit `ostrakon@`.
 fn host_in_sandbox(stage: &Stage) -> Mount {
     let inner = stage.command(1, AGENT, RUNS);
