@@ -115,6 +115,7 @@ fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> 
         volume: volume.state().volume,
         runtime: runtime.clone(),
         on_deposed: None,
+        disks: crate::program::Disks::All,
     };
     let wake = move || {
         // The receiver is gone once the answer is known.

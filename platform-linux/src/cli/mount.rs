@@ -412,6 +412,7 @@ fn options(
         volume: id,
         runtime,
         on_deposed: hooks.deposed.clone(),
+        disks: hooks.disks.clone(),
     });
     Ok(HostOptions {
         config,

@@ -9,9 +9,11 @@ use ostrakon_core::format::ids::Rid;
 use ostrakon_core::platform::config::{Config, VoterConfig};
 use ostrakon_core::platform::time::Duration;
 
+use crate::disk::is_block_device;
 use crate::fence::coverage::Silencing;
 use crate::fence::{FenceAgent, FenceMap, fence_param};
 use crate::host::{Guard, HookCommands, Watchdog, WatchdogError};
+use crate::program::Disks;
 use crate::runtime::RuntimeDir;
 use crate::{clock, machine, offline};
 
@@ -136,6 +138,11 @@ pub(super) struct Args {
     /// Run this command with the shell whenever this mount connects to a server, also to its own
     #[arg(long, value_name = "COMMAND")]
     on_connected: Option<String>,
+    /// A shared disk that the service writes to, or "none". May be repeated, and must then name all
+    /// of them. Before the start and after the end, ostrakon checks that these disks have no request
+    /// under way. Without this option it checks every disk of this host
+    #[arg(long, value_name = "DEVICE", requires = "server_addr")]
+    disk: Vec<PathBuf>,
     /// Keep this file up to date with metrics for Prometheus
     #[arg(long, value_name = "FILE")]
     pub(super) metrics_file: Option<PathBuf>,
@@ -238,6 +245,12 @@ impl Plan {
     /// example on a file system that is not mounted yet.
     pub(super) fn look_at_host(&mut self, args: &Args) -> Result<(), String> {
         self.agents.iter().try_for_each(FenceAgent::check)?;
+        if let Some(disk) = args.named_disks().find(|disk| !is_block_device(disk)) {
+            return Err(format!(
+                "--disk {}: no such block device; expected a name from /dev/disk/by-id, or \"none\"",
+                disk.display()
+            ));
+        }
         let map = args.fence_map.as_deref().map(FenceMap::open).transpose();
         self.map = map.map_err(|error| format!("--fence-map {error}"))?;
         Ok(())
@@ -254,7 +267,19 @@ impl Args {
             elected: self.on_elected.clone(),
             deposed: self.on_deposed.clone(),
             connected: self.on_connected.clone(),
+            disks: self.disks(),
         }
+    }
+
+    pub(super) fn disks(&self) -> Disks {
+        match self.disk.is_empty() {
+            true => Disks::All,
+            false => Disks::Named(self.named_disks().cloned().collect()),
+        }
+    }
+
+    fn named_disks(&self) -> impl Iterator<Item = &PathBuf> {
+        self.disk.iter().filter(|disk| disk.as_os_str() != "none")
     }
 
     pub(super) const fn is_voter(&self) -> bool {
@@ -406,155 +431,5 @@ impl Args {
 }
 
 #[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-
-    #[derive(Parser)]
-    struct Bench {
-        #[command(flatten)]
-        args: Args,
-    }
-
-    fn plan(line: &str) -> Result<Plan, String> {
-        let words = ["mount", "/dev/x"].into_iter().chain(line.split_whitespace());
-        let args = Bench::try_parse_from(words)
-            .map_err(|error| error.to_string())?
-            .args;
-        let mut plan = args.plan()?;
-        plan.look_at_host(&args)?;
-        Ok(plan)
-    }
-
-    fn refusal(line: &str) -> String {
-        plan(line).err().expect("a refusal")
-    }
-
-    #[test]
-    fn a_voter_without_a_fence_is_refused_with_an_explanation() {
-        let error = refusal("--server-addr 10.0.0.1:7");
-        for word in ["agent:PROGRAM", "--fence lease", "plain client", "--help"] {
-            assert!(error.contains(word), "{word}: {error}");
-        }
-    }
-
-    #[test]
-    fn what_cannot_work_is_refused() {
-        for (line, word) in [
-            ("--fence lease", "for voters"),
-            ("--fence-param x", "for voters"),
-            ("--server-addr 0.0.0.0:7 --fence lease", "other hosts reach"),
-            ("--server-addr [::]:7 --fence lease", "other hosts reach"),
-            ("--server-addr 10.0.0.1:0 --fence lease", "other hosts reach"),
-            (
-                "--server-addr 10.0.0.1:7 --fence agent:/nonexistent/x",
-                "no such program",
-            ),
-            ("--server-addr 10.0.0.1:7 --fence agent:", "names no program"),
-            (
-                "--server-addr 10.0.0.1:7 --fence none",
-                "expected agent:PROGRAM, script:PROGRAM, scsi or lease",
-            ),
-            (
-                "--server-addr 10.0.0.1:7 --fence script:/nonexistent/x",
-                "no such program",
-            ),
-            (
-                "--server-addr 10.0.0.1:7 --fence agent:true,ip",
-                "expected key=value",
-            ),
-            (
-                "--server-addr 10.0.0.1:7 --fence agent:true --fence-map /nonexistent",
-                "--fence-map /nonexistent",
-            ),
-            (
-                "--server-addr 10.0.0.1:7 --fence lease --fence-map /etc/hostname",
-                "--fence-map",
-            ),
-            (
-                "--server-addr 10.0.0.1:7 --fence lease --on-elected true",
-                "nothing ends in time",
-            ),
-            (
-                "--server-addr 10.0.0.1:7 --fence agent:true --on-elected true",
-                "would go on",
-            ),
-            ("--server-addr host:7 --fence lease", "expected an IP address"),
-            ("--server-addr 10.0.0.1:7 --fence lease --lease-ms 0", "not in"),
-            (
-                "--server-addr 10.0.0.1:7 --fence agent:true --watchdog /dev/watchdog0",
-                "guards a lease",
-            ),
-            ("--watchdog /dev/watchdog0", "guards a lease"),
-            ("--fence scsi", "for voters"),
-            (
-                "--server-addr 10.0.0.1:7 --fence scsi --fence lease",
-                "stands alone",
-            ),
-            (
-                "--server-addr 10.0.0.1:7 --fence scsi --on-elected true",
-                "ends nothing",
-            ),
-            (
-                "--server-addr 10.0.0.1:7 --fence lease --fence-param xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx",
-                "at most 40",
-            ),
-        ] {
-            let error = refusal(line);
-            assert!(error.contains(word), "{line}: {error}");
-        }
-    }
-
-    #[test]
-    fn a_plain_client_needs_nothing_and_says_so() {
-        let plan = plan("--io-timeout-ms 700").unwrap();
-        assert!(plan.config.voter.is_none() && plan.agents.is_empty());
-        assert_eq!(plan.config.write_time_max, Duration::from_millis(700));
-    }
-
-    /// A client that never leaves must not keep a host until its service manager kills it: the next
-    /// server would fence that host.
-    #[test]
-    fn nobody_leaves_for_ever() {
-        for (line, ms) in [("", 25_000), ("--unmount-timeout-ms 7", 7)] {
-            let most = plan(line).unwrap().config.unmount_time_max;
-            assert_eq!(most, Some(Duration::from_millis(ms)), "{line}");
-        }
-    }
-
-    #[test]
-    fn core_waits_for_as_long_as_a_dead_process_of_this_host_is_waited_out() {
-        let line =
-            "--server-addr 10.0.0.1:7 --fence agent:true --fence-timeout-ms 1000 --io-timeout-ms 40000";
-        let plan = plan(line).unwrap();
-        assert_eq!(plan.agents_time_max, Duration::from_secs(1));
-        let waits = plan.config.voter.unwrap().fence_time_max;
-        assert!(waits > Duration::from_secs(40) + DEAD_AFTER_MIN, "{waits:?}");
-    }
-
-    #[test]
-    fn agents_and_lease_may_be_given_together() {
-        let addr = "--server-addr [fe80::1]:7";
-        let lease = plan(&format!("{addr} --fence lease --lease-ms 900"))
-            .unwrap()
-            .config
-            .voter
-            .unwrap();
-        assert_eq!(lease.lease, Some(Duration::from_millis(900)));
-        assert!(!lease.can_fence);
-        let agent = plan(&format!("{addr} --fence agent:true"))
-            .unwrap()
-            .config
-            .voter
-            .unwrap();
-        assert_eq!((agent.lease, agent.can_fence), (None, true));
-        let both = plan(&format!(
-            "{addr} --fence agent:true --fence lease --fence agent:sh"
-        ))
-        .unwrap();
-        assert_eq!(both.agents.len(), 2);
-        let voter = both.config.voter.unwrap();
-        assert!(voter.can_fence && voter.lease.is_some());
-    }
-}
+#[path = "mount_args_tests.rs"]
+mod tests;

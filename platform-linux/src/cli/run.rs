@@ -127,6 +127,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
         device: args.mount.device.clone(),
         namespaces,
         block_devices,
+        disks: args.mount.disks(),
     };
     match mount::run_with(&args.mount, Some(options), printer) {
         (Exit::Done, Some(ending)) if args.on_exit == OnExit::Leave => ending.exit_code().into(),

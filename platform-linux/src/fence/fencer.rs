@@ -45,6 +45,8 @@ pub struct Means {
     /// The command of --on-deposed. If a mount of this host was killed, this undoes what its
     /// --on-elected command did.
     pub on_deposed: Option<String>,
+    /// The disks that a killed mount of this host may have written to.
+    pub disks: program::Disks,
 }
 
 impl Means {
@@ -309,8 +311,10 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
         return Tried::failed(why);
     }
     if means.runtime.had_duties(means.volume, victim.ballot.rid)
-        && let Some(why) =
-            program::write_out_disks().or_else(|| program::DiskSockets::of_this_host().unsent())
+        && let Some(why) = means
+            .disks
+            .write_out()
+            .or_else(|| program::DiskSockets::of_this_host().unsent())
     {
         return Tried::failed(why);
     }

@@ -237,7 +237,7 @@ mod tests {
         let commands = HookCommands {
             elected: Some("true".to_owned()),
             deposed: Some(format!("test -e {0} || {{ touch {0}; false; }}", first.display())),
-            connected: None,
+            ..HookCommands::default()
         };
         let hooks = Hooks::start(commands, Vec::new(), None, Duration::ZERO, Arc::new(|| ())).unwrap();
         let mut duties = Duties::new(hooks, None);

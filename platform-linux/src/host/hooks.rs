@@ -13,7 +13,7 @@ use ostrakon_core::platform::config::Config;
 use ostrakon_core::platform::time::Duration;
 
 use crate::fence::Means;
-use crate::program::{self, Added, DiskErrors};
+use crate::program::{self, Added, DiskErrors, Disks};
 use crate::{clock, runtime};
 
 /// The hooks, as command lines for the shell.
@@ -25,6 +25,8 @@ pub struct HookCommands {
     pub deposed: Option<String>,
     /// Runs when this mount connects to a server, also to its own.
     pub connected: Option<String>,
+    /// The disks that the first two commands may write to.
+    pub disks: Disks,
 }
 
 /// An event that runs a hook.
@@ -106,11 +108,12 @@ impl Hooks {
         let thread = |has_work: bool, disk_errors: Option<DiskErrors>| {
             let (jobs, due) = mpsc::channel::<Job>();
             let (hooked, send, wake) = (hooked.clone(), send.clone(), Arc::clone(&wake));
+            let disks = commands.disks.clone();
             let run_all = move || {
                 let mut added = Added::default();
                 for job in due {
                     let occasion = job.occasion;
-                    let mut error = run_noted(job, hooked.as_deref(), &mut added);
+                    let mut error = run_noted(job, hooked.as_deref(), &mut added, &disks);
                     if let (Occasion::Deposed, None, Some(errors)) = (occasion, &error, &disk_errors) {
                         // `umount` succeeds even if its writes fail.
                         error = errors.outwait(clock::std_duration(write_time_max));
@@ -179,17 +182,17 @@ impl Hooks {
 }
 
 /// Runs a hook, and notes what a later mount of this host must undo if this process is killed.
-fn run_noted(job: Job, hooked: Option<&Path>, added: &mut Added) -> Option<String> {
+fn run_noted(job: Job, hooked: Option<&Path>, added: &mut Added, disks: &Disks) -> Option<String> {
     let command = |note, undoes| run(&job.command, job.environment, note, undoes);
     match job.occasion {
         Occasion::Connected => command(None, false),
-        Occasion::Elected => match program::refresh_disks() {
+        Occasion::Elected => match disks.refresh() {
             Ok(()) => added.watch(hooked, || command(hooked, false)),
             Err(why) => Some(format!("not started: {why}")),
         },
         Occasion::Deposed => program::unmount(hooked, added, || command(hooked, true)).or_else(|| {
             *added = Added::default();
-            program::write_out_disks()
+            disks.write_out()
         }),
     }
 }

@@ -62,33 +62,64 @@ const AWAIT_WRITES: Step = Step {
 /// keep the stack of a thread that has ended.
 static THREADS: Mutex<BTreeMap<(PathBuf, &str), Weak<()>>> = Mutex::new(BTreeMap::new());
 
-/// Makes the kernel drop its cache of all disks. A new program then reads what earlier leaders
-/// wrote. The kernel drops the cache when the last process closes a disk, but a monitor may always
-/// have it open. A flush that takes too long is ignored: this host writes to that disk, so it is
-/// not the disk of another leader.
-///
-/// # Errors
-/// If a read of a disk does not end in time, or if a disk does not count its reads. The kernel does
-/// not drop a page while it reads it.
-pub fn refresh_disks() -> Result<(), String> {
-    let disks = FreeDisks::now();
-    disks.uncounted().map_or(Ok(()), Err)?;
-    let deadline = Instant::now() + REFRESH_TIME;
-    run_all(&disks.unshared, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
-    run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
-    Ok(())
+/// The disks that a service may write to.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum Disks {
+    /// The operator has not named them, so every disk of this host counts.
+    #[default]
+    All,
+    /// These disks, with all that they are made from, and all that is made from them.
+    Named(Vec<PathBuf>),
 }
 
-/// Makes the kernel write its cache of all disks and network filesystems, and waits for the writes
-/// that are under way. Describes a disk or filesystem that takes too long.
-pub fn write_out_disks() -> Option<String> {
-    let deadline = Instant::now() + WRITE_TIME;
-    let disks = FreeDisks::now();
-    let round =
-        |_| run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.unshared, AWAIT_WRITES, deadline));
-    // Twice, because a loop device writes to another disk.
-    let late = (0..2).find_map(round).or_else(|| disks.uncounted());
-    late.or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
+impl Disks {
+    /// These disks and some more.
+    #[must_use]
+    pub fn and(&self, more: impl IntoIterator<Item = PathBuf>) -> Self {
+        match self {
+            Self::All => Self::All,
+            Self::Named(named) => Self::Named(named.iter().cloned().chain(more).collect()),
+        }
+    }
+
+    /// Makes the kernel drop its cache of these disks. A new program then reads what earlier
+    /// leaders wrote. The kernel drops the cache when the last process closes a disk, but a monitor
+    /// may always have it open.
+    ///
+    /// # Errors
+    /// If a read of a disk does not end in time, or if a disk does not count its reads. The kernel
+    /// does not drop a page while it reads it.
+    pub fn refresh(&self) -> Result<(), String> {
+        let disks = FreeDisks::among(self);
+        disks.uncounted().map_or(Ok(()), Err)?;
+        let deadline = Instant::now() + REFRESH_TIME;
+        run_all(&disks.unshared, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
+        let late = run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
+        // This host writes to a disk whose flush is slow. An unnamed one belongs to another service.
+        late.filter(|_| *self != Self::All).map_or(Ok(()), Err)
+    }
+
+    /// Makes the kernel write its cache of these disks and of all network filesystems, and waits for
+    /// the writes that are under way. Describes a disk or filesystem that takes too long.
+    pub fn write_out(&self) -> Option<String> {
+        let deadline = Instant::now() + WRITE_TIME;
+        let disks = FreeDisks::among(self);
+        let round = |_| {
+            run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.unshared, AWAIT_WRITES, deadline))
+        };
+        // Twice, because a loop device writes to another disk.
+        let late = (0..2).find_map(round).or_else(|| disks.uncounted());
+        late.or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
+    }
+
+    /// `None` means all disks. A link to a disk may vanish with its last path, while the kernel
+    /// still has writes for that disk. Then all disks count again.
+    fn devices(&self) -> Option<BTreeSet<Device>> {
+        match self {
+            Self::All => None,
+            Self::Named(named) => named.iter().map(namespace::block_device).collect(),
+        }
+    }
 }
 
 /// Flushes the network filesystems, except those in `left_out`. Describes one that takes too long.
@@ -162,11 +193,16 @@ struct FreeDisks {
 }
 
 impl FreeDisks {
-    fn now() -> Self {
-        let (mounted, mut free) = (in_use(), Self::default());
+    fn among(disks: &Disks) -> Self {
+        let (named, mut free) = (disks.devices(), Self::default());
+        if named.as_ref().is_some_and(BTreeSet::is_empty) {
+            return free;
+        }
+        let mounted = in_use();
+        let counts = |device: &Device| named.as_ref().is_none_or(|named| is_related(*device, named));
         let disks = fs::read_dir("/sys/dev/block").into_iter().flatten().flatten();
         let disks = disks.filter_map(|disk| namespace::number(disk.file_name().to_str()?));
-        for device in disks.filter(|device| !mounted.contains(device)) {
+        for device in disks.filter(|device| !mounted.contains(device)).filter(counts) {
             let Some(node) = name(device) else { continue };
             if !Disk::of(device).carries(&mounted) {
                 free.unshared.insert(node.clone());
@@ -179,6 +215,12 @@ impl FreeDisks {
     fn uncounted(&self) -> Option<String> {
         self.unshared.iter().find_map(|disk| under_way::uncounted(disk))
     }
+}
+
+/// Whether a device is one of the `named`, is made from one, or is a part of what one is made from.
+fn is_related(device: Device, named: &BTreeSet<Device>) -> bool {
+    let itself = BTreeSet::from([device]);
+    Disk::of(device).carries(named) || named.iter().any(|&named| Disk::of(named).carries(&itself))
 }
 
 /// Writes the cache of a disk, and then drops it.

@@ -23,6 +23,7 @@
 //! supervisor is killed, processes of the program may outlive it.
 //!
 //! - [`Runner`]: the mount's side.
+//! - `attendant`: the mount's thread that waits for the supervisor, and checks what is left.
 //! - `supervisor`: the supervisor's side.
 //! - `wire`: the messages between them.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
@@ -34,6 +35,7 @@
 //! - `disk_sockets`: failed writes that a socket may still deliver.
 
 mod added;
+mod attendant;
 mod caches;
 mod disk_errors;
 mod disk_sockets;
@@ -54,7 +56,7 @@ use rustix::fs::Access;
 use rustix::process::Signal;
 
 pub use added::Added;
-pub use caches::{refresh_disks, write_out_disks};
+pub use caches::Disks;
 pub(crate) use disk_errors::DiskErrors;
 pub(crate) use disk_sockets::DiskSockets;
 pub use remains::unmount;
@@ -122,6 +124,8 @@ pub struct ProgramOptions {
     pub namespaces: bool,
     /// Whether the program may open and mount block devices.
     pub block_devices: bool,
+    /// The disks that the program may write to.
+    pub disks: Disks,
 }
 
 impl ProgramOptions {

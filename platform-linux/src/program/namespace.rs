@@ -280,7 +280,7 @@ fn parse(line: &str) -> Option<Mounted> {
     let by_host = fields.any(|tag| tag.starts_with("master:"));
     let (kind, source) = filesystem.split_once(' ')?;
     let device = match device {
-        (0, _) if NUMBERED.contains(&kind) => block_device(&unescape(source.split(' ').next()?))?,
+        (0, _) if NUMBERED.contains(&kind) => block_device(unescape(source.split(' ').next()?))?,
         (0, _) => return None,
         device => device,
     };
@@ -291,7 +291,7 @@ fn parse(line: &str) -> Option<Mounted> {
     })
 }
 
-fn block_device(path: &PathBuf) -> Option<Device> {
+pub(super) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
     let found = fs::metadata(path).ok()?;
     let device = found.rdev();
     found

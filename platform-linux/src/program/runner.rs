@@ -1,32 +1,23 @@
 //! The mount's side of a program: starts a supervisor when the mount leads, and gives it the
 //! orders. The supervisor starts and ends the program.
 
-use std::collections::BTreeSet;
 use std::fmt;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
-use std::os::fd::AsFd;
+use std::io;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::time::{Duration, Instant};
 use rustix::net::SendFlags;
-use rustix::process::Signal;
-use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
-use super::remains::{self, Addresses};
-use super::wire::{Ending, Order, Report, Right};
-use super::{
-    DiskErrors, OnExit, ProgramOptions, SUPERVISOR_ARGUMENT, StopSignal, WITH_BLOCK_DEVICES, caches,
-    supervisor,
-};
+use super::attendant::Attendant;
+use super::wire::{Ending, Order, Right};
+use super::{DiskErrors, OnExit, ProgramOptions, SUPERVISOR_ARGUMENT, WITH_BLOCK_DEVICES};
 use crate::runtime::MountLock;
-use crate::{clock, kernel};
 
 /// A process that still exists this long after its kill counts as stuck in the kernel.
 const STUCK_TIME: Duration = Duration::from_secs(5);
@@ -133,7 +124,7 @@ struct Run {
     is_over: Arc<AtomicBool>,
 }
 
-type Tell = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
+pub(super) type Tell = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
 
 /// Runs a program while its mount leads.
 ///
@@ -368,20 +359,19 @@ impl Runner {
             .stdin(Stdio::from(std::os::fd::OwnedFd::from(theirs)))
             .process_group(0);
         let is_over = Arc::new(AtomicBool::new(false));
-        let attended = Attended {
+        let attendant = Attendant {
             is_over: Arc::clone(&is_over),
-            stop_signal: self.options.stop_signal,
+            options: self.options.clone(),
             write_time_max: self.write_time_max,
             orders: orders.try_clone()?,
             ballot,
             lock: Arc::clone(&self.lock),
-            namespaces: self.options.namespaces,
             disk_errors: self.options.block_devices.then(DiskErrors::watch),
             tell: Arc::clone(&self.tell),
         };
         std::thread::Builder::new()
             .name("ostrakon-program".to_owned())
-            .spawn(move || attended.run(command))?;
+            .spawn(move || attendant.run(command))?;
         self.run = Some(Run {
             ballot,
             orders,
@@ -406,155 +396,10 @@ impl Drop for Runner {
 /// Sends an order, and never waits. If the supervisor is frozen and its buffer is full, the order
 /// is lost. When the supervisor thaws, the last time that it knows has passed, so it ends the
 /// program.
-fn order(orders: &UnixStream, order: Order) {
+pub(super) fn order(orders: &UnixStream, order: Order) {
     let line = format!("{order}\n");
     let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
     let _ = rustix::net::send(orders, line.as_bytes(), flags);
-}
-
-/// The thread that starts a supervisor and waits for its end. If this thread ends first, the kernel
-/// kills the supervisor.
-struct Attended {
-    is_over: Arc<AtomicBool>,
-    stop_signal: StopSignal,
-    write_time_max: Duration,
-    orders: UnixStream,
-    ballot: Ballot,
-    lock: Arc<MountLock>,
-    namespaces: bool,
-    /// `None` if the program has no block devices.
-    disk_errors: Option<DiskErrors>,
-    tell: Tell,
-}
-
-impl Attended {
-    fn run(self, command: Command) {
-        let end = match self.start(command) {
-            // The program never ran.
-            Err(error) => {
-                (self.tell)(RunnerEvent::Failed(error.to_string()));
-                End::InTime
-            }
-            Ok((supervisor, before)) => match self.attend(supervisor, &before) {
-                Ok(end) => end,
-                Err(error) => End::Left(format!("what it is cannot be found out: {error}")),
-            },
-        };
-        (self.tell)(RunnerEvent::Gone(end));
-    }
-
-    /// Starts the supervisor. Lets it start the program once other processes can find the
-    /// supervisor.
-    fn start(&self, mut command: Command) -> io::Result<(Child, Addresses)> {
-        let before = Addresses::now()?;
-        if self.reaches_disks() {
-            caches::refresh_disks().map_err(io::Error::other)?;
-        }
-        let own = File::open("/proc/thread-self/ns/pid")?;
-        if self.namespaces {
-            kernel::unshare(UnshareFlags::NEWPID)?;
-        }
-        let mut supervisor = command.spawn()?;
-        // A thread can start other threads only in its own pid namespace, and `write_out_disks`
-        // needs threads.
-        let back = match self.namespaces {
-            true => move_into_link_name_space(own.as_fd(), Some(LinkNameSpaceType::ProcessID)),
-            false => Ok(()),
-        };
-        let known = back
-            .map_err(io::Error::from)
-            .and_then(|()| self.lock.add_supervisor(supervisor.id()));
-        if let Err(error) = known {
-            supervisor.kill()?;
-            supervisor.wait()?;
-            return Err(error);
-        }
-        (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
-        order(&self.orders, Order::Start);
-        Ok((supervisor, before))
-    }
-
-    /// Only namespaces can keep the program from block devices.
-    const fn reaches_disks(&self) -> bool {
-        self.disk_errors.is_some() || !self.namespaces
-    }
-
-    /// Whether the program ended with exit code 0, by the stop signal, or by SIGKILL.
-    fn is_fine(&self, ending: Ending) -> bool {
-        let signals = [self.stop_signal.signal(), Signal::KILL].map(|signal| 128 + signal.as_raw() as u8);
-        ending == Ending::Code(0) || signals.contains(&ending.exit_code())
-    }
-
-    /// Passes on the supervisor's reports until it has ended. Then checks what is left.
-    fn attend(&self, mut supervisor: Child, before: &Addresses) -> io::Result<End> {
-        let mut mounted = BTreeSet::new();
-        let mut failed = false;
-        for line in BufReader::new(&self.orders).lines().map_while(Result::ok) {
-            match line.parse() {
-                Ok(Report::Failed(why)) => (self.tell)(RunnerEvent::Failed(why)),
-                Ok(Report::Ended(ending)) => {
-                    failed = !self.is_fine(ending);
-                    (self.tell)(RunnerEvent::Ended(ending));
-                }
-                Ok(Report::Mounted(devices)) => {
-                    self.lock.note_mounted(&line);
-                    mounted = devices;
-                }
-                Err(why) => eprintln!("ostrakon: {why}"),
-            }
-        }
-        let devices = Vec::from_iter(mounted.iter().filter_map(|&device| remains::name(device)));
-        if !devices.is_empty() {
-            (self.tell)(RunnerEvent::Unmounting(devices));
-        }
-        // When the first process of a namespace has ended, all others have too, and their mounts
-        // are gone.
-        let code = supervisor.wait()?.code().and_then(|code| u8::try_from(code).ok());
-        self.is_over.store(true, Ordering::SeqCst);
-        let left = |what: String| {
-            // With this lock file, a later mount of this host would believe that the host is silent
-            // because this process has ended.
-            self.lock.remove();
-            Ok(End::Left(what))
-        };
-        if let Some(held) = remains::held(&mounted) {
-            return left(held);
-        }
-        if code == Some(supervisor::UNSEEN) {
-            return left("its mounts could not all be checked in time".to_owned());
-        }
-        if ![Some(supervisor::IN_TIME), Some(supervisor::KILLED)].contains(&code) {
-            let what =
-                "the process that watches the program was killed, so nobody knows what is still mounted";
-            return Ok(End::Left(what.to_owned()));
-        }
-        if let Some(address) = Addresses::now()?.added_since(before).first() {
-            return left(format!("address {address}"));
-        }
-        let late = match self.reaches_disks() {
-            true => caches::write_out_disks(),
-            false => caches::write_out_shares(&BTreeSet::new()),
-        };
-        if let Some(written) = late {
-            return left(written);
-        }
-        let write_time_max = clock::std_duration(self.write_time_max);
-        let ended = std::time::Instant::now();
-        // A signal may have ended the program before it could tell of a failed write.
-        if let Some(errors) = &self.disk_errors
-            && let Some(unsent) = errors.outwait(write_time_max)
-        {
-            return left(unsent);
-        }
-        if failed {
-            // A write may have failed, and the disk may still carry it out.
-            std::thread::sleep(write_time_max.saturating_sub(ended.elapsed()));
-        }
-        Ok(match code {
-            Some(supervisor::IN_TIME) => End::InTime,
-            _ => End::Killed,
-        })
-    }
 }
 
 #[cfg(test)]
@@ -582,6 +427,7 @@ mod tests {
                 device: "/dev/null".into(),
                 block_devices: true,
                 namespaces: true,
+                disks: crate::program::Disks::All,
             };
             let mut runner = Runner::new(
                 options,

@@ -18,8 +18,8 @@ use serde_json::json;
 const RUNS: &str = "exec 2>/dev/null; trap 'exit 0' TERM; echo runs >>$W; while :; do sleep 0.01; done";
 
 /// The disk is a file in a frozen filesystem. So it answers reads, but holds a write.
-#[test]
-fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
+/// `DISK` in the options stands for it. Checks whether the stop waits for the write.
+fn stop_beside_a_direct_write(options: &[&str], waits: bool) {
     let Some(stage) = Stage::new("a write under way") else {
         return;
     };
@@ -27,7 +27,10 @@ fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
     command("mount", &[&stage.disks[0], &folder]).unwrap();
     fs::write(&file, vec![0; 1 << 20]).unwrap();
     let disk = command("losetup", &["--find", "--show", &file]).unwrap();
-    let mut host = stage.host(1, AGENT, RUNS);
+    let options = options
+        .iter()
+        .map(|&word| if word == "DISK" { &disk } else { word });
+    let mut host = stage.host(1, &[AGENT, &Vec::from_iter(options)].concat(), RUNS);
     stage.wait_for("runs");
 
     command("fsfreeze", &["--freeze", &folder]).unwrap();
@@ -47,7 +50,10 @@ fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
     }
     host.signal(Signal::TERM);
     host.wait("program_ended");
-    std::thread::sleep(Duration::from_millis(400));
+    match waits {
+        true => std::thread::sleep(Duration::from_millis(400)),
+        false => drop(host.wait("program_gone")),
+    }
     let was_gone = host.so_far().iter().any(|told| told["event"] == "program_gone");
     command("fsfreeze", &["--unfreeze", &folder]).unwrap();
 
@@ -55,7 +61,18 @@ fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
     let code = host.end().code();
     command("losetup", &["--detach", &disk]).unwrap();
     command("umount", &["--lazy", &folder]).unwrap();
-    assert_eq!((was_gone, code), (false, Some(0)));
+    assert_eq!((was_gone, code), (!waits, Some(0)));
+}
+
+#[test]
+fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
+    stop_beside_a_direct_write(&[], true);
+    stop_beside_a_direct_write(&["--disk", "DISK"], true);
+}
+
+#[test]
+fn a_clean_stop_does_not_wait_for_a_disk_that_is_not_named() {
+    stop_beside_a_direct_write(&["--disk", "none"], false);
 }
 
 /// The host reads its setting `iostats` of its disk from a file. The real setting would disturb

@@ -1,0 +1,168 @@
+//! Attends one run of the program: starts its supervisor, passes on the reports, and then checks
+//! what is left.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::platform::time::Duration;
+use rustix::process::Signal;
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
+
+use super::remains::{self, Addresses};
+use super::runner::{Tell, order};
+use super::wire::{Ending, Order, Report};
+use super::{DiskErrors, End, ProgramOptions, RunnerEvent, caches, supervisor};
+use crate::runtime::MountLock;
+use crate::{clock, kernel};
+
+/// The thread that starts a supervisor and waits for its end. If this thread ends first, the kernel
+/// kills the supervisor.
+pub(super) struct Attendant {
+    pub(super) is_over: Arc<AtomicBool>,
+    pub(super) options: ProgramOptions,
+    pub(super) write_time_max: Duration,
+    pub(super) orders: UnixStream,
+    pub(super) ballot: Ballot,
+    pub(super) lock: Arc<MountLock>,
+    /// `None` if the program has no block devices.
+    pub(super) disk_errors: Option<DiskErrors>,
+    pub(super) tell: Tell,
+}
+
+impl Attendant {
+    pub(super) fn run(self, command: Command) {
+        let end = match self.start(command) {
+            // The program never ran.
+            Err(error) => {
+                (self.tell)(RunnerEvent::Failed(error.to_string()));
+                End::InTime
+            }
+            Ok((supervisor, before)) => match self.attend(supervisor, &before) {
+                Ok(end) => end,
+                Err(error) => End::Left(format!("what it is cannot be found out: {error}")),
+            },
+        };
+        (self.tell)(RunnerEvent::Gone(end));
+    }
+
+    /// Starts the supervisor. Lets it start the program once other processes can find the
+    /// supervisor.
+    fn start(&self, mut command: Command) -> io::Result<(Child, Addresses)> {
+        let before = Addresses::now()?;
+        if self.reaches_disks() {
+            self.options.disks.refresh().map_err(io::Error::other)?;
+        }
+        let own = File::open("/proc/thread-self/ns/pid")?;
+        if self.options.namespaces {
+            kernel::unshare(UnshareFlags::NEWPID)?;
+        }
+        let mut supervisor = command.spawn()?;
+        // A thread can start other threads only in its own pid namespace, and `Disks::write_out`
+        // needs threads.
+        let back = match self.options.namespaces {
+            true => move_into_link_name_space(own.as_fd(), Some(LinkNameSpaceType::ProcessID)),
+            false => Ok(()),
+        };
+        let known = back
+            .map_err(io::Error::from)
+            .and_then(|()| self.lock.add_supervisor(supervisor.id()));
+        if let Err(error) = known {
+            supervisor.kill()?;
+            supervisor.wait()?;
+            return Err(error);
+        }
+        (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
+        order(&self.orders, Order::Start);
+        Ok((supervisor, before))
+    }
+
+    /// Only namespaces can keep the program from block devices.
+    const fn reaches_disks(&self) -> bool {
+        self.disk_errors.is_some() || !self.options.namespaces
+    }
+
+    /// Whether the program ended with exit code 0, by the stop signal, or by SIGKILL.
+    fn is_fine(&self, ending: Ending) -> bool {
+        let signals =
+            [self.options.stop_signal.signal(), Signal::KILL].map(|signal| 128 + signal.as_raw() as u8);
+        ending == Ending::Code(0) || signals.contains(&ending.exit_code())
+    }
+
+    /// Passes on the supervisor's reports until it has ended. Then checks what is left.
+    fn attend(&self, mut supervisor: Child, before: &Addresses) -> io::Result<End> {
+        let mut mounted = BTreeSet::new();
+        let mut failed = false;
+        for line in BufReader::new(&self.orders).lines().map_while(Result::ok) {
+            match line.parse() {
+                Ok(Report::Failed(why)) => (self.tell)(RunnerEvent::Failed(why)),
+                Ok(Report::Ended(ending)) => {
+                    failed = !self.is_fine(ending);
+                    (self.tell)(RunnerEvent::Ended(ending));
+                }
+                Ok(Report::Mounted(devices)) => {
+                    self.lock.note_mounted(&line);
+                    mounted = devices;
+                }
+                Err(why) => eprintln!("ostrakon: {why}"),
+            }
+        }
+        let devices = Vec::from_iter(mounted.iter().filter_map(|&device| remains::name(device)));
+        if !devices.is_empty() {
+            (self.tell)(RunnerEvent::Unmounting(devices.clone()));
+        }
+        // When the first process of a namespace has ended, all others have too, and their mounts
+        // are gone.
+        let code = supervisor.wait()?.code().and_then(|code| u8::try_from(code).ok());
+        self.is_over.store(true, Ordering::SeqCst);
+        let left = |what: String| {
+            // With this lock file, a later mount of this host would believe that the host is silent
+            // because this process has ended.
+            self.lock.remove();
+            Ok(End::Left(what))
+        };
+        if let Some(held) = remains::held(&mounted) {
+            return left(held);
+        }
+        if code == Some(supervisor::UNSEEN) {
+            return left("its mounts could not all be checked in time".to_owned());
+        }
+        if ![Some(supervisor::IN_TIME), Some(supervisor::KILLED)].contains(&code) {
+            let what =
+                "the process that watches the program was killed, so nobody knows what is still mounted";
+            return Ok(End::Left(what.to_owned()));
+        }
+        if let Some(address) = Addresses::now()?.added_since(before).first() {
+            return left(format!("address {address}"));
+        }
+        let late = match self.reaches_disks() {
+            true => self.options.disks.and(devices).write_out(),
+            false => caches::write_out_shares(&BTreeSet::new()),
+        };
+        if let Some(written) = late {
+            return left(written);
+        }
+        let write_time_max = clock::std_duration(self.write_time_max);
+        let ended = std::time::Instant::now();
+        // A signal may have ended the program before it could tell of a failed write.
+        if let Some(errors) = &self.disk_errors
+            && let Some(unsent) = errors.outwait(write_time_max)
+        {
+            return left(unsent);
+        }
+        if failed {
+            // A write may have failed, and the disk may still carry it out.
+            std::thread::sleep(write_time_max.saturating_sub(ended.elapsed()));
+        }
+        Ok(match code {
+            Some(supervisor::IN_TIME) => End::InTime,
+            _ => End::Killed,
+        })
+    }
+}
