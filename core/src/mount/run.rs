@@ -27,6 +27,9 @@ pub trait Platform {
 
     /// Sets a watchdog, which must reset a host that hangs beyond this time. The time is the end of
     /// this mount's right to write, or `None` without that right. Only a lease needs a watchdog.
+    ///
+    /// The time of a `Lead` comes here before it comes to [`follow`](Self::follow). After `None`,
+    /// keep the last time for as long as anything of the leadership still runs.
     fn guard(&mut self, _until: Option<Instant>) {}
 
     /// Reports an event. [`Event::Unmounted`] is the last.
@@ -123,6 +126,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     fn give_leadership(&mut self, platform: &mut impl Platform) {
         let leadership = self.leadership(platform.now());
+        if let Leadership::Lead { until, .. } = leadership {
+            // Before anything starts, because the host may freeze until the right is over.
+            platform.guard(Some(until));
+        }
         let remains = platform.follow(leadership);
         if let (Leadership::StepDown { ballot, .. }, Some(remains)) = (leadership, remains) {
             self.stepped_down(platform.now(), ballot, remains);

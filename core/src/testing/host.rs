@@ -62,6 +62,8 @@ pub struct Host {
     now: Instant,
     latency: Duration,
     calls: usize,
+    /// The time of the watchdog.
+    guarded: Option<Instant>,
 }
 
 impl Host {
@@ -104,8 +106,15 @@ impl Platform for Host {
         panic!("a turn does not wait");
     }
 
-    fn follow(&mut self, _leadership: Leadership) -> Option<Remains> {
+    fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
+        if let Leadership::Lead { until, .. } = leadership {
+            assert_eq!(self.guarded, Some(until), "the host may freeze as soon as it acts");
+        }
         (!self.busy).then_some(Remains::Nothing)
+    }
+
+    fn guard(&mut self, until: Option<Instant>) {
+        self.guarded = until;
     }
 
     fn tell(&mut self, event: Event) {
