@@ -264,6 +264,9 @@ pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// each time in a row.
 pub(crate) const ONLY_VOTES_MIN: Duration = Duration::from_secs(1);
 
+/// How long a reluctant voter leaves the election to others.
+pub(crate) const RELUCTANCE: Duration = Duration::from_secs(2);
+
 /// The limit up to which [`ONLY_VOTES_MIN`] doubles.
 pub(crate) const ONLY_VOTES_MAX: Duration = Duration::from_secs(60);
 

@@ -153,7 +153,7 @@ pub mod testing;
 
 pub use format::ids::{Ballot, BlockNo, Rid, VolumeId, VolumeKey};
 pub use format::{FenceParam, Geometry, NewVolume, SuperBlock};
-pub use mount::{Leadership, Mount, Platform, Remains};
+pub use mount::{Eagerness, Leadership, Mount, Platform, Remains};
 pub use platform::config::{Config, ConfigError, VoterConfig};
 pub use platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 pub use platform::event::{Event, Unmounted};

@@ -62,6 +62,21 @@ pub struct Lost {
     pub died: bool,
 }
 
+/// How soon a voter becomes a candidate when there is no server. A voter always votes for others.
+/// This only changes who is likely to win. Safety does not depend on it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Eagerness {
+    /// At once, if the leader has stopped cleanly. For the host to which a leader hands over. This
+    /// also ends the pause of a voter that has resigned.
+    Invited,
+    /// After the usual time.
+    Usual,
+    /// Only if no other voter has become a candidate for 2 s.
+    Reluctant,
+    /// Never. If all voters choose this, there is no server.
+    Unwilling,
+}
+
 /// The election of one voter.
 ///
 /// Pass inputs as they come. Call [`poll`](Self::poll) after an input, and when time has passed.
@@ -115,6 +130,14 @@ impl Election {
     /// Sets whether a server has admitted this voter. An admitted voter needs no entry wait (A5).
     pub const fn set_admitted(&mut self, admitted: bool) {
         self.voter.told.admitted = admitted;
+    }
+
+    /// Sets how soon this voter becomes a candidate.
+    pub fn set_eagerness(&mut self, eagerness: Eagerness) {
+        let before = core::mem::replace(&mut self.voter.told.eagerness, eagerness);
+        if eagerness == Eagerness::Invited && before != eagerness {
+            self.voter.only_votes.end();
+        }
     }
 
     /// This mount is connected to another host's server, so it is no longer cut off.

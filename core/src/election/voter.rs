@@ -11,7 +11,7 @@ use super::stages::Stage;
 use super::stages::clean_stop::Stop;
 use super::stages::fence_predecessors::Victims;
 use super::stages::follow::{Timer, TimerKind};
-use super::{LeaderFacts, Lost};
+use super::{Eagerness, LeaderFacts, Lost};
 use crate::bounds::{
     ASKING_TIME, DOUBLINGS_MAX, ONLY_VOTES_MAX, ONLY_VOTES_MIN, STALLED_MIN, UNREACHABLE_FORGOTTEN,
     UNREACHABLE_TIME, VOID_WRITES_MAX,
@@ -38,6 +38,7 @@ pub(super) struct Told {
     pub(super) leaves: bool,
     /// A server has admitted this voter.
     pub(super) admitted: bool,
+    pub(super) eagerness: Eagerness,
     pub(super) lost: Option<Lost>,
     pub(super) facts: LeaderFacts,
     /// This mount's server is off and has no write outstanding, and its platform has stepped down.
@@ -138,6 +139,7 @@ impl Voter {
                 wanted: false,
                 leaves: false,
                 admitted: false,
+                eagerness: Eagerness::Usual,
                 lost: None,
                 facts: LeaderFacts::default(),
                 server_off: true,
@@ -396,6 +398,13 @@ impl OnlyVotes {
         };
         let pause = ONLY_VOTES_MIN.times(1 << (self.in_a_row - 1).min(6));
         self.until = now + pause.min(ONLY_VOTES_MAX);
+    }
+
+    /// Ends the pause, unless it is for good. The next pause is the shortest again.
+    pub(super) fn end(&mut self) {
+        if self.until != Instant::NEVER {
+            (self.in_a_row, self.until, self.turns_until) = (0, Instant(0), Instant(0));
+        }
     }
 
     /// Begins a pause that never ends.

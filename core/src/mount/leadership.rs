@@ -11,7 +11,7 @@
 //! | `Server::state` | How far is the server: starting, serving, stopping? |
 //! | [`Mount::leadership`] | What must the platform do? |
 
-use super::{Life, Mount, Timer};
+use super::{Eagerness, Life, Mount, Timer};
 use crate::bounds::DEPOSED_TIME;
 use crate::format::ids::Ballot;
 use crate::platform::event::Unmounted;
@@ -221,6 +221,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
             PlatformPart::Waits => self.give_up_election(now),
             PlatformPart::Leads => served.ask(now + self.client.config().step_down_time, Then::Resign),
             PlatformPart::StepsDown { .. } => {}
+        }
+    }
+
+    /// Sets how soon this voter becomes a candidate in later elections. Does not end a leadership
+    /// or a candidacy.
+    pub fn set_eagerness(&mut self, eagerness: Eagerness) {
+        if let Some(election) = &mut self.election {
+            election.set_eagerness(eagerness);
         }
     }
 

@@ -24,6 +24,7 @@ use core::net::SocketAddr;
 
 use crate::bounds::BLOCK_BYTES;
 use crate::client::Client;
+pub use crate::election::Eagerness;
 #[cfg(feature = "voter")]
 use crate::election::Election;
 use crate::format::ids::{Ballot, Rid};

@@ -108,7 +108,11 @@ impl Platform for Host {
 
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
         if let Leadership::Lead { until, .. } = leadership {
-            assert_eq!(self.guarded, Some(until), "the host may freeze as soon as it acts");
+            assert_eq!(
+                self.guarded,
+                Some(until),
+                "the host may freeze as soon as it acts"
+            );
         }
         (!self.busy).then_some(Remains::Nothing)
     }

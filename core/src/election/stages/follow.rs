@@ -2,7 +2,8 @@
 
 use super::prevote::Ask;
 use super::{Next, Stage, Turn};
-use crate::bounds::{BACKOFF_MIN, CROWDED_ENTRY_WAIT_MAX, ENTRY_WAIT_MAX, VOTERS_MAX};
+use crate::bounds::{BACKOFF_MIN, CROWDED_ENTRY_WAIT_MAX, ENTRY_WAIT_MAX, RELUCTANCE, VOTERS_MAX};
+use crate::election::Eagerness;
 use crate::election::voter::Voter;
 use crate::format::ids::{Ballot, Term};
 use crate::platform::event::{Event, Fault};
@@ -135,18 +136,24 @@ impl Voter {
 
     /// An overtaken leader only votes until its old leadership has ended on this host (R3).
     fn may_ask(&self, now: Instant, timer: Timer) -> bool {
-        let may_stand = self.told.server_off && self.only_votes.is_over(now);
+        let is_willing = match self.told.eagerness {
+            Eagerness::Invited | Eagerness::Usual => true,
+            Eagerness::Reluctant => now.since(timer.since) >= RELUCTANCE,
+            Eagerness::Unwilling => false,
+        };
+        let may_stand = is_willing && self.told.server_off && self.only_votes.is_over(now);
         may_stand && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
     }
 
-    /// Whether this voter may ask without waiting: the server's process has died, and this is the
-    /// first timer since. All voters may ask at once, because [`Ask`] lets one of them go first.
+    /// Whether this voter may ask without waiting: the server's process has died or has handed over
+    /// to this voter, and this is the first timer since. All voters may ask at once, because
+    /// [`Ask`] lets one of them go first.
     fn may_ask_at_once(&self, now: Instant, timer: Timer) -> bool {
-        let died = match self.seen.live_server() {
+        let is_gone = match self.seen.live_server() {
             Some(server) => self.has_died(server),
-            None => self.told.lost.is_some_and(|lost| lost.died),
+            None => self.told.eagerness == Eagerness::Invited || self.told.lost.is_some_and(|lost| lost.died),
         };
-        timer.kind == TimerKind::Fresh && died && !self.yielded.is_fresh(now)
+        timer.kind == TimerKind::Fresh && is_gone && !self.yielded.is_fresh(now)
     }
 
     /// Whether it is proven that this leader's process has died.

@@ -1,0 +1,53 @@
+//! A platform chooses who leads next.
+
+use super::world::{World, elected, serving};
+use crate::testing::SECOND;
+use crate::{Duration, Eagerness};
+
+fn leader(world: &World) -> Option<usize> {
+    (0..3).find(|&host| world.leads(host).is_some())
+}
+
+#[test]
+fn the_invited_voter_takes_over_at_once_also_if_it_has_just_resigned() {
+    let mut world = World::with_voters(2, 3);
+    for heir in [1, 0, 1, 2, 1, 0, 2, 0] {
+        let Some(leader) = leader(&world).filter(|&leader| leader != heir) else {
+            continue;
+        };
+        for (host, mount) in world.nodes.iter_mut().enumerate() {
+            mount.set_eagerness(if host == heir {
+                Eagerness::Invited
+            } else {
+                Eagerness::Reluctant
+            });
+        }
+        world.nodes[leader].resign(world.now);
+        assert!(world.run_until(Duration::from_millis(300), |world| world.leads(heir).is_some()));
+        world.pass(Duration::from_millis(300));
+    }
+    assert_eq!(leader(&world), Some(0));
+}
+
+#[test]
+fn a_reluctant_voter_leads_late_and_an_unwilling_one_only_votes() {
+    let mut world = World::with_voters(2, 3);
+    let first = leader(&world).unwrap();
+    let (reluctant, unwilling) = ((first + 1) % 3, (first + 2) % 3);
+    world.nodes[reluctant].set_eagerness(Eagerness::Reluctant);
+    for host in [first, unwilling] {
+        world.nodes[host].set_eagerness(Eagerness::Unwilling);
+    }
+    world.nodes[first].resign(world.now);
+    let resigned = world.now;
+    let served = world.until(reluctant, SECOND.times(4), serving);
+    assert!(served.since(resigned) >= SECOND.times(2));
+
+    world.pass(SECOND);
+    world.nodes[reluctant].set_eagerness(Eagerness::Unwilling);
+    world.nodes[reluctant].resign(world.now);
+    world.pass(SECOND.times(20));
+    assert_eq!((leader(&world), world.count(unwilling, elected)), (None, 0));
+    world.nodes[unwilling].set_eagerness(Eagerness::Usual);
+    world.until(unwilling, SECOND.times(2), serving);
+}
