@@ -15,6 +15,7 @@ use rustix::fd::{AsRawFd, OwnedFd};
 use rustix::io::Errno;
 use rustix::ioctl::{Getter, NoArg, Opcode, Updater, ioctl, opcode};
 use rustix::mm::MlockAllFlags;
+use rustix::net::{AddressFamily, SendFlags, SocketAddrAny, SocketFlags, SocketType};
 use rustix::process::Signal;
 use rustix::thread::UnshareFlags;
 
@@ -211,6 +212,29 @@ pub(crate) fn in_own_session(command: &mut Command) -> &mut Command {
     let leave = || Ok(rustix::process::setsid().map(drop)?);
     // SAFETY: between fork and exec only a system call is made, and nothing is allocated.
     unsafe { command.pre_exec(leave) }
+}
+
+/// Sends an ARP packet to all hosts at the Ethernet interface with this index.
+pub(crate) fn broadcast_arp(interface: u32, packet: &[u8]) -> io::Result<()> {
+    let socket = rustix::net::socket_with(
+        AddressFamily::PACKET,
+        SocketType::DGRAM,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
+    let to = libc::sockaddr_ll {
+        sll_family: libc::AF_PACKET as u16,
+        sll_protocol: (libc::ETH_P_ARP as u16).to_be(),
+        sll_ifindex: interface as i32,
+        sll_hatype: 0,
+        sll_pkttype: 0,
+        sll_halen: 6,
+        sll_addr: [0xff; 8],
+    };
+    // SAFETY: `to` is a whole, initialised address of this length.
+    let to = unsafe { SocketAddrAny::read((&raw const to).cast(), size_of_val(&to) as u32) };
+    rustix::net::sendto(&socket, packet, SendFlags::DONTWAIT, &to)?;
+    Ok(())
 }
 
 /// `struct mount_attr` of linux/mount.h.

@@ -8,6 +8,7 @@
 //! - [`runtime`]: locks that show the processes of a host which mounts have died.
 //! - [`fence`]: fence agents, and fences that a host can confirm without one.
 //! - [`program`]: runs a program only while this host leads.
+//! - [`placement`]: decides on which host that program runs.
 //! - [`host`]: the loop that polls a mount and carries out its requests.
 //! - [`offline`]: reads and changes a volume without a mount.
 //! - [`untrusted`]: makes text from others safe to print.
@@ -28,7 +29,9 @@ pub mod host;
 mod kernel;
 pub mod machine;
 pub mod net;
+mod netlink;
 pub mod offline;
+pub mod placement;
 pub mod program;
 pub mod runtime;
 pub mod untrusted;

@@ -24,6 +24,8 @@ pub enum Exit {
     NoVolume = 4,
     /// The mount did not end cleanly.
     NotClean = 5,
+    /// The service does not run, or is not healthy.
+    Down = 6,
 }
 
 impl From<Exit> for ExitCode {

@@ -12,15 +12,18 @@ mod metrics;
 mod mount;
 mod mount_args;
 mod narrate;
+mod narrate_program;
 mod notify;
 mod printer;
 mod run;
+mod service;
 mod set_quorum_count;
 mod show;
 mod size;
 mod status;
 mod waiting;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -30,6 +33,7 @@ use rustix::process::DumpableBehavior;
 use crate::fence::coverage;
 use crate::net::reporter;
 use crate::{kernel, program};
+use service::file::ServiceFile;
 
 pub use exit::Exit;
 pub use narrate::{Description, Narrator};
@@ -42,7 +46,8 @@ Exit codes:
   2  the command line is wrong, or asks for a combination that cannot work
   3  refused: the device holds something, is in use, or has mounted clients
   4  there is no ostrakon volume, or it cannot be read
-  5  the mount did not end cleanly: it was forced, or left its record behind";
+  5  the mount did not end cleanly: it was forced, or left its record behind
+  6  the service does not run, or is not healthy";
 
 /// Elect a leader among hosts that share a block device, through that device alone.
 ///
@@ -62,7 +67,13 @@ enum Command {
     Format(format::Args),
     Mount(Box<mount_args::Args>),
     Run(Box<run::Args>),
+    /// Say what `ostrakon run` would do with the same arguments, or why it would refuse them.
+    ///
+    /// This command changes nothing. Run it on every host. It does not try the fence.
+    Check(Box<run::Args>),
     Status(status::Args),
+    #[command(flatten)]
+    Steer(service::steer::Command),
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
     Fence(fence::Args),
@@ -85,11 +96,28 @@ pub fn main() -> ExitCode {
             .because(format_args!("core dumps cannot be switched off: {errno}"))
             .into();
     }
+    let (arguments, file) = match expand_service_file(std::env::args_os().collect()) {
+        Ok(expanded) => expanded,
+        Err(why) => return Exit::Usage.because(why).into(),
+    };
     let parsed = command()
-        .try_get_matches()
+        .try_get_matches_from(arguments)
         .and_then(|matches| Cli::from_arg_matches(&matches));
     let cli = match parsed {
         Ok(cli) => cli,
+        Err(error)
+            if error.use_stderr()
+                && let Some(file) = &file =>
+        {
+            let text = error.to_string();
+            let words = text
+                .trim_start_matches("error: ")
+                .split("\n\n")
+                .next()
+                .unwrap_or_default();
+            let words = Vec::from_iter(words.split_whitespace()).join(" ");
+            return Exit::Usage.because(file.locate(&words)).into();
+        }
         Err(error) => {
             // Help and version also come as errors. clap knows which stream each belongs on.
             let _ = error.print();
@@ -104,7 +132,9 @@ pub fn main() -> ExitCode {
     let exit = match cli.command {
         Command::Format(args) => format::run(&args),
         Command::Mount(args) => mount::run(&args),
-        Command::Run(args) => return run::run(&args),
+        Command::Run(args) => return run::run(*args, &file.unwrap_or_default()),
+        Command::Check(args) => run::check(*args, &file.unwrap_or_default()),
+        Command::Steer(command) => service::steer::run(&command).unwrap_or_else(|exit| exit),
         Command::Status(args) => status::run(&args),
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
@@ -115,12 +145,26 @@ pub fn main() -> ExitCode {
     exit.into()
 }
 
-/// Runs as supervisor or reporter, if a mount started this process as one.
+/// Replaces a service after `run` or `check` by the arguments that its file stands for.
+fn expand_service_file(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Option<ServiceFile>), String> {
+    if let [_, command, service, given @ ..] = &arguments[..]
+        && (command == "run" || command == "check")
+        && let Some(mut file) = ServiceFile::find(service)?
+    {
+        return Ok(([&arguments[..2], &file.arguments(given)?].concat(), Some(file)));
+    }
+    Ok((arguments, None))
+}
+
+/// Runs as supervisor, steward or reporter, if a mount started this process as one.
 fn as_helper() -> Option<u8> {
     let mut arguments = std::env::args_os().skip(1);
     let first = arguments.next()?;
     if first == program::SUPERVISOR_ARGUMENT {
         return Some(program::keep(arguments));
+    }
+    if first == program::service::STEWARD_ARGUMENT {
+        return Some(program::service::run_steward(arguments));
     }
     (first == reporter::REPORTER_ARGUMENT).then(reporter::report)
 }
@@ -128,8 +172,14 @@ fn as_helper() -> Option<u8> {
 /// The definition of the command line, from which documents are made.
 pub fn command() -> clap::Command {
     let coverage = format!("{}\n\n{EXIT_CODES}", coverage::table());
-    let cli = Cli::command().mut_subcommand("run", |run| {
-        run.mut_arg("fence", |fence| {
+    let for_service = |run: clap::Command| {
+        run.mut_arg("device", |device| {
+            device.value_name("SERVICE|DEVICE").help(
+                "The name of a service in /etc/ostrakon, or its file *.toml: this must be the first argument. Or a \
+                 block device or image file",
+            )
+        })
+        .mut_arg("fence", |fence| {
             fence
                 .value_name("agent:PROGRAM|script:PROGRAM|lease")
                 .help("How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM or lease. Required, may be repeated")
@@ -139,7 +189,10 @@ pub fn command() -> clap::Command {
                 "Print events as JSON, one object a line, with event, rid, at_ms and, where they apply, term and server_addr",
             )
         })
-    });
+    };
+    let cli = Cli::command()
+        .mut_subcommand("run", for_service)
+        .mut_subcommand("check", for_service);
     cli.mut_subcommands(|subcommand| match subcommand.get_after_help() {
         // An agent's exit codes are defined by its protocol.
         Some(_) => subcommand,

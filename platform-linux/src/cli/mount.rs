@@ -11,7 +11,6 @@ use std::time::Duration;
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Ballot, Rid, Term, VolumeId};
 use ostrakon_core::platform::event::{Event, Unmounted};
-use ostrakon_core::server::service::NoService;
 use rustix::process::Resource;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
@@ -29,6 +28,7 @@ use crate::host::{
 };
 use crate::net::port;
 use crate::offline::{OfflineError, Volume};
+use crate::placement::{Board, Member, Policy, StateDir};
 use crate::program::{Ending, ProgramOptions};
 use crate::runtime::RuntimeDir;
 use crate::{clock, entropy};
@@ -55,7 +55,7 @@ pub(super) fn run(args: &Args) -> Exit {
 /// program ended last.
 pub(super) fn run_with(
     args: &Args,
-    program: Option<ProgramOptions>,
+    program: Option<(ProgramOptions, Policy)>,
     printer: Printer,
 ) -> (Exit, Option<Ending>) {
     let mut plan = match args.plan() {
@@ -81,7 +81,7 @@ pub(super) fn run_with(
 fn run_guarded(
     args: &Args,
     plan: &mut Plan,
-    program: Option<ProgramOptions>,
+    program: Option<(ProgramOptions, Policy)>,
     printer: Printer,
     watchdog: Option<Watchdog>,
 ) -> (Exit, Option<Ending>) {
@@ -113,9 +113,9 @@ fn run_guarded(
         return (exit, None);
     }
     raise_file_limit();
-    let mut ending = None;
+    let mut lasting = Lasting::default();
     loop {
-        let exit = match mount_once(args, plan, &program, &orders, &mut ears, &mut ending) {
+        let exit = match mount_once(args, plan, &program, &orders, &mut ears, &mut lasting) {
             // Forced without an order: the device was removed, and may be back.
             Ok(Unmounted::Evicted | Unmounted::Superseded | Unmounted::Forced)
                 if orders.standing() == Order::Stay =>
@@ -133,7 +133,7 @@ fn run_guarded(
             Ok(Unmounted::LeftRecord | Unmounted::Forced | Unmounted::NotSteppedDown) => Exit::NotClean,
             Err(exit) => exit,
         };
-        return (exit, ending);
+        return (exit, lasting.ending);
     }
 }
 
@@ -158,7 +158,7 @@ fn hold_port(addr: SocketAddr) -> Result<OwnedFd, Exit> {
 
 /// The first signal makes the mount leave cleanly, the second by force, and the third at once.
 /// Other signals are passed on to the program.
-fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guard>) -> std::io::Result<()> {
+pub(super) fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guard>) -> std::io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH])?;
     if !ignores_hangups()? {
         signals.add_signal(SIGHUP)?;
@@ -201,13 +201,21 @@ fn raise_file_limit() {
     let _ = rustix::process::setrlimit(Resource::Nofile, limit);
 }
 
+/// What one mount of this process passes on to the next.
+#[derive(Default)]
+struct Lasting {
+    /// How the program ended last.
+    ending: Option<Ending>,
+    member: Option<Member>,
+}
+
 fn mount_once(
     args: &Args,
     plan: &Plan,
-    program: &Option<ProgramOptions>,
+    program: &Option<(ProgramOptions, Policy)>,
     orders: &Orders,
     ears: &mut Ears,
-    ending: &mut Option<Ending>,
+    lasting: &mut Lasting,
 ) -> Result<Unmounted, Exit> {
     let Some((volume, stack)) = open(args, plan, orders)? else {
         return Ok(Unmounted::NeverMounted);
@@ -222,15 +230,26 @@ fn mount_once(
         metrics.begin(rid, id);
     }
     let options = HostOptions {
-        program: program.clone(),
+        program: program.as_ref().map(|(options, _)| options.clone()),
         heartbeat: heartbeat(),
         ..options(plan, volume, rid, orders, args.hooks())?
     };
     let means = options.means.as_ref();
     notices.extend(means.and_then(Means::missing_line).map(Notice::NotInMap));
     let reservation = means.and_then(|means| means.reservation.clone());
-    let mut host = Host::start(options, NoService).map_err(|error| Exit::Failed.because(error))?;
-    let ended = host.run(|event| {
+    if let (Some((options, policy)), None) = (program, &lasting.member) {
+        let member = Member::new(
+            policy.clone(),
+            &options.service,
+            StateDir::of(id, &policy.node),
+            orders.clone(),
+        );
+        lasting.member = Some(
+            member.map_err(|error| Exit::Failed.because(format_args!("cannot watch the links: {error}")))?,
+        );
+    }
+    let mut host = Host::start(options, Board::default()).map_err(|error| Exit::Failed.because(error))?;
+    let hear = |event| {
         tell(&event, &mut narrator, ears);
         if event == HostEvent::Mount(Event::Started) {
             let silencing = plan.silencing.map(Notice::Silencing);
@@ -238,8 +257,12 @@ fn mount_once(
                 tell(&HostEvent::Notice(notice), &mut narrator, ears);
             }
         }
-    });
-    *ending = host.program_ending().or(*ending);
+    };
+    let ended = match &mut lasting.member {
+        Some(member) => host.run_steered(member, hear),
+        None => host.run(hear),
+    };
+    lasting.ending = host.program_ending().or(lasting.ending);
     if let (Some(reservation), Ok(how)) = (&reservation, &ended) {
         unregister(args, reservation, *how, barrier);
     }

@@ -195,7 +195,7 @@ pub(super) fn parse_agent(text: &str) -> Result<FenceAgent, String> {
     }
 }
 
-fn milliseconds(least: u64) -> clap::builder::RangedU64ValueParser<u64> {
+pub(super) fn milliseconds(least: u64) -> clap::builder::RangedU64ValueParser<u64> {
     // At most a day. A longer time is a typing error, and days are far from any overflow.
     clap::value_parser!(u64).range(least..=86_400_000)
 }
@@ -269,6 +269,19 @@ impl Args {
             connected: self.on_connected.clone(),
             disks: self.disks(),
         }
+    }
+
+    /// Adds disks to those of --disk.
+    pub(super) fn add_disks(&mut self, disks: impl Iterator<Item = PathBuf>) {
+        self.disk.extend(disks);
+    }
+
+    /// Adds commands that run inside the hooks of the operator: after --on-elected, and before
+    /// --on-deposed.
+    pub(super) fn add_hooks(&mut self, (elected, deposed): (String, String)) {
+        let own = |hook: &Option<String>| format!("(\n{}\n)", hook.as_deref().unwrap_or("true"));
+        self.on_elected = Some(format!("{} && {elected}", own(&self.on_elected)));
+        self.on_deposed = Some(format!("{deposed} && {}", own(&self.on_deposed)));
     }
 
     pub(super) fn disks(&self) -> Disks {

@@ -7,11 +7,11 @@ use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
 use ostrakon_core::platform::event::{Event, Fault, GaveUp, Silenced, Unmounted};
 use serde_json::{Map, Value, json};
 
+use super::narrate_program::describe_program;
 use crate::fence::coverage::Survives;
 use crate::fence::{FenceReport, How};
 use crate::host::{HostEvent, Notice};
 use crate::offline::super_error_text;
-use crate::program::{End, Ending, Limit, RunnerEvent};
 use crate::untrusted::{printable, printable_json};
 
 /// An event, described.
@@ -510,6 +510,23 @@ fn describe_notice(notice: &Notice) -> Description {
                 time.as_millis_ceil()
             ),
         ),
+        Notice::ServiceFailed(why) => say("service_failed", json!({ "message": why }), why.clone()),
+        Notice::Eligibility(None) => say("eligible", json!({}), "this host may run the service again"),
+        Notice::Eligibility(Some(why)) => say(
+            "ineligible",
+            json!({ "message": why }),
+            format!("this host does not run the service: {why}"),
+        ),
+        Notice::Maintenance(on) => say(
+            "maintenance",
+            json!({ "on": on }),
+            if *on {
+                "the service is left alone until `ostrakon maintenance --off`"
+            } else {
+                "has ended"
+            },
+        ),
+        Notice::HandOver(to) => say("handing_over", json!({ "to": to }), format!("to {to}")),
         Notice::Waiting(waiting) => super::waiting::describe(waiting),
         Notice::Hook(report) => say(
             "hook",
@@ -519,56 +536,6 @@ fn describe_notice(notice: &Notice) -> Description {
                 Some(error) => format!("{} failed: {error}", report.occasion.name()),
             },
         ),
-    }
-}
-
-fn describe_program(event: &RunnerEvent) -> Description {
-    match event {
-        RunnerEvent::Started(pid, ballot) => say(
-            "program_started",
-            json!({ "pid": pid, "term": ballot.term.0 }),
-            format!("process {pid}, term {}", ballot.term),
-        ),
-        RunnerEvent::Stopping(ballot) => say(
-            "program_stopping",
-            json!({ "term": ballot.term.0 }),
-            format!("this host no longer leads in term {}", ballot.term),
-        ),
-        RunnerEvent::Ended(ending) => {
-            let (code, signal) = match *ending {
-                Ending::Code(code) => (Some(code), None),
-                Ending::Signal(signal) => (None, Some(signal)),
-            };
-            say(
-                "program_ended",
-                json!({ "code": code, "signal": signal }),
-                ending.to_string(),
-            )
-        }
-        RunnerEvent::Unmounting(devices) => {
-            let devices = Vec::from_iter(devices.iter().map(|device| device.display().to_string()));
-            let text = format!("the kernel writes its cache of {}", devices.join(", "));
-            say("program_unmounting", json!({ "devices": devices }), text)
-        }
-        RunnerEvent::Gone(end) => {
-            let left = match end {
-                End::Left(what) => Some(what),
-                End::InTime | End::Killed => None,
-            };
-            say(
-                "program_gone",
-                json!({ "in_time": *end == End::InTime, "left": left }),
-                end.to_string(),
-            )
-        }
-        RunnerEvent::Limited(limit) => {
-            let name = match limit {
-                Limit::NoNamespaces => "no_namespaces",
-                Limit::NoBlockDevices => "no_block_devices",
-            };
-            say("program_limited", json!({ "limit": name }), limit.to_string())
-        }
-        RunnerEvent::Failed(why) => say("program_failed", json!({ "message": why }), why.clone()),
     }
 }
 

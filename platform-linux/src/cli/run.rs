@@ -1,16 +1,21 @@
 //! `ostrakon run`.
 
-use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use super::printer::Printer;
-use super::{Exit, mount, mount_args};
-use crate::disk::is_block_device;
-use crate::program::{OnExit, ProgramOptions, StopSignal, find_program, namespace};
+use super::service::file::ServiceFile;
+use super::{Exit, mount, mount_args, service, show};
+use crate::disk::{Access, is_block_device};
+use crate::offline::Volume;
+use crate::program::service::{Launch, Service};
+use crate::program::{OnExit, ProgramOptions, namespace};
 
-/// Run a program on exactly one host: the host that leads, and only while it leads.
+/// Run a service on exactly one host: the host that leads, and only while it leads.
+///
+/// A service is a program, with its filesystems, addresses and checks. Describe it with the options
+/// below, or in a file /etc/ostrakon/NAME.toml with the same words as keys. NAME.host.toml beside it
+/// has what differs between hosts. SERVICES.md has examples.
 ///
 /// This command mounts the volume as a voter, like `ostrakon mount`, whose help explains --fence.
 /// When this host is elected, it first makes sure that earlier leaders write no more. Then it
@@ -47,71 +52,19 @@ use crate::program::{OnExit, ProgramOptions, StopSignal, find_program, namespace
 pub(super) struct Args {
     #[command(flatten)]
     mount: mount_args::Args,
-    /// What to do when PROGRAM ends by itself, whatever its exit code
-    #[arg(long, value_enum, value_name = "POLICY", default_value = "resign")]
-    on_exit: OnExit,
-    /// How long PROGRAM may take to end when this host leaves on purpose. If another host is taking
-    /// over, PROGRAM has at most 2 s plus --io-timeout-ms, because the new leader then fences this
-    /// host
-    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(0..=86_400_000))]
-    stop_timeout_ms: u64,
-    /// The signal that asks PROGRAM to end
-    #[arg(long, value_enum, value_name = "SIGNAL", default_value = "TERM")]
-    stop_signal: StopSignal,
     /// Append events to this file instead of printing them on standard error
     #[arg(long, value_name = "FILE")]
     events: Option<PathBuf>,
-    /// The program and its arguments
-    #[arg(last = true, required = true, num_args = 1.., value_name = "PROGRAM")]
-    command: Vec<OsString>,
+    #[command(flatten)]
+    service: service::args::Args,
 }
 
-pub(super) fn run(args: &Args) -> ExitCode {
-    if !args.mount.is_voter() {
-        return Exit::Usage
-            .because("run needs --server-addr and --fence, because PROGRAM runs only on the host that leads, and only \
-             a voter can lead")
-            .into();
-    }
-    if args.mount.is_scsi() {
-        return Exit::Usage
-            .because(
-                "--fence scsi cannot be used with run: it protects only the disk of the volume, and does not end \
-                 PROGRAM on the old host. Give --fence agent:PROGRAM or --fence lease",
-            )
-            .into();
-    }
-    let program = Path::new(&args.command[0]);
-    if find_program(program).is_none() {
-        return Exit::Failed
-            .because(format_args!(
-                "{}: no such program, or not executable",
-                program.display()
-            ))
-            .into();
-    }
-    let namespaces = match namespace::are_granted() {
-        Ok(granted) => granted,
-        Err(error) => {
-            return Exit::Failed
-                .because(format_args!("cannot make namespaces for PROGRAM: {error}"))
-                .into();
-        }
+pub(super) fn run(mut args: Args, file: &ServiceFile) -> ExitCode {
+    let options = match args.program(file) {
+        Ok(options) => options,
+        Err(exit) => return exit.into(),
     };
-    let block_devices = !args.mount.is_lease_alone();
-    if !namespaces && !block_devices && is_block_device(&args.mount.device) {
-        return Exit::Failed
-            .because(
-                "--fence lease: this user may not make namespaces, so processes of PROGRAM could outlive the lease. \
-                 Run ostrakon as root, and PROGRAM as its own user with setpriv, or give a fence agent",
-            )
-            .into();
-    }
-    let printer = match &args.events {
-        Some(path) => Printer::file(path),
-        None => Printer::stderr(),
-    };
-    let printer = match printer {
+    let printer = match args.events.as_deref().map_or_else(Printer::stderr, Printer::file) {
         Ok(printer) => printer,
         Err(error) => {
             return Exit::Failed
@@ -119,18 +72,117 @@ pub(super) fn run(args: &Args) -> ExitCode {
                 .into();
         }
     };
-    let options = ProgramOptions {
-        command: args.command.clone(),
-        on_exit: args.on_exit,
-        stop_time: Duration::from_millis(args.stop_timeout_ms),
-        stop_signal: args.stop_signal,
-        device: args.mount.device.clone(),
-        namespaces,
-        block_devices,
-        disks: args.mount.disks(),
-    };
-    match mount::run_with(&args.mount, Some(options), printer) {
-        (Exit::Done, Some(ending)) if args.on_exit == OnExit::Leave => ending.exit_code().into(),
+    match mount::run_with(&args.mount, Some((options, args.service.policy())), printer) {
+        (Exit::Done, Some(ending)) if args.service.on_exit == OnExit::Leave => ending.exit_code().into(),
         (exit, _) => exit.into(),
+    }
+}
+
+/// `ostrakon check`.
+pub(super) fn check(mut args: Args, file: &ServiceFile) -> Exit {
+    let mut describe = || {
+        let options = args.program(file)?;
+        let plan = args.mount.plan().map_err(|why| Exit::Usage.because(why))?;
+        let volume = Volume::open(&options.device, Access::Read);
+        volume.map_err(|error| Exit::of(&error).because(file.locate(&error.to_string())))?;
+        let silencing = plan.silencing.expect("a voter has a fence");
+        Ok(service::plan::describe(
+            &options,
+            &args.service.policy(),
+            silencing,
+        ))
+    };
+    describe().map_or_else(|exit| exit, |text| show::print_line(&text))
+}
+
+impl Args {
+    /// Checks the arguments and this host, and prints what is wrong.
+    fn program(&mut self, file: &ServiceFile) -> Result<ProgramOptions, Exit> {
+        let usage = |why: String| Exit::Usage.because(file.locate(&why));
+        let failed = |why: String| Exit::Failed.because(file.locate(&why));
+        let mut service = self.service.service().map_err(usage)?;
+        self.check_fence(&service).map_err(|why| usage(why.to_owned()))?;
+        if let Launch::Unit(unit) = &service.launch {
+            self.mount
+                .add_hooks(service::args::unit_hooks(unit, &service.filesystems));
+        }
+        let mut plan = self.mount.plan().map_err(usage)?;
+        self.service.look_at_host(&mut service).map_err(failed)?;
+        plan.look_at_host(&self.mount).map_err(failed)?;
+        self.mount.add_disks(
+            service
+                .filesystems
+                .iter()
+                .map(|filesystem| filesystem.device.clone().into()),
+        );
+        Ok(ProgramOptions {
+            command: self.service.command.clone(),
+            on_exit: self.service.on_exit,
+            device: self.mount.device.clone(),
+            namespaces: self.has_namespaces(&service).map_err(failed)?,
+            block_devices: !self.mount.is_lease_alone(),
+            disks: self.mount.disks(),
+            service,
+        })
+    }
+
+    /// Refuses a fence that does not cover the service.
+    fn check_fence(&self, service: &Service) -> Result<(), &'static str> {
+        let is_on_volume = |device: &str| {
+            std::fs::canonicalize(device)
+                .is_ok_and(|path| Some(path) == self.mount.device.canonicalize().ok())
+        };
+        if !self.mount.is_voter() {
+            Err(
+                "run needs --server-addr and --fence, because PROGRAM runs only on the host that leads, and only a voter \
+                 can lead. With a service file, server-addr belongs in NAME.host.toml",
+            )
+        } else if self.mount.is_scsi() {
+            Err(
+                "--fence scsi cannot be used with run: it protects only the disk of the volume, and does not end \
+                 PROGRAM on the old host. Give --fence agent:PROGRAM or --fence lease",
+            )
+        } else if self.mount.is_lease_alone() && !service.filesystems.is_empty() {
+            Err(
+                "--filesystem with --fence lease and no --watchdog: the kernel could write to the filesystem after the \
+                 lease. Give --watchdog too, or a fence agent without a lease",
+            )
+        } else if self.mount.is_lease_alone() && matches!(service.launch, Launch::Unit(_)) {
+            Err(
+                "--unit with --fence lease and no --watchdog: nothing ends the unit if ostrakon is killed. Give \
+                 --watchdog too, or a fence agent without a lease",
+            )
+        } else if service
+            .filesystems
+            .iter()
+            .any(|filesystem| is_on_volume(&filesystem.device))
+        {
+            Err(
+                "--filesystem: this is ostrakon's own device; expected another disk or partition for the data",
+            )
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether the program gets its own namespaces. An error if it needs them and cannot have them.
+    fn has_namespaces(&self, service: &Service) -> Result<bool, String> {
+        // From another pid namespace, systemctl does not reach systemd.
+        if matches!(service.launch, Launch::Unit(_)) {
+            return Ok(false);
+        }
+        let granted = namespace::are_granted()
+            .map_err(|error| format!("cannot make namespaces for PROGRAM: {error}"))?;
+        if !granted && !service.filesystems.is_empty() {
+            return Err("--filesystem: this user may not make namespaces, so the mount could outlive the service. Run \
+                        ostrakon as root"
+                .to_owned());
+        }
+        if !granted && self.mount.is_lease_alone() && is_block_device(&self.mount.device) {
+            return Err("--fence lease: this user may not make namespaces, so processes of PROGRAM could outlive the \
+                        lease. Run ostrakon as root, and PROGRAM with --user, or give a fence agent"
+                .to_owned());
+        }
+        Ok(granted)
     }
 }

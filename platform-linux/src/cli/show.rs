@@ -8,6 +8,11 @@ use serde_json::{Value, json};
 use crate::fence::published;
 use crate::untrusted::printable;
 
+/// Moves to the top, clears the rest of each line, and then everything below. This avoids flicker.
+pub(super) fn whole_screen(text: &str) -> String {
+    format!("\x1b[H{}\x1b[K\x1b[J", text.replace('\n', "\x1b[K\n"))
+}
+
 pub(super) fn ballot(ballot: Ballot) -> Value {
     json!({ "term": ballot.term.0, "rid": ballot.rid.to_string() })
 }

@@ -6,19 +6,27 @@ use std::time::{Duration, Instant};
 use ostrakon_core::bounds::{REGION_BLOCKS, SEAL_BLOCKS};
 use serde_json::{Value, json};
 
-use super::{Exit, show};
+use super::service::file::ServiceFile;
+use super::{Exit, service, show};
 use crate::disk::Access;
 use crate::offline::{Region, Table, Volume};
 use crate::untrusted::printable_json;
 
-/// Show the server and the mounted clients, from the device alone.
+/// Show where a service runs, or who serves a volume.
 ///
-/// This command only reads the device, so it also works on a host without a mount. The device shows
-/// the past: a voter that it names may be long gone, and the server may have died a moment ago.
+/// For a SERVICE, this command asks the server: where the service runs, since when, whether it is
+/// healthy, and what it waits for. The exit code is 6 unless the service works.
+///
+/// For a DEVICE, this command only reads the device. The device shows the past: a voter that it
+/// names may be long gone, and the server may have died a moment ago.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// Block device or image file
+    /// The name of a service in /etc/ostrakon, or its file. Or a block device or image file
+    #[arg(value_name = "SERVICE|DEVICE")]
     device: PathBuf,
+    /// Show the service of this DEVICE, which has no service file
+    #[arg(long)]
+    service: bool,
     /// Print one JSON object instead of text
     #[arg(long)]
     json: bool,
@@ -31,6 +39,10 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
+    if args.service || !matches!(ServiceFile::find(args.device.as_os_str()), Ok(None)) {
+        let pause = args.watch.then_some(Duration::from_millis(args.interval_ms));
+        return service::status::run(&args.device, args.json, pause).unwrap_or_else(|exit| exit);
+    }
     loop {
         let begun = Instant::now();
         let volume = match Volume::open(&args.device, Access::Read) {
@@ -41,12 +53,7 @@ pub(super) fn run(args: &Args) -> Exit {
         let words = match (args.json, args.watch) {
             (true, _) => printable_json(&status.to_string()),
             (false, false) => text(&status),
-            // Moves to the top, clears the rest of each line, and then everything below. This
-            // avoids flicker.
-            (false, true) => format!(
-                "\x1b[H{}\x1b[J",
-                text(&status).replace('\n', "\x1b[K\n") + "\x1b[K"
-            ),
+            (false, true) => show::whole_screen(&text(&status)),
         };
         match show::print_line(&words) {
             Exit::Done if args.watch && !show::reader_is_gone() => {}

@@ -5,9 +5,8 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use mio::{Events, Poll, Token, Waker};
+use mio::{Events, Poll, Waker};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
 use ostrakon_core::platform::config::Config;
 use ostrakon_core::platform::disk::DiskRequest;
@@ -20,34 +19,15 @@ use ostrakon_core::server::service::Service;
 
 use super::duties::Duties;
 use super::hooks::environment;
+use super::system::{EVENTS_MAX, LockedDevice, System, WAKER};
 use super::waits::{Situation, Waits};
-use super::{Guard, HeapMemory, HookCommands, Hooks, HostEvent, Notice, Order, Orders};
-use crate::disk::{AlignedBuffer, BlockIo, Caching, DeviceFile, IoError, Outcome, Pool};
+use super::{Guard, HeapMemory, HookCommands, Hooks, HostEvent, Notice, Order, Orders, Steer};
+use crate::disk::{BlockIo, Caching, DeviceFile, Pool};
 use crate::fence::{Fencer, Means, Trial};
-use crate::net::{NET_TOKENS, Net};
-use crate::program::{Ending, ProgramOptions, Runner, Wants};
+use crate::net::Net;
+use crate::program::{Ending, ProgramOptions, Runner};
 use crate::runtime::MountLock;
 use crate::{clock, entropy, kernel};
-
-const WAKER: Token = Token(0);
-const _: () = assert!(WAKER.0 < NET_TOKENS);
-
-/// The most socket events that the system returns at once.
-const EVENTS_MAX: usize = 1024;
-
-/// Batches of socket events taken before the mount is polled, in addition to one event for each
-/// connection. Without this limit, a flood could keep the mount from checking the time.
-const BATCHES_MAX: usize = 8;
-
-/// How long a mount that is forced out waits for the end of its killed program. After that the
-/// supervisor goes on alone.
-const KILLED_TIME: Duration = Duration::from_secs(1);
-
-/// Pause before a failed sign of life is sent again.
-const BEAT_RETRY: Duration = Duration::from_millis(10);
-
-/// The longest wait. It keeps distant deadlines from overflowing the system's time-out.
-const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// A wait of this length or longer counts as rest. Nothing urgent is going on then, and spare
 /// buffers are freed.
@@ -93,68 +73,10 @@ impl fmt::Display for StartError {
 
 impl std::error::Error for StartError {}
 
-/// The device of a mount, with the lock that is held while any thread may use the device.
-struct LockedDevice {
-    device: DeviceFile,
-    lock: Arc<MountLock>,
-    guard: Option<Guard>,
-}
-
-impl BlockIo for LockedDevice {
-    fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
-        self.device.read_at(first, bytes)
-    }
-    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
-        let _writing = self.guard.as_ref().and_then(Guard::writing);
-        self.device.write_at(first, bytes, durable)
-    }
-    fn flush(&self) -> Result<(), IoError> {
-        self.device.flush()
-    }
-}
-
 /// One mount on this machine, and the loop that drives it.
 pub struct Host<S> {
     mount: Mount<HeapMemory, S>,
     system: System,
-}
-
-/// Carries out the requests of the mount.
-struct System {
-    poll: Poll,
-    net: Net,
-    pool: Pool,
-    message: Box<[u8]>,
-    /// Buffer for the next disk request.
-    buffer: Option<AlignedBuffer>,
-    device: Arc<LockedDevice>,
-    fencer: Option<Fencer>,
-    trial: Option<Trial>,
-    duties: Duties,
-    write_time_max: Duration,
-    /// The storage may still have a write of the leader that was fenced last.
-    settles: bool,
-    device_is_gone: bool,
-    guard: Option<Guard>,
-    /// When the right to write ends. The loop checks it at that time.
-    right_until: Option<Instant>,
-    heartbeat: Option<Heartbeat>,
-    heartbeat_at: Instant,
-    /// Until when the mount waits for a program that was killed by force.
-    killed_by: Instant,
-    /// The program has changed its state, so the mount must be polled at once.
-    program_moved: bool,
-    /// The program wants another host to lead.
-    resigns: bool,
-    orders: Orders,
-    obeyed: Order,
-    /// Events to report before core's next ones.
-    news: Vec<HostEvent>,
-    /// Whether the start was reported. The host knows of it before core does.
-    started_told: bool,
-    last_disk_error: Option<String>,
-    waits: Waits,
-    ended: Option<Unmounted>,
 }
 
 impl<S: Service> Host<S> {
@@ -261,13 +183,25 @@ impl<S: Service> Host<S> {
     /// # Errors
     /// An error of the system, if waiting for events fails. The host cannot go on then.
     pub fn run(&mut self, tell: impl FnMut(HostEvent)) -> io::Result<Unmounted> {
+        self.run_steered(&mut (), tell)
+    }
+
+    /// Like [`run`](Self::run), and `steer` has a turn after each turn of the mount.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    pub fn run_steered(
+        &mut self,
+        steer: &mut impl Steer<S>,
+        mut tell: impl FnMut(HostEvent),
+    ) -> io::Result<Unmounted> {
         // Without these privileges, other users can delay the leader until it is fenced.
         let _ = kernel::run_before_others(kernel::Priority::Loop);
         let _ = kernel::stay_in_memory(true);
         let Self { mount, system } = self;
         let mut driver = Driver {
             system,
-            tell,
+            told: Vec::new(),
             events: Events::with_capacity(EVENTS_MAX),
             failed: None,
         };
@@ -279,11 +213,17 @@ impl<S: Service> Host<S> {
             }
             mount.turn(&mut driver);
             driver.tell_waiting(mount);
+            for event in driver.told.drain(..) {
+                if !steer.hear(&event) {
+                    tell(event);
+                }
+            }
+            let steered_at = driver.steer(steer, mount);
             if let Some(how) = driver.system.ended(mount.has_ended()) {
                 driver.guard(mount.writes_until(clock::now()).map(|(_, until)| until));
                 return Ok(how);
             }
-            deadline = mount.next_deadline();
+            deadline = earliest(&[mount.next_deadline(), steered_at]);
         }
     }
 
@@ -293,16 +233,17 @@ impl<S: Service> Host<S> {
     }
 }
 
-/// The system during one run, with the function that gets events.
-struct Driver<'a, F> {
+/// The system during one run.
+struct Driver<'a> {
     system: &'a mut System,
-    tell: F,
+    /// The events of this turn.
+    told: Vec<HostEvent>,
     events: Events,
     /// The error, if waiting for events has failed.
     failed: Option<io::Error>,
 }
 
-impl<F: FnMut(HostEvent)> Platform for Driver<'_, F> {
+impl Platform for Driver<'_> {
     fn now(&self) -> Instant {
         clock::now()
     }
@@ -422,11 +363,27 @@ impl<F: FnMut(HostEvent)> Platform for Driver<'_, F> {
     }
 }
 
-impl<F: FnMut(HostEvent)> Driver<'_, F> {
+impl Driver<'_> {
+    /// Gives `steer` its turn, and returns when the next one is due.
+    fn steer<S: Service>(
+        &mut self,
+        steer: &mut impl Steer<S>,
+        mount: &mut Mount<HeapMemory, S>,
+    ) -> Option<Instant> {
+        let steering = steer.turn(clock::now(), mount);
+        let system = &mut *self.system;
+        system.program_moved |=
+            std::mem::replace(&mut system.duties.course, steering.course) != steering.course;
+        system
+            .news
+            .extend(steering.notices.into_iter().map(HostEvent::Notice));
+        steering.next_turn
+    }
+
     fn tell_once(&mut self, event: HostEvent) {
         let started = event == HostEvent::Mount(Event::Started);
         if !started || !std::mem::replace(&mut self.system.started_told, true) {
-            (self.tell)(event);
+            self.told.push(event);
         }
     }
 
@@ -444,153 +401,7 @@ impl<F: FnMut(HostEvent)> Driver<'_, F> {
             view: mount.super_view(),
         };
         if let Some(waiting) = system.waits.due(clock::now(), &situation) {
-            (self.tell)(HostEvent::Notice(Notice::Waiting(waiting)));
+            self.told.push(HostEvent::Notice(Notice::Waiting(waiting)));
         }
-    }
-}
-
-impl System {
-    /// Waits for events, and notes which sockets are ready.
-    fn take_events(&mut self, events: &mut Events, mut wait: Duration) -> io::Result<()> {
-        let batches = BATCHES_MAX + self.net.connections() / EVENTS_MAX;
-        for _ in 0..batches {
-            match self.poll.poll(events, Some(clock::std_duration(wait))) {
-                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
-                _ => {}
-            }
-            let ours = events.iter().filter(|event| event.token() != WAKER);
-            ours.for_each(|event| self.net.ready(event));
-            if events.iter().count() < EVENTS_MAX {
-                break;
-            }
-            wait = Duration::ZERO;
-        }
-        Ok(())
-    }
-
-    fn take_orders<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
-        let now = clock::now();
-        if std::mem::take(&mut self.resigns) {
-            mount.resign(now);
-        }
-        if self.device_is_gone && !self.duties.acts() {
-            // The kernel may make the device anew, at the same path. This mount has the old one.
-            mount.force();
-        }
-        let order = self.orders.standing();
-        if order <= self.obeyed {
-            return;
-        }
-        match order {
-            Order::Stay => {}
-            Order::Unmount => mount.unmount(now),
-            Order::Force => {
-                mount.force();
-                self.killed_by = now + KILLED_TIME;
-                self.duties.kill(now);
-            }
-        }
-        self.obeyed = order;
-    }
-
-    fn take_disk<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
-        while let Some(completed) = self.pool.next_completed(clock::now()) {
-            let words = match completed.outcome {
-                Outcome::Done => None,
-                Outcome::Failed(error) => {
-                    self.device_is_gone |= self.device.device.size().is_ok_and(|size| size == 0);
-                    Some(error.to_string())
-                }
-                Outcome::TimedOut { begun: true } => Some("the device does not answer".to_owned()),
-                Outcome::TimedOut { begun: false } => {
-                    Some("not begun in time: earlier requests hang in the device".to_owned())
-                }
-            };
-            mount.handle_disk(clock::now(), completed.id(), completed.outcome());
-            if let Some(words) = words.clone().filter(|_| words != self.last_disk_error) {
-                let request = completed.request;
-                self.news
-                    .push(HostEvent::Notice(Notice::DiskError { request, words }));
-            }
-            self.last_disk_error = words;
-            self.pool.release(completed);
-        }
-    }
-
-    fn take_fences<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
-        let trouble = self.trial.as_ref().and_then(Trial::trouble);
-        self.news
-            .extend(trouble.map(Notice::NotFenceable).map(HostEvent::Notice));
-        while let Some(report) = self.fencer.as_mut().and_then(Fencer::next_report) {
-            let now = clock::now();
-            mount.handle_fence(now, report.victim, report.outcome());
-            self.settles |= report.outcome() == FenceOutcome::Done;
-            self.news.push(HostEvent::Notice(Notice::Fence(report)));
-        }
-    }
-
-    /// Passes signals and the leadership on to the duties. Returns what is left of a leadership
-    /// that has ended.
-    fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
-        for signal in self.orders.take_signals() {
-            self.duties.signal(signal);
-        }
-        let told = self.duties.step(now, leadership);
-        self.program_moved = !told.notices.is_empty();
-        self.news.extend(told.notices.into_iter().map(HostEvent::Notice));
-        match told.wants {
-            Some(Wants::Resign) => self.resigns = true,
-            Some(Wants::Leave) => self.orders.give(Order::Unmount),
-            None => {}
-        }
-        told.remains
-    }
-
-    fn beat(&mut self) {
-        let now = clock::now();
-        if let Some((interval, beat)) = self.heartbeat.as_mut().filter(|_| now >= self.heartbeat_at) {
-            // Any user can fill the queue of the service manager.
-            let next = if beat() { *interval } else { BEAT_RETRY };
-            self.heartbeat_at = now + next;
-        }
-    }
-
-    /// How the mount has ended, once it may be dropped.
-    fn ended(&self, mount_has_ended: bool) -> Option<Unmounted> {
-        let how = self.ended?;
-        // A mount that is forced out does not wait for a device that hangs. Its lock is released
-        // after its last I/O.
-        if !self.duties.is_program_gone() && clock::now() < self.killed_by {
-            return None;
-        }
-        let over = how == Unmounted::Forced || mount_has_ended;
-        let clean = matches!(
-            how,
-            Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted
-        );
-        if over && clean {
-            self.device.lock.remove();
-        }
-        over.then_some(how)
-    }
-
-    /// Time until the mount or the system has something to do.
-    fn next_wait(&mut self, mount: Option<Instant>) -> Duration {
-        let moved = std::mem::take(&mut self.program_moved);
-        if moved || self.resigns || self.net.has_work() || !self.news.is_empty() {
-            return Duration::ZERO;
-        }
-        let now = clock::now();
-        let due = earliest(&[
-            mount,
-            self.pool.next_deadline(),
-            self.net.next_deadline(),
-            self.duties.next_deadline(now),
-            self.waits.next_deadline(),
-            self.right_until,
-            self.heartbeat.as_ref().map(|_| self.heartbeat_at),
-            Some(self.killed_by).filter(|&at| at > now),
-        ]);
-        due.map_or(WAIT_MAX, |due| due.since(now)).min(WAIT_MAX)
     }
 }

@@ -5,8 +5,8 @@ use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::mount::{Leadership, Remains};
 use ostrakon_core::platform::time::Instant;
 
-use super::{HookReport, Hooks, Notice, Occasion};
-use crate::program::{End, Ending, Runner, RunnerEvent, Wants};
+use super::{Course, HookReport, Hooks, Notice, Occasion};
+use crate::program::{End, Ending, OnExit, Runner, RunnerEvent};
 
 /// The current step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,12 +26,21 @@ pub(super) struct Duties {
     hooks: Hooks,
     runner: Option<Runner>,
     stage: Stage,
+    /// What to do while this host leads.
+    pub(super) course: Course,
     /// Whether effects of the last leadership are left.
     remains: Remains,
     /// Nothing more is started under this ballot, because something failed or has ended.
     over: Option<Ballot>,
     /// Whether something is left that may act for ever.
     left_behind: bool,
+}
+
+/// A request to the mount.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Wants {
+    Resign,
+    Leave,
 }
 
 /// News for the mount and its operator.
@@ -49,6 +58,7 @@ impl Duties {
             hooks,
             runner,
             stage: Stage::Idle,
+            course: Course::Run,
             remains: Remains::Nothing,
             over: None,
             left_behind: false,
@@ -64,10 +74,14 @@ impl Duties {
     pub(super) fn step(&mut self, now: Instant, leadership: Leadership) -> Told {
         let mut told = Told::default();
         while let Some(report) = self.hooks.next_report() {
+            told.notices.push(Notice::Hook(report.clone()));
             self.hook_ended(&report, &mut told);
-            told.notices.push(Notice::Hook(report));
         }
-        while let Some((event, wants)) = self.runner.as_mut().and_then(|runner| runner.next_event(now)) {
+        let is_left_alone = self.course == Course::Keep;
+        while let Some(runner) = &mut self.runner
+            && let Some((event, failure)) = runner.next_event(now, is_left_alone)
+        {
+            let on_exit = runner.on_exit();
             if matches!(event, RunnerEvent::Started { .. }) && !self.left_behind {
                 self.remains = Remains::Nothing;
             }
@@ -77,15 +91,16 @@ impl Duties {
                 self.remains = Remains::Something;
                 self.left_behind |= *end != End::Killed;
             }
-            if wants.is_some() {
-                told.wants = wants;
-                self.over = self.ballot();
+            if matches!(event, RunnerEvent::Gone(End::Left(_))) {
+                self.give_up(Wants::Resign, &mut told);
             }
             told.notices.push(Notice::Program(event));
+            if let Some(why) = failure {
+                self.fail(why, on_exit, &mut told);
+            }
         }
         if self.over != self.ballot() && self.runner.as_ref().is_some_and(|runner| runner.is_stuck(now)) {
-            told.wants = Some(Wants::Resign);
-            self.over = self.ballot();
+            self.give_up(Wants::Resign, &mut told);
         }
         while self.go_on(now, leadership) {}
         if let (Stage::Idle, Leadership::StepDown { until, .. }) = (self.stage, leadership) {
@@ -97,12 +112,29 @@ impl Duties {
         told
     }
 
+    /// Starts nothing more under this ballot.
+    fn give_up(&mut self, wants: Wants, told: &mut Told) {
+        told.wants = Some(wants);
+        self.over = self.ballot();
+    }
+
+    fn fail(&mut self, why: String, on_exit: OnExit, told: &mut Told) {
+        if self.course == Course::Keep {
+            return;
+        }
+        told.notices.push(Notice::ServiceFailed(why));
+        match on_exit {
+            OnExit::Resign => self.give_up(Wants::Resign, told),
+            OnExit::Leave => self.give_up(Wants::Leave, told),
+            OnExit::Restart => {}
+        }
+    }
+
     fn hook_ended(&mut self, report: &HookReport, told: &mut Told) {
         match (report.occasion, self.stage) {
             (Occasion::Elected, Stage::Elected(ballot)) => {
-                if report.error.is_some() {
-                    told.wants = Some(Wants::Resign);
-                    self.over = Some(ballot);
+                if let Some(error) = &report.error {
+                    self.fail(format!("--on-elected failed: {error}"), OnExit::Resign, told);
                 }
                 self.stage = Stage::Leads(ballot);
             }
@@ -110,6 +142,8 @@ impl Duties {
                 if report.error.is_some() {
                     self.remains = Remains::Something;
                     self.left_behind = true;
+                    // This host may still lead, if only its service was stopped.
+                    self.give_up(Wants::Resign, told);
                 }
                 self.stage = Stage::Idle;
             }
@@ -119,8 +153,15 @@ impl Duties {
 
     /// Starts the next step if it is due. Returns whether that step was reached.
     fn go_on(&mut self, now: Instant, leadership: Leadership) -> bool {
+        let may_run = match self.course {
+            Course::Run => true,
+            Course::Keep => !self.is_program_gone(),
+            Course::Stop => false,
+        };
         let lead = match leadership {
-            Leadership::Lead { ballot, until } if self.over != Some(ballot) => Some((ballot, until)),
+            Leadership::Lead { ballot, until } if may_run && self.over != Some(ballot) => {
+                Some((ballot, until))
+            }
             _ => None,
         };
         let next = match (self.stage, lead) {
@@ -142,6 +183,7 @@ impl Duties {
             (Stage::Leads(ballot), _) => {
                 let (by, until) = match leadership {
                     Leadership::StepDown { by, until, .. } => (by, until),
+                    Leadership::Lead { ballot: leads, until } if leads == ballot => (Instant::NEVER, until),
                     Leadership::Lead { .. } | Leadership::None => (now, now),
                 };
                 if let Some(runner) = self.runner.as_mut().filter(|runner| !runner.is_idle()) {

@@ -63,6 +63,14 @@ pub enum Notice {
     Hook(HookReport),
     /// An event of the program that runs while this mount leads.
     Program(RunnerEvent),
+    /// The service has failed on this host, for this reason.
+    ServiceFailed(String),
+    /// This host may run the service again, or may not for this reason.
+    Eligibility(Option<String>),
+    /// Maintenance has begun or ended.
+    Maintenance(bool),
+    /// The service is handed over to the host with this name.
+    HandOver(String),
     /// The mount has waited for something for a while.
     Waiting(Waiting),
 }

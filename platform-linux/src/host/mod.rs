@@ -1,6 +1,8 @@
 //! The host: a loop that polls a mount and carries out its requests.
 //!
 //! - [`Host`]: the loop. It drives core's `Mount` through the trait `Platform`.
+//! - `system`: the disk, network, fences and duties that the loop serves.
+//! - [`Steer`]: decides whether a host that leads runs its duties.
 //! - [`Orders`]: orders of other threads, such as those for signals.
 //! - [`HostEvent`]: events of the host.
 //! - [`Hooks`]: commands that run when something happens to the mount.
@@ -16,6 +18,8 @@ pub(crate) mod hooks;
 mod keeper;
 mod memory;
 mod orders;
+mod steer;
+mod system;
 mod waits;
 mod watchdog;
 
@@ -25,5 +29,6 @@ pub use guard::Guard;
 pub use hooks::{HookCommands, HookReport, Hooks, Occasion};
 pub use memory::HeapMemory;
 pub use orders::{Order, Orders};
+pub use steer::{Course, Steer, Steering};
 pub use waits::{Wait, Waiting};
 pub use watchdog::{Watchdog, WatchdogError};

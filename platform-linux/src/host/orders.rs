@@ -59,7 +59,8 @@ impl Orders {
         *self.slot() = Some(wake);
     }
 
-    fn wake_up(&self) {
+    /// Makes the loop take a turn.
+    pub(crate) fn wake_up(&self) {
         if let Some(wake) = self.slot().as_ref() {
             wake();
         }

@@ -15,9 +15,11 @@ use ostrakon_core::platform::time::Duration;
 use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
+use super::namespace::Device;
 use super::remains::{self, Addresses};
 use super::runner::{Tell, order};
-use super::wire::{Ending, Order, Report};
+use super::service::{Address, Renewal};
+use super::wire::{Condition, Ending, Order, Report};
 use super::{DiskErrors, End, ProgramOptions, RunnerEvent, caches, supervisor};
 use crate::runtime::MountLock;
 use crate::{clock, kernel};
@@ -34,6 +36,16 @@ pub(super) struct Attendant {
     /// `None` if the program has no block devices.
     pub(super) disk_errors: Option<DiskErrors>,
     pub(super) tell: Tell,
+}
+
+/// What the reports of one run have said.
+#[derive(Default)]
+struct Heard {
+    mounted: BTreeSet<Device>,
+    /// The program ended with an error.
+    failed: bool,
+    /// Why the steward could not stop the program.
+    left: Option<String>,
 }
 
 impl Attendant {
@@ -90,29 +102,58 @@ impl Attendant {
 
     /// Whether the program ended with exit code 0, by the stop signal, or by SIGKILL.
     fn is_fine(&self, ending: Ending) -> bool {
-        let signals =
-            [self.options.stop_signal.signal(), Signal::KILL].map(|signal| 128 + signal.as_raw() as u8);
+        let signals = [self.options.service.stop_signal.signal(), Signal::KILL]
+            .map(|signal| 128 + signal.as_raw() as u8);
         ending == Ending::Code(0) || signals.contains(&ending.exit_code())
     }
 
-    /// Passes on the supervisor's reports until it has ended. Then checks what is left.
-    fn attend(&self, mut supervisor: Child, before: &Addresses) -> io::Result<End> {
-        let mut mounted = BTreeSet::new();
-        let mut failed = false;
+    /// Passes on the reports until the supervisor has ended. Renews the addresses meanwhile.
+    fn listen(&self) -> Heard {
+        let (mut heard, mut renewal) = (Heard::default(), None);
+        let addresses = &self.options.service.addresses;
         for line in BufReader::new(&self.orders).lines().map_while(Result::ok) {
             match line.parse() {
                 Ok(Report::Failed(why)) => (self.tell)(RunnerEvent::Failed(why)),
+                Ok(Report::Prepared) if addresses.is_empty() => {}
+                Ok(Report::Prepared) => match Renewal::start(addresses.clone()) {
+                    Ok(started) => renewal = Some(started),
+                    Err(error) => {
+                        let why = format!("no thread to renew the addresses: {error}");
+                        (self.tell)(RunnerEvent::Condition(Condition::Failed(why)));
+                    }
+                },
+                Ok(Report::Condition(condition)) => (self.tell)(RunnerEvent::Condition(condition)),
+                Ok(Report::Left(why)) => heard.left = Some(why),
                 Ok(Report::Ended(ending)) => {
-                    failed = !self.is_fine(ending);
+                    drop(renewal.take());
+                    // The addresses go before the filesystems. `attend` handles a failure.
+                    self.remove_addresses();
+                    heard.failed = !self.is_fine(ending);
                     (self.tell)(RunnerEvent::Ended(ending));
                 }
                 Ok(Report::Mounted(devices)) => {
                     self.lock.note_mounted(&line);
-                    mounted = devices;
+                    heard.mounted = devices;
                 }
                 Err(why) => eprintln!("ostrakon: {why}"),
             }
         }
+        heard
+    }
+
+    /// Describes an address of the service that cannot be removed.
+    fn remove_addresses(&self) -> Option<String> {
+        let failure = |address: &Address| Some(format!("address {address}: {}", address.remove().err()?));
+        Vec::from_iter(self.options.service.addresses.iter().filter_map(failure)).pop()
+    }
+
+    /// Waits for the end of the supervisor. Then checks what is left.
+    fn attend(&self, mut supervisor: Child, before: &Addresses) -> io::Result<End> {
+        let Heard {
+            mounted,
+            failed,
+            left: not_stopped,
+        } = self.listen();
         let devices = Vec::from_iter(mounted.iter().filter_map(|&device| remains::name(device)));
         if !devices.is_empty() {
             (self.tell)(RunnerEvent::Unmounting(devices.clone()));
@@ -127,8 +168,12 @@ impl Attendant {
             self.lock.remove();
             Ok(End::Left(what))
         };
-        if let Some(held) = remains::held(&mounted) {
-            return left(held);
+        if let Some(what) = self
+            .remove_addresses()
+            .or(not_stopped)
+            .or_else(|| remains::held(&mounted))
+        {
+            return left(what);
         }
         if code == Some(supervisor::UNSEEN) {
             return left("its mounts could not all be checked in time".to_owned());

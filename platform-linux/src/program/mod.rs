@@ -25,6 +25,7 @@
 //! - [`Runner`]: the mount's side.
 //! - `attendant`: the mount's thread that waits for the supervisor, and checks what is left.
 //! - `supervisor`: the supervisor's side.
+//! - [`service`]: the filesystems, addresses and checks of a program.
 //! - `wire`: the messages between them.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 //! - `remains`: devices and addresses that a program leaves behind.
@@ -42,13 +43,13 @@ mod disk_sockets;
 pub mod namespace;
 mod remains;
 mod runner;
+pub mod service;
 mod supervisor;
 mod under_way;
 mod wire;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::ValueEnum;
 use ostrakon_core::platform::time;
@@ -60,8 +61,8 @@ pub use caches::Disks;
 pub(crate) use disk_errors::DiskErrors;
 pub(crate) use disk_sockets::DiskSockets;
 pub use remains::unmount;
-pub use runner::{End, Limit, Runner, RunnerEvent, Wants};
-pub use wire::Ending;
+pub use runner::{End, Limit, Runner, RunnerEvent};
+pub use wire::{Condition, Ending};
 
 /// First argument of a process that is a supervisor. The next arguments are its lock file, whether
 /// block devices are allowed, the stop signal, and the program. People do not use this.
@@ -74,7 +75,7 @@ const WITH_BLOCK_DEVICES: &str = "block-devices";
 /// `OSTRAKON_*` is removed too, because a service keeps its arguments there.
 const OWN_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
-/// What to do when the program ends by itself.
+/// What to do when the program ends by itself, or fails its checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum OnExit {
     /// This host resigns, and another one takes over. It stays mounted and may be elected again
@@ -86,7 +87,7 @@ pub enum OnExit {
 }
 
 /// The signal that asks the program to end.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 #[value(rename_all = "UPPER")]
 pub enum StopSignal {
     /// What most programs expect
@@ -114,10 +115,8 @@ pub struct ProgramOptions {
     pub command: Vec<OsString>,
     /// What to do when the program ends by itself.
     pub on_exit: OnExit,
-    /// How long the program may take to end when this host leaves on purpose.
-    pub stop_time: Duration,
-    /// The signal that asks the program to end.
-    pub stop_signal: StopSignal,
+    /// What belongs to the program.
+    pub service: service::Service,
     /// Path of the device, for the program's environment.
     pub device: PathBuf,
     /// Whether the program runs in its own namespaces.
@@ -131,7 +130,7 @@ pub struct ProgramOptions {
 impl ProgramOptions {
     /// How long the program may take to end after it was asked to.
     pub const fn stop_time(&self) -> time::Duration {
-        time::Duration::from_millis(self.stop_time.as_millis() as u64)
+        time::Duration::from_millis(self.service.stop_time.as_millis() as u64)
     }
 }
 

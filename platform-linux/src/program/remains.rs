@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use rustix::fd::OwnedFd;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
 use super::Added;
 use super::namespace::{self, Device};
 use super::wire::Report;
+use crate::netlink::{self, Link, number};
 
 /// How long a device may stay busy after the last process of the program and its mount table are
 /// gone.
@@ -35,10 +35,11 @@ pub(super) struct Addresses {
 
 impl Addresses {
     pub(super) fn now() -> io::Result<Self> {
-        let mut interfaces = BTreeSet::new();
-        dump(GET_LINK, |link| interfaces.extend(number(link, 4)))?;
+        let interfaces = Link::all()?.iter().map(|link| link.index).collect();
         let mut addresses = BTreeMap::new();
-        dump(GET_ADDRESS, |message| addresses.extend(host_address(message)))?;
+        netlink::dump(netlink::GET_ADDRESS, |message| {
+            addresses.extend(host_address(message))
+        })?;
         Ok(Self {
             interfaces,
             addresses,
@@ -56,6 +57,12 @@ impl Addresses {
             .iter()
             .filter_map(|(address, counts)| counts.then_some(address));
         counting.filter(added).map(|&(_, address)| address).collect()
+    }
+
+    pub(super) fn is_permanent(&self, address: IpAddr) -> bool {
+        self.addresses
+            .iter()
+            .any(|(&(_, found), &counts)| counts && found == address)
     }
 
     pub(super) fn contains(&self, address: IpAddr) -> bool {
@@ -162,17 +169,7 @@ pub(super) fn numbers(device: u64) -> Device {
     (rustix::fs::major(device), rustix::fs::minor(device))
 }
 
-// The kernel's format for interfaces and addresses: linux/netlink.h, linux/rtnetlink.h,
-// linux/if_addr.h.
-
-const GET_LINK: u16 = 18;
-const GET_ADDRESS: u16 = 22;
-const REQUEST_DUMP: u16 = 0x301;
-const DONE: u16 = 3;
-const ERROR: u16 = 2;
-
-/// Size of a message's header: length, type, flags, sequence number and port.
-const HEAD_BYTES: usize = 16;
+// The kernel's format for addresses: linux/if_addr.h.
 
 /// Size of an address message before its attributes: family, prefix length, flags, scope and
 /// interface.
@@ -180,8 +177,8 @@ const ADDRESS_BYTES: usize = 8;
 
 /// Attributes of an address. `ADDRESS` may be that of the other end, `LOCAL` is always the host's
 /// own. Linux 5.18 and later has `PROTOCOL`, which says who added the address.
-const ADDRESS: u16 = 1;
-const LOCAL: u16 = 2;
+pub(super) const ADDRESS: u16 = 1;
+pub(super) const LOCAL: u16 = 2;
 const FLAGS: u16 = 8;
 const PROTOCOL: u16 = 11;
 
@@ -198,49 +195,13 @@ const NO_PREFIX_ROUTE: u32 = 0x200;
 /// Value of `PROTOCOL`: the address is from a router advertisement.
 const ROUTER_ADVERTISEMENT: u8 = 2;
 
-/// Requests all objects of a type, and calls `take` with each answer without its header.
-fn dump(kind: u16, mut take: impl FnMut(&[u8])) -> io::Result<()> {
-    let socket = rustix::net::socket_with(
-        AddressFamily::NETLINK,
-        SocketType::RAW,
-        SocketFlags::CLOEXEC,
-        // 0 is NETLINK_ROUTE.
-        None,
-    )?;
-    let mut request = [0; HEAD_BYTES + 16];
-    let length = request.len() as u32;
-    request[..4].copy_from_slice(&length.to_ne_bytes());
-    request[4..6].copy_from_slice(&kind.to_ne_bytes());
-    request[6..8].copy_from_slice(&REQUEST_DUMP.to_ne_bytes());
-    rustix::net::send(&socket, &request, SendFlags::empty())?;
-    let mut bytes = vec![0; 64 * 1024];
-    loop {
-        let (length, _) = rustix::net::recv(&socket, &mut bytes[..], RecvFlags::empty())?;
-        let mut rest = &bytes[..length];
-        while let Some(length) = number(rest, 0).map(|length| length as usize) {
-            let (Some(message), Some(kind)) = (rest.get(HEAD_BYTES..length), half(rest, 4)) else {
-                return Err(io::Error::from(io::ErrorKind::InvalidData));
-            };
-            match kind {
-                DONE => return Ok(()),
-                ERROR => return Err(io::Error::other("the kernel does not tell this host's addresses")),
-                _ => take(message),
-            }
-            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-        }
-    }
-}
-
 /// The interface, the address, and whether it can count as left behind. Only permanent, global
 /// addresses count. Addresses from router advertisements do not count, because any host of the
 /// network can send these.
 fn host_address(message: &[u8]) -> Option<((u32, IpAddr), bool)> {
     let (&flags, &scope) = (message.get(2)?, message.get(3)?);
     let (mut flags, mut protocol, mut found) = (u32::from(flags), None, None);
-    let mut rest = message.get(ADDRESS_BYTES..)?;
-    while let (Some(length), Some(kind)) = (half(rest, 0), half(rest, 2)) {
-        let length = usize::from(length);
-        let value = rest.get(4..length)?;
+    for (kind, value) in netlink::attributes(message.get(ADDRESS_BYTES..)?) {
         match kind {
             LOCAL => found = address(value),
             ADDRESS if found.is_none() => found = address(value),
@@ -248,7 +209,6 @@ fn host_address(message: &[u8]) -> Option<((u32, IpAddr), bool)> {
             PROTOCOL => protocol = value.first().copied(),
             _ => {}
         }
-        rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
     // This flag is the only sign that NetworkManager made the address from an advertisement.
     let managed = flags & NO_PREFIX_ROUTE != 0 && found.is_some_and(|found| found.is_ipv6());
@@ -261,14 +221,6 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     four.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
         .ok()
-}
-
-fn number(bytes: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_ne_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
-}
-
-fn half(bytes: &[u8], at: usize) -> Option<u16> {
-    Some(u16::from_ne_bytes(bytes.get(at..at + 2)?.try_into().ok()?))
 }
 
 #[cfg(test)]

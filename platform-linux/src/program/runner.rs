@@ -15,7 +15,8 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use rustix::net::SendFlags;
 
 use super::attendant::Attendant;
-use super::wire::{Ending, Order, Right};
+use super::service::Launch;
+use super::wire::{Condition, Ending, Order, Right};
 use super::{DiskErrors, OnExit, ProgramOptions, SUPERVISOR_ARGUMENT, WITH_BLOCK_DEVICES};
 use crate::runtime::MountLock;
 
@@ -41,7 +42,9 @@ const RAN_WELL: Duration = Duration::from_secs(60);
 pub enum RunnerEvent {
     /// The program runs under this ballot. The first value is the pid of its supervisor.
     Started(u32, Ballot),
-    /// The program was asked to end, because the mount no longer leads, or leaves.
+    /// The health of the service has changed, or a check has failed again.
+    Condition(Condition),
+    /// The program was asked to end.
     Stopping(Ballot),
     /// The program's first process has ended.
     Ended(Ending),
@@ -70,7 +73,7 @@ impl fmt::Display for Limit {
         f.write_str(match self {
             Self::NoNamespaces => {
                 "this user may not make namespaces, so processes and filesystems of the program may be left behind \
-                 unnoticed. Run ostrakon as root, and the program as its own user with setpriv"
+                 unnoticed. Run ostrakon as root, and the program with --user"
             }
             Self::NoBlockDevices => {
                 "the program can neither open nor mount block devices: with --fence lease and no --watchdog, the \
@@ -100,15 +103,6 @@ impl fmt::Display for End {
             Self::Left(what) => write!(f, "something of it is left: {what}"),
         }
     }
-}
-
-/// Request to the mount after the program has ended.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wants {
-    /// Resign.
-    Resign,
-    /// Leave.
-    Leave,
 }
 
 /// One run of the program, until none of its processes is left.
@@ -163,7 +157,8 @@ impl Runner {
             let _ = send.send(event);
             wake();
         };
-        if !options.namespaces {
+        // A unit runs outside the namespaces anyway.
+        if !options.namespaces && !matches!(options.service.launch, Launch::Unit(_)) {
             tell(RunnerEvent::Limited(Limit::NoNamespaces));
         } else if !options.block_devices {
             tell(RunnerEvent::Limited(Limit::NoBlockDevices));
@@ -183,44 +178,41 @@ impl Runner {
         }
     }
 
-    /// The next event of the program, and a request to the mount if there is one.
-    pub fn next_event(&mut self, now: Instant) -> Option<(RunnerEvent, Option<Wants>)> {
-        let event = self.events.try_recv().ok()?;
-        let wants = match &event {
+    /// The next event of the program, and the reason if the program has failed with it. If
+    /// `is_left_alone`, a program that runs does not fail, whatever its checks say.
+    pub fn next_event(&mut self, now: Instant, is_left_alone: bool) -> Option<(RunnerEvent, Option<String>)> {
+        let is_stopping = self.run.as_ref().is_some_and(|run| run.stop_by.is_some());
+        // The checks of a program that stops are meaningless.
+        let counts = |event: &RunnerEvent| !is_stopping || !matches!(event, RunnerEvent::Condition(_));
+        let event = self.events.try_iter().find(counts)?;
+        let failure = match &event {
             RunnerEvent::Ended(ending) => {
-                if self.ended(now, Some(*ending)) {
-                    self.wants_without_program()
-                } else {
-                    None
-                }
+                let by_itself = self.ended(now, Some(*ending));
+                by_itself.then(|| format!("the program ended with {ending}"))
             }
             // Without a run, not even the supervisor could be started.
-            RunnerEvent::Failed(_) if self.run.is_none() => self.wants_without_program(),
-            RunnerEvent::Failed(_) => {
-                if self.ended(now, None) {
-                    self.wants_without_program()
-                } else {
-                    None
-                }
+            RunnerEvent::Failed(why) => (self.run.is_none() || self.ended(now, None)).then(|| why.clone()),
+            RunnerEvent::Condition(Condition::Failed(why)) if !is_left_alone => {
+                self.pause_before_restart(now);
+                self.stop(now, Instant::NEVER);
+                Some(why.clone())
             }
-            RunnerEvent::Gone(end) => {
+            RunnerEvent::Gone(_) => {
                 self.run = None;
-                matches!(end, End::Left(_)).then_some(Wants::Resign)
+                None
             }
             RunnerEvent::Started(..)
+            | RunnerEvent::Condition(_)
             | RunnerEvent::Stopping(_)
             | RunnerEvent::Unmounting(_)
             | RunnerEvent::Limited(_) => None,
         };
-        Some((event, wants))
+        Some((event, failure))
     }
 
-    const fn wants_without_program(&self) -> Option<Wants> {
-        match self.options.on_exit {
-            OnExit::Resign => Some(Wants::Resign),
-            OnExit::Leave => Some(Wants::Leave),
-            OnExit::Restart => None,
-        }
+    /// What to do when the program has failed.
+    pub const fn on_exit(&self) -> OnExit {
+        self.options.on_exit
     }
 
     /// Returns whether the program ended by itself. Other processes of it may still exist.
@@ -232,12 +224,20 @@ impl Runner {
         }
         run.stop_by = Some(now);
         self.ending = ending.or(self.ending);
-        if now.since(run.since) >= RAN_WELL {
+        self.pause_before_restart(now);
+        true
+    }
+
+    fn pause_before_restart(&mut self, now: Instant) {
+        if self
+            .run
+            .as_ref()
+            .is_some_and(|run| now.since(run.since) >= RAN_WELL)
+        {
             self.restart_pause = RESTART_PAUSE_MIN;
         }
         self.restart_at = now + self.restart_pause;
         self.restart_pause = self.restart_pause.times(2).min(RESTART_PAUSE_MAX);
-        true
     }
 
     /// Whether a process of the program hangs in the kernel, and so cannot be killed.
@@ -296,7 +296,7 @@ impl Runner {
         }
     }
 
-    /// Tells that this host no longer leads. The program is asked to end, and is killed at `by` or
+    /// Tells that the program may run no longer. It is asked to end, and is killed at `by` or
     /// after its own stop time.
     pub fn stop(&mut self, now: Instant, by: Instant) {
         let stop_time = self.options.stop_time();
@@ -339,6 +339,7 @@ impl Runner {
     fn start(&mut self, now: Instant, ballot: Ballot, right: Right) -> io::Result<()> {
         let (orders, theirs) = UnixStream::pair()?;
         order(&orders, Order::Right(right));
+        let (program, stop_signal) = self.options.service.command(&self.options.command);
         let mut command = Command::new("/proc/self/exe");
         command
             .arg0("ostrakon")
@@ -349,8 +350,8 @@ impl Runner {
             } else {
                 "none"
             })
-            .arg(format!("{:?}", self.options.stop_signal))
-            .args(&self.options.command)
+            .arg(format!("{stop_signal:?}"))
+            .args(program)
             .env_clear()
             .envs(super::inherited_environment())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
@@ -407,39 +408,37 @@ mod tests {
     use ostrakon_core::format::ids::{Rid, VolumeId};
 
     use super::*;
+    use crate::program::service::{Health, Service};
     use crate::runtime::RuntimeDir;
 
     #[test]
-    fn a_host_that_cannot_even_start_the_supervisor_does_what_on_exit_says() {
+    fn a_supervisor_that_cannot_even_be_started_is_a_failure() {
         let folder = tempfile::tempdir().unwrap();
         let lock = RuntimeDir::at(folder.path()).lock(VolumeId([1; 16]), Rid::new(1).unwrap());
-        let lock = Arc::new(lock.unwrap());
-        for (on_exit, wants) in [
-            (OnExit::Resign, Some(Wants::Resign)),
-            (OnExit::Leave, Some(Wants::Leave)),
-            (OnExit::Restart, None),
-        ] {
-            let options = ProgramOptions {
-                command: vec!["true".into()],
-                stop_time: std::time::Duration::ZERO,
+        let options = ProgramOptions {
+            command: vec!["true".into()],
+            service: Service {
+                filesystems: Vec::new(),
+                addresses: Vec::new(),
+                launch: Launch::Exec,
+                user: None,
                 stop_signal: crate::program::StopSignal::Term,
-                on_exit,
-                device: "/dev/null".into(),
-                block_devices: true,
-                namespaces: true,
-                disks: crate::program::Disks::All,
-            };
-            let mut runner = Runner::new(
-                options,
-                None,
-                Duration::ZERO,
-                Arc::clone(&lock),
-                Vec::new(),
-                Arc::new(|| ()),
-            );
-            let failed = RunnerEvent::Failed("no thread".to_owned());
-            (runner.tell)(failed.clone());
-            assert_eq!(runner.next_event(Instant(1)), Some((failed, wants)));
-        }
+                stop_time: std::time::Duration::ZERO,
+                health: Health::default(),
+            },
+            on_exit: OnExit::Resign,
+            device: "/dev/null".into(),
+            block_devices: true,
+            namespaces: true,
+            disks: crate::program::Disks::All,
+        };
+        let lock = Arc::new(lock.unwrap());
+        let mut runner = Runner::new(options, None, Duration::ZERO, lock, Vec::new(), Arc::new(|| ()));
+        let failed = RunnerEvent::Failed("no thread".to_owned());
+        (runner.tell)(failed.clone());
+        assert_eq!(
+            runner.next_event(Instant(1), false),
+            Some((failed, Some("no thread".to_owned())))
+        );
     }
 }

@@ -26,9 +26,9 @@ use rustix::process::{Pid, Signal, WaitOptions, WaitStatus};
 use rustix::thread::ClockId;
 use signal_hook::consts;
 
-use super::caches;
 use super::namespace::{self, Mounts};
 use super::wire::{Ending, Lines, Order, Report, Right};
+use super::{caches, service};
 use crate::{clock, kernel, runtime};
 
 /// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what
@@ -320,7 +320,12 @@ impl Supervisor {
             return;
         };
         let mut command = Command::new(program);
-        command.args(arguments).stdin(Stdio::null());
+        // A steward reports to the mount on this process's input.
+        let input = match service::is_steward(&self.command) {
+            true => Stdio::inherit(),
+            false => Stdio::null(),
+        };
+        command.args(arguments).stdin(input);
         let refused = kernel::refuse_io_uring().map_err(|error| {
             io::Error::other(format!(
                 "a sandbox does not let ostrakon refuse io_uring to the program: {error}"

@@ -48,7 +48,7 @@ impl Right {
     }
 }
 
-/// A message from the supervisor to the mount.
+/// A message from the supervisor or the steward to the mount.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Report {
     /// The program could not be started.
@@ -57,6 +57,23 @@ pub(super) enum Report {
     Ended(Ending),
     /// Block devices that the program has mounted.
     Mounted(BTreeSet<Device>),
+    /// The filesystems are mounted, and the addresses were added.
+    Prepared,
+    /// The health of the service.
+    Condition(Condition),
+    /// The program could not be stopped.
+    Left(String),
+}
+
+/// The health of a service.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Condition {
+    /// The service is ready, and its last check was good.
+    Healthy,
+    /// The last check has failed for this reason, but the next may succeed.
+    Failing(String),
+    /// The service has failed for this reason.
+    Failed(String),
 }
 
 /// How a program ended.
@@ -125,8 +142,14 @@ impl FromStr for Order {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut with_reason = |verb, why: &str| write!(f, "{verb} {}", why.replace('\n', " "));
         match self {
-            Self::Failed(why) => write!(f, "failed {}", why.replace('\n', " ")),
+            Self::Failed(why) => with_reason("failed", why),
+            Self::Left(why) => with_reason("left", why),
+            Self::Condition(Condition::Failing(why)) => with_reason("failing", why),
+            Self::Condition(Condition::Failed(why)) => with_reason("unhealthy", why),
+            Self::Condition(Condition::Healthy) => f.write_str("healthy"),
+            Self::Prepared => f.write_str("prepared"),
             Self::Ended(Ending::Code(code)) => write!(f, "ended code {code}"),
             Self::Ended(Ending::Signal(signal)) => write!(f, "ended signal {signal}"),
             Self::Mounted(devices) => {
@@ -143,10 +166,15 @@ impl FromStr for Report {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
-        let unknown = || format!("report {line:?}: expected failed, ended or mounted");
+        let unknown = || format!("report {line:?}: expected a report of the supervisor or the steward");
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         match (verb, rest.split_once(' ')) {
             ("failed", _) => Ok(Self::Failed(rest.to_owned())),
+            ("left", _) => Ok(Self::Left(rest.to_owned())),
+            ("failing", _) => Ok(Self::Condition(Condition::Failing(rest.to_owned()))),
+            ("unhealthy", _) => Ok(Self::Condition(Condition::Failed(rest.to_owned()))),
+            ("healthy", None) => Ok(Self::Condition(Condition::Healthy)),
+            ("prepared", None) => Ok(Self::Prepared),
             ("ended", Some((how, number))) => {
                 let number = number.parse().map_err(|_| unknown())?;
                 match how {
@@ -205,6 +233,11 @@ mod tests {
         for report in [
             Report::Failed("no such file: x".to_owned()),
             Report::Failed(String::new()),
+            Report::Left("the stop failed".to_owned()),
+            Report::Prepared,
+            Report::Condition(Condition::Healthy),
+            Report::Condition(Condition::Failing("once".to_owned())),
+            Report::Condition(Condition::Failed("for good".to_owned())),
             Report::Ended(Ending::Code(3)),
             Report::Ended(Ending::Signal(9)),
             Report::Mounted(BTreeSet::new()),

@@ -1,0 +1,60 @@
+//! Describes the events of a program.
+
+use serde_json::json;
+
+use super::narrate::{Description, say};
+use crate::program::{Condition, End, Ending, Limit, RunnerEvent};
+
+pub(super) fn describe_program(event: &RunnerEvent) -> Description {
+    match event {
+        RunnerEvent::Started(pid, ballot) => say(
+            "program_started",
+            json!({ "pid": pid, "term": ballot.term.0 }),
+            format!("process {pid}, term {}", ballot.term),
+        ),
+        RunnerEvent::Condition(Condition::Healthy) => say("program_ready", json!({}), "the service works"),
+        RunnerEvent::Condition(Condition::Failing(why) | Condition::Failed(why)) => {
+            say("check_failed", json!({ "message": why }), why.clone())
+        }
+        RunnerEvent::Stopping(ballot) => say(
+            "program_stopping",
+            json!({ "term": ballot.term.0 }),
+            format!("asked to end, in term {}", ballot.term),
+        ),
+        RunnerEvent::Ended(ending) => {
+            let (code, signal) = match *ending {
+                Ending::Code(code) => (Some(code), None),
+                Ending::Signal(signal) => (None, Some(signal)),
+            };
+            say(
+                "program_ended",
+                json!({ "code": code, "signal": signal }),
+                ending.to_string(),
+            )
+        }
+        RunnerEvent::Unmounting(devices) => {
+            let devices = Vec::from_iter(devices.iter().map(|device| device.display().to_string()));
+            let text = format!("the kernel writes its cache of {}", devices.join(", "));
+            say("program_unmounting", json!({ "devices": devices }), text)
+        }
+        RunnerEvent::Gone(end) => {
+            let left = match end {
+                End::Left(what) => Some(what),
+                End::InTime | End::Killed => None,
+            };
+            say(
+                "program_gone",
+                json!({ "in_time": *end == End::InTime, "left": left }),
+                end.to_string(),
+            )
+        }
+        RunnerEvent::Limited(limit) => {
+            let name = match limit {
+                Limit::NoNamespaces => "no_namespaces",
+                Limit::NoBlockDevices => "no_block_devices",
+            };
+            say("program_limited", json!({ "limit": name }), limit.to_string())
+        }
+        RunnerEvent::Failed(why) => say("program_failed", json!({ "message": why }), why.clone()),
+    }
+}

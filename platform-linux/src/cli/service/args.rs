@@ -1,0 +1,254 @@
+//! The options of `ostrakon run` that describe a service, and the checks of their combinations.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use ostrakon_core::platform::time;
+
+use crate::cli::mount_args::milliseconds;
+use crate::placement::Policy;
+use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service, User};
+use crate::program::{OnExit, StopSignal, find_program};
+
+/// Longest name of a host, as in DNS.
+const NODE_BYTES_MAX: usize = 63;
+
+#[derive(clap::Args, Debug)]
+#[group(skip)]
+#[command(next_help_heading = "The service")]
+pub(in crate::cli) struct Args {
+    /// Mount this filesystem before PROGRAM starts. Only the service sees the mount. The device counts
+    /// as a --disk. May be repeated
+    #[arg(long, value_name = "DEVICE=DIRECTORY[,type=TYPE][,OPTION...]")]
+    pub(in crate::cli) filesystem: Vec<Filesystem>,
+    /// Add this address after the filesystems, and announce it. If the interface loses its link,
+    /// another host takes over. May be repeated
+    #[arg(long, value_name = "IP/PREFIX@NIC")]
+    address: Vec<Address>,
+    /// Start, monitor and stop this OCF resource agent in place of PROGRAM
+    #[arg(long, value_name = "PROVIDER:AGENT")]
+    ocf: Option<Ocf>,
+    /// A parameter of the agent. May be repeated
+    #[arg(long, value_name = "NAME=VALUE", requires = "ocf", value_parser = parse_parameter)]
+    ocf_parameter: Vec<(String, String)>,
+    /// Start, monitor and stop this systemd unit in place of PROGRAM. The unit runs outside the
+    /// namespaces of the service, so the host mounts the filesystems. Needs a fence agent or a
+    /// watchdog
+    #[arg(long, value_name = "NAME")]
+    unit: Option<String>,
+    /// Run PROGRAM and --check as this user
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// The sign that the service is ready
+    #[arg(long, value_enum, value_name = "SIGN", default_value = "check")]
+    ready: Ready,
+    /// A service that is not ready after this time has failed. Leave time for its crash recovery
+    #[arg(long, value_name = "MS", default_value_t = ms(Health::default().ready_time), value_parser = milliseconds(1))]
+    ready_timeout_ms: u64,
+    /// Run this command with the shell, again and again, beside PROGRAM. It must succeed while the
+    /// service works
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<String>,
+    /// Pause between two checks
+    #[arg(long, value_name = "MS", default_value_t = ms(Health::default().interval), value_parser = milliseconds(10))]
+    check_interval_ms: u64,
+    /// A check that takes longer has failed
+    #[arg(long, value_name = "MS", default_value_t = ms(Health::default().check_time), value_parser = milliseconds(10))]
+    check_timeout_ms: u64,
+    /// After this many failed checks in a row, the service has failed
+    #[arg(long, value_name = "N", default_value_t = Health::default().fall, value_parser = clap::value_parser!(u32).range(1..))]
+    check_fall: u32,
+    /// What to do when the service fails: PROGRAM ends by itself, whatever its exit code, or fails its
+    /// checks
+    #[arg(long, value_enum, value_name = "POLICY", default_value = "resign")]
+    pub(in crate::cli) on_exit: OnExit,
+    /// After this many failures, this host does not run the service any more. 0 means no limit. The
+    /// default with a service file is 3
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    failure_limit: u32,
+    /// This host forgets its failures this long after the last one, or at `ostrakon cleanup`
+    #[arg(long, value_name = "MS", default_value_t = 600_000, value_parser = milliseconds(1))]
+    failure_timeout_ms: u64,
+    /// The name of this host, for `ostrakon move` and --preferred-nodes. The default is the host name
+    /// without its domain
+    #[arg(long, value_name = "NAME", value_parser = parse_node)]
+    node: Option<String>,
+    /// Hosts that take over before others, the best first. A service that runs does not move back
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_node)]
+    preferred_nodes: Vec<String>,
+    /// How long PROGRAM may take to end when this host leaves on purpose. If another host is taking
+    /// over, PROGRAM has at most 2 s plus --io-timeout-ms, because the new leader then fences this
+    /// host
+    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = milliseconds(0))]
+    stop_timeout_ms: u64,
+    /// The signal that asks PROGRAM to end
+    #[arg(long, value_enum, value_name = "SIGNAL", default_value = "TERM")]
+    stop_signal: StopSignal,
+    /// The program and its arguments
+    #[arg(last = true, num_args = 1.., value_name = "PROGRAM")]
+    pub(in crate::cli) command: Vec<OsString>,
+}
+
+const fn ms(time: Duration) -> u64 {
+    time.as_millis() as u64
+}
+
+fn parse_parameter(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+pub(super) fn parse_node(text: &str) -> Result<String, String> {
+    let is_plain = text
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    match is_plain && (1..=NODE_BYTES_MAX).contains(&text.len()) {
+        true => Ok(text.to_owned()),
+        false => Err(format!(
+            "expected 1 to {NODE_BYTES_MAX} letters, digits, dots, dashes or underscores"
+        )),
+    }
+}
+
+/// The name of this host if the operator has given none.
+pub(super) fn host_name() -> String {
+    let system = rustix::system::uname();
+    let name = system.nodename().to_string_lossy();
+    parse_node(name.split('.').next().unwrap_or_default()).unwrap_or_else(|_| "unnamed".to_owned())
+}
+
+impl Args {
+    /// Checks the options, but not this host. The error says why they cannot work together.
+    pub(in crate::cli) fn service(&self) -> Result<Service, String> {
+        let launch = match (&self.command[..], &self.ocf, &self.unit) {
+            ([_, ..], None, None) => Launch::Exec,
+            ([], Some(ocf), None) => Launch::Ocf(ocf.with(self.ocf_parameter.clone())),
+            ([], None, Some(unit)) => Launch::Unit(unit.clone()),
+            _ => {
+                return Err(
+                    "expected exactly one of PROGRAM, --ocf and --unit. In a service file these are exec, \
+                            ocf and unit of [program]"
+                        .to_owned(),
+                );
+            }
+        };
+        if launch != Launch::Exec && self.ready == Ready::Notify {
+            return Err(
+                "--ready notify: an agent or unit is ready when its start has ended. Leave it out".to_owned(),
+            );
+        }
+        if launch != Launch::Exec && self.user.is_some() {
+            return Err("--user: an agent or unit chooses its own user. Leave it out".to_owned());
+        }
+        let ms = Duration::from_millis;
+        Ok(Service {
+            filesystems: self.filesystem.clone(),
+            addresses: self.address.clone(),
+            launch,
+            user: None,
+            stop_signal: self.stop_signal,
+            stop_time: ms(self.stop_timeout_ms),
+            health: Health {
+                ready: self.ready,
+                ready_time: ms(self.ready_timeout_ms),
+                check: self.check.clone(),
+                interval: ms(self.check_interval_ms),
+                check_time: ms(self.check_timeout_ms),
+                fall: self.check_fall,
+            },
+        })
+    }
+
+    /// Checks that this host has what the service needs, and looks its user up.
+    pub(in crate::cli) fn look_at_host(&self, service: &mut Service) -> Result<(), String> {
+        for (index, filesystem) in self.filesystem.iter().enumerate() {
+            let checked = filesystem.check(&self.filesystem[..index]);
+            checked.map_err(|why| format!("--filesystem {filesystem}: {why}"))?;
+        }
+        for address in &self.address {
+            address
+                .check()
+                .map_err(|why| format!("--address {address}: {why}"))?;
+        }
+        let find = |name| User::find(name).map_err(|why| format!("--user {name}: {why}"));
+        service.user = self.user.as_deref().map(find).transpose()?;
+        match &service.launch {
+            Launch::Exec => {
+                let program = Path::new(&self.command[0]);
+                let is_shared = self
+                    .filesystem
+                    .iter()
+                    .any(|shared| program.starts_with(&shared.directory));
+                let is_there = is_shared || find_program(program).is_some();
+                is_there.then_some(()).ok_or(format!(
+                    "{}: no such program, or not executable",
+                    program.display()
+                ))
+            }
+            Launch::Ocf(ocf) => find_program(&ocf.path()).map(drop).ok_or(format!(
+                "--ocf: there is no agent {}. The package resource-agents has the usual ones",
+                ocf.path().display()
+            )),
+            Launch::Unit(unit) => check_unit(unit).map_err(|why| format!("--unit {unit}: {why}")),
+        }
+    }
+
+    pub(in crate::cli) fn policy(&self) -> Policy {
+        Policy {
+            node: self.node.clone().unwrap_or_else(host_name),
+            preferred: self.preferred_nodes.clone(),
+            failure_limit: Some(self.failure_limit).filter(|&limit| limit > 0),
+            failure_time: time::Duration::from_millis(self.failure_timeout_ms),
+        }
+    }
+}
+
+fn check_unit(unit: &str) -> Result<(), String> {
+    let shown = Command::new("systemctl")
+        .args(["show", "--property=LoadState,UnitFileState", "--", unit])
+        .output();
+    let shown = shown.map_err(|error| format!("systemctl cannot be run: {error}"))?;
+    let has = |line| {
+        String::from_utf8_lossy(&shown.stdout)
+            .lines()
+            .any(|found| found == line)
+    };
+    if !shown.status.success() {
+        return Err(String::from_utf8_lossy(&shown.stderr).trim().to_owned());
+    }
+    if !has("LoadState=loaded") {
+        return Err("systemd has no such unit, or has masked it".to_owned());
+    }
+    match has("UnitFileState=enabled") {
+        true => Err(format!(
+            "systemd starts this unit on every host. Run `systemctl disable --now {unit}`"
+        )),
+        false => Ok(()),
+    }
+}
+
+/// The commands for --on-elected and --on-deposed that a unit needs. As hooks, they also run after
+/// ostrakon was killed, and their mounts are checked.
+pub(in crate::cli) fn unit_hooks(unit: &str, filesystems: &[Filesystem]) -> (String, String) {
+    let mounts = filesystems
+        .iter()
+        .map(|filesystem| shell_line(&filesystem.mount_command()));
+    let unmounts = filesystems.iter().rev().map(|filesystem| {
+        let directory = shell_line(&[&filesystem.directory]);
+        format!("{{ ! mountpoint -q {directory} || umount {directory}; }}")
+    });
+    let all = |first: String, rest: Vec<String>| [vec![first], rest].concat().join(" && ");
+    let stop = shell_line(&["systemctl", "stop", "--", unit]);
+    // A unit that was started by hand has the wrong files open.
+    (all(stop.clone(), mounts.collect()), all(stop, unmounts.collect()))
+}
+
+/// These words as one command line for the shell.
+pub(super) fn shell_line(words: &[impl AsRef<str>]) -> String {
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter
+        .join(words.iter().map(AsRef::as_ref))
+        .expect("every character is allowed")
+}

@@ -1,0 +1,145 @@
+//! Says what `ostrakon run` would do with a service.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use humantime::format_duration;
+
+use super::args::shell_line;
+use crate::clock;
+use crate::fence::coverage::Silencing;
+use crate::placement::Policy;
+use crate::program::service::{Health, Launch, Ready};
+use crate::program::{Disks, OnExit, ProgramOptions};
+
+pub(in crate::cli) fn describe(options: &ProgramOptions, policy: &Policy, silencing: Silencing) -> String {
+    let service = &options.service;
+    let mut steps = vec!["make sure that the last leader writes no more".to_owned()];
+    steps.extend(
+        service
+            .filesystems
+            .iter()
+            .map(|filesystem| shell_line(&filesystem.mount_command())),
+    );
+    steps.extend(
+        service
+            .addresses
+            .iter()
+            .map(|address| format!("add and announce {address}")),
+    );
+    steps.push(start(options));
+    steps.extend(readiness(&service.health));
+    let mut lines = vec![format!(
+        "When {} is elected on {}, it will:",
+        policy.node,
+        options.device.display()
+    )];
+    lines.extend(
+        (1..)
+            .zip(steps)
+            .map(|(number, step)| format!("  {number}. {step}")),
+    );
+    lines.extend([
+        format!("Stop:     {}", stop(options)),
+        format!("Health:   {}", health(options)),
+        format!("Failure:  {}", failure(options.on_exit, policy)),
+        format!("Hosts:    {}", preference(policy)),
+        format!("Disks:    {}", disks(&options.disks)),
+        format!("Fence:    {silencing}: {}", silencing.row()),
+    ]);
+    lines.join("\n")
+}
+
+fn start(options: &ProgramOptions) -> String {
+    let words = Vec::from_iter(options.command.iter().map(|word| word.to_string_lossy()));
+    match (&options.service.launch, &options.service.user) {
+        (Launch::Exec, None) => format!("start {}", shell_line(&words)),
+        (Launch::Exec, Some(user)) => format!("start, as {}: {}", user.name, shell_line(&words)),
+        (Launch::Ocf(ocf), _) => format!("start the agent {}", ocf.path().display()),
+        (Launch::Unit(unit), _) => format!("start the unit {unit}"),
+    }
+}
+
+fn readiness(health: &Health) -> Option<String> {
+    let sign = match health.ready {
+        Ready::Notify => "READY=1",
+        Ready::Check => health.check.as_ref().map(|_| "the first good check")?,
+    };
+    Some(format!(
+        "wait for {sign}, for at most {}",
+        format_duration(health.ready_time)
+    ))
+}
+
+fn stop(options: &ProgramOptions) -> String {
+    let signal = options
+        .service
+        .stop_signal
+        .to_possible_value()
+        .unwrap_or_default();
+    let how = match options.service.launch {
+        Launch::Exec => format!("SIG{}", signal.get_name()),
+        Launch::Ocf(_) | Launch::Unit(_) => "its stop action".to_owned(),
+    };
+    let time = format_duration(options.service.stop_time);
+    format!("in reverse order, with {how}. If the program needs more than {time}, this host is fenced")
+}
+
+fn health(options: &ProgramOptions) -> String {
+    let Health {
+        check,
+        interval,
+        fall,
+        ..
+    } = &options.service.health;
+    let interval = format_duration(*interval);
+    let check = check
+        .as_ref()
+        .map(|check| format!("`{check}` every {interval}; {fall} failed checks in a row are a failure"));
+    let monitor = (options.service.launch != Launch::Exec).then(|| format!("its monitor every {interval}"));
+    let all = Vec::from_iter(monitor.into_iter().chain(check));
+    match all.is_empty() {
+        true => "no check; only the end of the program is a failure".to_owned(),
+        false => all.join(", and "),
+    }
+}
+
+fn failure(on_exit: OnExit, policy: &Policy) -> String {
+    let action = match on_exit {
+        OnExit::Resign => "another host takes over",
+        OnExit::Restart => "this host starts the service again",
+        OnExit::Leave => "this host leaves",
+    };
+    let time: Duration = clock::std_duration(policy.failure_time);
+    match policy.failure_limit {
+        None => format!("{action}, however often"),
+        Some(limit) => format!(
+            "{action}. After {limit} failures this host does not try for {}",
+            format_duration(time)
+        ),
+    }
+}
+
+fn preference(policy: &Policy) -> String {
+    let (list, node) = (policy.preferred.join(", "), &policy.node);
+    match (policy.preferred.is_empty(), policy.preferred.contains(node)) {
+        (true, _) => "any host may take over".to_owned(),
+        (false, true) => format!("preferred in this order: {list}"),
+        (false, false) => {
+            format!("preferred in this order: {list}. This host is {node}, and comes after them")
+        }
+    }
+}
+
+fn disks(disks: &Disks) -> String {
+    match disks {
+        Disks::All => {
+            "every disk of this host is checked at each start and stop. Name them with --disk".to_owned()
+        }
+        Disks::Named(named) if named.is_empty() => "the service writes to no shared disk".to_owned(),
+        Disks::Named(named) => {
+            let names = Vec::from_iter(named.iter().map(|disk| disk.display().to_string()));
+            format!("the service writes to no shared disk but {}", names.join(", "))
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! `ostrakon status` of a service.
+
+use std::path::Path;
+use std::time::Duration;
+
+use ostrakon_core::platform::time;
+use serde_json::{Value, json};
+
+use super::visit::Cluster;
+use crate::cli::{Exit, show};
+use crate::clock;
+use crate::disk::Access;
+use crate::offline::Region;
+use crate::placement::{Activity, Bulletin, HostReport, Progress};
+use crate::untrusted::{printable, printable_json};
+
+/// Prints the status, and again after each pause if there is one.
+pub(in crate::cli) fn run(service: &Path, json: bool, pause: Option<Duration>) -> Result<Exit, Exit> {
+    let cluster = Cluster::of(service)?;
+    loop {
+        let bulletin = cluster.visit(time::Duration::ZERO, |bulletin| Progress::Done(bulletin.clone()))?;
+        let summary = match &bulletin {
+            _ if cluster.was_interrupted() => return Ok(Exit::Done),
+            Some(bulletin) => summary(bulletin),
+            None => without_server(&cluster)?,
+        };
+        let text = || text(&cluster.name, &summary, bulletin.as_ref());
+        let printed = show::print_line(&match (json, pause) {
+            (true, _) => printable_json(&document(&summary, bulletin.as_ref()).to_string()),
+            (false, None) => text(),
+            (false, Some(_)) => show::whole_screen(&text()),
+        });
+        match pause {
+            Some(pause) if printed == Exit::Done && !show::reader_is_gone() => std::thread::sleep(pause),
+            _ if printed != Exit::Done || bulletin.as_ref().is_some_and(works) => return Ok(printed),
+            _ => return Ok(Exit::Down),
+        }
+    }
+}
+
+pub(super) fn works(bulletin: &Bulletin) -> bool {
+    bulletin.leading().is_some_and(|host| host.activity.works())
+}
+
+/// Where the service runs, or why it does not.
+pub(super) fn summary(bulletin: &Bulletin) -> String {
+    let host = bulletin.leading().cloned().unwrap_or_default();
+    let heir = bulletin.heir().and_then(|heir| bulletin.hosts.get(&heir));
+    let mut text = match (&host.activity, &host.obstacle) {
+        (Activity::Idle, _) if bulletin.directives.maintenance => "stopped".to_owned(),
+        (Activity::Idle, Some(_)) if heir.is_none() => "stopped, because no host may run it".to_owned(),
+        (Activity::Idle, _) => "about to start".to_owned(),
+        (Activity::Settling, _) => format!("about to start on {}, which {}", host.node, host.activity),
+        (activity, _) => format!("on {} for {}: {activity}", host.node, age(host.since_ms)),
+    };
+    text.extend(heir.map(|heir| format!("; moves to {}", heir.node)));
+    text.extend(bulletin.directives.maintenance.then_some("; in maintenance"));
+    printable(text)
+}
+
+/// Only the device can tell why no server answers.
+pub(super) fn without_server(cluster: &Cluster) -> Result<String, Exit> {
+    let volume = cluster.open(Access::Read)?;
+    let (state, view) = (volume.state(), volume.view());
+    let unsilenced = Region::read(&volume).live_entries(view.silent_up_to()).len();
+    Ok(match (view.live_server(), state.server_addr) {
+        (Some(_), Some(addr)) if unsilenced > 1 => {
+            format!("unknown: the leader at {addr} does not answer. Another host waits until it is fenced")
+        }
+        (Some(_), Some(addr)) => format!(
+            "unknown: the leader at {addr} does not answer here, or runs no service. If it is dead, another host must \
+             be elected and fence it"
+        ),
+        _ => format!(
+            "stopped, because no host leads. That needs {} of the hosts, and one with a network link. Their logs say more",
+            state.quorum_count
+        ),
+    })
+}
+
+fn age(since_ms: u64) -> humantime::FormattedDuration {
+    humantime::format_duration(Duration::from_secs(
+        clock::unix_ms().saturating_sub(since_ms) / 1000,
+    ))
+}
+
+pub(super) fn text(name: &str, summary: &str, bulletin: Option<&Bulletin>) -> String {
+    let mut hosts = Vec::from_iter(bulletin.into_iter().flat_map(|bulletin| bulletin.hosts.values()));
+    hosts.sort_by_key(|host| (host.rank, &host.node));
+    let width = hosts.iter().map(|host| host.node.len()).max().unwrap_or(0);
+    let lines = hosts
+        .iter()
+        .map(|host| printable(format!("  {:width$}  {}", host.node, host_line(host))));
+    Vec::from_iter([format!("{name}: {summary}")].into_iter().chain(lines)).join("\n")
+}
+
+fn host_line(host: &HostReport) -> String {
+    let mut text = match (&host.activity, &host.obstacle) {
+        (Activity::Idle, None) => "may take over".to_owned(),
+        (Activity::Idle, Some(obstacle)) => obstacle.to_string(),
+        (activity, None) => activity.to_string(),
+        (activity, Some(obstacle)) => format!("{activity}; {obstacle}"),
+    };
+    text.extend(
+        host.last_failure
+            .as_ref()
+            .map(|why| format!("; failures: {}, the last: {why}", host.failures)),
+    );
+    text
+}
+
+fn document(summary: &str, bulletin: Option<&Bulletin>) -> Value {
+    let running = bulletin
+        .and_then(Bulletin::leading)
+        .filter(|host| host.activity != Activity::Idle);
+    json!({
+        "summary": summary,
+        "works": bulletin.is_some_and(works),
+        "node": running.map(|host| &host.node),
+        "since_ms": running.map(|host| host.since_ms),
+        "maintenance": bulletin.map(|bulletin| bulletin.directives.maintenance),
+        "hosts": Vec::from_iter(bulletin.into_iter().flat_map(|bulletin| bulletin.hosts.values())),
+    })
+}

@@ -1,0 +1,209 @@
+//! `ostrakon move`, `standby`, `maintenance` and `cleanup`.
+
+use std::path::PathBuf;
+
+use ostrakon_core::platform::time::Duration;
+
+use super::args::{host_name, parse_node};
+use super::status;
+use super::visit::Cluster;
+use crate::cli::{Exit, show};
+use crate::disk::Access;
+use crate::placement::{Activity, Bulletin, HostId, HostReport, Message, Obstacle, Progress, StateDir};
+
+/// The commands that change where and whether a service runs.
+#[derive(clap::Subcommand, Debug)]
+pub(in crate::cli) enum Command {
+    /// Move a service to another host, and wait until it is ready there.
+    ///
+    /// The service stays there until there is a reason to move again. A move leaves no constraint
+    /// behind.
+    Move {
+        #[command(flatten)]
+        common: Common,
+        /// The name of the host. The default is the best of the other hosts
+        host: Option<String>,
+    },
+    /// Keep a service away from this host, also after a reboot.
+    ///
+    /// If the service runs here, it moves. If no other host may run it, it stops. This host still
+    /// votes. The command also works while ostrakon does not run here.
+    Standby {
+        #[command(flatten)]
+        common: Common,
+        /// End the standby. The service does not move back
+        #[arg(long)]
+        off: bool,
+        /// The --node of this host, if it is not in the service file
+        #[arg(long, value_name = "NAME", value_parser = parse_node)]
+        node: Option<String>,
+    },
+    /// Leave a service alone, on all hosts.
+    ///
+    /// In maintenance, failed checks and a lost link have no effect, and no host starts the service.
+    /// Its host is still fenced if it dies. If the program ends, its filesystems and addresses go too.
+    Maintenance {
+        #[command(flatten)]
+        common: Common,
+        /// End the maintenance. A service that does not run is started
+        #[arg(long)]
+        off: bool,
+    },
+    /// Forget the failures of a service on all hosts, so that they try it again.
+    Cleanup {
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Common {
+    /// The name of the service in /etc/ostrakon, its file, or its device
+    service: PathBuf,
+    /// Wait at most this long for the result. The order stays in force after that
+    #[arg(long, value_name = "MS", default_value_t = 120_000, value_parser = crate::cli::mount_args::milliseconds(1_000))]
+    wait_ms: u64,
+}
+
+/// The end of a command: the exit code, and the reason if it failed.
+type Step = Progress<Result<(), (Exit, String)>>;
+
+pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
+    let (Command::Move { common, .. }
+    | Command::Standby { common, .. }
+    | Command::Maintenance { common, .. }
+    | Command::Cleanup { common }) = command;
+    let cluster = Cluster::of(&common.service)?;
+    let follow = |decide: &mut dyn FnMut(&Bulletin) -> Step| follow(&cluster, common, decide);
+    match command {
+        Command::Move { host, .. } => {
+            let mut order = None;
+            follow(&mut |bulletin| move_service(bulletin, host.as_deref(), &mut order))
+        }
+        Command::Standby { off, node, .. } => {
+            let node = node
+                .as_deref()
+                .or(cluster.file.value("node"))
+                .map_or_else(host_name, str::to_owned);
+            let state = StateDir::of(cluster.open(Access::Read)?.state().volume, &node);
+            state
+                .set_standby(!off)
+                .map_err(|error| Exit::Failed.because(error))?;
+            show::print_line(&format!("{node} is {}on standby", if *off { "not " } else { "" }));
+            follow(&mut |bulletin| await_standby(bulletin, &node, !off))
+        }
+        Command::Maintenance { off, .. } => follow(&mut direct(Message::Maintenance(!off))),
+        Command::Cleanup { .. } => follow(&mut direct(Message::Cleanup)),
+    }
+}
+
+/// Runs a command to its end, and prints the status.
+fn follow(
+    cluster: &Cluster,
+    common: &Common,
+    decide: &mut dyn FnMut(&Bulletin) -> Step,
+) -> Result<Exit, Exit> {
+    let mut last = None;
+    let result = cluster.visit(Duration::from_millis(common.wait_ms), |bulletin| {
+        decide(last.insert(bulletin.clone()))
+    })?;
+    let Some(last) = last else {
+        let why = status::without_server(cluster)?;
+        return Err(Exit::Down.because(format_args!("no server answers. The service is {why}")));
+    };
+    let printed = show::print_line(&status::text(&cluster.name, &status::summary(&last), Some(&last)));
+    match result {
+        Some(Ok(())) => Ok(printed),
+        Some(Err((exit, why))) => Err(exit.because(why)),
+        None => Err(Exit::Failed
+            .because("the result has not come yet. The order stays in force: see `ostrakon status`")),
+    }
+}
+
+/// Sends a directive, and waits until every host has it.
+fn direct(message: Message) -> impl FnMut(&Bulletin) -> Step {
+    let mut message = Some(message);
+    move |bulletin| match message.take() {
+        Some(message) => Progress::Send(message),
+        None if bulletin
+            .hosts
+            .values()
+            .all(|host| host.directives == bulletin.directives) =>
+        {
+            Progress::Done(Ok(()))
+        }
+        None => Progress::Wait,
+    }
+}
+
+/// `order` is the old leader and the target, once the order was sent.
+fn move_service(bulletin: &Bulletin, name: Option<&str>, order: &mut Option<(HostId, HostId)>) -> Step {
+    let failed = |why: &str| Progress::Done(Err((Exit::Failed, why.to_owned())));
+    match *order {
+        None => match choose(bulletin, name) {
+            Ok(to) if to == bulletin.leader => Progress::Done(Ok(())),
+            Ok(to) => {
+                *order = Some((bulletin.leader, to));
+                Progress::Send(Message::Move(to))
+            }
+            Err(why) => Progress::Done(Err((Exit::Refused, why))),
+        },
+        Some((_, to)) if bulletin.leader == to && status::works(bulletin) => Progress::Done(Ok(())),
+        Some((_, to)) if bulletin.leader == to || bulletin.target == Some(to) => Progress::Wait,
+        Some((from, _)) if bulletin.leader == from => {
+            failed("the service did not move. The log of each host says why")
+        }
+        Some(_) => failed("another host has taken over. The log of the chosen host says why"),
+    }
+}
+
+fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<HostId, String> {
+    if bulletin.directives.maintenance {
+        return Err(
+            "the service is in maintenance. End that first, with `ostrakon maintenance --off`".to_owned(),
+        );
+    }
+    let Some(name) = name else {
+        return bulletin
+            .best_other()
+            .ok_or("no other host may run the service".to_owned());
+    };
+    match Vec::from_iter(bulletin.hosts.iter().filter(|(_, host)| host.node == name))[..] {
+        [(&id, HostReport { obstacle: None, .. })] => Ok(id),
+        [
+            (
+                _,
+                HostReport {
+                    obstacle: Some(obstacle),
+                    ..
+                },
+            ),
+        ] => Err(format!(
+            "{name} may not run the service: {}",
+            crate::untrusted::printable(obstacle.to_string())
+        )),
+        [] => Err(format!(
+            "the server hears no host {name}; expected one of those above"
+        )),
+        _ => Err(format!(
+            "several hosts are called {name}. Give each its own --node"
+        )),
+    }
+}
+
+/// Waits until the host has noticed its standby, and the service has found its place.
+fn await_standby(bulletin: &Bulletin, node: &str, on: bool) -> Step {
+    let mut here = bulletin.hosts.values().filter(|host| host.node == node);
+    let has_noticed = here.all(|host| match on {
+        true => {
+            matches!(host.obstacle, Some(Obstacle::Standby | Obstacle::NoLink(_)))
+                && host.activity == Activity::Idle
+        }
+        false => host.obstacle != Some(Obstacle::Standby),
+    });
+    let can_run = bulletin.hosts.values().any(|host| host.obstacle.is_none());
+    match bulletin.directives.maintenance || has_noticed && (status::works(bulletin) || !can_run) {
+        true => Progress::Done(Ok(())),
+        false => Progress::Wait,
+    }
+}

@@ -1,0 +1,102 @@
+//! Joins the cluster of a service as a plain client, for one command.
+
+use std::path::{Path, PathBuf};
+
+use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Config, NoService};
+
+use super::file::ServiceFile;
+use crate::cli::{Exit, mount};
+use crate::disk::{Access, Hold};
+use crate::host::{HeapMemory, HookCommands, Host, HostOptions, Orders};
+use crate::offline::Volume;
+use crate::placement::{Bulletin, Progress, Visitor};
+use crate::runtime::RuntimeDir;
+use crate::{clock, entropy, machine};
+
+/// How long a command waits for a server, and how long it then tries to leave cleanly.
+const SERVER_TIME: Duration = Duration::from_secs(3);
+const LEAVE_TIME: Duration = Duration::from_secs(1);
+
+/// The cluster of a service.
+pub(super) struct Cluster {
+    /// What the operator has called it.
+    pub(super) name: String,
+    pub(super) device: PathBuf,
+    pub(super) file: ServiceFile,
+    orders: Orders,
+}
+
+impl Cluster {
+    /// The argument is the name of a service, its file, or its device.
+    pub(super) fn of(argument: &Path) -> Result<Self, Exit> {
+        let file = ServiceFile::find(argument.as_os_str()).map_err(|why| Exit::Usage.because(why))?;
+        let device = file
+            .as_ref()
+            .map(ServiceFile::device)
+            .transpose()
+            .map_err(|why| Exit::Usage.because(why))?;
+        let orders = Orders::default();
+        let listens = mount::obey_signals(orders.clone(), false, None);
+        listens.map_err(|error| Exit::Failed.because(format_args!("cannot listen to signals: {error}")))?;
+        Ok(Self {
+            name: argument.display().to_string(),
+            device: device.map_or(argument, Path::new).to_owned(),
+            file: file.unwrap_or_default(),
+            orders,
+        })
+    }
+
+    pub(super) fn open(&self, access: Access) -> Result<Volume, Exit> {
+        Volume::open(&self.device, access).map_err(|error| Exit::of(&error).because(error))
+    }
+
+    /// Shows each new bulletin to `decide`. `None` if no server answers, if `decide` is not done
+    /// within `patience`, or after a signal.
+    pub(super) fn visit<T>(
+        &self,
+        patience: Duration,
+        decide: impl FnMut(&Bulletin) -> Progress<T>,
+    ) -> Result<Option<T>, Exit> {
+        let failed =
+            |error: &dyn std::fmt::Display| Exit::Failed.because(format_args!("{}: {error}", self.name));
+        let (volume, rid) = (self.open(Access::ReadWrite)?, entropy::rid());
+        if !volume
+            .device()
+            .hold(Hold::Shared)
+            .map_err(|error| failed(&error))?
+        {
+            return Err(failed(
+                &"a tool is changing the volume: wait until that has ended",
+            ));
+        }
+        let options = HostOptions {
+            config: Config {
+                host: machine::host_id(),
+                boot: machine::boot_id(),
+                unmount_time_max: Some(LEAVE_TIME),
+                ..Config::client(rid)
+            },
+            lock: RuntimeDir::default_dir()
+                .lock(volume.state().volume, rid)
+                .map_err(|error| failed(&error))?,
+            device: volume.into_device(),
+            orders: self.orders.clone(),
+            hooks: HookCommands::default(),
+            heartbeat: None,
+            memory: HeapMemory::none(),
+            means: None,
+            program: None,
+            guard: None,
+        };
+        let mut visitor = Visitor::new(decide, clock::now() + SERVER_TIME, patience);
+        let mut host = Host::start(options, NoService).map_err(|error| failed(&error))?;
+        host.run_steered(&mut visitor, drop)
+            .map_err(|error| failed(&error))?;
+        Ok(visitor.result)
+    }
+
+    pub(super) fn was_interrupted(&self) -> bool {
+        self.orders.standing() != crate::host::Order::Stay
+    }
+}

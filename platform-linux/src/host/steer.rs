@@ -1,0 +1,49 @@
+//! Code that has a turn in the loop of a host, beside the mount.
+
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::time::Instant;
+
+use super::{HeapMemory, HostEvent, Notice};
+
+/// What a host does with its hooks and its program while it leads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Course {
+    /// Starts them, and acts when they fail.
+    #[default]
+    Run,
+    /// Leaves a program that runs alone, and starts nothing.
+    Keep,
+    /// Stops them, and goes on leading.
+    Stop,
+}
+
+/// The result of a turn.
+#[derive(Debug, Default)]
+pub struct Steering {
+    /// Applies until the next turn.
+    pub course: Course,
+    /// Events to report.
+    pub notices: Vec<Notice>,
+    /// The latest time for the next turn.
+    pub next_turn: Option<Instant>,
+}
+
+/// Sends requests through a mount, and decides on the [`Course`]. No method may block.
+pub trait Steer<S> {
+    /// Hears an event. Returns whether the event concerns nobody else.
+    fn hear(&mut self, event: &HostEvent) -> bool;
+
+    /// Takes a turn, after the events of the mount's turn.
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, S>) -> Steering;
+}
+
+/// A host that always runs its duties while it leads.
+impl<S> Steer<S> for () {
+    fn hear(&mut self, _event: &HostEvent) -> bool {
+        false
+    }
+
+    fn turn(&mut self, _now: Instant, _mount: &mut Mount<HeapMemory, S>) -> Steering {
+        Steering::default()
+    }
+}

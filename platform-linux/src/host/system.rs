@@ -1,0 +1,246 @@
+//! The disk, network, fences and duties of a host. Passes their input to the mount.
+
+use std::io;
+use std::sync::Arc;
+
+use mio::{Events, Poll, Token};
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::mount::{Leadership, Mount, Remains};
+use ostrakon_core::platform::event::Unmounted;
+use ostrakon_core::platform::fence::FenceOutcome;
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::server::Memory;
+use ostrakon_core::server::service::Service;
+
+use super::duties::{Duties, Wants};
+use super::waits::Waits;
+use super::{Guard, Heartbeat, HostEvent, Notice, Order, Orders};
+use crate::clock;
+use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Pool};
+use crate::fence::{Fencer, Trial};
+use crate::net::{NET_TOKENS, Net};
+use crate::runtime::MountLock;
+
+pub(super) const WAKER: Token = Token(0);
+const _: () = assert!(WAKER.0 < NET_TOKENS);
+
+/// The most socket events that the system returns at once.
+pub(super) const EVENTS_MAX: usize = 1024;
+
+/// Batches of socket events taken before the mount is polled, in addition to one event for each
+/// connection. Without this limit, a flood could keep the mount from checking the time.
+const BATCHES_MAX: usize = 8;
+
+/// How long a mount that is forced out waits for the end of its killed program. After that the
+/// supervisor goes on alone.
+const KILLED_TIME: Duration = Duration::from_secs(1);
+
+/// Pause before a failed sign of life is sent again.
+const BEAT_RETRY: Duration = Duration::from_millis(10);
+
+/// The longest wait. It keeps distant deadlines from overflowing the system's time-out.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
+
+/// The device of a mount, with the lock that is held while any thread may use the device.
+pub(super) struct LockedDevice {
+    pub(super) device: DeviceFile,
+    pub(super) lock: Arc<MountLock>,
+    pub(super) guard: Option<Guard>,
+}
+
+impl BlockIo for LockedDevice {
+    fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+        self.device.read_at(first, bytes)
+    }
+    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
+        let _writing = self.guard.as_ref().and_then(Guard::writing);
+        self.device.write_at(first, bytes, durable)
+    }
+    fn flush(&self) -> Result<(), IoError> {
+        self.device.flush()
+    }
+}
+
+/// Carries out the requests of the mount.
+pub(super) struct System {
+    pub(super) poll: Poll,
+    pub(super) net: Net,
+    pub(super) pool: Pool,
+    pub(super) message: Box<[u8]>,
+    /// Buffer for the next disk request.
+    pub(super) buffer: Option<AlignedBuffer>,
+    pub(super) device: Arc<LockedDevice>,
+    pub(super) fencer: Option<Fencer>,
+    pub(super) trial: Option<Trial>,
+    pub(super) duties: Duties,
+    pub(super) write_time_max: Duration,
+    /// The storage may still have a write of the leader that was fenced last.
+    pub(super) settles: bool,
+    pub(super) device_is_gone: bool,
+    pub(super) guard: Option<Guard>,
+    /// When the right to write ends. The loop checks it at that time.
+    pub(super) right_until: Option<Instant>,
+    pub(super) heartbeat: Option<Heartbeat>,
+    pub(super) heartbeat_at: Instant,
+    /// Until when the mount waits for a program that was killed by force.
+    pub(super) killed_by: Instant,
+    /// The program has changed its state, so the mount must be polled at once.
+    pub(super) program_moved: bool,
+    /// The program wants another host to lead.
+    pub(super) resigns: bool,
+    pub(super) orders: Orders,
+    pub(super) obeyed: Order,
+    /// Events to report before core's next ones.
+    pub(super) news: Vec<HostEvent>,
+    /// Whether the start was reported. The host knows of it before core does.
+    pub(super) started_told: bool,
+    pub(super) last_disk_error: Option<String>,
+    pub(super) waits: Waits,
+    pub(super) ended: Option<Unmounted>,
+}
+
+impl System {
+    /// Waits for events, and notes which sockets are ready.
+    pub(super) fn take_events(&mut self, events: &mut Events, mut wait: Duration) -> io::Result<()> {
+        let batches = BATCHES_MAX + self.net.connections() / EVENTS_MAX;
+        for _ in 0..batches {
+            match self.poll.poll(events, Some(clock::std_duration(wait))) {
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+                _ => {}
+            }
+            let ours = events.iter().filter(|event| event.token() != WAKER);
+            ours.for_each(|event| self.net.ready(event));
+            if events.iter().count() < EVENTS_MAX {
+                break;
+            }
+            wait = Duration::ZERO;
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_orders<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
+        let now = clock::now();
+        if std::mem::take(&mut self.resigns) {
+            mount.resign(now);
+        }
+        if self.device_is_gone && !self.duties.acts() {
+            // The kernel may make the device anew, at the same path. This mount has the old one.
+            mount.force();
+        }
+        let order = self.orders.standing();
+        if order <= self.obeyed {
+            return;
+        }
+        match order {
+            Order::Stay => {}
+            Order::Unmount => mount.unmount(now),
+            Order::Force => {
+                mount.force();
+                self.killed_by = now + KILLED_TIME;
+                self.duties.kill(now);
+            }
+        }
+        self.obeyed = order;
+    }
+
+    pub(super) fn take_disk<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
+        while let Some(completed) = self.pool.next_completed(clock::now()) {
+            let words = match completed.outcome {
+                Outcome::Done => None,
+                Outcome::Failed(error) => {
+                    self.device_is_gone |= self.device.device.size().is_ok_and(|size| size == 0);
+                    Some(error.to_string())
+                }
+                Outcome::TimedOut { begun: true } => Some("the device does not answer".to_owned()),
+                Outcome::TimedOut { begun: false } => {
+                    Some("not begun in time: earlier requests hang in the device".to_owned())
+                }
+            };
+            mount.handle_disk(clock::now(), completed.id(), completed.outcome());
+            if let Some(words) = words.clone().filter(|_| words != self.last_disk_error) {
+                let request = completed.request;
+                self.news
+                    .push(HostEvent::Notice(Notice::DiskError { request, words }));
+            }
+            self.last_disk_error = words;
+            self.pool.release(completed);
+        }
+    }
+
+    pub(super) fn take_fences<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
+        let trouble = self.trial.as_ref().and_then(Trial::trouble);
+        self.news
+            .extend(trouble.map(Notice::NotFenceable).map(HostEvent::Notice));
+        while let Some(report) = self.fencer.as_mut().and_then(Fencer::next_report) {
+            let now = clock::now();
+            mount.handle_fence(now, report.victim, report.outcome());
+            self.settles |= report.outcome() == FenceOutcome::Done;
+            self.news.push(HostEvent::Notice(Notice::Fence(report)));
+        }
+    }
+
+    /// Passes signals and the leadership on to the duties. Returns what is left of a leadership
+    /// that has ended.
+    pub(super) fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
+        for signal in self.orders.take_signals() {
+            self.duties.signal(signal);
+        }
+        let told = self.duties.step(now, leadership);
+        self.program_moved = !told.notices.is_empty();
+        self.news.extend(told.notices.into_iter().map(HostEvent::Notice));
+        match told.wants {
+            Some(Wants::Resign) => self.resigns = true,
+            Some(Wants::Leave) => self.orders.give(Order::Unmount),
+            None => {}
+        }
+        told.remains
+    }
+
+    pub(super) fn beat(&mut self) {
+        let now = clock::now();
+        if let Some((interval, beat)) = self.heartbeat.as_mut().filter(|_| now >= self.heartbeat_at) {
+            // Any user can fill the queue of the service manager.
+            let next = if beat() { *interval } else { BEAT_RETRY };
+            self.heartbeat_at = now + next;
+        }
+    }
+
+    /// How the mount has ended, once it may be dropped.
+    pub(super) fn ended(&self, mount_has_ended: bool) -> Option<Unmounted> {
+        let how = self.ended?;
+        // A mount that is forced out does not wait for a device that hangs. Its lock is released
+        // after its last I/O.
+        if !self.duties.is_program_gone() && clock::now() < self.killed_by {
+            return None;
+        }
+        let over = how == Unmounted::Forced || mount_has_ended;
+        let clean = matches!(
+            how,
+            Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted
+        );
+        if over && clean {
+            self.device.lock.remove();
+        }
+        over.then_some(how)
+    }
+
+    /// Time until the mount or the system has something to do.
+    pub(super) fn next_wait(&mut self, mount: Option<Instant>) -> Duration {
+        let moved = std::mem::take(&mut self.program_moved);
+        if moved || self.resigns || self.net.has_work() || !self.news.is_empty() {
+            return Duration::ZERO;
+        }
+        let now = clock::now();
+        let due = earliest(&[
+            mount,
+            self.pool.next_deadline(),
+            self.net.next_deadline(),
+            self.duties.next_deadline(now),
+            self.waits.next_deadline(),
+            self.right_until,
+            self.heartbeat.as_ref().map(|_| self.heartbeat_at),
+            Some(self.killed_by).filter(|&at| at > now),
+        ]);
+        due.map_or(WAIT_MAX, |due| due.since(now)).min(WAIT_MAX)
+    }
+}

@@ -1,0 +1,290 @@
+//! The server's side: takes messages, and hands out the bulletin.
+//!
+//! Messages and the bulletin are JSON. They travel in pieces, because core keeps only short requests
+//! and answers. All numbers are little-endian.
+//!
+//! | command | request | answer |
+//! |---|---|---|
+//! | [`PUT`] | offset (2 bytes), total length (2), a piece of the message | nothing |
+//! | [`GET`] | edition (8), offset (2) | edition (8), total length (2), a piece of the bulletin |
+//!
+//! If the edition is not the present one, the piece is the first of the present edition.
+
+use std::collections::BTreeMap;
+
+use ostrakon_core::bounds::REQUEST_KEPT_BYTES;
+use ostrakon_core::format::ids::{Ballot, Rid};
+use ostrakon_core::format::wire::{Command, Status};
+use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::server::service::{Reply, Request, Service};
+
+use super::{Bulletin, HostId, Message};
+use crate::{clock, entropy};
+
+pub(super) const PUT: Command = Command::SERVICE;
+pub(super) const GET: Command = Command(PUT.0 + 1);
+
+/// Longest piece in a request of [`PUT`], and in an answer to [`GET`].
+pub(super) const PUT_PIECE_BYTES: usize = REQUEST_KEPT_BYTES - 4;
+const GET_PIECE_BYTES: usize = REQUEST_KEPT_BYTES - 10;
+
+/// Longest message.
+const MESSAGE_BYTES_MAX: usize = 1_800;
+
+/// The most hosts in a bulletin, and the most senders of unfinished messages.
+const HOSTS_MAX: usize = 32;
+
+/// A host that has not asked for this long is left out of the bulletin.
+const ABSENT_TIME: Duration = Duration::from_secs(3);
+
+/// The last request of a host.
+#[derive(Debug)]
+struct Heard {
+    at: Instant,
+    /// The edition that the host has fetched whole.
+    edition: u64,
+}
+
+/// The bulletin of a server.
+#[derive(Debug, Default)]
+pub struct Board {
+    term: u64,
+    bulletin: Bulletin,
+    /// The bulletin as JSON.
+    text: Vec<u8>,
+    /// Changes with the text. Each server begins with a random number.
+    edition: u64,
+    heard: BTreeMap<HostId, Heard>,
+    unfinished: BTreeMap<HostId, Vec<u8>>,
+}
+
+impl Board {
+    /// The host to hand over to, once every host knows that it is this one.
+    pub(super) fn known_heir(&self) -> Option<&str> {
+        let all_know = self.heard.values().all(|heard| heard.edition == self.edition);
+        let heir = self.bulletin.heir().filter(|_| all_know)?;
+        Some(&self.bulletin.hosts.get(&heir)?.node)
+    }
+
+    /// `None` if the piece is not the next one, or the message is invalid.
+    fn put(&mut self, now: Instant, from: HostId, body: &[u8]) -> Option<()> {
+        let (&[a, b, c, d], piece) = body.split_first_chunk()?;
+        let [offset, total] = [[a, b], [c, d]].map(|bytes| usize::from(u16::from_le_bytes(bytes)));
+        let mut message = self
+            .unfinished
+            .remove(&from)
+            .filter(|_| offset > 0)
+            .unwrap_or_default();
+        if message.len() != offset || total > MESSAGE_BYTES_MAX {
+            return None;
+        }
+        message.extend(piece);
+        if message.len() >= total {
+            self.take(now, from, serde_json::from_slice(&message).ok()?);
+            return Some(());
+        }
+        if self.unfinished.len() >= HOSTS_MAX {
+            self.unfinished.pop_first();
+        }
+        self.unfinished.insert(from, message);
+        Some(())
+    }
+
+    fn take(&mut self, now: Instant, from: HostId, message: Message) {
+        let Bulletin {
+            directives,
+            hosts,
+            target,
+            ..
+        } = &mut self.bulletin;
+        let next_version = (self.term, directives.version.1.wrapping_add(1));
+        match message {
+            Message::Report(report) => {
+                let theirs = report.directives;
+                // No directive can come from a later server than this one.
+                if theirs.version > directives.version && theirs.version.0 <= self.term {
+                    *directives = theirs;
+                }
+                if hosts.len() < HOSTS_MAX || hosts.contains_key(&from) {
+                    hosts.insert(from, report);
+                    self.heard.insert(from, Heard { at: now, edition: 0 });
+                }
+            }
+            Message::Move(to) => *target = Some(to),
+            Message::Maintenance(on) => (directives.version, directives.maintenance) = (next_version, on),
+            Message::Cleanup => (directives.version, directives.cleaned) = (next_version, next_version),
+        }
+        self.publish();
+    }
+
+    fn get(&mut self, now: Instant, from: HostId, body: &[u8]) -> Option<Vec<u8>> {
+        let (&edition, offset) = body.split_first_chunk()?;
+        let offset = usize::from(u16::from_le_bytes(offset.try_into().ok()?));
+        let edition = u64::from_le_bytes(edition);
+        if let Some(heard) = self.heard.get_mut(&from) {
+            heard.at = now;
+            if offset == self.text.len() {
+                heard.edition = edition;
+            }
+        }
+        self.keep_hosts(|_, heard| now.since(heard.at) < ABSENT_TIME);
+        let rest = self
+            .text
+            .get(if edition == self.edition { offset } else { 0 }..)?;
+        let total = u16::try_from(self.text.len()).ok()?;
+        let piece = &rest[..rest.len().min(GET_PIECE_BYTES)];
+        Some([&self.edition.to_le_bytes()[..], &total.to_le_bytes(), piece].concat())
+    }
+
+    fn keep_hosts(&mut self, keeps: impl Fn(HostId, &Heard) -> bool) {
+        let before = self.heard.len();
+        self.heard.retain(|&id, heard| keeps(id, heard));
+        if self.heard.len() < before {
+            self.bulletin.hosts.retain(|id, _| self.heard.contains_key(id));
+            self.publish();
+        }
+    }
+
+    /// Makes a new edition if the bulletin has changed.
+    fn publish(&mut self) {
+        let Bulletin {
+            leader,
+            directives,
+            hosts,
+            target,
+        } = &mut self.bulletin;
+        let may_run = |id| hosts.get(&id).is_some_and(|host| host.obstacle.is_none());
+        target.take_if(|&mut id| id == *leader || !may_run(id) || directives.maintenance);
+        let text = serde_json::to_vec(&self.bulletin).expect("a bulletin has only text and numbers");
+        if text != self.text {
+            (self.text, self.edition) = (text, self.edition.wrapping_add(1));
+        }
+    }
+}
+
+impl Service for Board {
+    fn started(&mut self, server: Ballot) {
+        *self = Self::default();
+        (self.term, self.edition) = (server.term.0, entropy::rid().value());
+        self.bulletin.leader = server.rid.value();
+        self.publish();
+    }
+
+    fn stopped(&mut self) {
+        *self = Self::default();
+    }
+
+    fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply {
+        let (now, from) = (clock::now(), request.client.value());
+        let answered = match request.command {
+            PUT => self.put(now, from, request.body).map(|()| Vec::new()),
+            GET => self.get(now, from, request.body),
+            _ => return Reply::Unknown,
+        };
+        let Some(bytes) = answered else {
+            return Reply::Now(Status::ServiceError, 0);
+        };
+        answer[..bytes.len()].copy_from_slice(&bytes);
+        Reply::Now(Status::Ok, bytes.len())
+    }
+
+    fn client_gone(&mut self, client: Rid) {
+        self.unfinished.remove(&client.value());
+        self.keep_hosts(|id, _| id != client.value());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::ids::Term;
+
+    use super::*;
+    use crate::placement::{Directives, HostReport};
+
+    const NOW: Instant = Instant(1);
+
+    /// Host 1 leads in term 5, and hosts 1 to 3 have reported.
+    fn board() -> Board {
+        let mut board = Board::default();
+        board.started(Ballot {
+            term: Term(5),
+            rid: Rid::new(1).unwrap(),
+        });
+        (1..=3).for_each(|id| report(&mut board, id, Directives::default()));
+        board
+    }
+
+    fn report(board: &mut Board, id: HostId, directives: Directives) {
+        let report = HostReport {
+            node: id.to_string(),
+            directives,
+            ..HostReport::default()
+        };
+        board.take(NOW, id, Message::Report(report));
+    }
+
+    /// The host says that it has the whole present edition.
+    fn confirm(board: &mut Board, now: Instant, id: HostId) {
+        let body = [
+            &board.edition.to_le_bytes()[..],
+            &(board.text.len() as u16).to_le_bytes(),
+        ]
+        .concat();
+        board.get(now, id, &body).unwrap();
+    }
+
+    #[test]
+    fn a_move_waits_until_every_host_knows_of_it_or_is_absent() {
+        let mut board = board();
+        board.take(NOW, 9, Message::Move(2));
+        let soon = NOW + Duration::from_secs(1);
+        [1, 2].into_iter().for_each(|id| confirm(&mut board, soon, id));
+        assert_eq!(board.known_heir(), None);
+        [1, 2, 1]
+            .into_iter()
+            .for_each(|id| confirm(&mut board, NOW + ABSENT_TIME, id));
+        assert_eq!(board.known_heir(), Some("2"));
+        board.client_gone(Rid::new(2).unwrap());
+        assert_eq!(board.bulletin.target, None);
+    }
+
+    #[test]
+    fn the_newest_directives_count() {
+        let mut board = board();
+        let on = |version| Directives {
+            version,
+            maintenance: true,
+            cleaned: (0, 0),
+        };
+        report(&mut board, 2, on((6, 1)));
+        assert!(!board.bulletin.directives.maintenance, "a forged term");
+        report(&mut board, 2, on((4, 7)));
+        assert!(board.bulletin.directives.maintenance);
+        board.take(NOW, 9, Message::Maintenance(false));
+        report(&mut board, 3, on((4, 100)));
+        assert!(!board.bulletin.directives.maintenance);
+    }
+
+    #[test]
+    fn a_hostile_member_gets_errors_and_bounded_room() {
+        let mut board = board();
+        for body in [
+            &[][..],
+            &[0, 0, 2, 0, b'{', b'}'],
+            &[1, 0, 9, 0, 0],
+            &[0, 0, 255, 255, 0],
+        ] {
+            assert_eq!(board.put(NOW, 7, body), None, "{body:?}");
+        }
+        let beyond = [&board.edition.to_le_bytes()[..], &[255, 255]].concat();
+        assert_eq!((board.get(NOW, 7, &[]), board.get(NOW, 7, &beyond)), (None, None));
+        for id in 10..100 {
+            board.put(NOW, id, &[0, 0, 9, 0, b'"']).unwrap();
+            report(&mut board, id, Directives::default());
+        }
+        assert_eq!(
+            (board.unfinished.len(), board.bulletin.hosts.len()),
+            (HOSTS_MAX, HOSTS_MAX)
+        );
+    }
+}

@@ -1,0 +1,233 @@
+//! What the hosts of a service tell one another, and what follows from it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use ostrakon_core::mount::Eagerness;
+use serde::{Deserialize, Serialize};
+
+/// The rid of a host's mount.
+pub type HostId = u64;
+
+/// The term of the server that took a directive, and a counter. A later directive has a higher one.
+pub(super) type Version = (u64, u64);
+
+/// What the operator has ordered for all hosts. Each host keeps a copy, and the newest one counts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Directives {
+    pub(super) version: Version,
+    /// The service is neither started, nor stopped, nor moved.
+    pub maintenance: bool,
+    /// The version of the last cleanup. A host forgets its failures when this changes.
+    pub(super) cleaned: Version,
+}
+
+/// Why a host may not run the service.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Obstacle {
+    /// This network interface has no carrier.
+    NoLink(String),
+    /// The operator has put the host on standby.
+    Standby,
+    /// The service has failed too often on this host.
+    Failures,
+}
+
+/// What the service does on a host.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Activity {
+    /// Nothing of the service runs.
+    #[default]
+    Idle,
+    /// The host waits for the last write of a fenced leader.
+    Settling,
+    /// The service is not ready yet.
+    Starting,
+    /// The service runs, and nothing checks it.
+    Running,
+    /// The service runs, and its last check was good.
+    Healthy,
+    /// The service runs, and its last check has failed for this reason.
+    Failing(String),
+    /// The service was asked to end.
+    Stopping,
+}
+
+/// The state of one host.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct HostReport {
+    /// The name of the host.
+    pub node: String,
+    /// The place of the host among the preferred nodes. The best is 0.
+    pub rank: usize,
+    /// `None` if the host may run the service.
+    pub obstacle: Option<Obstacle>,
+    /// What the service does there.
+    pub activity: Activity,
+    /// When the service last started there, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// Failures that are not forgotten yet.
+    pub failures: u32,
+    /// The reason of the last of them.
+    pub last_failure: Option<String>,
+    /// This host's copy of the directives.
+    pub directives: Directives,
+}
+
+/// A message to the server.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Message {
+    /// The state of the sender.
+    Report(HostReport),
+    /// Hand the service over to this host.
+    Move(HostId),
+    /// Begin or end maintenance.
+    Maintenance(bool),
+    /// Forget all failures.
+    Cleanup,
+}
+
+/// The state of all hosts, as the server knows it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Bulletin {
+    /// The host of the server.
+    pub leader: HostId,
+    /// The newest directives.
+    pub directives: Directives,
+    /// The host to which the operator moves the service.
+    pub target: Option<HostId>,
+    /// The hosts that the server hears.
+    pub hosts: BTreeMap<HostId, HostReport>,
+}
+
+impl Activity {
+    /// Whether the service is ready, and not known to fail.
+    pub const fn works(&self) -> bool {
+        matches!(self, Self::Running | Self::Healthy)
+    }
+}
+
+impl Bulletin {
+    /// The report of the host that leads.
+    pub fn leading(&self) -> Option<&HostReport> {
+        self.hosts.get(&self.leader)
+    }
+
+    /// The best host, other than the leader, that may run the service.
+    pub fn best_other(&self) -> Option<HostId> {
+        let others = self.hosts.iter().filter(|&(&id, _)| id != self.leader);
+        let eligible = others.filter(|(_, host)| host.obstacle.is_none());
+        eligible.min_by_key(|(_, host)| host.rank).map(|(&id, _)| id)
+    }
+
+    /// The host to which the leader should hand over now.
+    pub fn heir(&self) -> Option<HostId> {
+        let must_go = self.leading().is_some_and(|leader| leader.obstacle.is_some());
+        let heir = self.target.or(self.best_other().filter(|_| must_go));
+        heir.filter(|_| !self.directives.maintenance)
+    }
+}
+
+/// How soon a host becomes a candidate. `bulletin` is the last one that it has fetched.
+pub(super) fn eagerness(id: HostId, own: &HostReport, bulletin: Option<&Bulletin>) -> Eagerness {
+    let best_rank = bulletin.map_or(Some(0), |bulletin| {
+        Some(bulletin.hosts[&bulletin.best_other()?].rank)
+    });
+    match (&own.obstacle, bulletin.and_then(Bulletin::heir)) {
+        // A leader that no host has reached yields to one that asks. So a host that is cut off could
+        // stop the service of another.
+        (Some(Obstacle::NoLink(_)), _) => Eagerness::Unwilling,
+        (None, Some(heir)) if heir == id => Eagerness::Invited,
+        (None, None) if best_rank.is_none_or(|best| own.rank <= best) => Eagerness::Usual,
+        _ => Eagerness::Reluctant,
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoLink(nic) => write!(f, "{nic} has no link"),
+            Self::Standby => f.write_str("on standby"),
+            Self::Failures => f.write_str("too many failures"),
+        }
+    }
+}
+
+impl fmt::Display for Activity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Idle => f.write_str("stopped"),
+            Self::Settling => f.write_str("waits for the last write of a fenced leader"),
+            Self::Starting => f.write_str("starting"),
+            Self::Running => f.write_str("running"),
+            Self::Healthy => f.write_str("running, healthy"),
+            Self::Failing(why) => write!(f, "running, but {why}"),
+            Self::Stopping => f.write_str("stopping"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Eagerness::{Invited, Reluctant, Unwilling, Usual};
+
+    /// Host 0 leads, and the hosts have these ranks.
+    fn bulletin(ranks: &[usize]) -> Bulletin {
+        let host = |&rank| HostReport {
+            rank,
+            ..HostReport::default()
+        };
+        Bulletin {
+            hosts: (0..).zip(ranks.iter().map(host)).collect(),
+            ..Bulletin::default()
+        }
+    }
+
+    fn all(bulletin: &Bulletin) -> Vec<Eagerness> {
+        let of = |(&id, host)| eagerness(id, host, Some(bulletin));
+        bulletin.hosts.iter().map(of).collect()
+    }
+
+    fn block(bulletin: &mut Bulletin, id: HostId, obstacle: Obstacle) {
+        bulletin.hosts.get_mut(&id).unwrap().obstacle = Some(obstacle);
+    }
+
+    #[test]
+    fn without_preferences_nobody_waits() {
+        assert_eq!(all(&bulletin(&[0, 0, 0])), [Usual; 3]);
+    }
+
+    #[test]
+    fn the_best_host_that_may_run_the_service_goes_first() {
+        let mut bulletin = bulletin(&[0, 1, 2]);
+        assert_eq!(all(&bulletin), [Usual, Usual, Reluctant]);
+        block(&mut bulletin, 1, Obstacle::Failures);
+        assert_eq!(all(&bulletin), [Usual, Reluctant, Usual]);
+        block(&mut bulletin, 2, Obstacle::NoLink("eth0".to_owned()));
+        assert_eq!(all(&bulletin), [Usual, Reluctant, Unwilling]);
+    }
+
+    #[test]
+    fn at_a_cold_start_only_the_first_preferred_host_does_not_wait() {
+        let hosts = bulletin(&[0, 1]).hosts;
+        assert_eq!(
+            [0, 1].map(|id| eagerness(id, &hosts[&id], None)),
+            [Usual, Reluctant]
+        );
+    }
+
+    #[test]
+    fn a_leader_hands_over_only_for_a_reason_and_never_in_maintenance() {
+        let mut bulletin = bulletin(&[2, 1, 0]);
+        assert_eq!(bulletin.heir(), None, "a preference is no reason");
+        block(&mut bulletin, 0, Obstacle::Standby);
+        assert_eq!(all(&bulletin), [Reluctant, Reluctant, Invited]);
+        bulletin.target = Some(1);
+        assert_eq!(all(&bulletin), [Reluctant, Invited, Reluctant]);
+        bulletin.directives.maintenance = true;
+        assert_eq!(bulletin.heir(), None);
+    }
+}

@@ -1,0 +1,131 @@
+//! A client's side of the [`Board`](super::Board): sends messages and fetches the bulletin, one
+//! piece at a time.
+
+use ostrakon_core::format::wire::{RequestId, Status};
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::server::service::Service;
+
+use super::board::{GET, PUT, PUT_PIECE_BYTES};
+use super::{Bulletin, Message};
+use crate::host::{HeapMemory, HostEvent};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Request {
+    None,
+    Sent(RequestId),
+    Answered(RequestId, Status),
+}
+
+#[derive(Debug)]
+pub(super) struct Exchange {
+    /// Pause between two questions for a new bulletin.
+    interval: Duration,
+    request: Request,
+    next_at: Instant,
+    /// The message that is being sent, and how many of its bytes the server has.
+    outgoing: Option<(Vec<u8>, usize)>,
+    edition: u64,
+    /// The part of this edition that has arrived.
+    incoming: Vec<u8>,
+}
+
+impl Exchange {
+    pub(super) const fn new(interval: Duration) -> Self {
+        Self {
+            interval,
+            request: Request::None,
+            next_at: Instant(0),
+            outgoing: None,
+            edition: 0,
+            incoming: Vec::new(),
+        }
+    }
+
+    /// Returns whether the event is an answer.
+    pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
+        let HostEvent::Mount(Event::Answered { id, status, .. }) = *event else {
+            return false;
+        };
+        self.request = Request::Answered(id, status);
+        true
+    }
+
+    /// Takes the answer that has come. Returns the bulletin if the answer completes a new one.
+    pub(super) fn receive<S: Service>(
+        &mut self,
+        now: Instant,
+        mount: &Mount<HeapMemory, S>,
+    ) -> Option<Bulletin> {
+        let Request::Answered(id, status) = self.request else {
+            return None;
+        };
+        (self.request, self.next_at) = (Request::None, now);
+        match (&mut self.outgoing, status) {
+            (Some((_, sent)), Status::Ok) => {
+                *sent += PUT_PIECE_BYTES;
+                self.outgoing.take_if(|(message, sent)| *sent >= message.len());
+            }
+            (None, Status::Ok) => return self.take_piece(now, mount.answer(id)),
+            // A new server lacks the first pieces.
+            (Some((_, sent)), _) => (*sent, self.next_at) = (0, now + self.interval),
+            (None, _) => self.next_at = now + self.interval,
+        }
+        None
+    }
+
+    fn take_piece(&mut self, now: Instant, answer: &[u8]) -> Option<Bulletin> {
+        self.next_at = now + self.interval;
+        let (&edition, rest) = answer.split_first_chunk()?;
+        let (&total, piece) = rest.split_first_chunk().filter(|(_, piece)| !piece.is_empty())?;
+        let (edition, total) = (
+            u64::from_le_bytes(edition),
+            usize::from(u16::from_le_bytes(total)),
+        );
+        if std::mem::replace(&mut self.edition, edition) != edition || self.incoming.len() >= total {
+            self.incoming.clear();
+        }
+        self.incoming.extend(piece);
+        // Also after the last piece, because the next question tells the server that it has arrived.
+        self.next_at = now;
+        (self.incoming.len() == total).then(|| serde_json::from_slice(&self.incoming).ok())?
+    }
+
+    /// Whether [`post`](Self::post) may be called.
+    pub(super) fn is_free(&self) -> bool {
+        self.request == Request::None && self.outgoing.is_none()
+    }
+
+    /// Begins to send a message. The next bulletin is from after its arrival.
+    pub(super) fn post(&mut self, message: &Message) {
+        let text = serde_json::to_vec(message).expect("a message has only text and numbers");
+        (self.outgoing, self.next_at) = (Some((text, 0)), Instant(0));
+        self.incoming.clear();
+    }
+
+    /// Sends the next request if it is due. Returns when the mount needs its next turn.
+    pub(super) fn send<S: Service>(
+        &mut self,
+        now: Instant,
+        mount: &mut Mount<HeapMemory, S>,
+    ) -> Option<Instant> {
+        if self.request != Request::None || now < self.next_at {
+            return (self.request == Request::None).then_some(self.next_at);
+        }
+        let half = |number: usize| (number as u16).to_le_bytes();
+        let id = match &self.outgoing {
+            Some((message, sent)) => {
+                let piece = message[*sent..].chunks(PUT_PIECE_BYTES).next()?;
+                mount.submit(PUT, &[&half(*sent), &half(message.len()), piece].concat())
+            }
+            None => mount.submit(
+                GET,
+                &[&self.edition.to_le_bytes()[..], &half(self.incoming.len())].concat(),
+            ),
+        };
+        // A mount that leaves takes no requests.
+        self.request = Request::Sent(id?);
+        Some(now)
+    }
+}

@@ -1,0 +1,223 @@
+//! A host that may run the service: reports its state, and acts on the bulletin.
+
+use std::io;
+
+use ostrakon_core::mount::{Leadership, Mount};
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::time::{Duration, Instant};
+
+use super::bulletin::eagerness;
+use super::exchange::Exchange;
+use super::surroundings::Surroundings;
+use super::{Activity, Board, Bulletin, HostReport, Message, Obstacle, StateDir};
+use crate::clock;
+use crate::host::{Course, HeapMemory, HostEvent, Notice, Orders, Steer, Steering};
+use crate::program::service::Service;
+use crate::program::{Condition, RunnerEvent};
+
+/// Pause between two questions for a new bulletin.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A reason in a report is cut to this many characters.
+const REASON_CHARS_MAX: usize = 120;
+
+/// Where the operator wants a service, and how often it may fail.
+#[derive(Clone, Debug)]
+pub struct Policy {
+    /// The name of this host.
+    pub node: String,
+    /// Names of hosts, the best first.
+    pub preferred: Vec<String>,
+    /// After this many failures, this host does not run the service. `None` for no limit.
+    pub failure_limit: Option<u32>,
+    /// A host forgets its failures this long after the last one.
+    pub failure_time: Duration,
+}
+
+/// The part of one host in the placement. It outlives the mounts of that host.
+#[derive(Debug)]
+pub struct Member {
+    policy: Policy,
+    /// The activity of a program that has just started, and of one that is ready.
+    activities: (Activity, Activity),
+    surroundings: Surroundings,
+    exchange: Exchange,
+    own: HostReport,
+    /// What the present server has been told.
+    posted: Option<HostReport>,
+    bulletin: Option<Bulletin>,
+    failed_at: Instant,
+}
+
+impl Member {
+    /// `orders` belongs to the mounts of this host.
+    ///
+    /// # Errors
+    /// An error of the system, if it grants no thread or socket.
+    pub fn new(policy: Policy, service: &Service, state: StateDir, orders: Orders) -> io::Result<Self> {
+        let nics = service
+            .addresses
+            .iter()
+            .map(|address| address.nic.clone())
+            .collect();
+        let rank = policy.preferred.iter().position(|node| *node == policy.node);
+        Ok(Self {
+            activities: match (service.is_only_a_program(), service.is_checked()) {
+                (true, _) => (Activity::Running, Activity::Running),
+                (false, false) => (Activity::Starting, Activity::Running),
+                (false, true) => (Activity::Starting, Activity::Healthy),
+            },
+            surroundings: Surroundings::watch(state, nics, orders)?,
+            exchange: Exchange::new(POLL_INTERVAL),
+            own: HostReport {
+                node: policy.node.clone(),
+                rank: rank.unwrap_or(policy.preferred.len()),
+                ..HostReport::default()
+            },
+            posted: None,
+            bulletin: None,
+            failed_at: Instant(0),
+            policy,
+        })
+    }
+
+    fn activity_after(&self, event: &RunnerEvent) -> Option<Activity> {
+        Some(match event {
+            RunnerEvent::Started(..) => self.activities.0.clone(),
+            RunnerEvent::Condition(Condition::Healthy) => self.activities.1.clone(),
+            RunnerEvent::Condition(Condition::Failing(why) | Condition::Failed(why)) => {
+                Activity::Failing(short(why))
+            }
+            RunnerEvent::Stopping(_) | RunnerEvent::Ended(_) | RunnerEvent::Unmounting(_) => {
+                Activity::Stopping
+            }
+            RunnerEvent::Gone(_) => Activity::Idle,
+            RunnerEvent::Failed(_) | RunnerEvent::Limited(_) => return None,
+        })
+    }
+
+    fn forget_failures(&mut self) {
+        (self.own.failures, self.own.last_failure) = (0, None);
+    }
+
+    fn take(&mut self, bulletin: Bulletin, id: u64) {
+        if bulletin.directives.version > self.own.directives.version {
+            self.surroundings.set_directives(bulletin.directives);
+        }
+        // The server has left this host out, because it was away.
+        self.posted.take_if(|_| !bulletin.hosts.contains_key(&id));
+        self.bulletin = Some(bulletin);
+    }
+
+    fn follow_directives(&mut self, notices: &mut Vec<Notice>) {
+        let new = self.surroundings.directives();
+        let old = std::mem::replace(&mut self.own.directives, new);
+        notices.extend((new.maintenance != old.maintenance).then_some(Notice::Maintenance(new.maintenance)));
+        if new.cleaned != old.cleaned {
+            self.forget_failures();
+        }
+    }
+
+    fn course(&self) -> Course {
+        let has_heir = self.bulletin.as_ref().and_then(Bulletin::best_other).is_some();
+        match &self.own.obstacle {
+            _ if self.own.directives.maintenance => Course::Keep,
+            // The service runs until the other hosts know who takes over.
+            Some(Obstacle::Standby) if has_heir => Course::Keep,
+            Some(_) => Course::Stop,
+            None => Course::Run,
+        }
+    }
+
+    fn look_for_obstacle(&mut self, now: Instant, notices: &mut Vec<Notice>) {
+        if now.since(self.failed_at) >= self.policy.failure_time {
+            self.forget_failures();
+        }
+        let is_at_limit = self
+            .policy
+            .failure_limit
+            .is_some_and(|limit| self.own.failures >= limit);
+        let obstacle = self
+            .surroundings
+            .obstacle()
+            .or(is_at_limit.then_some(Obstacle::Failures));
+        if obstacle != self.own.obstacle {
+            notices.push(Notice::Eligibility(obstacle.as_ref().map(Obstacle::to_string)));
+            self.own.obstacle = obstacle;
+        }
+    }
+
+    /// Resigns if another host should run the service.
+    fn hand_over(&self, now: Instant, mount: &mut Mount<HeapMemory, Board>) -> Option<Notice> {
+        // Without a link, this host may not hear of any other.
+        let is_cut_off = matches!(self.own.obstacle, Some(Obstacle::NoLink(_)));
+        let heir = mount
+            .service()
+            .known_heir()
+            .or(is_cut_off.then_some("any other host"))?;
+        let notice = Notice::HandOver(heir.to_owned());
+        mount.resign(now);
+        Some(notice)
+    }
+}
+
+fn short(why: &str) -> String {
+    why.chars().take(REASON_CHARS_MAX).collect()
+}
+
+impl Steer<Board> for Member {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        match event {
+            HostEvent::Mount(Event::Started) => {
+                (self.exchange, self.own.activity) = (Exchange::new(POLL_INTERVAL), Activity::Idle);
+            }
+            HostEvent::Mount(Event::Connected { .. }) => self.posted = None,
+            HostEvent::Mount(Event::StoppedServing { .. }) => self.own.activity = Activity::Idle,
+            HostEvent::Notice(Notice::Settling(_)) if self.own.obstacle.is_none() => {
+                self.own.activity = Activity::Settling
+            }
+            HostEvent::Notice(Notice::ServiceFailed(why)) => {
+                (self.failed_at, self.own.last_failure) = (clock::now(), Some(short(why)));
+                self.own.failures = self.own.failures.saturating_add(1);
+            }
+            HostEvent::Notice(Notice::Program(event)) => {
+                if matches!(event, RunnerEvent::Started(..)) {
+                    self.own.since_ms = clock::unix_ms();
+                }
+                if let Some(activity) = self.activity_after(event) {
+                    self.own.activity = activity;
+                }
+            }
+            _ => {}
+        }
+        self.exchange.hear(event)
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, Board>) -> Steering {
+        let (id, mut notices) = (mount.rid().value(), Vec::new());
+        if let Some(bulletin) = self.exchange.receive(now, mount) {
+            self.take(bulletin, id);
+        }
+        self.follow_directives(&mut notices);
+        self.look_for_obstacle(now, &mut notices);
+        mount.set_eagerness(eagerness(id, &self.own, self.bulletin.as_ref()));
+        let course = self.course();
+        if matches!(mount.leadership(now), Leadership::Lead { .. }) {
+            if course != Course::Run && self.own.activity == Activity::Settling {
+                self.own.activity = Activity::Idle;
+            }
+            if !self.own.directives.maintenance {
+                notices.extend(self.hand_over(now, mount));
+            }
+        }
+        if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {
+            self.exchange.post(&Message::Report(self.own.clone()));
+            self.posted = Some(self.own.clone());
+        }
+        Steering {
+            course,
+            notices,
+            next_turn: self.exchange.send(now, mount),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! What a host remembers of a service after a reboot: its standby, and the directives.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use ostrakon_core::format::ids::VolumeId;
+
+use super::Directives;
+
+/// The folder of one service on one host.
+#[derive(Clone, Debug)]
+pub struct StateDir(PathBuf);
+
+impl StateDir {
+    /// The folder is below `$OSTRAKON_STATE_DIR`. The default is `/var/lib` for root, and
+    /// `~/.local/state` for other users.
+    pub fn of(volume: VolumeId, node: &str) -> Self {
+        let home = std::env::home_dir().filter(|_| !rustix::process::geteuid().is_root());
+        let usual = home.map_or("/var/lib".into(), |home| home.join(".local/state"));
+        let base = std::env::var_os("OSTRAKON_STATE_DIR").map_or(usual, PathBuf::from);
+        Self(base.join("ostrakon").join(format!("{volume}.{node}")))
+    }
+
+    pub(super) fn is_on_standby(&self) -> bool {
+        self.0.join("standby").exists()
+    }
+
+    /// Begins or ends the standby of this host.
+    ///
+    /// # Errors
+    /// An error of the system, with the path.
+    pub fn set_standby(&self, on: bool) -> io::Result<()> {
+        match (on, self.is_on_standby()) {
+            (true, _) => self.write("standby", b""),
+            (false, true) => fs::remove_file(self.0.join("standby")).map_err(|error| named(&self.0, &error)),
+            (false, false) => Ok(()),
+        }
+    }
+
+    /// Without a valid file there are no directives, until another host tells them.
+    pub(super) fn directives(&self) -> Directives {
+        let text = fs::read(self.0.join("directives")).unwrap_or_default();
+        serde_json::from_slice(&text).unwrap_or_default()
+    }
+
+    pub(super) fn keep(&self, directives: &Directives) -> io::Result<()> {
+        self.write("directives", &serde_json::to_vec(directives)?)
+    }
+
+    /// Replaces a file in one durable step.
+    fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let write = || {
+            fs::create_dir_all(&self.0)?;
+            let file = tempfile::NamedTempFile::new_in(&self.0)?;
+            fs::write(&file, bytes)?;
+            file.as_file().sync_all()?;
+            file.persist(self.0.join(name))?;
+            fs::File::open(&self.0)?.sync_all()
+        };
+        write().map_err(|error| named(&self.0, &error))
+    }
+}
+
+fn named(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}

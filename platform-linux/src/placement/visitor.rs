@@ -1,0 +1,82 @@
+//! A command of the operator. It joins the cluster as a plain client, and leaves when it is done.
+
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::server::service::NoService;
+
+use super::exchange::Exchange;
+use super::{Bulletin, Message};
+use crate::host::{HeapMemory, HostEvent, Steer, Steering};
+
+/// Pause between two questions for a new bulletin.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What a command does after it has seen a bulletin.
+#[derive(Debug)]
+pub enum Progress<T> {
+    /// Sends a message. The next bulletin is from after its arrival.
+    Send(Message),
+    /// Waits for another bulletin.
+    Wait,
+    /// Ends with this result.
+    Done(T),
+}
+
+/// Shows each new bulletin to a function, until that is done.
+pub struct Visitor<F, T> {
+    decide: F,
+    exchange: Exchange,
+    /// When the visit ends without a result. Never, once the mount leaves.
+    until: Instant,
+    /// How long the visit may take after the first bulletin.
+    patience: Option<Duration>,
+    /// `None` if the time is over.
+    pub result: Option<T>,
+}
+
+impl<F: FnMut(&Bulletin) -> Progress<T>, T> Visitor<F, T> {
+    /// The first bulletin must come before `until`, and the result within `patience` after it.
+    pub const fn new(decide: F, until: Instant, patience: Duration) -> Self {
+        Self {
+            decide,
+            exchange: Exchange::new(POLL_INTERVAL),
+            until,
+            patience: Some(patience),
+            result: None,
+        }
+    }
+}
+
+impl<F: FnMut(&Bulletin) -> Progress<T>, T> Steer<NoService> for Visitor<F, T> {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        self.exchange.hear(event)
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>) -> Steering {
+        if self.until == Instant::NEVER {
+            return Steering::default();
+        }
+        // A new server first has to hear from its own host.
+        let bulletin = self.exchange.receive(now, mount);
+        if let Some(bulletin) = bulletin.filter(|bulletin| bulletin.leading().is_some()) {
+            self.until = self.patience.take().map_or(self.until, |patience| now + patience);
+            match (self.decide)(&bulletin) {
+                Progress::Send(message) => self.exchange.post(&message),
+                Progress::Wait => {}
+                Progress::Done(result) => (self.result, self.until) = (Some(result), now),
+            }
+        }
+        if now >= self.until {
+            self.until = Instant::NEVER;
+            mount.unmount(now);
+            return Steering {
+                next_turn: Some(now),
+                ..Steering::default()
+            };
+        }
+        Steering {
+            next_turn: earliest(&[self.exchange.send(now, mount), Some(self.until)]),
+            ..Steering::default()
+        }
+    }
+}

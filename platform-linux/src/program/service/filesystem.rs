@@ -1,0 +1,110 @@
+//! A filesystem of a service.
+
+use std::fmt;
+use std::path::Path;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::program::{namespace, remains};
+
+/// A filesystem on a shared disk, and its place.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Filesystem {
+    /// The block device.
+    pub device: String,
+    /// The mount point.
+    pub directory: String,
+    /// The type. `None` lets `mount` find it.
+    kind: Option<String>,
+    options: Vec<String>,
+}
+
+impl Filesystem {
+    /// Checks what this host can know before it leads.
+    ///
+    /// # Errors
+    /// What is wrong, and what to do.
+    pub fn check(&self, earlier: &[Self]) -> Result<(), String> {
+        let Some(device) = namespace::block_device(&self.device) else {
+            return Err("no such block device; expected a name from /dev/disk/by-id".to_owned());
+        };
+        if namespace::mounted_here().contains(&device) {
+            return Err(
+                "this host has mounted the device, so two hosts could write to it. Unmount it, and remove it from \
+                 /etc/fstab"
+                    .to_owned(),
+            );
+        }
+        let directory = Path::new(&self.directory);
+        let is_nested = earlier
+            .iter()
+            .any(|other| directory.starts_with(&other.directory));
+        if !is_nested && !directory.is_dir() {
+            return Err(format!("{} is no folder. Make it on every host", self.directory));
+        }
+        Ok(())
+    }
+
+    /// Describes the device if it is in use. The kernel would let a second mount share the first,
+    /// and the first would outlive the service.
+    pub(super) fn in_use(&self) -> Option<String> {
+        remains::held(&namespace::block_device(&self.device).into_iter().collect())
+    }
+
+    /// The command that mounts this filesystem.
+    pub fn mount_command(&self) -> Vec<String> {
+        let mut command = vec!["mount".to_owned()];
+        command.extend(self.kind.iter().flat_map(|kind| ["-t".to_owned(), kind.clone()]));
+        if !self.options.is_empty() {
+            command.extend(["-o".to_owned(), self.options.join(",")]);
+        }
+        command.extend([self.device.clone(), self.directory.clone()]);
+        command
+    }
+}
+
+impl FromStr for Filesystem {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut parts = text.split(',');
+        let paths = parts.next().and_then(|paths| paths.split_once("=/"));
+        let Some((device, directory)) = paths.filter(|(device, _)| device.starts_with('/')) else {
+            return Err("expected DEVICE=DIRECTORY with two absolute paths".to_owned());
+        };
+        let (kinds, options): (Vec<_>, _) = parts
+            .map(str::to_owned)
+            .partition(|part| part.starts_with("type="));
+        Ok(Self {
+            device: device.to_owned(),
+            directory: format!("/{directory}"),
+            kind: kinds.last().map(|kind| kind.replacen("type=", "", 1)),
+            options,
+        })
+    }
+}
+
+impl fmt::Display for Filesystem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.device, self.directory)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn type_and_options_reach_the_command() {
+        let command = |text: &str| Ok::<_, String>(text.parse::<Filesystem>()?.mount_command().join(" "));
+        assert_eq!(command("/dev/a=/srv").unwrap(), "mount /dev/a /srv");
+        assert_eq!(
+            command("/dev/a=/srv,noatime,type=xfs,logbufs=8").unwrap(),
+            "mount -t xfs -o noatime,logbufs=8 /dev/a /srv"
+        );
+        for text in ["", "/dev/a", "/dev/a=srv", "UUID=1=/srv"] {
+            assert!(command(text).is_err(), "{text}");
+        }
+    }
+}

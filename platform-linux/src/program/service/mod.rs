@@ -1,0 +1,129 @@
+//! A *service*: a program with its filesystems, addresses and checks.
+//!
+//! The supervisor runs a *steward* in place of the program. The steward mounts the filesystems, adds
+//! the addresses, starts the program, and reports its health:
+//!
+//! ```text
+//! ostrakon run ── supervisor ── steward ── PROGRAM, checks
+//! ```
+//!
+//! Safety does not depend on the steward. The filesystems end with the supervisor's namespace. The
+//! addresses expire unless the mount's own process renews them.
+//!
+//! - [`Filesystem`], [`Address`], [`Launch`]: the parts of a service.
+//! - `steward`: starts and stops the parts, in order.
+//! - `health`: readiness and periodic checks.
+//! - `announce`: tells the network where an address is.
+
+mod address;
+mod announce;
+mod filesystem;
+mod health;
+mod launch;
+mod steward;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use address::Address;
+pub(super) use address::Renewal;
+pub use filesystem::Filesystem;
+pub use launch::{Launch, Ocf, User};
+pub use steward::run as run_steward;
+
+use super::StopSignal;
+
+/// First argument of a process that is a steward. The next arguments are the service as JSON, and
+/// the program. People do not use this.
+pub const STEWARD_ARGUMENT: &str = "__steward";
+
+/// This program, even if its file was replaced.
+const ITSELF: &str = "/proc/self/exe";
+
+/// What belongs to a program.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Service {
+    /// Mounted in this order.
+    pub filesystems: Vec<Filesystem>,
+    /// Added after the filesystems.
+    pub addresses: Vec<Address>,
+    /// How the program is started and stopped.
+    pub launch: Launch,
+    /// The user of the program and of the check. `None` for the user of ostrakon.
+    pub user: Option<User>,
+    /// The signal that asks the program to end.
+    pub stop_signal: StopSignal,
+    /// How long the program may take to end when this host leaves on purpose.
+    pub stop_time: Duration,
+    /// How the service's health is judged.
+    pub health: Health,
+}
+
+/// When a service is ready, and when it has failed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Health {
+    /// The sign of readiness.
+    pub ready: Ready,
+    /// How long the service may take to become ready.
+    pub ready_time: Duration,
+    /// A command line for the shell, which succeeds while the service works.
+    pub check: Option<String>,
+    /// Pause between two checks.
+    pub interval: Duration,
+    /// A check that takes longer has failed.
+    pub check_time: Duration,
+    /// After this many failed checks in a row, the service has failed.
+    pub fall: u32,
+}
+
+impl Default for Health {
+    fn default() -> Self {
+        Self {
+            ready: Ready::Check,
+            ready_time: Duration::from_secs(300),
+            check: None,
+            interval: Duration::from_secs(5),
+            check_time: Duration::from_secs(10),
+            fall: 3,
+        }
+    }
+}
+
+/// The sign that a service is ready.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, Serialize, Deserialize)]
+pub enum Ready {
+    /// The first good check. Without a check, the start of the program
+    Check,
+    /// The program sends READY=1 to NOTIFY_SOCKET, as for a systemd unit of Type=notify
+    Notify,
+}
+
+impl Service {
+    /// Whether the supervisor can run the program without a steward.
+    pub fn is_only_a_program(&self) -> bool {
+        let has_parts = !self.filesystems.is_empty() || !self.addresses.is_empty();
+        !has_parts && !self.is_checked() && self.user.is_none() && self.health.ready == Ready::Check
+    }
+
+    /// Whether anything checks the health of the program while it runs.
+    pub fn is_checked(&self) -> bool {
+        self.health.check.is_some() || self.launch != Launch::Exec
+    }
+
+    /// What the supervisor runs, and the signal that asks it to end.
+    pub(super) fn command(&self, program: &[OsString]) -> (Vec<OsString>, StopSignal) {
+        if self.is_only_a_program() {
+            return (program.to_vec(), self.stop_signal);
+        }
+        let service = serde_json::to_string(self).expect("the paths of a service are text");
+        let steward = [ITSELF, STEWARD_ARGUMENT, &service].map(OsString::from);
+        ([&steward, program].concat(), StopSignal::Term)
+    }
+}
+
+/// Whether this command line starts a steward.
+pub(super) fn is_steward(command: &[OsString]) -> bool {
+    command.starts_with(&[ITSELF.into(), STEWARD_ARGUMENT.into()])
+}

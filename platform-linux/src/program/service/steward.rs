@@ -1,0 +1,158 @@
+//! The steward: starts the parts of a service in order, and stops its program.
+//!
+//! The steward's standard input is the supervisor's connection to the mount. The steward only
+//! writes reports to it. SIGTERM asks the steward to stop.
+
+use std::ffi::OsString;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::thread;
+use std::time::Duration;
+
+use rustix::net::SendFlags;
+use rustix::process::{Pid, Signal};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
+use signal_hook::iterator::Signals;
+
+use super::health::{self, NotifySocket};
+use super::launch::{Action, quiet};
+use super::{Launch, Ready, Service, User};
+use crate::program::wire::{Ending, Report};
+
+/// Exit code if the service could not be started.
+const FAILED: u8 = 1;
+
+/// Runs as steward with the arguments after [`super::STEWARD_ARGUMENT`]. Returns the exit code of
+/// the program.
+pub fn run(mut arguments: impl Iterator<Item = OsString>) -> u8 {
+    let service = serde_json::from_slice(arguments.next().unwrap_or_default().as_encoded_bytes());
+    let served = service
+        .map_err(|error| error.to_string())
+        .and_then(|service| serve(&service, arguments));
+    served.unwrap_or_else(|why| {
+        report(&Report::Failed(why));
+        FAILED
+    })
+}
+
+pub(super) fn report(report: &Report) {
+    // Fails if the mount is gone. The supervisor then kills this process.
+    let _ = rustix::net::send(
+        rustix::stdio::stdin(),
+        format!("{report}\n").as_bytes(),
+        SendFlags::NOSIGNAL,
+    );
+}
+
+fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u8, String> {
+    let signals = Signals::new([SIGCHLD, SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH]);
+    let mut signals = signals.map_err(|error| format!("cannot listen to signals: {error}"))?;
+    let prepared = prepare(service);
+    // The signal has also reached `mount`, which then fails.
+    if signals.pending().any(|signal| signal == SIGTERM) {
+        return Ok(0);
+    }
+    prepared?;
+    match service.launch {
+        Launch::Exec => run_in_foreground(service, program, signals),
+        Launch::Ocf(_) | Launch::Unit(_) => run_by_agent(service, signals),
+    }
+}
+
+/// Mounts the filesystems, and adds the addresses.
+fn prepare(service: &Service) -> Result<(), String> {
+    // A unit cannot see into this namespace. A hook has mounted its filesystems on the host.
+    let is_unit = matches!(service.launch, Launch::Unit(_));
+    for filesystem in service.filesystems.iter().filter(|_| !is_unit) {
+        filesystem.in_use().map_or(Ok(()), Err)?;
+        let words = filesystem.mount_command();
+        let mounted = quiet(&words[0]).args(&words[1..]).output();
+        let mounted = mounted.map_err(|error| format!("mount cannot be run: {error}"))?;
+        if !mounted.status.success() {
+            let said = String::from_utf8_lossy(&mounted.stderr);
+            let said = said.lines().next().unwrap_or_default();
+            return Err(format!("{} cannot be mounted: {said}", filesystem.device));
+        }
+    }
+    for address in &service.addresses {
+        address
+            .add(true)
+            .map_err(|error| format!("address {address} cannot be added: {error}"))?;
+    }
+    report(&Report::Prepared);
+    Ok(())
+}
+
+fn run_in_foreground(
+    service: &Service,
+    mut program: impl Iterator<Item = OsString>,
+    mut signals: Signals,
+) -> Result<u8, String> {
+    let mut command = User::command(service.user.as_ref(), program.next().unwrap_or_default());
+    let offer = || NotifySocket::offer_to(&mut command, service.user.as_ref());
+    let notify = (service.health.ready == Ready::Notify).then(offer).transpose();
+    let (notify, _folder) = notify
+        .map_err(|error| format!("no socket for NOTIFY_SOCKET: {error}"))?
+        .unzip();
+    let mut child = command
+        .args(program)
+        .process_group(0)
+        .spawn()
+        .map_err(|error| error.to_string())?;
+    watch_health(service, notify)?;
+    // Only this thread collects the child, so the pid cannot belong to another process.
+    let pid = Pid::from_child(&child);
+    loop {
+        if let Some(status) = child.try_wait().map_err(|error| error.to_string())? {
+            let ending = status
+                .signal()
+                .map(Ending::Signal)
+                .or(status.code().map(Ending::Code));
+            return Ok(ending.map_or(FAILED, Ending::exit_code));
+        }
+        for signal in signals.wait().filter(|&signal| signal != SIGCHLD) {
+            let _ = match Signal::from_named_raw(signal) {
+                Some(other) if signal != SIGTERM => rustix::process::kill_process(pid, other),
+                _ => rustix::process::kill_process_group(pid, service.stop_signal.signal()),
+            };
+        }
+    }
+}
+
+/// The agent is also asked to stop after a failed start, because that may have started something.
+fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
+    let mut stops = false;
+    let started = act(service, Action::Start, service.health.ready_time, || {
+        stops |= signals.pending().any(|signal| signal == SIGTERM);
+        stops
+    });
+    let started = started.and_then(|()| watch_health(service, None));
+    if started.is_ok() && !stops {
+        signals.forever().find(|&signal| signal == SIGTERM);
+    }
+    if let Err(why) = act(service, Action::Stop, service.stop_time, || false) {
+        report(&Report::Left(why));
+    }
+    if stops { Ok(0) } else { started.map(|()| 0) }
+}
+
+fn act(
+    service: &Service,
+    action: Action,
+    time: Duration,
+    is_interrupted: impl FnMut() -> bool,
+) -> Result<(), String> {
+    let verb = if action == Action::Start { "start" } else { "stop" };
+    let command = service.launch.command(action, time.as_millis());
+    let result = command.map_or(Ok(()), |command| {
+        health::succeeds_within(command, time, is_interrupted)
+    });
+    result.map_err(|why| format!("the {verb} of the program {why}"))
+}
+
+fn watch_health(service: &Service, notify: Option<NotifySocket>) -> Result<(), String> {
+    let service = service.clone();
+    let thread = thread::Builder::new().spawn(move || health::watch(&service, notify));
+    thread
+        .map(drop)
+        .map_err(|error| format!("no thread for the checks: {error}"))
+}
