@@ -262,7 +262,8 @@ impl Client {
                 self.adopt(now, view);
                 self.seek.read(now);
             }
-            Ok(None) => self.seek.found_nobody(now),
+            // The view's server is tried again. If it is dead, the failures start an election.
+            Ok(None) => self.seek.read(now),
             Err(error) => {
                 if let Some(fault) = self.seek.could_not_read(now, error) {
                     self.tell(Event::Fault(fault));

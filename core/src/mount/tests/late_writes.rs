@@ -1,11 +1,12 @@
 //! Writes that land although they were reported as failed.
 
-use super::world::{World, serving};
+use super::world::{World, connected, serving};
 use crate::format::{SUPER_COPIES, SuperBlock};
 use crate::platform::checksum::portable;
 use crate::platform::disk::{DiskError, DiskOutcome};
+use crate::platform::fence::FenceOutcome;
 use crate::platform::time::Duration;
-use crate::testing::{Io, SECOND};
+use crate::testing::{Io, Port, SECOND};
 
 /// Whether this request writes a server's address to the super block.
 fn publishes(io: &Io) -> bool {
@@ -30,4 +31,23 @@ fn a_server_whose_update_failed_is_not_off_before_that_can_have_landed() {
     let next = world.voter(|_| {});
     world.pass(SECOND.times(10));
     assert!(world.count(next, serving) > 0, "nobody can read the super block");
+}
+
+/// Two late writes of a fenced leader set both copies back, after a new voter has read them.
+#[test]
+fn a_voter_replaces_a_dead_server_that_the_super_block_names_no_more() {
+    let mut world = World::with_voters(1, 1);
+    let old = world.disk.super_block();
+    world.fence = Some(FenceOutcome::Done);
+    world.kill(0);
+    let next = world.voter(|_| {});
+    world.until(next, SECOND.times(9), connected);
+    world.hosts[next].port = Port::Silent;
+    world.kill(next);
+    let last = world.voter(|_| {});
+    assert!(world.run_until(SECOND, |world| !world.hosts[last].connects.is_empty()));
+    for at in SUPER_COPIES {
+        old.encode(at, portable, world.disk.block(at));
+    }
+    world.until(last, SECOND.times(9), serving);
 }
