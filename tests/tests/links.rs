@@ -103,3 +103,26 @@ fn a_leader_with_a_slow_disk_that_is_cut_off_is_replaced() {
             });
         });
 }
+
+/// The voter at the other end of the link may lead for a moment, and must make room each time.
+#[test]
+fn a_link_that_fails_every_two_minutes_leaves_no_voter_waiting() {
+    let usual = |options: &mut Options| {
+        (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
+        options.restart_after = Some(Span(500_000, 1_000_000));
+    };
+    voters(3).quorum(3).with(usual).seeds(2).play(|world| {
+        for _ in 0..6 {
+            let leader = world.expect_server();
+            world.expect_connected_all();
+            world.run_for(20_000);
+            let rid = |host: &usize| world.procs[world.newest_process_of(*host)].rid;
+            let next = world.other_voters(leader).into_iter().max_by_key(rid);
+            world.cut_link(leader, next.expect("there are other voters"));
+            world.run_for(5_000);
+            world.expect_within(10_000, "a server for all", World::is_converged);
+            world.run_for(90_000);
+            world.heal();
+        }
+    });
+}

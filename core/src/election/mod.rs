@@ -122,6 +122,12 @@ impl Election {
         self.voter.yielded.reached_others();
     }
 
+    /// This mount's server does not answer its pings. A server that yields says so, and does not
+    /// fall silent. So something has changed, and a change of leader may help again.
+    pub fn server_is_silent(&mut self, now: Instant) {
+        self.voter.yielded.network_changed(now);
+    }
+
     /// Takes new facts about the server under this mount's ballot.
     pub fn set_facts(&mut self, now: Instant, facts: LeaderFacts) {
         let before = core::mem::replace(&mut self.voter.told.facts, facts);

@@ -332,6 +332,14 @@ impl Yielded {
         self.had = None;
     }
 
+    /// Starts again with the shortest memory time, because earlier yields say nothing about the
+    /// network as it is now. A yield of the last minute still counts.
+    pub(super) fn network_changed(&mut self, now: Instant) {
+        if now.since(self.at) >= UNREACHABLE_FORGOTTEN {
+            (self.at, self.doublings, self.made_room) = (Instant(0), 0, false);
+        }
+    }
+
     /// Whether this leader may yield again for lack of a quorum. It does so rarely, because there
     /// may be no better leader.
     pub(super) fn may_make_room(&self, now: Instant) -> bool {

@@ -30,6 +30,7 @@ impl Election {
         set_wanted(&mut self, Instant, bool, Option<Lost>);
         set_admitted(&mut self, bool);
         reached_server(&mut self);
+        server_is_silent(&mut self, Instant);
         set_facts(&mut self, Instant, LeaderFacts);
         set_server_off(&mut self, Instant, bool);
         leave(&mut self, Instant);

@@ -70,6 +70,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
             if let (Some((_, Some(_))), None) = (self.client.connected_to(), lost) {
                 election.reached_server();
             }
+            if silent.is_some() {
+                election.server_is_silent(now);
+            }
             election.set_wanted(now, wanted, lost);
         }
     }
