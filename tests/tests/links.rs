@@ -126,3 +126,25 @@ fn a_link_that_fails_every_two_minutes_leaves_no_voter_waiting() {
         }
     });
 }
+
+/// A slow disk lengthens the election time-out of all voters, and so each turn must be longer too.
+#[test]
+fn the_voter_that_reaches_all_gets_its_turn_beside_a_slow_one() {
+    let usual = |options: &mut Options| {
+        (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
+        options.write_time_max_ms = 4_000;
+    };
+    let scenario = voters(3).quorum(3).disk_latency(500, 1_500);
+    scenario.with(usual).seeds(6).play(|world| {
+        let leader = world.expect_server();
+        world.expect_connected_all();
+        world.run_for(6_000);
+        let rid = |host: &usize| world.procs[world.newest_process_of(*host)].rid;
+        let slow = world.other_voters(leader).into_iter().max_by_key(rid);
+        let slow = slow.expect("there are other voters");
+        world.handicap(slow, Some(Handicap::SlowDisk));
+        world.cut_link(leader, slow);
+        world.run_for(5_000);
+        world.expect_within(25_000, "a server for all", World::is_converged);
+    });
+}

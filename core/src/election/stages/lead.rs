@@ -200,7 +200,10 @@ impl Lead {
         }
         voter.remember_yield(now, answer.voters);
         voter.yielded.made_room = true;
-        voter.only_votes.let_others_try(now, all - 1, STALLED_MIN);
+        // A voter waits for one election time-out before it asks, and for one before it stands.
+        let slowest = voter.seen.peers.slowest_cycle(voter.seen.collect_began);
+        let turn = STALLED_MIN + voter.pace.election_timeout(slowest, 0).times(2);
+        voter.only_votes.let_others_try(now, all - 1, turn);
         true
     }
 
