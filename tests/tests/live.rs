@@ -497,3 +497,36 @@ fn a_leader_that_answers_the_doorbell_avoids_an_unwritable_block() {
         expect_it_stays(world, 30_000);
     });
 }
+
+/// Under the lease, the leader must also look while it may not write (R2).
+#[test]
+fn a_leader_whose_region_write_fails_serves_on() {
+    let usual = |options: &mut Options| options.write_time_max_ms = 4_000;
+    voters(3).lease(2_500).with(usual).seeds(3).play(|world| {
+        let server = world.expect_server();
+        world.expect_connected_all();
+        world.hosts[server].plot = Some(Plot {
+            kind: |area| matches!(area, Area::Region(_)),
+            lands_after: Some(3_000_000),
+            rest_later: None,
+            fails: true,
+        });
+        world.isolate((server + 1) % 3);
+        expect_it_stays(world, 12_000);
+        let lapsed = |event: &Event| matches!(event, Event::Fault(Fault::LeaseRanOut));
+        assert!(world.hosts[server].plot.is_none() && world.told(server, lapsed) == 0);
+    });
+}
+
+#[test]
+fn a_leader_that_answers_the_doorbell_leaves_a_ruined_block_alone() {
+    let usual = |options: &mut Options| options.write_time_max_ms = 4_000;
+    voters(2).quorum(1).with(usual).seeds(3).play(|world| {
+        world.expect_server();
+        world.expect_connected_all();
+        let state = world.check.super_block().expect("a valid super block");
+        world.ruin(BlockNo(state.geometry.region.0 + 20));
+        world.cut_link(0, 1);
+        expect_it_stays(world, 15_000);
+    });
+}

@@ -1,9 +1,10 @@
 //! A voter's cycle: read the super block, collect the region, write one block, pause.
 
 use crate::bounds::{
-    ASKING_TIME, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, HELPERS_MAX, LONELY_PAUSE_MAX, MUCH_SLOWER,
-    REGION_BLOCKS, RETRY_PAUSE, SEAL_BLOCKS, VOTERS_MAX,
+    ASKING_TIME, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, HELPERS_MAX, LEFT_OUT_MAX, LONELY_PAUSE_MAX,
+    MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, SEAL_BLOCKS, VOTERS_MAX,
 };
+use crate::election::rules::seal::Blocks;
 use crate::election::rules::votes::{CYCLES_MAX, Peer};
 use crate::format::ids::BlockNo;
 use crate::format::{BlockError, Doorbell};
@@ -18,8 +19,8 @@ use super::region_reader::Progress;
 use super::stages::{Next, Stage, Turn};
 use super::voter::Voter;
 
-/// The disk operation of this voter that is due or under way. At most one write is outstanding, and
-/// no collect begins before that write has completed (rule R2).
+/// The disk operation of this voter that is due or under way. At most one write is outstanding. The
+/// next write rests on a collect that began after that write had completed (rule R2).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Step {
     /// Waits until this time.
@@ -69,6 +70,11 @@ impl Election {
 
     pub(super) fn go_on(&mut self, now: Instant, (stage, next): Turn) {
         self.stage = stage;
+        if now < self.mute_until && !matches!(self.stage, Stage::Lead(_)) {
+            // Only a leader reads on while its failed write may still land.
+            self.step = Step::Hold(self.mute_until);
+            return;
+        }
         self.take_step(now, next);
     }
 
@@ -80,8 +86,8 @@ impl Election {
             Next::ReadSuperAgain => self.step = Step::SuperDue { after: true },
             Next::Collect => self.begin_collect(now),
             Next::Vote if self.voter.seen.may_write => self.step = Step::WriteDue(self.choose_block()),
-            Next::Vote => self.begin_collect(now),
-            Next::Bell => self.step = Step::BellDue,
+            Next::Vote if now >= self.mute_until => self.begin_collect(now),
+            Next::Vote | Next::Bell => self.step = Step::BellDue,
             Next::Update => self.step = Step::SuperWrite,
             Next::Claimed => self.pause(now, Duration::ZERO),
         }
@@ -263,7 +269,7 @@ impl Election {
             };
             return self.pause(now, pause);
         }
-        self.voter.seen.may_write = true;
+        self.voter.seen.may_write = self.voter.seen.collect_began >= self.mute_until;
         let turn = self.take_stage().decide(now, &mut self.voter);
         self.go_on(now, turn);
         self.voter.seen.peers.settle();
@@ -273,15 +279,21 @@ impl Election {
         let random = self.voter.random();
         let spreads_void = self.voter.has_void_to_overwrite();
         let seal = &self.voter.seen.seal;
-        // A leader stops if a write fails. So it keeps to the blocks that have taken its ballot,
-        // as long as these are enough for the seal.
-        let is_careful = matches!(self.stage, Stage::Lead(_)) && seal.carriers().count() >= SEAL_BLOCKS;
+        let mut damage = seal.damage().or(self.collect.lasting());
+        // After a failed write a voter seems dead for W (R2), and a leader may be fenced for that.
+        // So the owner of a sealed ballot keeps to one good block, and leaves repairs to others.
+        let is_careful = self.stage.is_sealed() && seal.carriers().count() >= SEAL_BLOCKS;
+        if self.stage.is_sealed() && damage.count() <= LEFT_OUT_MAX {
+            damage = Blocks::NONE;
+            if let (true, Some(index)) = (is_careful, seal.own_carrier()) {
+                return index;
+            }
+        }
         let avoided = if spreads_void || is_careful {
             seal.carriers().complement()
         } else {
             seal.carriers()
         };
-        let damage = seal.damage().or(self.collect.lasting());
         crate::election::rules::block_choice::choose(avoided, damage, seal.refused(), random)
     }
 
@@ -303,6 +315,7 @@ impl Election {
             voter.pace.cycle_took(now.since(self.cycle_began));
             voter.published.void_due = false;
             voter.published.wrote = true;
+            self.mute_until = Instant(0);
         }
         match &self.stage {
             Stage::Lead(lead) if voter.told.facts.serving => {
@@ -331,7 +344,14 @@ impl Election {
     fn write_failed(&mut self, now: Instant, first: BlockNo, error: DiskError) {
         self.disk_fault(first, true, error);
         self.voter.seen.seal.fail();
-        self.step = Step::Hold(self.over_at(now));
+        let again = self.mute_until != Instant(0);
+        self.mute_until = self.over_at(now);
+        if matches!(self.stage, Stage::Lead(_)) && !again {
+            // One block may be bad. The leader serves on, and tries another block after W.
+            self.pause(now, Duration::ZERO);
+            return self.leader_read_failed(now);
+        }
+        self.step = Step::Hold(self.mute_until);
         self.leader_failed(now);
     }
 

@@ -36,7 +36,7 @@ impl Election {
             own: stage.ballot(),
             void_term: voter.published.void_term,
             won,
-            sealed: won && !matches!(stage, Stage::Seal(_)) && stage.ballot_in_log().is_some(),
+            sealed: won && stage.is_sealed(),
             unreachable: voter.yielded.was_alone(),
             doublings: voter.yielded.next_doublings(voter.seen.collect_began),
             round,

@@ -76,6 +76,8 @@ pub struct Election {
     collect: Collect,
     cycle_began: Instant,
     io_began: Instant,
+    /// When the newest write cannot land any more, if it has failed (R2). Otherwise zero.
+    mute_until: Instant,
     log_full: bool,
     /// Takes the place of a reading that is left out. The store's view would be too fresh, because
     /// readings for the client renew it.
@@ -96,6 +98,7 @@ impl Election {
             collect: Collect::new(),
             cycle_began: Instant(0),
             io_began: Instant(0),
+            mute_until: Instant(0),
             log_full: false,
             #[cfg(feature = "rules-off")]
             last_read: None,

@@ -274,6 +274,12 @@ impl World {
         true
     }
 
+    /// Makes a block unreadable and unwritable.
+    pub fn ruin(&mut self, block: BlockNo) {
+        self.damage(block.0, true);
+        self.refuse_writes(block);
+    }
+
     /// Damages a copy of the super block, if both are valid, the same, and not being written.
     pub fn rot_super(&mut self, medium: bool) -> bool {
         if self.is_of_2019() {

@@ -20,15 +20,6 @@ impl World {
         self.device.accept(block.0);
     }
 
-    /// Makes every region block accept writes again. A leader stops if one refuses, so the world
-    /// would never become calm.
-    pub(super) fn accept_region_writes(&mut self) {
-        let first = self.device.geometry().region.0;
-        for index in 0..REGION_BLOCKS as u64 {
-            self.accept_writes(BlockNo(first + index));
-        }
-    }
-
     /// Makes a block refuse all writes: of the region, of the client table, or a copy of the super
     /// block. At most one block may do so.
     pub(super) fn refuse_some_writes(&mut self) -> bool {

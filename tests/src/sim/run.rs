@@ -206,7 +206,6 @@ impl World {
     pub fn calm(&mut self) {
         self.stop_faults(Phase::All);
         self.heal();
-        self.accept_region_writes();
         for (voter, other) in self.options.parted.clone() {
             self.cut_link(voter, other);
         }

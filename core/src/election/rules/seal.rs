@@ -274,6 +274,12 @@ impl SealCheck {
         self.carries
     }
 
+    /// The block of this mount's newest write, if that block carries the target.
+    pub fn own_carrier(&self) -> Option<usize> {
+        let own = self.own.map(|(index, ..)| index);
+        own.filter(|&index| self.carries.has(index))
+    }
+
     /// Blocks to which a write of this mount failed.
     pub const fn refused(&self) -> Blocks {
         self.refused

@@ -125,6 +125,15 @@ impl Stage {
         self.ballot().filter(|_| in_log)
     }
 
+    /// Whether this mount's ballot is sealed (R4), and this mount is not giving it up.
+    pub(super) const fn is_sealed(&self) -> bool {
+        match self {
+            Self::Silence(silence) => silence.sealed,
+            Self::Claim(_) | Self::Lead(_) | Self::Stop(_) => true,
+            _ => false,
+        }
+    }
+
     /// Whether the claim of the ballot was issued (R8).
     pub(super) const fn is_claimed(&self) -> bool {
         match self {
