@@ -530,3 +530,24 @@ fn a_leader_that_answers_the_doorbell_leaves_a_ruined_block_alone() {
         expect_it_stays(world, 15_000);
     });
 }
+
+/// The leader answers while the askers may not write (R2). The first asker that goes on may
+/// overwrite that answer.
+#[test]
+fn askers_that_missed_the_answer_do_not_take_the_leader_for_dead() {
+    let usual = |options: &mut Options| (options.silence_max_ms, options.write_time_max_ms) = (3_000, 4_000);
+    voters(3)
+        .disk_latency(500, 1_500)
+        .with(usual)
+        .seeds(16)
+        .play(|world| {
+            let server = world.expect_server();
+            world.expect_connected_all();
+            world.run_for(1_000 + world.now % 500);
+            let state = world.check.super_block().expect("a valid super block");
+            world.refuse_writes(BlockNo(state.geometry.region.0 + 20));
+            world.isolate(server);
+            world.expect_another_server_than(server);
+            assert_eq!(world.check.counts.fences, 0);
+        });
+}

@@ -5,7 +5,7 @@ use super::candidate::Candidate;
 use super::{Next, Stage, Turn};
 use crate::bounds::{
     BACKOFF_MAX, BACKOFF_MIN, BELL_INTERVAL, DEAD_AFTER_MIN, MUCH_SLOWER, OUTVOTED_TIME, RING_PAUSE,
-    STALLED_MIN,
+    RINGING_TIME, STALLED_MIN,
 };
 use crate::election::Lost;
 use crate::election::rules::prevote::{LeaderSeen, Verdict, judge};
@@ -15,6 +15,9 @@ use crate::format::ids::Ballot;
 use crate::format::{Answer, VoteKind};
 use crate::platform::event::Event;
 use crate::platform::time::{Duration, Instant};
+
+/// An asker on a slow disk rings once in each cycle. After this many cycles it was held up.
+const CYCLES_PER_RING_MAX: u64 = 4;
 
 /// A pre-vote.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -67,6 +70,10 @@ impl Ask {
         if self.leader != leader {
             self = Self::about(now, leader, BACKOFF_MIN, self.votes);
         }
+        // A leader answers only while the bell rings. So an asker that could not ring for a while
+        // has missed the answer, and waits anew.
+        let gap = RINGING_TIME.max(voter.pace.cycle().times(CYCLES_PER_RING_MAX));
+        self.rang.take_if(|(_, last)| now.since(*last) >= gap);
         let since = self.since.max(voter.recently(now));
         let (me, round) = (voter.config.rid, voter.published.round);
         let (votes, needed) = (
