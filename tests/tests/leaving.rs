@@ -4,6 +4,7 @@
 
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::platform::event::{Event, Unmounted};
+use ostrakon_tests::sim::disk::{Area, Plot};
 use ostrakon_tests::sim::options::Options;
 use ostrakon_tests::sim::{World, voters};
 
@@ -169,4 +170,21 @@ fn two_voters_that_leave_beside_a_dead_one_do_not_wait_for_it() {
     expect_two_leave_within(3_000, World::crash);
     // The silence of the connection, 2 s to come back, and a sweep for each.
     expect_two_leave_within(6_500, World::power_off);
+}
+
+#[test]
+fn a_leader_whose_clean_stop_stalls_between_the_two_copies_is_not_fenced() {
+    voters(3).seeds(3).play(|world| {
+        let leader = world.expect_server();
+        world.expect_connected_all();
+        world.hosts[leader].plot = Some(Plot {
+            kind: |area| area == Area::Super(1),
+            lands_after: Some(900_000),
+            rest_later: None,
+            fails: false,
+        });
+        world.unmount(leader);
+        world.expect_another_server_than(leader);
+        assert_eq!(world.check.counts.fences, 0);
+    });
 }

@@ -317,7 +317,8 @@ impl Voter {
     fn ask_time(&self, ballot: Ballot) -> Duration {
         if self.is_dead(ballot) {
             Duration::ZERO
-        } else if self.seen.live_server() == Some(ballot) {
+        } else if self.seen.server() == Some(ballot) {
+            // This includes a leader between the two writes of its clean stop.
             ASK_TIME.max(self.pace.longest_io().times(4))
         } else {
             let slowest = self.seen.peers.slowest_cycle(self.seen.collect_began);
