@@ -3,6 +3,7 @@
 use ostrakon_core::bounds::{ROUND_TRIP_MAX, VOTERS_MAX};
 
 use super::{Mischief, Options, Span};
+use crate::sim::clock::Time;
 use crate::sim::core_first::{CoreFirst, Rest};
 use crate::sim::dice::Dice;
 use crate::sim::handicap::{Handicap, SLOWER};
@@ -27,6 +28,10 @@ const RARE_ONE_IN: u64 = 8;
 
 /// With this many clients, a run takes long.
 const CROWD: usize = 5;
+
+/// A quorum can count on a voter whose cycle takes at most this long. See "Slow voters" in
+/// `core/DESIGN.md`.
+const NEEDED_CYCLE_MAX: Time = 10_000_000;
 
 /// Makes a second seed from the seed of a run.
 const EXTRAS: u64 = 0x65_78_74_72_61_73;
@@ -144,7 +149,14 @@ impl Options {
         let cut = (0..self.voters)
             .map(|voter| self.voters_out_of_reach(voter))
             .max();
-        let quorum = usize::from(self.quorum_count) + cut.unwrap_or(0) + usize::from(self.weak.is_some());
+        let quorum = usize::from(self.quorum_count) + cut.unwrap_or(0);
+        let quorum = match self.weak {
+            None => quorum,
+            Some((_, Handicap::ReadOnly)) => quorum + 1,
+            Some((_, Handicap::SlowDisk)) if self.slowest_cycle() > NEEDED_CYCLE_MAX => quorum + 1,
+            // This voter votes, but another one must be there to lead.
+            Some(_) => quorum.max(2),
+        };
         match self.unreachable {
             None => quorum,
             // The other voters must be enough without the unreachable one.
@@ -157,13 +169,15 @@ impl Options {
         self.disk.latency.1 * SLOWER <= self.write_time_max_ms * 250 && !self.silence.has_lease()
     }
 
-    /// Draws a voter with a lasting fault, if the others are a quorum.
+    /// Draws a voter with a lasting fault. The quorum may need its vote, if it can vote.
     fn draw_weak(&mut self, dice: &mut Dice) {
         let host = dice.below(self.voters as u64) as usize;
         let what = Handicap::draw(dice);
         let hopeless = what == Handicap::SlowDisk && !self.bears_a_slow_disk();
-        if !hopeless && self.unreachable.is_none() && self.voters_needed() < self.voters {
-            self.weak = Some((host, what));
+        self.weak = Some((host, what));
+        if hopeless || self.unreachable.is_some() || self.voters_needed() > self.voters {
+            self.weak = None;
+        } else {
             self.core_first = None;
         }
     }
