@@ -91,6 +91,8 @@ pub struct Election {
     collect: Collect,
     cycle_began: Instant,
     io_began: Instant,
+    /// When the newest write cannot land any more, if it has failed (R2). Otherwise zero.
+    mute_until: Instant,
     log_full: bool,
     /// Takes the place of a reading that is left out. The store's view would be too fresh, because
     /// readings for the client renew it.
@@ -111,6 +113,7 @@ impl Election {
             collect: Collect::new(),
             cycle_began: Instant(0),
             io_began: Instant(0),
+            mute_until: Instant(0),
             log_full: false,
             #[cfg(feature = "rules-off")]
             last_read: None,
@@ -143,6 +146,12 @@ impl Election {
     /// This mount is connected to another host's server, so it is no longer cut off.
     pub const fn reached_server(&mut self) {
         self.voter.yielded.reached_others();
+    }
+
+    /// This mount's server does not answer its pings. A server that yields says so, and does not
+    /// fall silent. So something has changed, and a change of leader may help again.
+    pub fn server_is_silent(&mut self, now: Instant) {
+        self.voter.yielded.network_changed(now);
     }
 
     /// Takes new facts about the server under this mount's ballot.
