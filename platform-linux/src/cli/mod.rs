@@ -172,24 +172,7 @@ fn as_helper() -> Option<u8> {
 /// The definition of the command line, from which documents are made.
 pub fn command() -> clap::Command {
     let coverage = format!("{}\n\n{EXIT_CODES}", coverage::table());
-    let for_service = |run: clap::Command| {
-        run.mut_arg("device", |device| {
-            device.value_name("SERVICE|DEVICE").help(
-                "The name of a service in /etc/ostrakon, or its file *.toml: this must be the first argument. Or a \
-                 block device or image file",
-            )
-        })
-        .mut_arg("fence", |fence| {
-            fence
-                .value_name("agent:PROGRAM|script:PROGRAM|lease")
-                .help("How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM or lease. Required, may be repeated")
-        })
-        .mut_arg("json", |json| {
-            json.help(
-                "Print events as JSON, one object a line, with event, rid, at_ms and, where they apply, term and server_addr",
-            )
-        })
-    };
+    let for_service = |run: clap::Command| run.mut_args(explain_for_service);
     let cli = Cli::command()
         .mut_subcommand("run", for_service)
         .mut_subcommand("check", for_service);
@@ -201,6 +184,24 @@ pub fn command() -> clap::Command {
             .after_long_help(coverage.clone()),
         None => subcommand.after_help(EXIT_CODES),
     })
+}
+
+/// Some arguments of `mount` need other words for `run`.
+fn explain_for_service(argument: clap::Arg) -> clap::Arg {
+    match argument.get_id().as_str() {
+        "device" => argument.value_name("SERVICE|DEVICE").help(
+            "The name of a service in /etc/ostrakon, or its file *.toml: this must be the first argument. Or a block \
+             device or image file",
+        ),
+        "fence" => argument.value_name("agent:PROGRAM|script:PROGRAM|lease").help(
+            "How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM or lease. Required, may \
+             be repeated",
+        ),
+        "json" => argument.help(
+            "Print events as JSON, one object a line, with event, rid, at_ms and, where they apply, term and server_addr",
+        ),
+        _ => argument,
+    }
 }
 
 #[cfg(test)]
