@@ -4,6 +4,8 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
+use rustix::fs::{Mode, OFlags};
+
 use crate::failure::{During, Result};
 use crate::processes::{output, run};
 
@@ -23,5 +25,10 @@ impl LoopDevice {
         let open = File::open(&path).during(format!("opening {path}"))?;
         run("losetup", &["--detach", &path])?;
         Ok(Self { path, _open: open })
+    }
+
+    /// Whether the device is mounted, in any namespace.
+    pub fn is_in_use(&self) -> bool {
+        rustix::fs::open(&self.path, OFlags::EXCL | OFlags::CLOEXEC, Mode::empty()).is_err()
     }
 }

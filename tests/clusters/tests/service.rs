@@ -1,0 +1,332 @@
+//! A service with a filesystem, an address and checks, and the commands that steer it.
+
+use std::fs;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::processes::run;
+use ostrakon_harness::site::{CLIENT, NODES, Site};
+use ostrakon_harness::skipped;
+use serde_json::{Value, json};
+
+const PARTS: &str = r#"
+device = "/dev/disk/by-id/VOTES"
+io-timeout = "1s"
+preferred-nodes = ["b", "a"]
+[[filesystem]]
+device = "/dev/disk/by-id/DATA"
+directory = "/srv/test"
+[[address]]
+ip = "10.0.0.100/24"
+nic = "eth0"
+"#;
+
+/// Notes on the shared disk where it ran. Fails unless it has the address at its start and its end.
+const PROGRAM: &str = r#"
+[program]
+exec = ["sh", "-c", """
+    note() { ip address | grep -q 10.0.0.100 && echo $1 $NODE >>/srv/test/notes || exit 9; }
+    trap 'note ends; exit' TERM; note starts; touch $SITE/runs
+    while test -e $SITE/runs; do sleep 0.05; done"""]
+[check]
+exec = "test -e $SITE/runs -a ! -e $SITE/sick"
+interval = "50ms"
+fall = 2
+"#;
+
+/// `None` if this machine cannot make the hosts. The reason is noted.
+fn site(head: &str, program: &str) -> Option<Site> {
+    let site = Site::new(binary_under_test(), &std::env::temp_dir(), "test");
+    let site = site
+        .map_err(|why| skipped::note("a service", &why.to_string()))
+        .ok()?;
+    site.install(&format!("{head}{PARTS}{program}")).unwrap();
+    Some(site)
+}
+
+fn eventually(site: &Site, what: &str, holds: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < PATIENCE, "{}", site.failed(what));
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn says(status: &Value, words: &str) -> bool {
+    status["summary"]
+        .as_str()
+        .is_some_and(|summary| summary.contains(words))
+}
+
+fn refusal(site: &Site, verb: &str, more: &[&str]) -> (Option<i32>, String) {
+    let output = site.ask(0, verb, more).unwrap();
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&output.stderr).into_owned(),
+    )
+}
+
+#[test]
+fn a_service_starts_on_the_preferred_host_and_moves_with_all_its_parts() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    assert_eq!(site.start_both().unwrap(), 1);
+    assert!(site.order(0, "move", &[]).unwrap().contains("on a for "));
+    assert!(site.has_address(0).unwrap() && !site.has_address(1).unwrap());
+    assert!(!site.disks[1].is_in_use());
+    let (code, why) = refusal(&site, "move", &["c"]);
+    assert!(code == Some(3) && why.contains("no host c"), "{why}");
+    site.order(0, "move", &["b"]).unwrap();
+    assert!(!site.log(0).contains("fencing") && !site.log(1).contains("fencing"));
+    site.check_filesystem().unwrap();
+    let notes = site.on_disk("cat notes").unwrap();
+    assert_eq!(notes, "starts b\nends b\nstarts a\nends a\nstarts b");
+}
+
+#[test]
+fn an_address_lasts_while_its_host_runs_and_expires_when_ostrakon_stands_still() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    site.start(1).unwrap();
+    site.await_service(1).unwrap();
+    std::thread::sleep(Duration::from_secs(3));
+    assert!(site.has_address(1).unwrap());
+    site.freeze(1).unwrap();
+    eventually(&site, "the address stays", || !site.has_address(1).unwrap());
+}
+
+/// The client's entries for the addresses would stay valid for minutes.
+#[test]
+fn clients_learn_at_once_where_an_address_is() {
+    let more = "[[address]]\nip = \"fd77::100/64\"\nnic = \"eth0\"\n";
+    let Some(mut site) = site("", &format!("{more}{PROGRAM}")) else {
+        return;
+    };
+    let ip = |site: &Site, host, words: &str| {
+        run(
+            "ip",
+            &[
+                &["-n", &site.lan.namespace(host)],
+                &Vec::from_iter(words.split(' '))[..],
+            ]
+            .concat(),
+        )
+    };
+    if let Err(why) = ip(&site, CLIENT, "address add fd77::3/64 dev eth0 nodad") {
+        return skipped::note("an IPv6 address", &why.to_string());
+    }
+    let from = site.start_both().unwrap();
+    for address in ["10.77.0.100:9", "[fd77::100]:9"] {
+        let tried = site.as_client(|| TcpStream::connect(address)).unwrap();
+        assert_eq!(tried.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+    }
+    site.order(from, "move", &[]).unwrap();
+    let link = ip(&site, 1 - from, "-brief link show eth0").unwrap();
+    let mac = link.split_whitespace().nth(2).unwrap();
+    for address in ["10.77.0.100", "fd77::100"] {
+        let entry = || ip(&site, CLIENT, &format!("neighbour show {address}")).unwrap();
+        eventually(&site, address, || entry().contains(mac));
+    }
+}
+
+#[test]
+fn a_service_that_fails_everywhere_stays_down_with_the_reason_until_a_cleanup() {
+    let Some(mut site) = site("failure-limit = 1", PROGRAM) else {
+        return;
+    };
+    site.start_both().unwrap();
+    // The first host fails its checks. The second has a broken filesystem.
+    let link = site.folder().join("a/DATA");
+    fs::remove_file(&link).unwrap();
+    fs::write(site.folder().join("sick"), "").unwrap();
+    let status = site.await_status(0, |status| {
+        says(status, "no host may run it") && status["hosts"][1].is_object()
+    });
+    let hosts = status.unwrap()["hosts"].to_string();
+    assert!(
+        hosts.contains("the check ended with") && hosts.contains("cannot be mounted"),
+        "{hosts}"
+    );
+    assert_eq!(site.ask(0, "status", &[]).unwrap().status.code(), Some(6));
+    assert!(!site.has_address(0).unwrap() && !site.has_address(1).unwrap());
+
+    std::os::unix::fs::symlink(&site.disks[0].path, link).unwrap();
+    fs::remove_file(site.folder().join("sick")).unwrap();
+    site.order(1, "cleanup", &[]).unwrap();
+    site.settled().unwrap();
+}
+
+#[test]
+fn a_service_that_never_becomes_ready_fails_and_is_tried_again_after_the_time_out() {
+    let program = "[program]\nexec = [\"sleep\", \"99\"]\nready = \"notify\"\nready-timeout = \"200ms\"";
+    let Some(mut site) = site("failure-limit = 1\nfailure-timeout = \"2s\"", program) else {
+        return;
+    };
+    site.start(1).unwrap();
+    eventually(&site, "no second try", || {
+        site.log(1).matches("has not sent READY=1").count() > 2
+    });
+    let log = site.log(1);
+    let events = log.lines().filter_map(|line| line.split(' ').nth(1));
+    let events = events.filter(|event| ["program_started", "ineligible", "eligible"].contains(event));
+    assert_eq!(
+        Vec::from_iter(events)[..4],
+        ["program_started", "ineligible", "eligible", "program_started"]
+    );
+}
+
+#[test]
+fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    site.start_both().unwrap();
+    assert!(site.order(1, "standby", &[]).unwrap().contains("on a for "));
+    site.lan.kill(1).unwrap();
+    site.start(1).unwrap();
+    let on_standby =
+        |status: &Value| status["hosts"].to_string().contains("standby") && status["hosts"][2].is_null();
+    site.await_status(0, on_standby).unwrap();
+    assert_eq!(refusal(&site, "move", &[]).0, Some(3));
+    assert!(
+        site.order(0, "standby", &[])
+            .unwrap()
+            .contains("no host may run it")
+    );
+    assert!(!site.disks[0].is_in_use() && !site.has_address(0).unwrap());
+    assert!(
+        site.order(1, "standby", &["--off"])
+            .unwrap()
+            .contains("on b for ")
+    );
+}
+
+#[test]
+fn in_maintenance_nothing_is_stopped_or_started_even_after_a_restart_of_all_hosts() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    let host = site.start_both().unwrap();
+    site.order(0, "maintenance", &[]).unwrap();
+    fs::write(site.folder().join("sick"), "").unwrap();
+    eventually(&site, "no checks", || {
+        site.log(host).matches("check_failed").count() > 5
+    });
+    assert!(!site.log(host).contains("program_stopping"));
+    fs::remove_file(site.folder().join("sick")).unwrap();
+    site.await_service(host).unwrap();
+
+    fs::remove_file(site.folder().join("runs")).unwrap();
+    let is_stopped = |status: &Value| says(status, "stopped; in maintenance");
+    site.await_status(0, is_stopped).unwrap();
+    site.check_filesystem().unwrap();
+    site.start(1).unwrap();
+    site.await_status(1, is_stopped).unwrap();
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(!site.folder().join("runs").exists());
+    site.order(1, "maintenance", &["--off"]).unwrap();
+    assert_eq!(site.await_service(1).unwrap()["hosts"][0]["failures"], json!(0));
+}
+
+#[test]
+fn a_host_without_a_link_hands_over_and_does_not_take_the_service_back() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    let host = site.start_both().unwrap();
+    site.lan.sever(host).unwrap();
+    site.await_service(1 - host).unwrap();
+    // Longer than a leader that nobody reaches waits before it yields.
+    std::thread::sleep(Duration::from_secs(7));
+    assert!(
+        !site.log(1 - host).contains("program_stopping"),
+        "{}",
+        site.failed("")
+    );
+    assert!(!site.log(1 - host).contains("fencing"));
+}
+
+/// An agent that notes each action. An action fails while the file `no-ACTION-NODE` exists.
+const AGENT: &str = r#"#!/bin/sh
+test $1 = monitor || echo $1 $NODE $OCF_RESKEY_word $(mountpoint /srv/test) >>$SITE/actions
+test ! -e $SITE/no-$1-$NODE
+"#;
+
+#[test]
+fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
+    let program =
+        "[program]\nocf = \"own:agent\"\nparameters = { word = \"w\" }\n[check]\ninterval = \"50ms\"";
+    let Some(mut site) = site("", program) else { return };
+    let agent = site.folder().join("resource.d/own/agent");
+    fs::create_dir_all(agent.parent().unwrap()).unwrap();
+    fs::write(&agent, AGENT).unwrap();
+    fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
+    site.start_both().unwrap();
+    fs::write(site.folder().join("no-monitor-b"), "").unwrap();
+    site.await_service(0).unwrap();
+    let actions = fs::read_to_string(site.folder().join("actions")).unwrap();
+    let expected =
+        ["start b", "stop b", "start a"].map(|action| format!("{action} w /srv/test is a mountpoint\n"));
+    assert_eq!(actions, expected.concat());
+
+    fs::write(site.folder().join("no-stop-a"), "").unwrap();
+    site.settled().unwrap();
+    site.ask(1, "move", &["--wait-ms", "1000"]).unwrap();
+    eventually(&site, "a clean stop", || site.log(0).contains("not stepped down"));
+    assert!(site.log(0).contains("the stop of the program ended with"));
+    eventually(&site, "no fence", || site.log(1).contains("fencing"));
+}
+
+#[test]
+fn what_cannot_work_is_refused_with_file_line_and_remedy() {
+    let Some(site) = site("", PROGRAM) else { return };
+    let plan = site.order(0, "check", &[]).unwrap();
+    assert!(plan.contains("3. add and announce 10.77.0.100/24@eth0"), "{plan}");
+    for (more, code, words) in [
+        (
+            &["--fence", "lease"][..],
+            2,
+            "test.toml:5: --filesystem with --fence lease and no --watchdog",
+        ),
+        (&["--unit", "x"], 2, "exactly one of"),
+        (
+            &["--address", "10.77.0.1/24@eth0"],
+            1,
+            "this host has the address for good",
+        ),
+        (
+            &["--address", "10.77.0.9/24@eth7"],
+            1,
+            "no network interface eth7",
+        ),
+        (&["--user", "nobody-at-all"], 1, "no such user"),
+    ] {
+        let (found, why) = refusal(&site, "check", more);
+        assert!(
+            found == Some(code) && why.contains(words),
+            "{more:?}: {found:?} {why}"
+        );
+    }
+    let inner = site.command(0, "run", &[]);
+    let mut mounted = Command::new("unshare");
+    mounted.args([
+        "--mount",
+        "sh",
+        "-c",
+        "mount $0 /mnt && exec \"$@\"",
+        &site.disks[0].path,
+    ]);
+    let why = mounted
+        .arg(inner.get_program())
+        .args(inner.get_args())
+        .output()
+        .unwrap()
+        .stderr;
+    let why = String::from_utf8_lossy(&why);
+    assert!(
+        why.contains("test.toml:5: ") && why.contains("/etc/fstab"),
+        "{why}"
+    );
+    fs::remove_file(site.folder().join(NODES[0]).join("DATA")).unwrap();
+    let (code, why) = refusal(&site, "run", &[]);
+    assert!(
+        code == Some(1) && why.contains("test.toml:5: ") && why.contains("no such block device"),
+        "{why}"
+    );
+}
