@@ -222,6 +222,11 @@ impl RuntimeDir {
         fs::exists(self.volume_dir(volume).join(format!("{rid}.duties"))).unwrap_or(true)
     }
 
+    /// Whether this mount has called [`MountLock::note_writes`].
+    pub(crate) fn left_writes(&self, volume: VolumeId, rid: Rid) -> bool {
+        fs::exists(self.volume_dir(volume).join(format!("{rid}.writes"))).unwrap_or(true)
+    }
+
     /// State of a mount of this volume.
     pub fn look(&self, volume: VolumeId, rid: Rid) -> Found {
         look_at(&self.volume_dir(volume).join(format!("{rid}.lock")))
@@ -272,8 +277,9 @@ impl MountLock {
     pub fn remove(&self) {
         // A file that stays does no harm, and the next boot removes it.
         let _ = fs::remove_file(&self.path);
-        let _ = fs::remove_file(self.path.with_extension("mounted"));
-        let _ = fs::remove_file(self.path.with_extension("duties"));
+        for note in ["mounted", "duties", "writes"] {
+            let _ = fs::remove_file(self.path.with_extension(note));
+        }
         let _ = fs::remove_file(self.supervisor_lock());
     }
 
@@ -286,6 +292,11 @@ impl MountLock {
     /// Notes that this mount has a program or hooks, which may leave writes in the kernel's caches.
     pub(crate) fn note_duties(&self) {
         self.note("duties", "");
+    }
+
+    /// Notes that the program has ended while a write was still under way.
+    pub(crate) fn note_writes(&self) {
+        self.note("writes", "");
     }
 
     fn note(&self, extension: &str, text: &str) {

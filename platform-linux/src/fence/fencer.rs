@@ -204,7 +204,16 @@ impl Fencer {
     /// asked: it would switch this host off.
     fn ways(&self, victim: &LogEntry) -> Vec<Way> {
         let asks = !self.means.agents.is_empty();
+        let left_writes = self
+            .means
+            .runtime
+            .left_writes(self.means.volume, victim.ballot.rid);
         match known::look(&self.means, victim) {
+            Known::Dead | Known::Alive
+                if left_writes && self.means.agents.iter().any(FenceAgent::is_kill) =>
+            {
+                vec![watch]
+            }
             // This agent kills processes, so it knows at once. Otherwise the answer takes W.
             Known::Dead if self.means.agents.iter().any(FenceAgent::is_kill) => vec![watch, ask_agents],
             Known::Dead => vec![watch],
@@ -310,9 +319,12 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     if let Err(why) = known::undo(means, victim) {
         return Tried::failed(why);
     }
+    let mounted = means.runtime.mounted(means.volume, victim.ballot.rid);
+    let disks = means
+        .disks
+        .and(program::noted_disks(&mounted.unwrap_or_default()));
     if means.runtime.had_duties(means.volume, victim.ballot.rid)
-        && let Some(why) = means
-            .disks
+        && let Some(why) = disks
             .write_out()
             .or_else(|| program::DiskSockets::of_this_host().unsent())
     {

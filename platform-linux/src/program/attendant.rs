@@ -186,12 +186,17 @@ impl Attendant {
         if let Some(address) = Addresses::now()?.added_since(before).first() {
             return left(format!("address {address}"));
         }
+        // A later mount of this host can check these writes again, so the lock file stays.
+        let under_way = |what: String| {
+            self.lock.note_writes();
+            Ok(End::Left(what))
+        };
         let late = match self.reaches_disks() {
             true => self.options.disks.and(devices).write_out(),
             false => caches::write_out_shares(&BTreeSet::new()),
         };
         if let Some(written) = late {
-            return left(written);
+            return under_way(written);
         }
         let write_time_max = clock::std_duration(self.write_time_max);
         let ended = std::time::Instant::now();
@@ -199,7 +204,7 @@ impl Attendant {
         if let Some(errors) = &self.disk_errors
             && let Some(unsent) = errors.outwait(write_time_max)
         {
-            return left(unsent);
+            return under_way(unsent);
         }
         if failed {
             // A write may have failed, and the disk may still carry it out.

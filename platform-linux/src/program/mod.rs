@@ -48,6 +48,7 @@ mod supervisor;
 mod under_way;
 mod wire;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -146,10 +147,19 @@ pub fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
 /// Checks the devices that the program of a dead mount had mounted, and returns one that is still
 /// in use. `note` is the mount's note about them.
 pub fn still_in_use(note: &str) -> Option<String> {
-    let Ok(wire::Report::Mounted(devices)) = note.parse() else {
-        return None;
-    };
-    remains::held(&devices)
+    remains::held(&noted_devices(note))
+}
+
+/// The paths of the devices in such a note.
+pub fn noted_disks(note: &str) -> impl Iterator<Item = PathBuf> + use<> {
+    noted_devices(note).into_iter().filter_map(remains::name)
+}
+
+fn noted_devices(note: &str) -> BTreeSet<namespace::Device> {
+    match note.parse() {
+        Ok(wire::Report::Mounted(devices)) => devices,
+        _ => BTreeSet::new(),
+    }
 }
 
 /// The environment for programs and hooks.

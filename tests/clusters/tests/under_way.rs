@@ -252,16 +252,17 @@ fn a_closed_socket_with_data_is_no_clean_stop_on_a_host_with_nbd() {
     assert_left(host, "a write of NBD");
 }
 
-#[test]
-fn a_killed_mount_is_not_silent_while_a_socket_of_its_host_holds_a_write() {
-    let Some(stage) = Stage::new("a socket that outlives a killed mount") else {
+/// The mount ends by this signal while a socket holds a write. The next mount of the same host must
+/// wait for that socket, and no longer.
+fn restart_while_a_socket_holds_a_write(signal: Signal) {
+    let Some(stage) = Stage::new("a socket that outlives a mount") else {
         return;
     };
     let target = log_in(&stage);
     let mut first = host(&stage);
     stage.wait_for("runs");
     let socket = failed_connection(&target);
-    first.signal(Signal::KILL);
+    first.signal(signal);
     first.end();
     let mut again = host(&stage);
     let report = again.wait("fence_report");
@@ -275,4 +276,14 @@ fn a_killed_mount_is_not_silent_while_a_socket_of_its_host_holds_a_write() {
     // The end of the listener resets the connection.
     drop((target, socket));
     again.wait("program_started");
+}
+
+#[test]
+fn a_killed_mount_is_not_silent_while_a_socket_of_its_host_holds_a_write() {
+    restart_while_a_socket_holds_a_write(Signal::KILL);
+}
+
+#[test]
+fn a_host_whose_stop_left_a_write_serves_again_when_that_write_is_over() {
+    restart_while_a_socket_holds_a_write(Signal::TERM);
 }
