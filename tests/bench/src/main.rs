@@ -8,6 +8,7 @@ mod idle;
 mod peers;
 mod report;
 mod scale;
+mod service;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,21 +22,23 @@ use report::Report;
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 4] = [
+const PARTS: [Part; 6] = [
     ("failover", failover::run),
     ("frozen", frozen::run),
     ("idle", idle::run),
     ("scale", scale::run),
+    ("service", service::run),
+    ("one-writer", service::overlap),
 ];
 
 /// Measures ostrakon on this machine and on the disk of the target folder.
 ///
-/// Also measures etcd and sanlock, where they are installed. Writes tables, and the reason for
-/// everything that could not be measured. A whole run takes about fifteen minutes and writes
+/// Also measures etcd, sanlock and keepalived, where they are installed. Writes tables, and the reason for
+/// everything that could not be measured. A whole run takes about half an hour and writes
 /// BENCHMARKS.md. A quick run, or one of some parts, writes target/bench.md.
 ///
 /// A whole run needs root (for loop devices), 30,000 open files, and on Debian:
-/// apt-get install etcd-server etcd-client sanlock
+/// apt-get install etcd-server etcd-client sanlock postgresql-15 keepalived
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct Bench {

@@ -16,7 +16,7 @@ with the smallest and the largest value in brackets. An empty field was not meas
 ";
 
 /// Ratios, and the largest that meets the goal. Some have no goal.
-const RATIOS: [(&str, &str, &str, f64); 9] = [
+const RATIOS: [(&str, &str, &str, f64); 10] = [
     ("fail-over, agent / etcd", "ostrakon, agent", "etcd", 0.1),
     (
         "fail-over, agent / etcd at its tightest",
@@ -41,6 +41,12 @@ const RATIOS: [(&str, &str, &str, f64); 9] = [
         "ostrakon, agent, frozen",
         "etcd, frozen",
         f64::INFINITY,
+    ),
+    (
+        "planned move of an address / keepalived",
+        "address alone, planned move",
+        "keepalived, an advert every 100 ms",
+        1.0,
     ),
     (
         "idle: I/O operations of the server / sanlock at its best",

@@ -1,0 +1,253 @@
+//! Services: how long a client waits, and whether two hosts ever write at once.
+
+use std::io::{self, ErrorKind};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use ostrakon_harness::cargo::target_folder;
+use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::lan::signal;
+use ostrakon_harness::processes::is_there;
+use ostrakon_harness::site::recipes::{ETCD, PG, Recipe, Writer, connect, post};
+use ostrakon_harness::site::{ADDRESS, NODES, Site};
+use rustix::process::{Pid, Signal};
+
+use crate::Bench;
+use crate::report::{median, spread};
+
+const TEXT: &str = "\
+Two hosts and a client are network namespaces. Each host has its own loop device for the data disk.
+The client writes all the time, and the table has its longest wait between two acknowledgements. For
+an address alone, the client only connects. It tries again after 10 ms.
+
+The fence kills processes, and knows when their last write is over. After a fence that switches a
+host off, the service starts `--io-timeout-ms` later. keepalived gets SIGTERM. It neither fences nor
+checks that the address has gone. Pacemaker is not measured.";
+
+const OVERLAP_TEXT: &str = "\
+The program writes to ext4 without a pause. Its host is killed, or the service is moved, in turns.
+Every tenth host is frozen instead. Before each mount, the new host runs `e2fsck -n`. It also reads
+the kernel's count of sectors that the other host has written, which must not grow any more.";
+
+/// etcd holds this many values of 1 MiB: 158 MB.
+const ETCD_VALUES: u32 = 151;
+
+const ADDRESS_ALONE: &str = r#"
+device = "/dev/disk/by-id/VOTES"
+disk = ["none"]
+[[address]]
+ip = "10.0.0.100/24"
+nic = "eth0"
+[program]
+exec = ["sleep", "infinity"]
+"#;
+
+const BUSY_FILESYSTEM: &str = r#"
+device = "/dev/disk/by-id/VOTES"
+on-elected = """
+    cat /sys/block/${OTHER_DISK#/dev/}/stat >$SITE/written.new && mv $SITE/written.new $SITE/written
+    e2fsck -fn $DISK >/dev/null 2>&1 || echo $OSTRAKON_TERM >>$SITE/damaged"""
+on-deposed = "true"
+[[filesystem]]
+device = "/dev/disk/by-id/DATA"
+directory = "/srv/busy"
+[program]
+exec = ["sh", "-c", "cd /srv/busy; while :; do for n in 1 2 3; do date >new; mv new $n; sleep 0.01; done; sync .; done"]
+[check]
+exec = "test -e /srv/busy/3"
+"#;
+
+type Fault = fn(&Site, usize) -> Result<()>;
+
+fn kill(site: &Site, host: usize) -> Result<()> {
+    site.lan.kill(host)
+}
+
+fn move_away(site: &Site, host: usize) -> Result<()> {
+    site.order(host, "move", &[NODES[1 - host]]).map(drop)
+}
+
+pub(super) fn run(bench: &mut Bench) -> Result<()> {
+    let rounds = if bench.quick { 1 } else { 7 };
+    let measured = [
+        (
+            "etcd with 158 MB, its host is killed",
+            "1500",
+            etcd(bench, rounds),
+        ),
+        ("PostgreSQL, planned move", "1000", pg(bench, rounds)),
+        ("address alone, planned move", "50", address(bench, rounds)),
+        (
+            "keepalived, an advert every 100 ms",
+            "",
+            keepalived(bench, "0.1", rounds),
+        ),
+        (
+            "keepalived, an advert every 10 ms",
+            "",
+            keepalived(bench, "0.01", rounds),
+        ),
+    ];
+    let mut rows = Vec::new();
+    for (label, goal, times) in measured {
+        if let Some(times) = bench.report.optional(label, times) {
+            bench.report.fact(label, median(&times));
+            rows.push(vec![label.to_owned(), spread(&times), goal.to_owned()]);
+        }
+    }
+    bench
+        .report
+        .table("Services", TEXT, &["", "wait, ms", "goal, ms"], &rows);
+    Ok(())
+}
+
+fn started(bench: &Bench, recipe: &Recipe) -> Result<Site> {
+    let mut site = recipe.site(&bench.binary, &target_folder())?;
+    recipe.start(&mut site)?;
+    Ok(site)
+}
+
+/// Causes the fault at the host of the service, and starts that host again if it has ended.
+fn waits(
+    site: &mut Site,
+    write: fn(u32) -> io::Result<()>,
+    fault: Fault,
+    rounds: usize,
+) -> Result<Vec<Duration>> {
+    let mut writer = Writer::default();
+    let round = |_| {
+        let host = site.settled()?;
+        let wait = writer.through(site, write, || {
+            fault(site, host)?;
+            site.await_service(1 - host).map(drop)
+        })?;
+        restart(site, host).map(|()| wait)
+    };
+    (0..rounds).map(round).collect()
+}
+
+fn restart(site: &mut Site, host: usize) -> Result<()> {
+    match site.lan.pids(host)?.is_empty() {
+        true => site.start(host),
+        false => Ok(()),
+    }
+}
+
+fn etcd(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
+    let mut site = started(bench, &ETCD)?;
+    let value = "AAAA".repeat((1 << 20) / 3);
+    let put = |key| post("put", &format!(r#"{{"key":"A{key:07}","value":"{value}"}}"#)).map(drop);
+    site.as_client(|| (0..ETCD_VALUES).try_for_each(put))?
+        .during("filling etcd")?;
+    waits(&mut site, ETCD.write, kill, rounds)
+}
+
+fn pg(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
+    waits(&mut started(bench, &PG)?, PG.write, move_away, rounds)
+}
+
+/// Nobody listens at this port, so a refusal shows that a host has the address.
+fn reach(_: u32) -> io::Result<()> {
+    connect(9).map(drop).or_else(|error| {
+        if error.kind() == ErrorKind::ConnectionRefused {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    })
+}
+
+fn address(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
+    let mut site = Site::new(&bench.binary, &target_folder(), "address")?;
+    site.install(ADDRESS_ALONE)?;
+    site.start_both()?;
+    waits(&mut site, reach, move_away, rounds)
+}
+
+fn keepalived(bench: &Bench, interval: &str, rounds: usize) -> Result<Vec<Duration>> {
+    ensure(is_there("keepalived"), || {
+        "keepalived is not installed".to_owned()
+    })?;
+    let site = Site::new(&bench.binary, &target_folder(), "keepalived")?;
+    let file = site.folder().join("keepalived.conf");
+    let instance = format!("interface eth0\nvirtual_router_id 7\nnopreempt\nadvert_int {interval}");
+    let text = format!(
+        "global_defs {{\nvrrp_version 3\n}}\nvrrp_instance one {{\n{instance}\nvirtual_ipaddress {{\n{ADDRESS}/24\n}}\n}}\n"
+    );
+    std::fs::write(&file, text).during("writing the configuration")?;
+    let start = |host: usize| -> Result<Child> {
+        let mut command = Command::new("keepalived");
+        command
+            .args(["--dont-fork", "--no-syslog", "--vrrp", "--use-file"])
+            .arg(&file);
+        for option in ["--pid", "--vrrp_pid"] {
+            command
+                .arg(option)
+                .arg(site.folder().join(format!("{host}{option}")));
+        }
+        let child = site
+            .lan
+            .within(host, &command)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+        std::thread::sleep(Duration::from_secs(1));
+        child.during("starting keepalived")
+    };
+    let (mut hosts, mut writer) = ([start(0)?, start(1)?], Writer::default());
+    let round = |_| {
+        let host = usize::from(site.has_address(1)?);
+        let wait = writer.through(&site, reach, || {
+            signal(&[Pid::from_child(&hosts[host])], Signal::TERM)?;
+            hosts[host].wait().during("stopping keepalived").map(drop)
+        })?;
+        hosts[host] = start(host)?;
+        Ok(wait)
+    };
+    (0..rounds).map(round).collect()
+}
+
+pub(super) fn overlap(bench: &mut Bench) -> Result<()> {
+    let rounds = if bench.quick { 20 } else { 1000 };
+    let mut site = Site::new(&bench.binary, &target_folder(), "busy")?;
+    site.install(BUSY_FILESYSTEM)?;
+    site.start_both()?;
+    let sectors = |path: String| -> Result<String> {
+        let stat = std::fs::read_to_string(&path).during(format!("reading {path}"))?;
+        stat.split_whitespace()
+            .nth(6)
+            .map(str::to_owned)
+            .ok_or_else(|| Failure::new("no count of sectors"))
+    };
+    let mut overlaps = 0;
+    for round in 0..rounds {
+        let host = site.settled()?;
+        let fault: Fault = if round % 10 == 9 {
+            Site::freeze
+        } else {
+            [kill, move_away][round % 2]
+        };
+        fault(&site, host)?;
+        site.await_service(1 - host)?;
+        restart(&mut site, host)?;
+        site.settled()?;
+        let before = sectors(format!("{}/written", site.folder().display()))?;
+        overlaps +=
+            u32::from(before != sectors(site.disks[host].path.replace("/dev", "/sys/block") + "/stat")?);
+    }
+    site.check_filesystem()?;
+    let damaged = std::fs::read_to_string(site.folder().join("damaged"))
+        .unwrap_or_default()
+        .lines()
+        .count();
+    let head = [
+        "fail-overs",
+        "with a write of the old host after the new one began",
+        "with an error of e2fsck",
+    ];
+    let row = vec![rounds.to_string(), overlaps.to_string(), damaged.to_string()];
+    bench.report.table("One writer", OVERLAP_TEXT, &head, &[row]);
+    ensure(overlaps == 0 && damaged == 0, || {
+        "two hosts have written, or the filesystem is damaged".to_owned()
+    })
+}
