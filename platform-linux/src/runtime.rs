@@ -52,6 +52,29 @@ pub struct MountLock {
     own_bytes: u64,
 }
 
+/// A fact about a mount that matters if it is killed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Note {
+    /// The mount has a program or hooks, which may leave writes in the kernel's caches.
+    Duties,
+    /// The program has ended while a write was still under way.
+    Writes,
+    /// An OCF agent was started, and has not confirmed its stop.
+    Agent,
+}
+
+impl Note {
+    const ALL: [Self; 3] = [Self::Duties, Self::Writes, Self::Agent];
+
+    const fn extension(self) -> &'static str {
+        match self {
+            Self::Duties => "duties",
+            Self::Writes => "writes",
+            Self::Agent => "agent",
+        }
+    }
+}
+
 /// State of a mount, by its lock file.
 #[derive(Debug)]
 pub enum Found {
@@ -217,14 +240,26 @@ impl RuntimeDir {
         fs::read_to_string(self.volume_dir(volume).join(format!("{rid}.mounted"))).ok()
     }
 
-    /// Whether this mount has called [`MountLock::note_duties`].
-    pub(crate) fn had_duties(&self, volume: VolumeId, rid: Rid) -> bool {
-        fs::exists(self.volume_dir(volume).join(format!("{rid}.duties"))).unwrap_or(true)
+    /// Whether this mount has left this note.
+    pub(crate) fn has_note(&self, volume: VolumeId, rid: Rid, note: Note) -> bool {
+        fs::exists(
+            self.volume_dir(volume)
+                .join(format!("{rid}.{}", note.extension())),
+        )
+        .unwrap_or(true)
     }
 
-    /// Whether this mount has called [`MountLock::note_writes`].
-    pub(crate) fn left_writes(&self, volume: VolumeId, rid: Rid) -> bool {
-        fs::exists(self.volume_dir(volume).join(format!("{rid}.writes"))).unwrap_or(true)
+    /// Whether effects of an --on-elected command may be left on this host, for any volume.
+    pub(crate) fn has_hooked(&self) -> bool {
+        let entries = |folder| {
+            fs::read_dir(folder)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path())
+        };
+        let mut files = entries(self.0.join("ostrakon")).flat_map(entries);
+        files.any(|file| file.extension().is_some_and(|extension| extension == "hooked"))
     }
 
     /// State of a mount of this volume.
@@ -277,7 +312,7 @@ impl MountLock {
     pub fn remove(&self) {
         // A file that stays does no harm, and the next boot removes it.
         let _ = fs::remove_file(&self.path);
-        for note in ["mounted", "duties", "writes"] {
+        for note in ["mounted"].into_iter().chain(Note::ALL.map(Note::extension)) {
             let _ = fs::remove_file(self.path.with_extension(note));
         }
         let _ = fs::remove_file(self.supervisor_lock());
@@ -289,14 +324,13 @@ impl MountLock {
         self.note("mounted", devices);
     }
 
-    /// Notes that this mount has a program or hooks, which may leave writes in the kernel's caches.
-    pub(crate) fn note_duties(&self) {
-        self.note("duties", "");
-    }
-
-    /// Notes that the program has ended while a write was still under way.
-    pub(crate) fn note_writes(&self) {
-        self.note("writes", "");
+    /// Leaves a note for the next mount of this host, or takes it back.
+    pub(crate) fn set_note(&self, note: Note, holds: bool) {
+        match holds {
+            true => self.note(note.extension(), ""),
+            // A note that stays only makes the next mount more careful.
+            false => drop(fs::remove_file(self.path.with_extension(note.extension()))),
+        }
     }
 
     fn note(&self, extension: &str, text: &str) {

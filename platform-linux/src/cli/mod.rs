@@ -160,13 +160,20 @@ fn expand_service_file(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Optio
 fn as_helper() -> Option<u8> {
     let mut arguments = std::env::args_os().skip(1);
     let first = arguments.next()?;
+    // Otherwise `ps` shows "exe". A kill of all processes named ostrakon must miss these.
+    let name = |name| rustix::thread::set_name(name).unwrap_or(());
     if first == program::SUPERVISOR_ARGUMENT {
+        name(c"supervisor");
         return Some(program::keep(arguments));
     }
     if first == program::service::STEWARD_ARGUMENT {
+        name(c"steward");
         return Some(program::service::run_steward(arguments));
     }
-    (first == reporter::REPORTER_ARGUMENT).then(reporter::report)
+    (first == reporter::REPORTER_ARGUMENT).then(|| {
+        name(c"reporter");
+        reporter::report()
+    })
 }
 
 /// The definition of the command line, from which documents are made.

@@ -143,6 +143,9 @@ pub(super) struct Args {
     /// under way. Without this option it checks every disk of this host
     #[arg(long, value_name = "DEVICE", requires = "server_addr")]
     disk: Vec<PathBuf>,
+    /// The devices of --filesystem, which are checked elsewhere.
+    #[arg(skip)]
+    more_disks: Vec<PathBuf>,
     /// Keep this file up to date with metrics for Prometheus
     #[arg(long, value_name = "FILE")]
     pub(super) metrics_file: Option<PathBuf>,
@@ -273,7 +276,7 @@ impl Args {
 
     /// Adds disks to those of --disk.
     pub(super) fn add_disks(&mut self, disks: impl Iterator<Item = PathBuf>) {
-        self.disk.extend(disks);
+        self.more_disks.extend(disks);
     }
 
     /// Adds commands that run inside the hooks of the operator: after --on-elected, and before
@@ -285,9 +288,9 @@ impl Args {
     }
 
     pub(super) fn disks(&self) -> Disks {
-        match self.disk.is_empty() {
+        match self.disk.is_empty() && self.more_disks.is_empty() {
             true => Disks::All,
-            false => Disks::Named(self.named_disks().cloned().collect()),
+            false => Disks::Named(self.named_disks().chain(&self.more_disks).cloned().collect()),
         }
     }
 

@@ -102,12 +102,15 @@ impl Args {
         let failed = |why: String| Exit::Failed.because(file.locate(&why));
         let mut service = self.service.service().map_err(usage)?;
         self.check_fence(&service).map_err(|why| usage(why.to_owned()))?;
+        let has_hook = self.mount.hooks().elected.is_some();
         if let Launch::Unit(unit) = &service.launch {
             self.mount
                 .add_hooks(service::args::unit_hooks(unit, &service.filesystems));
         }
         let mut plan = self.mount.plan().map_err(usage)?;
-        self.service.look_at_host(&mut service).map_err(failed)?;
+        self.service
+            .look_at_host(&mut service, has_hook)
+            .map_err(failed)?;
         plan.look_at_host(&self.mount).map_err(failed)?;
         self.mount.add_disks(
             service
@@ -147,9 +150,9 @@ impl Args {
                 "--filesystem with --fence lease and no --watchdog: the kernel could write to the filesystem after the \
                  lease. Give --watchdog too, or a fence agent without a lease",
             )
-        } else if self.mount.is_lease_alone() && matches!(service.launch, Launch::Unit(_)) {
+        } else if self.mount.is_lease_alone() && service.launch != Launch::Exec {
             Err(
-                "--unit with --fence lease and no --watchdog: nothing ends the unit if ostrakon is killed. Give \
+                "--unit or --ocf with --fence lease and no --watchdog: nothing stops the program if ostrakon is killed. Give \
                  --watchdog too, or a fence agent without a lease",
             )
         } else if service

@@ -16,7 +16,7 @@ use super::map::{FenceMap, Told, line_to_add};
 use super::params::{Claim, published};
 use super::reservation::{Barred, Reservation};
 use crate::program;
-use crate::runtime::RuntimeDir;
+use crate::runtime::{Note, RuntimeDir};
 
 /// How often a victim on this host is checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -207,7 +207,7 @@ impl Fencer {
         let left_writes = self
             .means
             .runtime
-            .left_writes(self.means.volume, victim.ballot.rid);
+            .has_note(self.means.volume, victim.ballot.rid, Note::Writes);
         match known::look(&self.means, victim) {
             Known::Dead | Known::Alive
                 if left_writes && self.means.agents.iter().any(FenceAgent::is_kill) =>
@@ -323,7 +323,9 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     let disks = means
         .disks
         .and(program::noted_disks(&mounted.unwrap_or_default()));
-    if means.runtime.had_duties(means.volume, victim.ballot.rid)
+    if means
+        .runtime
+        .has_note(means.volume, victim.ballot.rid, Note::Duties)
         && let Some(why) = disks
             .write_out()
             .or_else(|| program::DiskSockets::of_this_host().unsent())

@@ -18,7 +18,7 @@ use crate::disk::Access;
 use crate::host::hooks;
 use crate::offline::{Damage, Region, RegionState, Volume};
 use crate::program;
-use crate::runtime::{self, Found};
+use crate::runtime::{self, Found, Note};
 
 /// How often the device is checked for writes of the victim.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -105,8 +105,8 @@ pub(super) fn await_silence(means: &Means, victim: &LogEntry) -> Result<(), Stri
 /// machine.
 ///
 /// # Errors
-/// If a device that the victim's program mounted is still in use, if there is no --on-deposed
-/// command now, or if it fails.
+/// If a device that the victim's program mounted is still in use, or if its OCF agent has not
+/// stopped. Also if there is no --on-deposed command now, or if it fails.
 pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
     if means.agents.iter().any(FenceAgent::is_kill) {
         return Ok(());
@@ -115,6 +115,17 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
     if let Some(held) = noted.and_then(|note| program::still_in_use(&note)) {
         return Err(format!(
             "the victim died on this host, but a device that its program or hook mounted is left: {held}"
+        ));
+    }
+    if means
+        .runtime
+        .has_note(means.volume, victim.ballot.rid, Note::Agent)
+    {
+        return Err(format!(
+            "the victim died on this host, and {}. Another host must fence this one. Or stop the resource by hand, then \
+             run `ostrakon fence DEVICE {} --confirmed`",
+            program::AGENT_NOT_STOPPED,
+            victim.ballot.rid
         ));
     }
     let hooked = means.runtime.hooked(means.volume, victim.ballot.rid);

@@ -26,7 +26,7 @@ use crate::disk::{BlockIo, Caching, DeviceFile, Pool};
 use crate::fence::{Fencer, Means, Trial};
 use crate::net::Net;
 use crate::program::{Ending, ProgramOptions, Runner};
-use crate::runtime::MountLock;
+use crate::runtime::{MountLock, Note};
 use crate::{clock, entropy, kernel};
 
 /// A wait of this length or longer counts as rest. Nothing urgent is going on then, and spare
@@ -121,7 +121,7 @@ impl<S: Service> Host<S> {
         let more = stop_time.unwrap_or(Duration::ZERO) + write_time_max.times(writers);
         config.step_down_time = config.step_down_time + more;
         if writers > 0 {
-            lock.note_duties();
+            lock.set_note(Note::Duties, true);
         }
         let woken = Arc::clone(&wake);
         let hooks = Hooks::start(hooks, environment.clone(), hooked, write_time_max, woken);

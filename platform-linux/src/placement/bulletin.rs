@@ -68,6 +68,8 @@ pub struct HostReport {
     pub activity: Activity,
     /// When the service last started there, in milliseconds since 1970.
     pub since_ms: u64,
+    /// The supervisor of the service, for `nsenter`.
+    pub pid: Option<u32>,
     /// Failures that are not forgotten yet.
     pub failures: u32,
     /// The reason of the last of them.

@@ -181,8 +181,12 @@ impl Steer<Board> for Member {
                 self.own.failures = self.own.failures.saturating_add(1);
             }
             HostEvent::Notice(Notice::Program(event)) => {
-                if matches!(event, RunnerEvent::Started(..)) {
-                    self.own.since_ms = clock::unix_ms();
+                match event {
+                    RunnerEvent::Started(pid, _) => {
+                        (self.own.since_ms, self.own.pid) = (clock::unix_ms(), Some(*pid))
+                    }
+                    RunnerEvent::Gone(_) => self.own.pid = None,
+                    _ => {}
                 }
                 if let Some(activity) = self.activity_after(event) {
                     self.own.activity = activity;

@@ -18,10 +18,10 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space}
 use super::namespace::Device;
 use super::remains::{self, Addresses};
 use super::runner::{Tell, order};
-use super::service::{Address, Renewal};
+use super::service::{Address, Launch, Renewal};
 use super::wire::{Condition, Ending, Order, Report};
-use super::{DiskErrors, End, ProgramOptions, RunnerEvent, caches, supervisor};
-use crate::runtime::MountLock;
+use super::{AGENT_NOT_STOPPED, DiskErrors, End, ProgramOptions, RunnerEvent, caches, supervisor};
+use crate::runtime::{MountLock, Note};
 use crate::{clock, kernel};
 
 /// The thread that starts a supervisor and waits for its end. If this thread ends first, the kernel
@@ -44,7 +44,7 @@ struct Heard {
     mounted: BTreeSet<Device>,
     /// The program ended with an error.
     failed: bool,
-    /// Why the steward could not stop the program.
+    /// Why the program may still run outside the namespaces.
     left: Option<String>,
 }
 
@@ -90,6 +90,7 @@ impl Attendant {
             supervisor.wait()?;
             return Err(error);
         }
+        self.lock.set_note(Note::Agent, self.has_agent());
         (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
         order(&self.orders, Order::Start);
         Ok((supervisor, before))
@@ -110,18 +111,14 @@ impl Attendant {
     /// Passes on the reports until the supervisor has ended. Renews the addresses meanwhile.
     fn listen(&self) -> Heard {
         let (mut heard, mut renewal) = (Heard::default(), None);
-        let addresses = &self.options.service.addresses;
         for line in BufReader::new(&self.orders).lines().map_while(Result::ok) {
             match line.parse() {
                 Ok(Report::Failed(why)) => (self.tell)(RunnerEvent::Failed(why)),
-                Ok(Report::Prepared) if addresses.is_empty() => {}
-                Ok(Report::Prepared) => match Renewal::start(addresses.clone()) {
-                    Ok(started) => renewal = Some(started),
-                    Err(error) => {
-                        let why = format!("no thread to renew the addresses: {error}");
-                        (self.tell)(RunnerEvent::Condition(Condition::Failed(why)));
-                    }
-                },
+                Ok(Report::Prepared) => {
+                    heard.left = self.has_agent().then(|| AGENT_NOT_STOPPED.to_owned());
+                    renewal = self.renew_addresses();
+                }
+                Ok(Report::Stopped) => heard.left = None,
                 Ok(Report::Condition(condition)) => (self.tell)(RunnerEvent::Condition(condition)),
                 Ok(Report::Left(why)) => heard.left = Some(why),
                 Ok(Report::Ended(ending)) => {
@@ -141,6 +138,21 @@ impl Attendant {
         heard
     }
 
+    /// Whether the program is an OCF agent. What it starts may be outside the namespaces, so only its
+    /// own stop ends that.
+    const fn has_agent(&self) -> bool {
+        matches!(self.options.service.launch, Launch::Ocf(_))
+    }
+
+    fn renew_addresses(&self) -> Option<Renewal> {
+        let addresses = Some(&self.options.service.addresses).filter(|addresses| !addresses.is_empty())?;
+        let fail = |error| {
+            let why = format!("no thread to renew the addresses: {error}");
+            (self.tell)(RunnerEvent::Condition(Condition::Failed(why)));
+        };
+        Renewal::start(addresses.clone()).map_err(fail).ok()
+    }
+
     /// Describes an address of the service that cannot be removed.
     fn remove_addresses(&self) -> Option<String> {
         let failure = |address: &Address| Some(format!("address {address}: {}", address.remove().err()?));
@@ -154,6 +166,7 @@ impl Attendant {
             failed,
             left: not_stopped,
         } = self.listen();
+        self.lock.set_note(Note::Agent, not_stopped.is_some());
         let devices = Vec::from_iter(mounted.iter().filter_map(|&device| remains::name(device)));
         if !devices.is_empty() {
             (self.tell)(RunnerEvent::Unmounting(devices.clone()));
@@ -188,7 +201,7 @@ impl Attendant {
         }
         // A later mount of this host can check these writes again, so the lock file stays.
         let under_way = |what: String| {
-            self.lock.note_writes();
+            self.lock.set_note(Note::Writes, true);
             Ok(End::Left(what))
         };
         let late = match self.reaches_disks() {

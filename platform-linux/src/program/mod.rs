@@ -69,6 +69,9 @@ pub use wire::{Condition, Ending};
 /// block devices are allowed, the stop signal, and the program. People do not use this.
 pub const SUPERVISOR_ARGUMENT: &str = "__supervise";
 
+/// The reason why an OCF resource may still run.
+pub(crate) const AGENT_NOT_STOPPED: &str = "the resource agent has not confirmed its stop";
+
 /// Argument of a supervisor whose program may use block devices.
 const WITH_BLOCK_DEVICES: &str = "block-devices";
 

@@ -61,6 +61,8 @@ pub(super) enum Report {
     Prepared,
     /// The health of the service.
     Condition(Condition),
+    /// The agent or systemd has confirmed the stop of the program.
+    Stopped,
     /// The program could not be stopped.
     Left(String),
 }
@@ -149,6 +151,7 @@ impl fmt::Display for Report {
             Self::Condition(Condition::Failing(why)) => with_reason("failing", why),
             Self::Condition(Condition::Failed(why)) => with_reason("unhealthy", why),
             Self::Condition(Condition::Healthy) => f.write_str("healthy"),
+            Self::Stopped => f.write_str("stopped"),
             Self::Prepared => f.write_str("prepared"),
             Self::Ended(Ending::Code(code)) => write!(f, "ended code {code}"),
             Self::Ended(Ending::Signal(signal)) => write!(f, "ended signal {signal}"),
@@ -174,6 +177,7 @@ impl FromStr for Report {
             ("failing", _) => Ok(Self::Condition(Condition::Failing(rest.to_owned()))),
             ("unhealthy", _) => Ok(Self::Condition(Condition::Failed(rest.to_owned()))),
             ("healthy", None) => Ok(Self::Condition(Condition::Healthy)),
+            ("stopped", None) => Ok(Self::Stopped),
             ("prepared", None) => Ok(Self::Prepared),
             ("ended", Some((how, number))) => {
                 let number = number.parse().map_err(|_| unknown())?;
@@ -235,6 +239,7 @@ mod tests {
             Report::Failed(String::new()),
             Report::Left("the stop failed".to_owned()),
             Report::Prepared,
+            Report::Stopped,
             Report::Condition(Condition::Healthy),
             Report::Condition(Condition::Failing("once".to_owned())),
             Report::Condition(Condition::Failed("for good".to_owned())),

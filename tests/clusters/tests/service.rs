@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::PATIENCE;
-use ostrakon_harness::processes::run;
+use ostrakon_harness::lan::signal;
+use ostrakon_harness::processes::{children, run};
 use ostrakon_harness::site::{CLIENT, NODES, Site};
 use ostrakon_harness::skipped;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 const PARTS: &str = r#"
@@ -248,15 +250,59 @@ test $1 = monitor || echo $1 $NODE $OCF_RESKEY_word $(mountpoint /srv/test) >>$S
 test ! -e $SITE/no-$1-$NODE
 "#;
 
-#[test]
-fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
+/// A site whose program is that agent.
+fn site_with_agent() -> Option<Site> {
     let program =
         "[program]\nocf = \"own:agent\"\nparameters = { word = \"w\" }\n[check]\ninterval = \"50ms\"";
-    let Some(mut site) = site("", program) else { return };
+    let site = site("", program)?;
     let agent = site.folder().join("resource.d/own/agent");
     fs::create_dir_all(agent.parent().unwrap()).unwrap();
     fs::write(&agent, AGENT).unwrap();
     fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
+    Some(site)
+}
+
+/// Its resource may be outside the namespaces, as a virtual machine is.
+#[test]
+fn an_ocf_agent_that_was_never_asked_to_stop_is_no_clean_stop() {
+    let Some(mut site) = site_with_agent() else { return };
+    site.start(1).unwrap();
+    let supervisor = site.await_service(1).unwrap()["hosts"][0]["pid"].clone();
+    signal(&children(supervisor), Signal::KILL).unwrap();
+    eventually(&site, "no end", || site.log(1).contains("program_gone"));
+    assert!(
+        site.log(1).contains("has not confirmed its stop"),
+        "{}",
+        site.failed("")
+    );
+}
+
+#[test]
+fn a_host_that_was_killed_while_an_ocf_agent_ran_does_not_succeed_itself() {
+    let Some(mut site) = site_with_agent() else { return };
+    let own = site.folder().join("b/test.host.toml");
+    fs::write(
+        &own,
+        fs::read_to_string(&own)
+            .unwrap()
+            .replace("ostrakon fence-kill", "false"),
+    )
+    .unwrap();
+    site.start(1).unwrap();
+    site.await_service(1).unwrap();
+    site.lan.kill(1).unwrap();
+    site.start(1).unwrap();
+    eventually(&site, "no report", || site.log(1).contains("fence_report"));
+    assert!(
+        site.log(1).contains("has not confirmed its stop"),
+        "{}",
+        site.failed("")
+    );
+}
+
+#[test]
+fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
+    let Some(mut site) = site_with_agent() else { return };
     site.start_both().unwrap();
     fs::write(site.folder().join("no-monitor-b"), "").unwrap();
     site.await_service(0).unwrap();

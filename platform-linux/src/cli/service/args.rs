@@ -11,6 +11,7 @@ use crate::cli::mount_args::milliseconds;
 use crate::placement::Policy;
 use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service, User};
 use crate::program::{OnExit, StopSignal, find_program};
+use crate::runtime::RuntimeDir;
 
 /// Longest name of a host, as in DNS.
 const NODE_BYTES_MAX: usize = 63;
@@ -161,10 +162,19 @@ impl Args {
         })
     }
 
-    /// Checks that this host has what the service needs, and looks its user up.
-    pub(in crate::cli) fn look_at_host(&self, service: &mut Service) -> Result<(), String> {
+    /// Checks that this host has what the service needs, and looks its user up. If `has_hook`,
+    /// --on-elected may make a device, as it does when it activates a volume group.
+    pub(in crate::cli) fn look_at_host(&self, service: &mut Service, has_hook: bool) -> Result<(), String> {
+        // After a kill, the filesystems of a unit stay mounted until the next leadership of this host.
+        let is_left = self.unit.is_some() && RuntimeDir::default_dir().has_hooked();
         for (index, filesystem) in self.filesystem.iter().enumerate() {
-            let checked = filesystem.check(&self.filesystem[..index]);
+            let comes_later = has_hook && !Path::new(&filesystem.device).exists();
+            let device = if is_left || comes_later {
+                Ok(())
+            } else {
+                filesystem.check_device()
+            };
+            let checked = device.and(filesystem.check_directory(&self.filesystem[..index]));
             checked.map_err(|why| format!("--filesystem {filesystem}: {why}"))?;
         }
         for address in &self.address {

@@ -89,9 +89,12 @@ impl ServiceFile {
         self.settings.extend(settings);
     }
 
-    pub(in crate::cli) fn value(&self, option: &str) -> Option<&str> {
-        let setting = self.settings.iter().find(|setting| setting.option == option)?;
-        setting.value.as_deref()
+    pub(in crate::cli) fn values(&self, option: &'static str) -> impl Iterator<Item = &str> {
+        let settings = self
+            .settings
+            .iter()
+            .filter(move |setting| setting.option == option);
+        settings.filter_map(|setting| setting.value.as_deref())
     }
 
     pub(in crate::cli) fn device(&self) -> Result<&str, String> {
@@ -101,7 +104,7 @@ impl ServiceFile {
                 self.path.display()
             )
         };
-        self.value(DEVICE).ok_or_else(missing)
+        self.values(DEVICE).next().ok_or_else(missing)
     }
 
     /// The arguments of `ostrakon run`. Those in `given` replace the same options of the file.

@@ -24,7 +24,7 @@ pub(in crate::cli) fn run(service: &Path, json: bool, pause: Option<Duration>) -
             Some(bulletin) => summary(bulletin),
             None => without_server(&cluster)?,
         };
-        let text = || text(&cluster.name, &summary, bulletin.as_ref());
+        let text = || text(&cluster, &summary, bulletin.as_ref());
         let printed = show::print_line(&match (json, pause) {
             (true, _) => printable_json(&document(&summary, bulletin.as_ref()).to_string()),
             (false, None) => text(),
@@ -53,6 +53,8 @@ pub(super) fn summary(bulletin: &Bulletin) -> String {
         (Activity::Settling, _) => format!("about to start on {}, which {}", host.node, host.activity),
         (activity, _) => format!("on {} for {}: {activity}", host.node, age(host.since_ms)),
     };
+    let is_alone = host.activity != Activity::Idle && bulletin.best_other().is_none();
+    text.extend(is_alone.then_some("; no other host can take over"));
     text.extend(heir.map(|heir| format!("; moves to {}", heir.node)));
     text.extend(bulletin.directives.maintenance.then_some("; in maintenance"));
     printable(text)
@@ -84,14 +86,32 @@ fn age(since_ms: u64) -> humantime::FormattedDuration {
     ))
 }
 
-pub(super) fn text(name: &str, summary: &str, bulletin: Option<&Bulletin>) -> String {
+pub(super) fn text(cluster: &Cluster, summary: &str, bulletin: Option<&Bulletin>) -> String {
     let mut hosts = Vec::from_iter(bulletin.into_iter().flat_map(|bulletin| bulletin.hosts.values()));
     hosts.sort_by_key(|host| (host.rank, &host.node));
-    let width = hosts.iter().map(|host| host.node.len()).max().unwrap_or(0);
-    let lines = hosts
+    let namesakes = |node: &str| hosts.iter().filter(|host| host.node == node).count();
+    let present = hosts.iter().map(|host| {
+        let warning = if namesakes(&host.node) > 1 {
+            "; its name is not unique: set the key node"
+        } else {
+            ""
+        };
+        (&*host.node, host_line(host) + warning)
+    });
+    let preferred = cluster.file.values("preferred-nodes");
+    let absent = preferred.filter(|node| bulletin.is_some() && namesakes(node) == 0);
+    let absent = absent.map(|node| {
+        (
+            node,
+            "not heard: off, fenced, cut off, or without ostrakon".to_owned(),
+        )
+    });
+    let rows = Vec::from_iter(present.chain(absent));
+    let width = rows.iter().map(|(node, _)| node.len()).max().unwrap_or(0);
+    let lines = rows
         .iter()
-        .map(|host| printable(format!("  {:width$}  {}", host.node, host_line(host))));
-    Vec::from_iter([format!("{name}: {summary}")].into_iter().chain(lines)).join("\n")
+        .map(|(node, state)| printable(format!("  {node:width$}  {state}")));
+    Vec::from_iter([format!("{}: {summary}", cluster.name)].into_iter().chain(lines)).join("\n")
 }
 
 fn host_line(host: &HostReport) -> String {
@@ -101,6 +121,7 @@ fn host_line(host: &HostReport) -> String {
         (activity, None) => activity.to_string(),
         (activity, Some(obstacle)) => format!("{activity}; {obstacle}"),
     };
+    text.extend(host.pid.map(|pid| format!("; process {pid}")));
     text.extend(
         host.last_failure
             .as_ref()

@@ -83,7 +83,7 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
         Command::Standby { off, node, .. } => {
             let node = node
                 .as_deref()
-                .or(cluster.file.value("node"))
+                .or(cluster.file.values("node").next())
                 .map_or_else(host_name, str::to_owned);
             let state = StateDir::of(cluster.open(Access::Read)?.state().volume, &node);
             state
@@ -111,7 +111,7 @@ fn follow(
         let why = status::without_server(cluster)?;
         return Err(Exit::Down.because(format_args!("no server answers. The service is {why}")));
     };
-    let printed = show::print_line(&status::text(&cluster.name, &status::summary(&last), Some(&last)));
+    let printed = show::print_line(&status::text(cluster, &status::summary(&last), Some(&last)));
     match result {
         Some(Ok(())) => Ok(printed),
         Some(Err((exit, why))) => Err(exit.because(why)),

@@ -21,21 +21,26 @@ pub struct Filesystem {
 }
 
 impl Filesystem {
-    /// Checks what this host can know before it leads.
+    /// Checks that the device is there, and that this host has not mounted it.
     ///
     /// # Errors
     /// What is wrong, and what to do.
-    pub fn check(&self, earlier: &[Self]) -> Result<(), String> {
-        let Some(device) = namespace::block_device(&self.device) else {
-            return Err("no such block device; expected a name from /dev/disk/by-id".to_owned());
-        };
+    pub fn check_device(&self) -> Result<(), String> {
+        let missing = "no such block device; expected a name from /dev/disk/by-id";
+        let device = namespace::block_device(&self.device).ok_or(missing)?;
         if namespace::mounted_here().contains(&device) {
-            return Err(
-                "this host has mounted the device, so two hosts could write to it. Unmount it, and remove it from \
+            return Err("this host has mounted the device, so two hosts could write to it. Unmount it, and remove it from \
                  /etc/fstab"
-                    .to_owned(),
-            );
+                .to_owned());
         }
+        Ok(())
+    }
+
+    /// Checks the mount point. It may be inside one of the `earlier` filesystems.
+    ///
+    /// # Errors
+    /// What is wrong, and what to do.
+    pub fn check_directory(&self, earlier: &[Self]) -> Result<(), String> {
         let directory = Path::new(&self.directory);
         let is_nested = earlier
             .iter()

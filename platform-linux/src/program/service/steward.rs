@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::net::SendFlags;
 use rustix::process::{Pid, Signal};
-use signal_hook::consts::{SIGCHLD, SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
 use super::health::{self, NotifySocket};
@@ -28,6 +28,10 @@ pub fn run(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let served = service
         .map_err(|error| error.to_string())
         .and_then(|service| serve(&service, arguments));
+    if served == Ok(Ending::Signal(SIGKILL).exit_code()) {
+        // The log then names the signal, which may have come from the out-of-memory killer.
+        let _ = signal_hook::low_level::raise(SIGKILL);
+    }
     served.unwrap_or_else(|why| {
         report(&Report::Failed(why));
         FAILED
@@ -129,9 +133,8 @@ fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     if started.is_ok() && !stops {
         signals.forever().find(|&signal| signal == SIGTERM);
     }
-    if let Err(why) = act(service, Action::Stop, service.stop_time, || false) {
-        report(&Report::Left(why));
-    }
+    let stopped = act(service, Action::Stop, service.stop_time, || false);
+    report(&stopped.map_or_else(Report::Left, |()| Report::Stopped));
     if stops { Ok(0) } else { started.map(|()| 0) }
 }
 
