@@ -18,7 +18,7 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space}
 use super::namespace::Device;
 use super::remains::{self, Addresses};
 use super::runner::{Tell, order};
-use super::service::{Address, Launch, Renewal};
+use super::service::{Address, Launch, Renewal, User};
 use super::wire::{Condition, Ending, Order, Report};
 use super::{AGENT_NOT_STOPPED, DiskErrors, End, ProgramOptions, RunnerEvent, caches, supervisor};
 use crate::runtime::{MountLock, Note};
@@ -196,7 +196,9 @@ impl Attendant {
                 "the process that watches the program was killed, so nobody knows what is still mounted";
             return Ok(End::Left(what.to_owned()));
         }
-        if let Some(address) = Addresses::now()?.added_since(before).first() {
+        // If the program cannot add an address, an administrator has done it.
+        let is_root = self.options.service.user.as_ref().is_none_or(User::is_root);
+        if is_root && let Some(address) = Addresses::now()?.added_since(before).first() {
             return left(format!("address {address}"));
         }
         // A later mount of this host can check these writes again, so the lock file stays.

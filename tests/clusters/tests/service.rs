@@ -244,6 +244,29 @@ fn a_host_without_a_link_hands_over_and_does_not_take_the_service_back() {
     assert!(!site.log(1 - host).contains("fencing"));
 }
 
+#[test]
+fn an_address_of_an_administrator_does_not_count_against_a_program_that_cannot_add_one() {
+    let Some(mut site) = site("", "[program]\nexec = [\"sleep\", \"99\"]\nuser = \"nobody\"") else {
+        return;
+    };
+    let host = site.start_both().unwrap();
+    run(
+        "ip",
+        &[
+            "-n",
+            &site.lan.namespace(host),
+            "address",
+            "add",
+            "10.77.0.77/24",
+            "dev",
+            "eth0",
+        ],
+    )
+    .unwrap();
+    site.order(host, "move", &[]).unwrap();
+    assert!(!site.log(1 - host).contains("fencing"), "{}", site.failed(""));
+}
+
 /// An agent that notes each action. An action fails while the file `no-ACTION-NODE` exists.
 const AGENT: &str = r#"#!/bin/sh
 test $1 = monitor || echo $1 $NODE $OCF_RESKEY_word $(mountpoint /srv/test) >>$SITE/actions

@@ -144,6 +144,12 @@ fn a_unit_runs_on_its_filesystem_and_ends_with_the_leadership_also_after_a_kill(
     assert!(systemd.does("systemctl stop demo"));
     assert!(host.wait("service_failed").to_string().contains("does not run"));
     host.wait("program_ready");
+    if systemd.does("command -v fuser") {
+        assert!(systemd.does(&format!(
+            "cd {}; sleep 999 >/dev/null 2>&1 &",
+            stage.path("folder0")
+        )));
+    }
     assert!(systemd.does("pkill -x ostrakon"));
     assert_eq!(host.end().code(), Some(0));
     assert!(!systemd.does("systemctl is-active demo"));

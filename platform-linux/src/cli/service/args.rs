@@ -247,7 +247,9 @@ pub(in crate::cli) fn unit_hooks(unit: &str, filesystems: &[Filesystem]) -> (Str
         .map(|filesystem| shell_line(&filesystem.mount_command()));
     let unmounts = filesystems.iter().rev().map(|filesystem| {
         let directory = shell_line(&[&filesystem.directory]);
-        format!("{{ ! mountpoint -q {directory} || umount {directory}; }}")
+        // Killing the users of the filesystem does less harm than the fence that would follow.
+        let by_force = format!("{{ fuser -skMm {directory}; sleep 1; umount {directory}; }}");
+        format!("{{ ! mountpoint -q {directory} || umount {directory} 2>/dev/null || {by_force}; }}")
     });
     let all = |first: String, rest: Vec<String>| [vec![first], rest].concat().join(" && ");
     let stop = shell_line(&["systemctl", "stop", "--", unit]);

@@ -150,6 +150,10 @@ impl User {
         }
     }
 
+    pub(in crate::program) const fn is_root(&self) -> bool {
+        self.uid == 0
+    }
+
     /// A command that runs as this user, or as the present one.
     pub(super) fn command(user: Option<&Self>, program: impl AsRef<OsStr>) -> Command {
         let Some(user) = user else { return quiet(program) };
