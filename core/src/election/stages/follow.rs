@@ -58,8 +58,13 @@ impl Stage {
         voter.published.abstain.get_or_insert(on_disk);
         let (voted, rival) = (voter.adopt_term_and_vote(), voter.seen.rival());
         let beaten = voted || rival.is_some();
+        let is_unwilling = voter.told.eagerness == Eagerness::Unwilling;
         match self {
             Self::Entry(entry) => entry.go_on(now, voter),
+            Self::Ask(_) | Self::BackOff(_) if is_unwilling => {
+                let stage = voter.follow_anew(now);
+                (stage, voter.vote_as_follower(now))
+            }
             Self::Ask(mut ask) if beaten && !voted && rival == ask.leader => {
                 ask.leader_wrote(now);
                 ask.go_on(now, voter)

@@ -2,7 +2,7 @@
 
 use super::world::{World, elected, serving};
 use crate::testing::SECOND;
-use crate::{Duration, Eagerness};
+use crate::{Duration, Eagerness, Event};
 
 fn leader(world: &World) -> Option<usize> {
     (0..3).find(|&host| world.leads(host).is_some())
@@ -50,4 +50,21 @@ fn a_reluctant_voter_leads_late_and_an_unwilling_one_only_votes() {
     assert_eq!((leader(&world), world.count(unwilling, elected)), (None, 0));
     world.nodes[unwilling].set_eagerness(Eagerness::Usual);
     world.until(unwilling, SECOND.times(2), serving);
+}
+
+#[test]
+fn a_voter_that_becomes_unwilling_stops_asking() {
+    let mut world = World::with_voters(2, 3);
+    let first = leader(&world).unwrap();
+    let last = (first + 1) % 3;
+    world.kill(first);
+    world.kill((first + 2) % 3);
+    let asking = |event: &Event| matches!(event, Event::Asking { .. });
+    world.until(last, SECOND.times(9), asking);
+    world.nodes[last].set_eagerness(Eagerness::Unwilling);
+    let before = world.count(last, elected);
+    let next = world.voter(|_| {});
+    world.nodes[next].set_eagerness(Eagerness::Unwilling);
+    world.pass(SECOND.times(9));
+    assert_eq!(world.count(last, elected), before);
 }
