@@ -1,7 +1,7 @@
 //! Stands for the election in a build without the feature `voter`. The compiler knows that it never
 //! exists, so a plain client has neither its code nor its memory.
 
-use crate::election::{LeaderFacts, Lost};
+use crate::election::{Eagerness, LeaderFacts, Lost};
 use crate::format::ids::{Ballot, Rid};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::Event;
@@ -29,6 +29,7 @@ impl Election {
     never! {
         set_wanted(&mut self, Instant, bool, Option<Lost>);
         set_admitted(&mut self, bool);
+        set_eagerness(&mut self, Eagerness);
         reached_server(&mut self);
         server_is_silent(&mut self, Instant);
         set_facts(&mut self, Instant, LeaderFacts);
