@@ -15,9 +15,6 @@ Runs `cargo test --workspace` with documentation tests. Goes on if one suite fai
 many tests passed, and each test that could not run on this machine with the reason.
 ";
 
-/// The long tests mostly wait. So this many run at once, even with fewer processors.
-const THREADS_MIN: usize = 4;
-
 /// Sums over all suites.
 #[derive(Default, Debug, PartialEq, Eq)]
 struct Totals {
@@ -34,10 +31,6 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     std::fs::write(&reasons, "").during(format!("emptying {}", reasons.display()))?;
     let mut command = cargo("test --workspace --no-fail-fast");
     command.args(arguments).env(skipped::FILE_VARIABLE, &reasons);
-    let is_small = std::thread::available_parallelism().is_ok_and(|count| count.get() < THREADS_MIN);
-    if is_small && std::env::var_os("RUST_TEST_THREADS").is_none() {
-        command.env("RUST_TEST_THREADS", THREADS_MIN.to_string());
-    }
     let mut totals = Totals::default();
     let outcome = follow(&mut command, |line| totals.add(line));
     print_skipped(&reasons)?;
