@@ -94,6 +94,8 @@ pub struct Mount<M, S> {
     pinged: Option<Instant>,
     /// How often in a row the server of this mount has failed.
     start_failures: u32,
+    /// See [`set_useful_alone`](Self::set_useful_alone).
+    useful_alone: bool,
     events: OwnEvents,
 }
 
@@ -136,6 +138,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             has_input: false,
             pinged: None,
             start_failures: 0,
+            useful_alone: false,
             events: OwnEvents::default(),
         }
     }

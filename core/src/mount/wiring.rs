@@ -197,7 +197,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             serving,
             voters: self.server.voters_heard(bell.unwrap_or(now), wrote) + refused,
             in_reach,
-            remote_seen: serving && self.server.remote_client_seen(),
+            remote_seen: serving && (self.useful_alone || self.server.remote_client_seen()),
         };
         election.set_facts(now, facts);
     }

@@ -100,8 +100,10 @@ impl Member {
         (self.own.failures, self.own.last_failure) = (0, None);
     }
 
-    fn take(&mut self, bulletin: Bulletin, id: u64) {
-        if bulletin.directives.version > self.own.directives.version {
+    fn take(&mut self, bulletin: Bulletin, id: u64, term: u64) {
+        // A directive from a later term than the server's is forged, and would outrank all others.
+        let version = bulletin.directives.version;
+        if version > self.own.directives.version && version.0 <= term {
             self.surroundings.set_directives(bulletin.directives);
         }
         // The server has left this host out, because it was away.
@@ -200,11 +202,15 @@ impl Steer<Board> for Member {
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, Board>) -> Steering {
         let (id, mut notices) = (mount.rid().value(), Vec::new());
         if let Some(bulletin) = self.exchange.receive(now, mount) {
-            self.take(bulletin, id);
+            let term = mount.connected_to().map_or(0, |(server, _)| server.term.0);
+            self.take(bulletin, id, term);
         }
         self.follow_directives(&mut notices);
         self.look_for_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin.as_ref()));
+        // Otherwise a host that is cut off beyond its link could take a healthy service away.
+        mount
+            .set_useful_alone(self.activities.0 == Activity::Starting && self.own.activity != Activity::Idle);
         let course = self.course();
         if matches!(mount.leadership(now), Leadership::Lead { .. }) {
             if course != Course::Run && self.own.activity == Activity::Settling {

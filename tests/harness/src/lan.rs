@@ -79,6 +79,11 @@ impl Lan {
         self.in_hub(&["link", "set", &port_name(host), "down"])
     }
 
+    /// Cuts a host off for good, and leaves its link up.
+    pub fn isolate(&self, host: usize) -> Result<()> {
+        self.in_hub(&["link", "set", &port_name(host), "nomaster"])
+    }
+
     /// Connects a host to the network again.
     pub fn heal(&self, host: usize) -> Result<()> {
         self.in_hub(&["link", "set", &port_name(host), "up"])
