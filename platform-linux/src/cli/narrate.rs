@@ -521,7 +521,7 @@ fn describe_notice(notice: &Notice) -> Description {
             "maintenance",
             json!({ "on": on }),
             if *on {
-                "the service is left alone until `ostrakon maintenance --off`"
+                "the service is left alone until `ostrakon maintenance SERVICE --off`"
             } else {
                 "has ended"
             },

@@ -6,9 +6,10 @@ use std::process::ExitCode;
 use super::printer::Printer;
 use super::service::file::ServiceFile;
 use super::{Exit, mount, mount_args, service, show};
+use crate::clock;
 use crate::disk::{Access, is_block_device};
 use crate::offline::Volume;
-use crate::program::service::{Launch, Service};
+use crate::program::service::{Address, Launch, Service};
 use crate::program::{OnExit, ProgramOptions, namespace};
 
 /// Run a service on exactly one host: the host that leads, and only while it leads.
@@ -108,6 +109,20 @@ impl Args {
                 .add_hooks(service::args::unit_hooks(unit, &service.filesystems));
         }
         let mut plan = self.mount.plan().map_err(usage)?;
+        let quiet = plan
+            .config
+            .voter
+            .and_then(|voter| voter.lease)
+            .map(|lease| lease + plan.config.write_time_max);
+        if !service.addresses.is_empty()
+            && quiet.is_some_and(|quiet| clock::std_duration(quiet) < Address::LINGERS)
+        {
+            return Err(usage(format!(
+                "--address: two hosts could have it at once, because it expires only after {:?}. Make --lease-ms plus \
+                 --io-timeout-ms at least that long",
+                Address::LINGERS
+            )));
+        }
         self.service
             .look_at_host(&mut service, has_hook)
             .map_err(failed)?;

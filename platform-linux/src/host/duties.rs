@@ -270,7 +270,7 @@ mod tests {
     use super::*;
     use crate::host::HookCommands;
 
-    /// A lease runs out, `--on-deposed` fails, and the lease comes back. The next `--on-deposed`
+    /// A lease runs out, `--on-deposed` fails, and the host leads again. The next `--on-deposed`
     /// finds nothing to do.
     #[test]
     fn what_was_left_behind_once_is_not_forgotten() {
@@ -283,17 +283,7 @@ mod tests {
         };
         let hooks = Hooks::start(commands, Vec::new(), None, Duration::ZERO, Arc::new(|| ())).unwrap();
         let mut duties = Duties::new(hooks, None);
-        let ballot = Ballot {
-            term: Term(1),
-            rid: Rid::new(1).unwrap(),
-        };
         let (now, until) = (Instant(1), Instant(1_000_000));
-        let lead = Leadership::Lead { ballot, until };
-        let step_down = Leadership::StepDown {
-            ballot,
-            by: until,
-            until,
-        };
         let mut follow = |leadership, stage| {
             let begun = std::time::Instant::now();
             loop {
@@ -305,9 +295,18 @@ mod tests {
                 std::thread::sleep(std::time::Duration::from_millis(1));
             }
         };
-        follow(lead, Stage::Leads(ballot));
-        assert_eq!(follow(step_down, Stage::Idle), Some(Remains::Something));
-        follow(lead, Stage::Leads(ballot));
-        assert_eq!(follow(step_down, Stage::Idle), Some(Remains::Something));
+        for term in [Term(1), Term(2)] {
+            let ballot = Ballot {
+                term,
+                rid: Rid::new(1).unwrap(),
+            };
+            follow(Leadership::Lead { ballot, until }, Stage::Leads(ballot));
+            let step_down = Leadership::StepDown {
+                ballot,
+                by: until,
+                until,
+            };
+            assert_eq!(follow(step_down, Stage::Idle), Some(Remains::Something));
+        }
     }
 }

@@ -101,8 +101,8 @@ impl Board {
         match message {
             Message::Report(report) => {
                 let theirs = report.directives;
-                // No directive can come from a later server than this one.
-                if theirs.version > directives.version && theirs.version.0 <= self.term {
+                // This server knows the directives of its own term, and there is no later term.
+                if theirs.version > directives.version && theirs.version.0 < self.term {
                     *directives = theirs;
                 }
                 if hosts.len() < HOSTS_MAX || hosts.contains_key(&from) {
@@ -256,7 +256,7 @@ mod tests {
             maintenance: true,
             cleaned: (0, 0),
         };
-        report(&mut board, 2, on((6, 1)));
+        report(&mut board, 2, on((5, u64::MAX)));
         assert!(!board.bulletin.directives.maintenance, "a forged term");
         report(&mut board, 2, on((4, 7)));
         assert!(board.bulletin.directives.maintenance);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub type HostId = u64;
 
 /// The term of the server that took a directive, and a counter. A later directive has a higher one.
-pub(super) type Version = (u64, u64);
+pub type Version = (u64, u64);
 
 /// What the operator has ordered for all hosts. Each host keeps a copy, and the newest one counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub struct Directives {
     /// The service is neither started, nor stopped, nor moved.
     pub maintenance: bool,
     /// The version of the last cleanup. A host forgets its failures when this changes.
-    pub(super) cleaned: Version,
+    pub cleaned: Version,
 }
 
 /// Why a host may not run the service.
@@ -138,8 +138,7 @@ pub(super) fn eagerness(id: HostId, own: &HostReport, bulletin: Option<&Bulletin
         Some(bulletin.hosts[&bulletin.best_other()?].rank)
     });
     match (&own.obstacle, bulletin.and_then(Bulletin::heir)) {
-        // A leader that no host has reached yields to one that asks. So a host that is cut off could
-        // stop the service of another.
+        // A host without a link could not run the service, so it must not win.
         (Some(Obstacle::NoLink(_)), _) => Eagerness::Unwilling,
         (None, Some(heir)) if heir == id => Eagerness::Invited,
         (None, None) if best_rank.is_none_or(|best| own.rank <= best) => Eagerness::Usual,

@@ -58,7 +58,7 @@ impl Attendant {
             }
             Ok((supervisor, before)) => match self.attend(supervisor, &before) {
                 Ok(end) => end,
-                Err(error) => End::Left(format!("what it is cannot be found out: {error}")),
+                Err(error) => End::Left(format!("cannot check what the program left: {error}")),
             },
         };
         (self.tell)(RunnerEvent::Gone(end));

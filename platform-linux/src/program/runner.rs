@@ -355,6 +355,7 @@ impl Runner {
             .env_clear()
             .envs(super::inherited_environment())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
+            .envs(self.options.service.variable())
             .env("OSTRAKON_DEVICE", &self.options.device)
             .env("OSTRAKON_TERM", ballot.term.0.to_string())
             .stdin(Stdio::from(std::os::fd::OwnedFd::from(theirs)))

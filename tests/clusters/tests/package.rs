@@ -12,10 +12,15 @@ use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::skipped;
 
 /// All files with their modes, except the man pages.
-const FILES: [&str; 15] = [
+const FILES: [&str; 20] = [
     "drwx------ ./etc/ostrakon/",
     "-rw-r--r-- ./etc/needrestart/conf.d/ostrakon.conf",
     "-rwxr-xr-x ./usr/bin/ostrakon",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/SERVICES.md",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/examples/etcd.toml",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/examples/pg.toml",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/examples/samba.toml",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/examples/smb.conf",
     "-rw-r--r-- ./usr/lib/systemd/system/ostrakon-run@.service",
     "-rw-r--r-- ./usr/lib/systemd/system/ostrakon@.service",
     "-rw-r--r-- ./usr/share/bash-completion/completions/ostrakon",

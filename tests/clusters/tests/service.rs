@@ -190,6 +190,7 @@ fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
         |status: &Value| status["hosts"].to_string().contains("standby") && status["hosts"][2].is_null();
     site.await_status(0, on_standby).unwrap();
     assert_eq!(refusal(&site, "move", &[]).0, Some(3));
+    assert_eq!(refusal(&site, "standby", &["--node", "c"]).0, Some(1));
     assert!(
         site.order(0, "standby", &[])
             .unwrap()
@@ -218,14 +219,15 @@ fn in_maintenance_nothing_is_stopped_or_started_even_after_a_restart_of_all_host
 
     fs::remove_file(site.folder().join("runs")).unwrap();
     let is_stopped = |status: &Value| says(status, "stopped; in maintenance");
-    site.await_status(0, is_stopped).unwrap();
+    let status = site.await_status(0, is_stopped).unwrap();
+    assert_eq!(status["hosts"][0]["failures"], json!(0));
     site.check_filesystem().unwrap();
     site.start(1).unwrap();
     site.await_status(1, is_stopped).unwrap();
     std::thread::sleep(Duration::from_millis(500));
     assert!(!site.folder().join("runs").exists());
     site.order(1, "maintenance", &["--off"]).unwrap();
-    assert_eq!(site.await_service(1).unwrap()["hosts"][0]["failures"], json!(0));
+    site.await_service(1).unwrap();
 }
 
 #[test]
@@ -265,6 +267,27 @@ fn an_address_of_an_administrator_does_not_count_against_a_program_that_cannot_a
     .unwrap();
     site.order(host, "move", &[]).unwrap();
     assert!(!site.log(1 - host).contains("fencing"), "{}", site.failed(""));
+}
+
+/// Its link stays up, so the first host goes on asking for votes. Nobody reaches the second.
+#[test]
+fn a_host_that_is_cut_off_beyond_its_link_does_not_take_a_healthy_service_back() {
+    let program = "[program]\nexec = [\"sleep\", \"99\"]\n[check]\nexec = \"test ! -e $SITE/cut-$NODE\"\ninterval = \"50ms\"";
+    let Some(mut site) = site("", program) else { return };
+    let host = site.start_both().unwrap();
+    site.lan.isolate(host).unwrap();
+    fs::write(site.folder().join(format!("cut-{}", NODES[host])), "").unwrap();
+    // A command would count as a client that has reached the second host.
+    eventually(&site, "no take-over", || {
+        site.log(1 - host).contains("program_ready")
+    });
+    // Longer than a leader that nobody reaches waits before it yields.
+    std::thread::sleep(Duration::from_secs(9));
+    assert!(
+        !site.log(1 - host).contains("program_stopping"),
+        "{}",
+        site.failed("")
+    );
 }
 
 /// An agent that notes each action. An action fails while the file `no-ACTION-NODE` exists.
@@ -353,11 +376,21 @@ fn what_cannot_work_is_refused_with_file_line_and_remedy() {
             2,
             "test.toml:5: --filesystem with --fence lease and no --watchdog",
         ),
+        (
+            &[
+                "--fence=lease",
+                "--fence=agent:true",
+                "--watchdog=/dev/null",
+                "--lease-ms=900",
+            ],
+            2,
+            "two hosts could have it at once",
+        ),
         (&["--unit", "x"], 2, "exactly one of"),
         (
             &["--address", "10.77.0.1/24@eth0"],
             1,
-            "this host has the address for good",
+            "this host has this address permanently",
         ),
         (
             &["--address", "10.77.0.9/24@eth7"],

@@ -152,6 +152,6 @@ fn a_unit_runs_on_its_filesystem_and_ends_with_the_leadership_also_after_a_kill(
     }
     assert!(systemd.does("pkill -x ostrakon"));
     assert_eq!(host.end().code(), Some(0));
-    assert!(!systemd.does("systemctl is-active demo"));
-    assert!(!systemd.does(&format!("mountpoint {}", stage.path("folder0"))));
+    assert!(systemd.does("! systemctl is-active demo"));
+    assert!(systemd.does(&format!("! mountpoint {}", stage.path("folder0"))));
 }

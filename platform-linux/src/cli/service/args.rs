@@ -231,9 +231,9 @@ fn check_unit(unit: &str) -> Result<(), String> {
     if !has("LoadState=loaded") {
         return Err("systemd has no such unit, or has masked it".to_owned());
     }
-    match has("UnitFileState=enabled") {
+    match has("UnitFileState=enabled") || has("UnitFileState=enabled-runtime") {
         true => Err(format!(
-            "systemd starts this unit on every host. Run `systemctl disable --now {unit}`"
+            "systemd starts this unit on every host. Run `systemctl disable --now {unit}`, and remove whatever else enables it"
         )),
         false => Ok(()),
     }

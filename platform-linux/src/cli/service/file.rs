@@ -43,6 +43,8 @@ struct Setting {
     value: Option<String>,
     /// File and line.
     origin: String,
+    /// `false` or `[]`, which only removes earlier settings of this option.
+    is_off: bool,
 }
 
 /// The settings of a service on this host.
@@ -69,6 +71,7 @@ impl ServiceFile {
             option: "failure-limit".to_owned(),
             value: Some("3".to_owned()),
             origin: path.display().to_string(),
+            is_off: false,
         };
         let own = path.with_extension("host.toml");
         let mut file = Self {
@@ -86,7 +89,8 @@ impl ServiceFile {
     fn overlay(&mut self, settings: Vec<Setting>) {
         self.settings
             .retain(|old| settings.iter().all(|new| new.option != old.option));
-        self.settings.extend(settings);
+        self.settings
+            .extend(settings.into_iter().filter(|setting| !setting.is_off));
     }
 
     pub(in crate::cli) fn values(&self, option: &'static str) -> impl Iterator<Item = &str> {
@@ -220,10 +224,12 @@ impl Parser<'_> {
 
     fn push(&mut self, option: &str, value: Option<String>, at: &Value<'_>) {
         let (option, origin) = (option.to_owned(), self.origin(at.span().start));
+        let is_off = value.is_none() && at.get_ref().as_bool() != Some(true);
         self.settings.push(Setting {
             option,
             value,
             origin,
+            is_off,
         });
     }
 
@@ -265,6 +271,7 @@ impl Parser<'_> {
 
     fn option(&mut self, option: &str, value: &Value<'_>) -> Result<(), String> {
         match value.get_ref() {
+            DeValue::Array(items) if items.is_empty() => self.push(option, None, value),
             DeValue::Array(words) if option == "check" => {
                 let words: Result<Vec<_>, _> = words.iter().map(|word| self.text_of(word)).collect();
                 self.push(option, Some(shell_line(&words?)), value);
@@ -286,8 +293,7 @@ impl Parser<'_> {
                     );
                 }
             }
-            DeValue::Boolean(true) => self.push(option, None, value),
-            DeValue::Boolean(false) => {}
+            DeValue::Boolean(_) => self.push(option, None, value),
             _ if option.ends_with("-ms") => {
                 let time = humantime::parse_duration(&self.text_of(value)?);
                 let time =
@@ -422,6 +428,13 @@ fall = 2
             arguments(&["--fence", "scsi", "--", "other", "--json"]),
             *replaced
         );
+    }
+
+    #[test]
+    fn the_file_of_a_host_replaces_keys_also_by_nothing() {
+        let mut file = file("device = \"/dev/v\"\njson = true\ndisk = [\"/dev/a\"]\nnode = \"a\"").unwrap();
+        file.overlay(parse(&file.path, "json = false\ndisk = []\nnode = \"b\"").unwrap());
+        assert_eq!(file.arguments(&[]).unwrap(), ["/dev/v", "--node=b"]);
     }
 
     #[test]

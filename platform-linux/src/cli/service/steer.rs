@@ -9,7 +9,13 @@ use super::status;
 use super::visit::Cluster;
 use crate::cli::{Exit, show};
 use crate::disk::Access;
-use crate::placement::{Activity, Bulletin, HostId, HostReport, Message, Obstacle, Progress, StateDir};
+use crate::placement::{
+    Activity, Bulletin, Directives, HostId, HostReport, Message, Obstacle, Progress, StateDir,
+};
+use crate::untrusted::printable;
+
+/// How long a command waits for a host that the server does not hear.
+const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
 /// The commands that change where and whether a service runs.
 #[derive(clap::Subcommand, Debug)]
@@ -27,7 +33,7 @@ pub(in crate::cli) enum Command {
     /// Keep a service away from this host, also after a reboot.
     ///
     /// If the service runs here, it moves. If no other host may run it, it stops. This host still
-    /// votes. The command also works while ostrakon does not run here.
+    /// votes. If ostrakon does not run here, the standby is noted, and the exit code is not 0.
     Standby {
         #[command(flatten)]
         common: Common,
@@ -75,8 +81,19 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     | Command::Cleanup { common }) = command;
     let cluster = Cluster::of(&common.service)?;
     let follow = |decide: &mut dyn FnMut(&Bulletin) -> Step| follow(&cluster, common, decide);
+    // Right after an election, the server has not heard every host yet.
+    let await_hosts = |are_there: &dyn Fn(&Bulletin) -> bool| {
+        cluster.visit(ARRIVAL_TIME, |bulletin| {
+            if are_there(bulletin) {
+                Progress::Done(())
+            } else {
+                Progress::Wait
+            }
+        })
+    };
     match command {
         Command::Move { host, .. } => {
+            await_hosts(&|bulletin| choose(bulletin, host.as_deref()).is_ok())?;
             let mut order = None;
             follow(&mut |bulletin| move_service(bulletin, host.as_deref(), &mut order))
         }
@@ -90,10 +107,18 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
                 .set_standby(!off)
                 .map_err(|error| Exit::Failed.because(error))?;
             show::print_line(&format!("{node} is {}on standby", if *off { "not " } else { "" }));
+            await_hosts(&|bulletin| find(bulletin, &node).is_ok())?;
             follow(&mut |bulletin| await_standby(bulletin, &node, !off))
         }
-        Command::Maintenance { off, .. } => follow(&mut direct(Message::Maintenance(!off))),
-        Command::Cleanup { .. } => follow(&mut direct(Message::Cleanup)),
+        Command::Maintenance { off, .. } => follow(&mut direct(Message::Maintenance(!off), |now| {
+            now.maintenance != *off
+        })),
+        Command::Cleanup { .. } => {
+            let mut before = None;
+            follow(&mut direct(Message::Cleanup, |now| {
+                now.cleaned > *before.get_or_insert(now.cleaned)
+            }))
+        }
     }
 }
 
@@ -120,19 +145,21 @@ fn follow(
     }
 }
 
-/// Sends a directive, and waits until every host has it.
-fn direct(message: Message) -> impl FnMut(&Bulletin) -> Step {
-    let mut message = Some(message);
-    move |bulletin| match message.take() {
-        Some(message) => Progress::Send(message),
-        None if bulletin
-            .hosts
-            .values()
-            .all(|host| host.directives == bulletin.directives) =>
-        {
-            Progress::Done(Ok(()))
+/// Sends a directive until it `has_arrived`, because a server that dies may lose it. Then waits
+/// until every host has it.
+fn direct(
+    message: Message,
+    mut has_arrived: impl FnMut(&Directives) -> bool,
+) -> impl FnMut(&Bulletin) -> Step {
+    let mut is_first = true;
+    move |bulletin| {
+        let mut hosts = bulletin.hosts.values();
+        // It is sent at least once, to outrank an older directive of a host that is off.
+        match (has_arrived(&bulletin.directives), std::mem::take(&mut is_first)) {
+            (false, _) | (_, true) => Progress::Send(message.clone()),
+            _ if hosts.all(|host| host.directives == bulletin.directives) => Progress::Done(Ok(())),
+            _ => Progress::Wait,
         }
-        None => Progress::Wait,
     }
 }
 
@@ -160,7 +187,8 @@ fn move_service(bulletin: &Bulletin, name: Option<&str>, order: &mut Option<(Hos
 fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<HostId, String> {
     if bulletin.directives.maintenance {
         return Err(
-            "the service is in maintenance. End that first, with `ostrakon maintenance --off`".to_owned(),
+            "the service is in maintenance. End that first, with `ostrakon maintenance SERVICE --off`"
+                .to_owned(),
         );
     }
     let Some(name) = name else {
@@ -168,22 +196,16 @@ fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<HostId, String> {
             .best_other()
             .ok_or("no other host may run the service".to_owned());
     };
+    let (id, host) = find(bulletin, name)?;
+    let refusal = |obstacle| Err(printable(format!("{name} may not run the service: {obstacle}")));
+    host.obstacle.as_ref().map_or(Ok(id), refusal)
+}
+
+fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(HostId, &'a HostReport), String> {
     match Vec::from_iter(bulletin.hosts.iter().filter(|(_, host)| host.node == name))[..] {
-        [(&id, HostReport { obstacle: None, .. })] => Ok(id),
-        [
-            (
-                _,
-                HostReport {
-                    obstacle: Some(obstacle),
-                    ..
-                },
-            ),
-        ] => Err(format!(
-            "{name} may not run the service: {}",
-            crate::untrusted::printable(obstacle.to_string())
-        )),
+        [(&id, host)] => Ok((id, host)),
         [] => Err(format!(
-            "the server hears no host {name}; expected one of those above"
+            "the leader hears no host {name}; expected one of those above"
         )),
         _ => Err(format!(
             "several hosts are called {name}. Give each its own --node"
@@ -193,14 +215,22 @@ fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<HostId, String> {
 
 /// Waits until the host has noticed its standby, and the service has found its place.
 fn await_standby(bulletin: &Bulletin, node: &str, on: bool) -> Step {
-    let mut here = bulletin.hosts.values().filter(|host| host.node == node);
-    let has_noticed = here.all(|host| match on {
+    let host = match find(bulletin, node) {
+        Ok((_, host)) => host,
+        Err(why) => {
+            let why = format!(
+                "this is noted, but not confirmed: {why}. If ostrakon runs here under another name, give --node"
+            );
+            return Progress::Done(Err((Exit::Failed, why)));
+        }
+    };
+    let has_noticed = match on {
         true => {
             matches!(host.obstacle, Some(Obstacle::Standby | Obstacle::NoLink(_)))
                 && host.activity == Activity::Idle
         }
         false => host.obstacle != Some(Obstacle::Standby),
-    });
+    };
     let can_run = bulletin.hosts.values().any(|host| host.obstacle.is_none());
     match bulletin.directives.maintenance || has_noticed && (status::works(bulletin) || !can_run) {
         true => Progress::Done(Ok(())),

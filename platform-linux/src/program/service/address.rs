@@ -42,6 +42,9 @@ pub struct Address {
 }
 
 impl Address {
+    /// How long an address may stay after its last renewal.
+    pub const LINGERS: Duration = Duration::from_secs(LIFETIME.as_secs() + 1);
+
     /// Checks what this host can know before it leads.
     ///
     /// # Errors
@@ -53,7 +56,7 @@ impl Address {
             .is_permanent(self.ip)
         {
             true => {
-                Err("this host has the address for good; expected an address that no host has".to_owned())
+                Err("this host has this address permanently; expected an address that no host has".to_owned())
             }
             false => Ok(()),
         }

@@ -181,6 +181,6 @@ impl User {
 /// A command without input. The steward's own input is its connection to the mount.
 pub(super) fn quiet(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    command.stdin(Stdio::null());
+    command.stdin(Stdio::null()).env_remove(super::SERVICE_VARIABLE);
     command
 }

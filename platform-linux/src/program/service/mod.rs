@@ -35,9 +35,12 @@ pub use steward::run as run_steward;
 
 use super::StopSignal;
 
-/// First argument of a process that is a steward. The next arguments are the service as JSON, and
-/// the program. People do not use this.
+/// First argument of a process that is a steward. The program follows. People do not use this.
 pub const STEWARD_ARGUMENT: &str = "__steward";
+
+/// The steward's variable with the service as JSON. Other users could read an argument, and the
+/// parameters of an agent may be secret.
+const SERVICE_VARIABLE: &str = "OSTRAKON_SERVICE";
 
 /// This program, even if its file was replaced.
 const ITSELF: &str = "/proc/self/exe";
@@ -117,9 +120,14 @@ impl Service {
         if self.is_only_a_program() {
             return (program.to_vec(), self.stop_signal);
         }
-        let service = serde_json::to_string(self).expect("the paths of a service are text");
-        let steward = [ITSELF, STEWARD_ARGUMENT, &service].map(OsString::from);
+        let steward = [ITSELF, STEWARD_ARGUMENT].map(OsString::from);
         ([&steward, program].concat(), StopSignal::Term)
+    }
+
+    /// The variable for the steward, if there is one.
+    pub(super) fn variable(&self) -> Option<(&'static str, String)> {
+        let json = || serde_json::to_string(self).expect("the paths of a service are text");
+        (!self.is_only_a_program()).then(|| (SERVICE_VARIABLE, json()))
     }
 }
 
