@@ -1,3 +1,4 @@
 //! What the tests of this package share with its program.
 
+pub mod dice;
 pub mod torture;

@@ -24,6 +24,7 @@ use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::processes;
 use rustix::process::{Pid, Signal};
 
+use crate::dice::Dice;
 use host::{Host, POWER_SWITCH};
 use witness::Witness;
 
@@ -213,7 +214,7 @@ impl Field {
             std::fs::write(path, disk).during("noting a host's disk")?;
         }
         Ok(Self {
-            dice: Dice(options.seed | 1),
+            dice: Dice::new(options.seed),
             hosts: (0..HOSTS).map(|host| Host::new(host, folder, &reaper)).collect(),
             disks,
             lan,
@@ -403,21 +404,5 @@ impl Field {
             text += &format!("host {}:\n{}\n", host.number, host.last_words());
         }
         Failure::new(text)
-    }
-}
-
-/// xorshift64*, which is random enough for pauses.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) % limit
-    }
-
-    fn index(&mut self, length: usize) -> usize {
-        usize::try_from(self.below(length as u64)).unwrap_or(0)
     }
 }
