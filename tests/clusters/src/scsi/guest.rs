@@ -25,6 +25,10 @@ pub(super) struct World {
     pub(super) kernel: PathBuf,
     pub(super) initrd: PathBuf,
     pub(super) target: Target,
+    /// Ports of 127.0.0.1 at which each guest reaches the target.
+    pub(super) portals: [u16; 2],
+    /// More variables for the script `init`.
+    pub(super) variables: String,
     /// Ports of both machines' monitors on 127.0.0.1.
     pub(super) monitors: [u16; 2],
     /// Both ends of the cable between the guests. Frames are datagrams, so neither guest has to
@@ -32,7 +36,7 @@ pub(super) struct World {
     pub(super) cable: [SocketAddr; 2],
     pub(super) verbose: bool,
     pub(super) reaper: Reaper,
-    pub(super) _sandbox: Sandbox,
+    pub(super) sandbox: Sandbox,
 }
 
 pub(super) struct Guest {
@@ -71,8 +75,8 @@ impl Guest {
             .arg(&world.initrd)
             .arg("-append")
             .arg(format!(
-                "console=ttyS0 loglevel=0 panic=-1 HOST={number} PORT={} FENCES={},{}",
-                world.target.port, world.monitors[0], world.monitors[1]
+                "console=ttyS0 loglevel=0 panic=-1 HOST={number} PORT={} FENCES={},{} {}",
+                world.portals[index], world.monitors[0], world.monitors[1], world.variables
             ));
         // A path to each disk, so that one of them can be cut.
         for (slot, (name, options)) in [
@@ -193,8 +197,10 @@ impl Guest {
     /// Gives the machine's monitor an order: `stop` freezes the machine, `cont` lets it go on,
     /// `quit` switches it off, and `set_link DISK off` cuts the path to a disk.
     pub(super) fn order(&self, order: &str) -> Result<()> {
-        let ordered =
-            TcpStream::connect(("127.0.0.1", self.monitor)).and_then(|stream| monitor::order(stream, order));
+        let ordered = TcpStream::connect(("127.0.0.1", self.monitor)).and_then(|stream| {
+            stream.set_read_timeout(Some(PATIENCE))?;
+            monitor::order(stream, order)
+        });
         ordered.during(format!("telling the monitor of guest {}: {order}", self.number))
     }
 }

@@ -26,15 +26,28 @@ const MODULES: [&str; 10] = [
     "softdog",
 ];
 
+/// Filesystems, whose modules are in `/filesystems/NAME`. A guest loads them only when it needs them.
+const FILESYSTEMS: [&str; 2] = ["ext4", "xfs"];
+
 /// Programs that a guest runs, beside ostrakon.
 pub(super) const PROGRAMS: [&str; 5] = ["busybox", "iscsid", "iscsiadm", "dmsetup", "nbd-client"];
 
 /// Scripts of a guest, and where they belong.
-const SCRIPTS: [(&str, &str); 4] = [
+const SCRIPTS: [(&str, &str); 8] = [
     ("init", include_str!("guest_files/init")),
     ("bin/append", include_str!("guest_files/append")),
     ("bin/write_once", include_str!("guest_files/write_once")),
     ("bin/fence_qemu", include_str!("guest_files/fence_qemu")),
+    ("bin/fence_moody", include_str!("guest_files/fence_moody")),
+    ("marking/mount", include_str!("guest_files/mount")),
+    ("bin/prepare", include_str!("guest_files/prepare")),
+    ("bin/service", include_str!("guest_files/service")),
+];
+
+/// Programs of a guest that are in C, because their system calls would need `unsafe`.
+const SOURCES: [(&str, &str); 2] = [
+    ("abandon", include_str!("guest_files/abandon.c")),
+    ("scribe", include_str!("guest_files/scribe.c")),
 ];
 
 /// Folders of a guest. The last two are for open-iscsi.
@@ -44,7 +57,7 @@ const FOLDERS: [&str; 9] = [
     "proc",
     "sys",
     "tmp",
-    "modules",
+    "marking",
     "run",
     "run/lock/iscsi",
     "etc/iscsi",
@@ -139,12 +152,13 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
     for name in FOLDERS {
         fs::create_dir_all(root.join(name)).during("making the guests' folders")?;
     }
-    let programs = PROGRAMS.iter().filter_map(|name| find(name));
-    for program in programs.chain([ostrakon.to_owned(), compile(folder)?]) {
-        copy(
-            &program,
-            &root.join("bin").join(program.file_name().unwrap_or_default()),
-        )?;
+    let found = PROGRAMS.iter().filter_map(|&name| Some((name, find(name)?)));
+    let mut programs: Vec<_> = found.chain([("ostrakon", ostrakon.to_owned())]).collect();
+    for (name, source) in SOURCES {
+        programs.push((name, compile(folder, name, source)?));
+    }
+    for (name, program) in programs {
+        copy(&program, &root.join("bin").join(name))?;
         for library in libraries(&program)? {
             let inside = root.join(library.strip_prefix("/").unwrap_or(&library));
             if let Some(parent) = inside.parent() {
@@ -157,9 +171,11 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
     for name in MODULES {
         kernel.add(name, &mut order)?;
     }
-    for (number, module) in order.iter().enumerate() {
-        let name = module.file_name().unwrap_or_default().display();
-        copy(module, &root.join(format!("modules/{number:02}-{name}")))?;
+    copy_modules(&order, &root.join("modules"))?;
+    for name in FILESYSTEMS {
+        let mut more = order.clone();
+        kernel.add(name, &mut more)?;
+        copy_modules(&more[order.len()..], &root.join("filesystems").join(name))?;
     }
     for (name, text) in SCRIPTS {
         let script = root.join(name);
@@ -172,15 +188,21 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
     Ok(folder.join("initrd"))
 }
 
-/// Compiles the program `abandon`. It is in C, because its system calls would need `unsafe`.
-fn compile(folder: &Path) -> Result<PathBuf> {
-    fs::write(folder.join("abandon.c"), include_str!("guest_files/abandon.c")).during("writing abandon.c")?;
-    output(
-        Command::new("cc")
-            .args(["-o", "abandon", "abandon.c"])
-            .current_dir(folder),
-    )?;
-    Ok(folder.join("abandon"))
+/// Copies modules, with names that keep their order.
+fn copy_modules(modules: &[PathBuf], folder: &Path) -> Result<()> {
+    fs::create_dir_all(folder).during("making the guests' folders")?;
+    for (number, module) in modules.iter().enumerate() {
+        let name = module.file_name().unwrap_or_default().display();
+        copy(module, &folder.join(format!("{number:02}-{name}")))?;
+    }
+    Ok(())
+}
+
+fn compile(folder: &Path, name: &str, source: &str) -> Result<PathBuf> {
+    let file = format!("{name}.c");
+    fs::write(folder.join(&file), source).during(format!("writing {file}"))?;
+    output(Command::new("cc").args(["-o", name, &file]).current_dir(folder))?;
+    Ok(folder.join(name))
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {

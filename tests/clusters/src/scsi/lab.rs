@@ -11,7 +11,7 @@ use ostrakon_harness::failure::{During, Result, ensure};
 use super::guest::{Guest, Line, World};
 use super::image::{self, Kernel};
 use super::records;
-use super::target::Target;
+use super::target::{DISK_BYTES, Target};
 
 pub(super) struct Lab {
     pub(super) guests: [Guest; 2],
@@ -23,18 +23,7 @@ pub(super) struct Lab {
 impl Lab {
     /// Boots both guests, and formats the volume.
     pub(super) fn start(kernel: &Kernel, ostrakon: &Path, verbose: bool) -> Result<Self> {
-        let sandbox = Sandbox::create(&target_folder(), "scsi")?;
-        let reaper = Reaper::start(sandbox.folder())?;
-        let world = World {
-            kernel: kernel.image.clone(),
-            initrd: image::initrd(kernel, ostrakon, sandbox.folder())?,
-            target: Target::start(sandbox.folder(), free_port()?, &reaper)?,
-            monitors: [free_port()?, free_port()?],
-            cable: [sandbox.free_addr()?, sandbox.free_addr()?],
-            verbose,
-            reaper,
-            _sandbox: sandbox,
-        };
+        let world = world(kernel, ostrakon, DISK_BYTES, verbose)?;
         let mut guests = [Guest::boot(&world, 0)?, Guest::boot(&world, 1)?];
         for guest in &mut guests {
             guest.wait("READY")?;
@@ -68,6 +57,25 @@ impl Lab {
         let disk = std::fs::read(self.world.target.disk(disk)).during("reading a disk")?;
         records::check(&said, &disk)
     }
+}
+
+/// Starts the target with a data disk of this size, and packs what the guests boot.
+pub(super) fn world(kernel: &Kernel, ostrakon: &Path, data_bytes: u64, verbose: bool) -> Result<World> {
+    let sandbox = Sandbox::create(&target_folder(), "scsi")?;
+    let reaper = Reaper::start(sandbox.folder())?;
+    let port = free_port()?;
+    Ok(World {
+        kernel: kernel.image.clone(),
+        initrd: image::initrd(kernel, ostrakon, sandbox.folder())?,
+        target: Target::start(sandbox.folder(), port, data_bytes, &reaper)?,
+        portals: [port; 2],
+        variables: String::new(),
+        monitors: [free_port()?, free_port()?],
+        cable: [sandbox.free_addr()?, sandbox.free_addr()?],
+        verbose,
+        reaper,
+        sandbox,
+    })
 }
 
 /// A port of 127.0.0.1, the only address of this machine that guests reach.

@@ -1,6 +1,7 @@
 //! `cargo xtask scsi`: tests fences, leases and watchdogs with real SCSI disks. Two Linux guests
 //! under QEMU use one iSCSI target, each by its own kernel.
 
+mod campaign;
 mod failed_write;
 mod guest;
 mod image;
@@ -29,6 +30,8 @@ use scenarios::Scenario;
 /// KVM. If a program is missing, the command names it and does nothing.
 #[derive(clap::Args)]
 pub(crate) struct Options {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// The scenarios to play (default: all)
     /// - reservation: a frozen host is barred from the disk by --fence scsi, and goes on
     /// - twin: --fence scsi bars a running host that looks like an earlier boot of its successor
@@ -49,19 +52,24 @@ pub(crate) struct Options {
     #[arg(value_parser = scenario, verbatim_doc_comment)]
     scenarios: Vec<Scenario>,
     /// The folder with boot/vmlinuz-* and lib/modules/*
-    #[arg(long, default_value = "/")]
+    #[arg(long, global = true, default_value = "/")]
     kernel_root: PathBuf,
     /// The program `ostrakon` to test (default: a debug build of this source)
-    #[arg(long)]
+    #[arg(long, global = true)]
     binary: Option<PathBuf>,
     /// Print the output of the guests
-    #[arg(long)]
+    #[arg(long, global = true)]
     verbose: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    Campaign(campaign::Options),
 }
 
 /// How to install what is missing, on Debian.
 const MISSING: &str = "\
-apt-get install --yes qemu-system-x86 qemu-utils tgt open-iscsi busybox-static dmsetup nbd-client gcc
+apt-get install --yes qemu-system-x86 qemu-utils tgt open-iscsi busybox-static dmsetup nbd-client gcc e2fsprogs xfsprogs
 and a kernel, without installing it: apt-get download linux-image-VERSION-amd64 (what linux-image-amd64 depends on),
 dpkg-deb --extract THAT.deb FOLDER, and --kernel-root FOLDER";
 
@@ -79,6 +87,9 @@ pub(crate) fn run(options: Options) -> Result<()> {
         }
     };
     let ostrakon = options.binary.map_or_else(|| build("ostrakon", false), Ok)?;
+    if let Some(Command::Campaign(campaign)) = options.command {
+        return campaign::run(&campaign, &kernel, &ostrakon, options.verbose);
+    }
     for (name, play) in chosen {
         let begun = Instant::now();
         println!("{name}");

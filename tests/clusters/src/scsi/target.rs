@@ -10,7 +10,7 @@ use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::processes::output;
 
-const DISK_BYTES: u64 = 16 << 20;
+pub(super) const DISK_BYTES: u64 = 16 << 20;
 
 pub(super) struct Target {
     /// `tgtd`, and `qemu-nbd` if it was started.
@@ -23,7 +23,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Starts the target on the loopback address that guests reach as their gateway.
-    pub(super) fn start(folder: &Path, port: u16, reaper: &Reaper) -> Result<Self> {
+    pub(super) fn start(folder: &Path, port: u16, data_bytes: u64, reaper: &Reaper) -> Result<Self> {
         // The path must be short: a socket's path has at most 108 bytes.
         let socket = std::env::temp_dir().join(format!("ostrakon-tgt-{port}"));
         let log = File::create(folder.join("tgtd.log")).during("making tgtd.log")?;
@@ -50,9 +50,9 @@ impl Target {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        for (number, name) in [(1, "volume"), (2, "data")] {
+        for (number, name, bytes) in [(1, "volume", DISK_BYTES), (2, "data", data_bytes)] {
             let disk = target.disk(name);
-            let made = File::create(&disk).and_then(|file| file.set_len(DISK_BYTES));
+            let made = File::create(&disk).and_then(|file| file.set_len(bytes));
             made.during("making a disk")?;
             let disk = disk.display();
             for command in [
