@@ -15,6 +15,7 @@ mod narrate;
 mod narrate_program;
 mod notify;
 mod printer;
+mod reserve;
 mod run;
 mod service;
 mod set_quorum_count;

@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::{Ballot, Rid, Term, VolumeId};
+use ostrakon_core::format::ids::{Ballot, Rid, Term};
 use ostrakon_core::platform::event::{Event, Unmounted};
 use rustix::process::Resource;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
@@ -19,10 +19,11 @@ use super::metrics::Metrics;
 use super::mount_args::{Args, Plan};
 use super::notify::{self, Notify};
 use super::printer::Printer;
+use super::reserve::{self, neighbour};
 use super::{Exit, Narrator, device};
 use crate::complain::complain;
 use crate::disk::{Access, DeviceFile, Hold, Stack};
-use crate::fence::{Means, Reservation};
+use crate::fence::Means;
 use crate::host::{
     Guard, HeapMemory, Heartbeat, HookCommands, Host, HostEvent, HostOptions, Notice, Order, Orders, Watchdog,
 };
@@ -116,10 +117,7 @@ fn run_guarded(
     let mut lasting = Lasting::default();
     loop {
         let exit = match mount_once(args, plan, &program, &orders, &mut ears, &mut lasting) {
-            // Forced without an order: the device was removed, and may be back.
-            Ok(Unmounted::Evicted | Unmounted::Superseded | Unmounted::Forced)
-                if orders.standing() == Order::Stay =>
-            {
+            Ok(how) if orders.standing() == Order::Stay && lasting.mounts_again(how) => {
                 std::thread::sleep(REMOUNT_PAUSE);
                 continue;
             }
@@ -207,6 +205,20 @@ struct Lasting {
     /// How the program ended last.
     ending: Option<Ending>,
     member: Option<Member>,
+    has_mounted: bool,
+    /// Whether the last mount has lost a registration, or may have.
+    registers_again: bool,
+}
+
+impl Lasting {
+    const fn mounts_again(&self, how: Unmounted) -> bool {
+        // Forced without an order: the device was removed, and may be back.
+        self.registers_again
+            || matches!(
+                how,
+                Unmounted::Evicted | Unmounted::Superseded | Unmounted::Forced
+            )
+    }
 }
 
 fn mount_once(
@@ -229,11 +241,20 @@ fn mount_once(
     if let Some(metrics) = &mut ears.metrics {
         metrics.begin(rid, id);
     }
-    let options = HostOptions {
+    let leader = plan.scsi.then(|| reserve::leader(&volume)).flatten();
+    let mut options = HostOptions {
         program: program.as_ref().map(|(options, _)| options.clone()),
         heartbeat: heartbeat(),
         ..options(plan, volume, rid, orders, args.hooks())?
     };
+    let is_first = !std::mem::replace(&mut lasting.has_mounted, true);
+    if let (true, Some(means), Some(voter)) = (plan.scsi, &mut options.means, &mut options.config.voter) {
+        let reservation = reserve::register(means, orders, is_first)?;
+        voter.fence_param = reservation.param();
+        let mismatch = leader.and_then(|leader| reservation.mismatch(&leader));
+        notices.extend(mismatch.map(Notice::NotFenceable));
+        means.reservation = Some(Arc::new(reservation));
+    }
     let means = options.means.as_ref();
     notices.extend(means.and_then(Means::missing_line).map(Notice::NotInMap));
     let reservation = means.and_then(|means| means.reservation.clone());
@@ -264,47 +285,11 @@ fn mount_once(
     };
     lasting.ending = host.program_ending().or(lasting.ending);
     if let (Some(reservation), Ok(how)) = (&reservation, &ended) {
-        unregister(args, reservation, *how, barrier);
+        // A barred host may fail to step down before it notices the loss.
+        lasting.registers_again = reservation.lost().is_some() || *how == Unmounted::NotSteppedDown;
+        reserve::unregister(args, reservation, *how, barrier);
     }
     ended.map_err(|error| Exit::Failed.because(format_args!("waiting for events fails: {error}")))
-}
-
-/// Another mount of this volume on this host.
-fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
-    let dirs = RuntimeDir::candidates();
-    dirs.iter().find_map(|dir| dir.neighbour(volume, rid))
-}
-
-/// Registers a voter's key at a device whose reservation bars victims. The voter must not write
-/// before that.
-fn register(plan: &Plan, volume: &Volume, rid: Rid) -> Result<Option<Arc<Reservation>>, Exit> {
-    if !plan.scsi {
-        return Ok(None);
-    }
-    if let Some(neighbour) = neighbour(volume.state().volume, rid) {
-        return Err(Exit::Refused.because(format_args!(
-            "--fence scsi: mount {neighbour} of this volume runs on this host already, and a reservation allows one \
-             mount for each host: end that one first"
-        )));
-    }
-    let limit = clock::std_duration(plan.config.write_time_max);
-    match Reservation::take(volume.device().path(), rid, limit) {
-        Ok(reservation) => Ok(Some(Arc::new(reservation))),
-        Err(why) => Err(Exit::Failed.because(why)),
-    }
-}
-
-/// Removes the mount's key when it leaves and others stay. The last mounts leave their keys, so
-/// that the reservation goes on barring fenced hosts.
-fn unregister(args: &Args, reservation: &Reservation, how: Unmounted, barrier: u64) {
-    let left = matches!(how, Unmounted::Farewell | Unmounted::NeverMounted);
-    let others_stay = || {
-        let volume = Volume::open(&args.device, Access::Read);
-        volume.is_ok_and(|volume| volume.state().unmount_barrier == barrier)
-    };
-    if left && others_stay() {
-        reservation.leave();
-    }
 }
 
 fn heartbeat() -> Option<Heartbeat> {
@@ -413,12 +398,10 @@ fn options(
     let lock = runtime
         .lock(id, rid)
         .map_err(|error| Exit::Failed.because(format_args!("cannot take the lock of this mount: {error}")))?;
-    // After the lock, so that of two mounts that start at once, at least one sees the other.
-    let reservation = register(plan, &volume, rid)?;
     let config = plan.config_for(rid);
     let means = config.voter.map(|voter| Means {
         agents: plan.agents.clone(),
-        reservation,
+        reservation: None,
         map: plan.map.clone(),
         time_max: clock::std_duration(plan.agents_time_max),
         write_time_max: clock::std_duration(config.write_time_max),

@@ -50,14 +50,16 @@ use crate::{clock, machine, offline};
 /// environment describes the victim: OSTRAKON_VICTIM_RID, _TERM, _ADDR, _IP, _HOST, _BOOT and
 /// _PARAM, and OSTRAKON_MAP_KEY for each pair of --fence-map.
 ///
-/// scsi: SCSI-3 persistent reservations. Each voter registers a key on the disk. A new leader
-/// removes the key of the old one, and the disk then refuses the old host's writes. This also
-/// covers a frozen or paused host. It needs a whole SCSI disk with reservations, and a user who may
-/// send SCSI commands (root). If the disk lacks something, this command ends with an error. The
-/// reservation protects only this disk, so it does not work with `ostrakon run` or --on-elected.
-/// The disk tells hosts apart, but not processes, so a host can have only one mount of the volume.
-/// scsi cannot be combined with other ways, because these could confirm a fence while the disk
-/// still accepts writes of the victim.
+/// scsi: persistent reservations of SCSI or NVMe disks. Each voter registers a key on the volume
+/// and on the data disks (--disk, --filesystem), on each of their paths. A new leader removes the
+/// key of the old one, and the disks then refuse the old host's writes. This also covers a frozen
+/// or paused host. It needs root, and the same disks on all voters. If a disk lacks something, this
+/// command ends with an error. A reservation covers a whole disk with all its partitions, so the
+/// disk must hold nothing else. The disks tell hosts apart, but not processes, so a host can have
+/// only one mount of the volume. The fence ends no program: a barred host may answer clients with
+/// old data until it notices the fence. So scsi does not work with --on-elected or --unit. It
+/// cannot be combined with other ways, because these could confirm a fence while the disks still
+/// accept writes of the victim.
 ///
 /// lease: time instead of a fence. While this mount leads, it writes only if it has read the device
 /// within --lease-ms. A new leader waits until the lease of the victim is over. This covers a
@@ -139,8 +141,9 @@ pub(super) struct Args {
     #[arg(long, value_name = "COMMAND")]
     on_connected: Option<String>,
     /// A shared disk that the service writes to, or "none". May be repeated, and must then name all
-    /// of them. Before the start and after the end, ostrakon checks that these disks have no request
-    /// under way. Without this option it checks every disk of this host
+    /// of them. Before the start and after the end, ostrakon checks that these disks have no
+    /// request under way. Without this option it checks every disk of this host. --fence scsi
+    /// reserves the named disks
     #[arg(long, value_name = "DEVICE", requires = "server_addr")]
     disk: Vec<PathBuf>,
     /// The devices of --filesystem, which are checked elsewhere.
@@ -379,6 +382,18 @@ impl Args {
                 "--fence scsi ends nothing that --on-elected has started on the old host: give --fence agent:PROGRAM \
                  instead, or leave out --on-elected"
                     .to_owned(),
+            );
+        }
+        if scsi && self.on_deposed.is_some() && self.disks() != Disks::All {
+            return Err(
+                "--on-deposed with --fence scsi and data disks: the command could outlive a barred mount, and write when \
+                 this host registers again. Leave out --on-deposed, or give --fence agent:PROGRAM instead"
+                    .to_owned(),
+            );
+        }
+        if scsi && self.fence_param.is_some() {
+            return Err(
+                "--fence-param is for fence agents, and --fence scsi has none: leave it out".to_owned(),
             );
         }
         Ok(())

@@ -86,6 +86,14 @@ fn what_cannot_work_is_refused() {
         ),
         ("--fence scsi", "for voters"),
         (
+            "--server-addr 10.0.0.1:7 --fence scsi --fence-param a",
+            "has none",
+        ),
+        (
+            "--server-addr 10.0.0.1:7 --fence scsi --disk none --on-deposed true",
+            "could outlive",
+        ),
+        (
             "--server-addr 10.0.0.1:7 --fence scsi --fence lease",
             "stands alone",
         ),

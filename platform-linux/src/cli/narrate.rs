@@ -480,6 +480,11 @@ fn describe_notice(notice: &Notice) -> Description {
             json!({ "message": why }),
             format!("other hosts could not fence this one: {why}"),
         ),
+        Notice::Unregistered(why) => say(
+            "unregistered",
+            json!({ "message": why }),
+            format!("{why}; this host leaves, and then registers and mounts again"),
+        ),
         Notice::DiskError { request, words } => say(
             "disk_error",
             json!({ "message": words, "request": format!("{request:?}") }),

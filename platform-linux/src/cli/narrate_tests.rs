@@ -254,6 +254,7 @@ fn notices_of_the_platform_have_names_too() {
         (Notice::CannotListen("taken".to_owned()), "listen_failed"),
         (Notice::NotInMap("add the line".to_owned()), "not_in_map"),
         (Notice::NotFenceable("it is off".to_owned()), "not_fenceable"),
+        (Notice::Unregistered("a new path".to_owned()), "unregistered"),
         (Notice::Fence(report), "fence_report"),
         (Notice::Settling(Duration::from_secs(4)), "settling"),
     ];

@@ -8,9 +8,10 @@ use super::service::file::ServiceFile;
 use super::{Exit, mount, mount_args, service, show};
 use crate::clock;
 use crate::disk::{Access, is_block_device};
+use crate::fence::Covered;
 use crate::offline::Volume;
 use crate::program::service::{Address, Launch, Service};
-use crate::program::{OnExit, ProgramOptions, namespace};
+use crate::program::{Disks, OnExit, ProgramOptions, namespace};
 
 /// Run a service on exactly one host: the host that leads, and only while it leads.
 ///
@@ -33,6 +34,9 @@ use crate::program::{OnExit, ProgramOptions, namespace};
 /// With --fence lease and no --watchdog, PROGRAM can neither open nor mount block devices, because
 /// the kernel could still write to them after the lease. If this user may not make namespaces,
 /// PROGRAM runs without them, and an event says so.
+///
+/// With --fence scsi, name every shared disk of PROGRAM with --filesystem or --disk, or give
+/// `--disk none`. The fence stops writes to these disks, and nothing else.
 ///
 /// The environment of PROGRAM contains OSTRAKON_TERM, OSTRAKON_RID, OSTRAKON_DEVICE,
 /// OSTRAKON_VOLUME and OSTRAKON_SERVER_ADDR. PROGRAM gets no other variable OSTRAKON_*.
@@ -133,6 +137,12 @@ impl Args {
                 .iter()
                 .map(|filesystem| filesystem.device.clone().into()),
         );
+        if self.mount.is_scsi() {
+            // The list of disks is complete only now.
+            self.mount.plan().map_err(usage)?;
+            let covered = Covered::find(&self.mount.device, &self.mount.disks());
+            covered.map_err(|why| failed(format!("--fence scsi: {why}")))?;
+        }
         Ok(ProgramOptions {
             command: self.service.command.clone(),
             on_exit: self.service.on_exit,
@@ -155,10 +165,15 @@ impl Args {
                 "run needs --server-addr and --fence, because PROGRAM runs only on the host that leads, and only a voter \
                  can lead. With a service file, server-addr belongs in NAME.host.toml",
             )
-        } else if self.mount.is_scsi() {
+        } else if self.mount.is_scsi() && service.launch != Launch::Exec {
             Err(
-                "--fence scsi cannot be used with run: it protects only the disk of the volume, and does not end \
-                 PROGRAM on the old host. Give --fence agent:PROGRAM or --fence lease",
+                "--unit or --ocf with --fence scsi: what they start could outlive ostrakon, and write when this host \
+                 registers again. Give PROGRAM instead, or --fence agent:PROGRAM",
+            )
+        } else if self.mount.is_scsi() && self.mount.disks() == Disks::All && service.filesystems.is_empty() {
+            Err(
+                "--fence scsi without data disks: a reservation protects only the disks that are named. Name all shared \
+                 disks of the service with --filesystem or --disk, or give `--disk none`",
             )
         } else if self.mount.is_lease_alone() && !service.filesystems.is_empty() {
             Err(
@@ -194,6 +209,11 @@ impl Args {
         if !granted && !service.filesystems.is_empty() {
             return Err("--filesystem: this user may not make namespaces, so the mount could outlive the service. Run \
                         ostrakon as root"
+                .to_owned());
+        }
+        if !granted && self.mount.is_scsi() {
+            return Err("--fence scsi: this user may not make namespaces, so processes of PROGRAM could outlive a barred \
+                        mount. Run ostrakon as root, and PROGRAM with --user"
                 .to_owned());
         }
         if !granted && self.mount.is_lease_alone() && is_block_device(&self.mount.device) {

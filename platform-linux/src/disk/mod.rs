@@ -9,7 +9,7 @@ mod buffer;
 mod error;
 mod file;
 mod pool;
-mod stack;
+pub(crate) mod stack;
 mod worker;
 
 pub use buffer::AlignedBuffer;

@@ -203,7 +203,7 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stac
 
 /// Whether each host has its own state for this layer: a cache, a map of blocks, or a list of the
 /// mirrors that work.
-fn is_private(folder: &Path) -> bool {
+pub(crate) fn is_private(folder: &Path) -> bool {
     let has = |file, test: fn(&str) -> bool| text(&folder.join(file)).is_some_and(|text| test(&text));
     let is_disk = |path: &str| fs::metadata(path).is_ok_and(|found| found.file_type().is_block_device());
     has("md/level", |level| !["raid0", "linear"].contains(&level))
@@ -226,7 +226,7 @@ fn nvme_paths(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-fn is_multipath(folder: &Path) -> bool {
+pub(crate) fn is_multipath(folder: &Path) -> bool {
     text(&folder.join("dm/uuid")).is_some_and(|uuid| uuid.starts_with("mpath-"))
 }
 
@@ -362,12 +362,12 @@ fn timer(file: PathBuf) -> Option<Wait> {
     })
 }
 
-fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub(crate) fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries.map(|entry| entry.path())
 }
 
-fn name(folder: &Path) -> String {
+pub(crate) fn name(folder: &Path) -> String {
     folder
         .file_name()
         .unwrap_or_default()
@@ -375,7 +375,7 @@ fn name(folder: &Path) -> String {
         .into_owned()
 }
 
-fn text(file: &Path) -> Option<String> {
+pub(crate) fn text(file: &Path) -> Option<String> {
     Some(fs::read_to_string(file).ok()?.trim().to_owned())
 }
 

@@ -10,7 +10,7 @@ pub struct Silencing {
     pub agent: bool,
     /// By `ostrakon fence-kill`, which kills a process of the same host.
     pub kill: bool,
-    /// By SCSI reservations.
+    /// By reservations of SCSI or NVMe disks.
     pub scsi: bool,
     /// By the read lease.
     pub lease: bool,
@@ -128,7 +128,8 @@ impl Silencing {
             // The device itself refuses late writes, and no agent is needed. It knows initiators,
             // and not hosts.
             return Survives::If(
-                "each host, and each copy of a virtual machine, has an initiator name of its own",
+                "each host, and each copy of a virtual machine, has an initiator name of its own, and the \
+                 service writes only to the disks that are named",
             );
         }
         match failure {
@@ -238,7 +239,8 @@ impl fmt::Display for Silencing {
 const PROGRAMS: &str = "\nWhen a program is killed, the kernel still writes its cache of the program's block devices \
     and filesystems. An agent and a watchdog also stop these writes. A lease alone does not. So with a lease alone, \
     `ostrakon run` gives its program no block devices, and --on-elected is refused. A watchdog covers \
-    nothing if another program, such as wdctl, opens it after all processes of ostrakon were killed.";
+    nothing if another program, such as wdctl, opens it after all processes of ostrakon were killed. \
+    scsi stops these writes too, but ends no program: a barred host may still answer with old data.";
 
 /// The whole table, for `--help`.
 pub fn table() -> String {

@@ -26,7 +26,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Means {
     /// Fence agents, tried in this order until one confirms.
     pub agents: Vec<FenceAgent>,
-    /// This host's registration at the device, if a reservation bars victims.
+    /// This host's registrations at the disks, if a reservation bars victims.
     pub reservation: Option<Arc<Reservation>>,
     /// The operator's parameters for each victim.
     pub map: Option<FenceMap>,
@@ -69,7 +69,7 @@ pub enum How {
     Agent(String),
     /// `ostrakon fence-kill` has confirmed. No write of any earlier leader is under way any more.
     Killed(String),
-    /// The device refuses writes of the victim's host.
+    /// The volume and the data disks refuse writes of the victim's host.
     Barred,
     /// An operator has confirmed with `ostrakon fence`.
     Operator,
@@ -272,6 +272,11 @@ impl Fencer {
         }
     }
 
+    /// Why this mount has to register again, if it has.
+    pub fn lost_registration(&self) -> Option<&str> {
+        self.means.reservation.as_ref()?.lost()
+    }
+
     /// The next finished request.
     pub fn next_report(&mut self) -> Option<FenceReport> {
         while let Ok(Answer {
@@ -346,10 +351,10 @@ fn outwait(means: &Means, victim: &LogEntry) -> Tried {
     }
 }
 
-/// Removes the victim's registration. If the device did not abort its commands, waits W for them.
+/// Removes the victim's registrations. If a disk did not abort its commands, waits W for them.
 fn bar(means: &Means, victim: &LogEntry) -> Tried {
     let reservation = means.reservation.as_ref().expect("asked only where there is one");
-    let barred = match reservation.bar(victim.ballot.rid) {
+    let barred = match reservation.bar(victim) {
         Ok(barred) => barred,
         Err(why) => return Tried::failed(format!("scsi: {why}")),
     };

@@ -222,12 +222,12 @@ fn rebooted(folder: &std::path::Path) -> (Means, FenceRequest) {
 #[test]
 fn an_earlier_boot_is_not_silent_while_it_has_its_key() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut means, request) = rebooted(folder.path());
-    let (reservation, disk) = fake::register_beside(request.victim.ballot.rid);
+    let (mut means, mut request) = rebooted(folder.path());
+    let (reservation, disk) = fake::register_beside(means.own, &mut request.victim);
     means.reservation = Some(Arc::new(reservation));
-    disk.lock().unwrap().fails = true;
+    disk.state().fails = true;
     assert_eq!(fence(means.clone(), &request).how, None);
-    disk.lock().unwrap().fails = false;
+    disk.state().fails = false;
     assert_eq!(fence(means.clone(), &request).how, Some(How::Barred));
     assert_eq!(fence(means, &request).how, Some(How::EarlierBoot), "no key");
 }
@@ -236,9 +236,10 @@ fn an_earlier_boot_is_not_silent_while_it_has_its_key() {
 fn a_reservation_does_not_drain_the_writes_of_the_victims_predecessor() {
     let folder = tempfile::tempdir().unwrap();
     let mut means = means(&[], folder.path());
-    let (reservation, _) = fake::register_beside(request().victim.ballot.rid);
+    let mut request = request();
+    let (reservation, _) = fake::register_beside(means.own, &mut request.victim);
     means.reservation = Some(Arc::new(reservation));
-    assert_eq!(fence(means, &request()).outcome(), FenceOutcome::Done);
+    assert_eq!(fence(means, &request).outcome(), FenceOutcome::Done);
 }
 
 #[test]

@@ -5,8 +5,7 @@
 //! - [`FenceMap`]: the operator's parameters for each victim.
 //! - [`Fencer`]: carries out requests in threads.
 //! - [`coverage`]: the failures that each way of silencing covers.
-//! - [`Reservation`]: SCSI-3 persistent reservations. The device accepts writes from registrants
-//!   only.
+//! - [`Reservation`]: persistent reservations. The disks accept writes from registrants only.
 //! - [`Trial`]: asks the agents for the status of this host when a mount starts.
 //! - [`kill`]: our own agent, which kills a process of this host.
 
@@ -27,5 +26,5 @@ pub use agent::{AgentError, FenceAgent};
 pub use fencer::{FenceReport, Fencer, How, Means};
 pub use map::FenceMap;
 pub use params::{fence_param, published};
-pub use reservation::Reservation;
+pub use reservation::{Covered, Reservation};
 pub use trial::Trial;

@@ -145,6 +145,9 @@ impl<S: Service> Host<S> {
         });
         let io = Arc::clone(&device) as Arc<dyn BlockIo>;
         let pool = Pool::start(io, config.transfer_blocks, Arc::clone(&wake)).map_err(StartError)?;
+        if let Some(reservation) = means.as_ref().and_then(|means| means.reservation.as_ref()) {
+            reservation.watch(Arc::clone(&wake)).map_err(StartError)?;
+        }
         let mount = Mount::new(clock::now(), config, entropy::bytes(), memory, service);
         let system = System {
             poll,
@@ -159,6 +162,7 @@ impl<S: Service> Host<S> {
             write_time_max,
             settles: false,
             device_is_gone: false,
+            is_unregistered: false,
             guard,
             right_until: None,
             heartbeat,

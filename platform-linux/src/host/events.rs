@@ -41,8 +41,12 @@ pub enum Notice {
     VolatileCache(String),
     /// The fence map does not say how to fence this host. The text names the line to add.
     NotInMap(String),
-    /// A fence agent fails for this host, or says that it is off. The text says why.
+    /// A fence agent fails for this host or says that it is off, or the leader reserves other
+    /// disks. The text says why.
     NotFenceable(String),
+    /// A disk does not accept writes of this host on some path. The mount leaves, and a new one
+    /// registers. The text says why.
+    Unregistered(String),
     /// A disk request failed. Reported once for each kind of failure in a row.
     DiskError {
         /// The request.

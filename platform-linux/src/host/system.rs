@@ -77,6 +77,8 @@ pub(super) struct System {
     /// The storage may still have a write of the leader that was fenced last.
     pub(super) settles: bool,
     pub(super) device_is_gone: bool,
+    /// The mount leaves because it has lost a registration.
+    pub(super) is_unregistered: bool,
     pub(super) guard: Option<Guard>,
     /// When the right to write ends. The loop checks it at that time.
     pub(super) right_until: Option<Instant>,
@@ -171,6 +173,13 @@ impl System {
         let trouble = self.trial.as_ref().and_then(Trial::trouble);
         self.news
             .extend(trouble.map(Notice::NotFenceable).map(HostEvent::Notice));
+        let lost = self.fencer.as_ref().and_then(Fencer::lost_registration);
+        if let Some(why) = lost.filter(|_| !self.is_unregistered && self.obeyed == Order::Stay) {
+            self.is_unregistered = true;
+            self.news
+                .push(HostEvent::Notice(Notice::Unregistered(why.to_owned())));
+            mount.unmount(clock::now());
+        }
         while let Some(report) = self.fencer.as_mut().and_then(Fencer::next_report) {
             let now = clock::now();
             mount.handle_fence(now, report.victim, report.outcome());

@@ -14,7 +14,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets, UnshareFlags};
 use crate::kernel;
 
 /// A block device, by its major and minor number.
-pub(super) type Device = (u32, u32);
+pub(crate) type Device = (u32, u32);
 
 /// Devices in `/dev` that a program without block devices can still open. `/dev/pts` is also
 /// allowed.
@@ -261,7 +261,7 @@ fn first_mount(process: &Path) -> Option<Vec<u8>> {
 }
 
 /// Parses a device number, as the kernel writes it.
-pub(super) fn number(text: &str) -> Option<Device> {
+pub(crate) fn number(text: &str) -> Option<Device> {
     let (major, minor) = text.split_once(':')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
 }
@@ -291,7 +291,7 @@ fn parse(line: &str) -> Option<Mounted> {
     })
 }
 
-pub(super) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
+pub(crate) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
     let found = fs::metadata(path).ok()?;
     let device = found.rdev();
     found

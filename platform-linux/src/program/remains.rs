@@ -72,7 +72,7 @@ impl Addresses {
 
 /// Describes one of these devices that is still in use. If there is none, the kernel has no more
 /// writes of the program for them.
-pub(super) fn held(devices: &BTreeSet<Device>) -> Option<String> {
+pub(crate) fn held(devices: &BTreeSet<Device>) -> Option<String> {
     let deadline = Instant::now() + BUSY_TIME;
     devices.iter().find_map(|&device| {
         let path = name(device)?;
@@ -132,7 +132,7 @@ pub(super) fn open(path: &Path, more: OFlags) -> Result<OwnedFd, Errno> {
 
 /// Path of a device. `None` if the device is gone. In a container, the device may have another name
 /// than the kernel's, also in a subfolder.
-pub(super) fn name(device: Device) -> Option<PathBuf> {
+pub(crate) fn name(device: Device) -> Option<PathBuf> {
     let (major, minor) = device;
     let told = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
     let name = told.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;

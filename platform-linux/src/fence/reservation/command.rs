@@ -5,6 +5,9 @@
 /// registration is removed. If the holder is preempted, the preemptor becomes the holder.
 pub(super) const WRITE_EXCLUSIVE_REGISTRANTS_ONLY: u8 = 5;
 
+/// The key of a reservation that all registrants hold together.
+pub(super) const NO_SINGLE_HOLDER: u64 = 0;
+
 const RESERVE_IN: u8 = 0x5e;
 const RESERVE_OUT: u8 = 0x5f;
 
@@ -28,6 +31,9 @@ pub(super) enum Tell {
     /// Registers this key, or removes the registration (0), whatever key this path had. `keep` asks
     /// the device to keep it after a loss of power.
     RegisterIgnoringExisting { key: u64, keep: bool },
+    /// Replaces the key of this path by itself. The answer is a conflict if the path does not have
+    /// this key. So this command never makes a registration.
+    Confirm { key: u64, keep: bool },
     /// Makes the reservation.
     Reserve { key: u64 },
     /// Removes the registration of another host.
@@ -51,6 +57,7 @@ impl Tell {
         let of_type = WRITE_EXCLUSIVE_REGISTRANTS_ONLY;
         let (action, of_type, own, other, keep) = match self {
             Self::RegisterIgnoringExisting { key, keep } => (6, 0, 0, key, keep),
+            Self::Confirm { key, keep } => (0, 0, key, key, keep),
             Self::Reserve { key } => (1, of_type, key, 0, false),
             Self::Preempt { key, victim } => (4, of_type, key, victim, false),
             Self::PreemptAndAbort { key, victim } => (5, of_type, key, victim, false),
@@ -151,6 +158,11 @@ mod tests {
                 Tell::RegisterIgnoringExisting { key: 0, keep: false },
                 "5f 06 00 00 00 00 00 00 18 00",
                 "00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00",
+            ),
+            (
+                Tell::Confirm { key, keep: true },
+                "5f 00 00 00 00 00 00 00 18 00",
+                "01 02 03 04 05 06 07 08 01 02 03 04 05 06 07 08 00 00 00 00 01 00 00 00",
             ),
             (
                 Tell::Reserve { key },

@@ -1,61 +1,152 @@
-//! A disk with reservations, for tests.
+//! Logical units with reservations, for tests.
 
-use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::format::LogEntry;
 
-use super::Reservation;
-use super::command::{COMMAND_BYTES, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
-use super::generic::{Device, Refusal};
+use super::command::{Capabilities, Held, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
+use super::key::Key;
+use super::layout::{Layout, Protocol};
+use super::path::{Refusal, UnitPath};
+use super::{Covered, Reservation};
 
-/// A disk whose reservation a third host holds.
+/// A logical unit. Paths have numbers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Disk(&'static str, Arc<Mutex<State>>);
+
 #[derive(Debug, Default)]
-pub(crate) struct Disk {
-    /// The key of this host, and the key of another one. 0 means none.
-    pub(crate) keys: [u64; 2],
+pub(crate) struct State {
+    pub(crate) keys: BTreeMap<u8, u64>,
+    /// The path that holds the reservation.
+    pub(crate) holder: Option<u8>,
     /// Whether keys outlast a loss of power. The last registration or removal decides for all.
     pub(crate) persists: bool,
     /// Whether commands that change the disk fail.
     pub(crate) fails: bool,
+    /// Paths on which all commands fail.
+    pub(crate) down: BTreeSet<u8>,
+    /// Paths on which all commands hang.
+    pub(crate) silent: BTreeSet<u8>,
 }
 
-/// Registers this host at a new disk, where `other` is registered already.
-pub(crate) fn register_beside(other: Rid) -> (Reservation, Arc<Mutex<Disk>>) {
-    let disk = Arc::new(Mutex::new(Disk::default()));
-    disk.lock().unwrap().keys[1] = other.value();
-    let (device, own) = (Box::new(Arc::clone(&disk)), Rid::new(5).unwrap());
-    let taken = Reservation::take_on(device, Path::new("fake"), own, Duration::ZERO);
-    (taken.unwrap(), disk)
-}
-
-impl Device for Arc<Mutex<Disk>> {
-    fn send(&self, command: &[u8; COMMAND_BYTES], list: &mut [u8], _: Duration) -> Result<(), Refusal> {
-        const PREEMPT_AND_ABORT: u8 = 5;
-        const REGISTER: u8 = 6;
-        let mut disk = self.lock().unwrap();
-        let key = u64::from_be_bytes(list[8..16].try_into().unwrap());
-        match command[1] {
-            _ if disk.fails => return Err(Refusal::Other("no answer".to_owned())),
-            REGISTER => (disk.keys[0], disk.persists) = (key, list[20] == 1),
-            PREEMPT_AND_ABORT if disk.keys[1] == key => disk.keys[1] = 0,
-            _ => return Err(Refusal::Conflict),
-        }
-        Ok(())
+impl Disk {
+    pub(crate) fn new(id: &'static str) -> Self {
+        Self(id, Arc::default())
     }
 
-    fn receive(&self, command: &[u8; COMMAND_BYTES], answer: &mut [u8], _: Duration) -> Result<(), Refusal> {
-        const KEYS: u8 = 0;
-        const RESERVATION: u8 = 1;
-        let [own, other] = self.lock().unwrap().keys;
-        let words = match command[1] {
-            KEYS => [16, own, other],
-            RESERVATION => [16, u64::MAX, u64::from(WRITE_EXCLUSIVE_REGISTRANTS_ONLY) << 16],
-            // The only capability is to persist.
-            _ => [0x0008_0100_0000_0000, 0, 0],
-        };
-        answer[..24].copy_from_slice(words.map(u64::to_be_bytes).as_flattened());
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.1.lock().unwrap()
+    }
+
+    /// The paths among these through which the disk accepts a write.
+    pub(super) fn writers(&self, paths: &[u8]) -> Vec<u8> {
+        let state = self.state();
+        let may_write = |path: &u8| state.holder.is_none() || state.keys.contains_key(path);
+        paths.iter().copied().filter(may_write).collect()
+    }
+
+    pub(super) fn paths(&self, paths: &[u8]) -> Vec<Arc<dyn UnitPath>> {
+        let path = |&number| Arc::new(FakePath(self.clone(), number)) as _;
+        paths.iter().map(path).collect()
+    }
+
+    pub(super) fn layout(&self) -> Layout {
+        Layout {
+            top: self.0.into(),
+            id: self.0.to_owned(),
+            protocol: Protocol::Scsi,
+            paths: Vec::new(),
+        }
+    }
+}
+
+/// Registers a mount that has these paths to each disk, and publishes its parameter.
+pub(super) fn register(mount: &mut LogEntry, disks: &[&Disk], paths: &[u8]) -> Result<Reservation, String> {
+    let covered = Covered {
+        devices: Vec::new(),
+        units: disks.iter().map(|disk| disk.layout()).collect(),
+        has_service: true,
+    };
+    let paths = disks.iter().map(|disk| disk.paths(paths)).collect();
+    let reservation = Reservation::take_on(covered, paths, mount, Duration::from_secs(2))?;
+    mount.fence_param = reservation.param();
+    Ok(reservation)
+}
+
+/// Registers a mount at a new disk. Then `other` gets a registration too.
+pub(crate) fn register_beside(mut own: LogEntry, other: &mut LogEntry) -> (Reservation, Disk) {
+    let disk = Disk::new("volume");
+    own.ballot.rid = crate::entropy::rid();
+    let reservation = register(&mut own, &[&disk], &[0]).unwrap();
+    disk.state().keys.insert(1, Key::of(other).0);
+    other.fence_param = own.fence_param;
+    (reservation, disk)
+}
+
+#[derive(Debug)]
+struct FakePath(Disk, u8);
+
+impl FakePath {
+    fn reach(&self) -> Result<MutexGuard<'_, State>, Refusal> {
+        while self.0.state().silent.contains(&self.1) {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let state = self.0.state();
+        match state.down.contains(&self.1) {
+            true => Err(Refusal::Other("the path is down".to_owned())),
+            false => Ok(state),
+        }
+    }
+}
+
+impl UnitPath for FakePath {
+    fn name(&self) -> String {
+        format!("path{}", self.1)
+    }
+
+    fn keys(&self) -> Result<Vec<u64>, Refusal> {
+        Ok(self.reach()?.keys.values().copied().collect())
+    }
+
+    fn held(&self) -> Result<Option<Held>, Refusal> {
+        let state = self.reach()?;
+        Ok(state.holder.map(|path| Held {
+            key: state.keys[&path],
+            scope_and_type: WRITE_EXCLUSIVE_REGISTRANTS_ONLY,
+        }))
+    }
+
+    fn capabilities(&self) -> Result<Capabilities, Refusal> {
+        self.reach().map(|_| Capabilities {
+            persists: true,
+            registrants_only: Some(true),
+        })
+    }
+
+    fn tell(&self, tell: Tell) -> Result<(), Refusal> {
+        let (state, path) = (&mut *self.reach()?, self.1);
+        let own = state.keys.get(&path).copied();
+        match tell {
+            _ if state.fails => return Err(Refusal::Other("no answer".to_owned())),
+            Tell::RegisterIgnoringExisting { key, keep } => {
+                state.keys.insert(path, key);
+                state.keys.retain(|_, key| *key != 0);
+                state.holder = state.holder.filter(|holder| state.keys.contains_key(holder));
+                state.persists = keep;
+            }
+            Tell::Confirm { key, keep } if own == Some(key) => state.persists = keep,
+            Tell::Reserve { key } if own == Some(key) && state.holder.is_none() => state.holder = Some(path),
+            Tell::PreemptAndAbort { key, victim } if own == Some(key) => {
+                state.keys.retain(|_, key| *key != victim);
+                let is_left = |holder| state.keys.contains_key(&holder);
+                state.holder = state
+                    .holder
+                    .map(|holder| if is_left(holder) { holder } else { path });
+            }
+            _ => return Err(Refusal::Conflict),
+        }
         Ok(())
     }
 }

@@ -1,19 +1,18 @@
-//! Sends SCSI commands to a block device (`SG_IO`), and returns its answers.
+//! Sends SCSI commands (`SG_IO`) and NVMe commands to a block device, and returns its answers.
 //!
 //! This needs `unsafe`. rustix cannot check that the number of an ioctl and the type of its
-//! argument belong together, and this argument also points to three buffers.
+//! argument belong together, and these arguments also point to buffers.
 
 #![allow(unsafe_code)]
 
 use std::ffi::c_void;
-use std::fmt;
 use std::fs::File;
-use std::io;
 use std::time::Duration;
 
-use rustix::ioctl::{Opcode, Updater, ioctl};
+use rustix::ioctl::{Ioctl, IoctlOutput, Opcode, Updater, ioctl, opcode};
 
 use super::command::COMMAND_BYTES;
+use super::path::Refusal;
 
 /// `SG_IO` of scsi/sg.h.
 const SG_IO: Opcode = 0x2285;
@@ -53,58 +52,24 @@ struct Header {
 #[cfg(target_pointer_width = "64")]
 const _: () = assert!(size_of::<Header>() == 88);
 
-/// Why a command failed.
-#[derive(Debug)]
-pub(super) enum Refusal {
-    /// The system refused to send the command: this is no SCSI device, or the user has no
-    /// permission.
-    System(io::Error),
-    /// Another host's reservation or registration prevents the command.
-    Conflict,
-    /// The device does not support the command, or not with these fields.
-    Unknown,
-    /// The device was reset, or its reservations changed. It has now reported that, and the command
-    /// can be repeated.
-    Attention,
-    /// Any other error.
-    Other(String),
+/// Sends a command with `data` for the device.
+pub(super) fn send(
+    device: &File,
+    command: &[u8; COMMAND_BYTES],
+    data: &mut [u8],
+    limit: Duration,
+) -> Result<(), Refusal> {
+    carry_out(device, command, data, TO_DEVICE, limit)
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::System(error) => write!(f, "the system does not pass SCSI commands on: {error}"),
-            Self::Conflict => f.write_str("reservation conflict"),
-            Self::Unknown => f.write_str("the device does not know this command (illegal request)"),
-            Self::Attention => f.write_str("unit attention, again and again"),
-            Self::Other(words) => f.write_str(words),
-        }
-    }
-}
-
-/// A device that takes SCSI commands.
-pub(super) trait Device: fmt::Debug + Send + Sync {
-    /// Sends a command with `data` for the device.
-    fn send(&self, command: &[u8; COMMAND_BYTES], data: &mut [u8], limit: Duration) -> Result<(), Refusal>;
-
-    /// Sends a command, and stores the device's answer in `data`.
-    fn receive(&self, command: &[u8; COMMAND_BYTES], data: &mut [u8], limit: Duration)
-    -> Result<(), Refusal>;
-}
-
-impl Device for File {
-    fn send(&self, command: &[u8; COMMAND_BYTES], data: &mut [u8], limit: Duration) -> Result<(), Refusal> {
-        carry_out(self, command, data, TO_DEVICE, limit)
-    }
-
-    fn receive(
-        &self,
-        command: &[u8; COMMAND_BYTES],
-        data: &mut [u8],
-        limit: Duration,
-    ) -> Result<(), Refusal> {
-        carry_out(self, command, data, FROM_DEVICE, limit)
-    }
+/// Sends a command, and stores the device's answer in `data`.
+pub(super) fn receive(
+    device: &File,
+    command: &[u8; COMMAND_BYTES],
+    data: &mut [u8],
+    limit: Duration,
+) -> Result<(), Refusal> {
+    carry_out(device, command, data, FROM_DEVICE, limit)
 }
 
 fn carry_out(
@@ -162,5 +127,89 @@ fn judge(header: &Header, sense: &[u8; SENSE_BYTES]) -> Result<(), Refusal> {
             "status {status:#04x}, sense key {key}, transport {:#06x}",
             header.host_status
         ))),
+    }
+}
+
+/// An NVMe command.
+#[derive(Clone, Copy)]
+pub(super) struct NvmeCommand {
+    pub(super) is_admin: bool,
+    pub(super) opcode: u8,
+    pub(super) namespace: u32,
+    /// The command's words 10 and 11.
+    pub(super) words: [u32; 2],
+}
+
+/// `struct nvme_passthru_cmd` of `linux/nvme_ioctl.h`.
+#[repr(C)]
+#[derive(Default)]
+struct Passthrough {
+    opcode: u8,
+    flags: u8,
+    reserved: u16,
+    namespace: u32,
+    early_words: [u32; 2],
+    metadata: u64,
+    data: u64,
+    metadata_bytes: u32,
+    data_bytes: u32,
+    words: [u32; 6],
+    timeout_ms: u32,
+    result: u32,
+}
+
+const _: () = assert!(size_of::<Passthrough>() == 72);
+
+/// `NVME_IOCTL_ADMIN_CMD` and `NVME_IOCTL_IO_CMD`.
+const NVME_ADMIN: Opcode = opcode::read_write::<Passthrough>(b'N', 0x41);
+const NVME_IO: Opcode = opcode::read_write::<Passthrough>(b'N', 0x43);
+
+/// One of these two requests. Unlike `Updater`, it keeps the call's result: the device's status.
+struct NvmeRequest(Opcode, Passthrough);
+
+// SAFETY: both requests read and write one nvme_passthru_cmd, and `Passthrough` has that layout.
+unsafe impl Ioctl for NvmeRequest {
+    type Output = IoctlOutput;
+    const IS_MUTATING: bool = true;
+
+    fn opcode(&self) -> Opcode {
+        self.0
+    }
+
+    fn as_ptr(&mut self) -> *mut c_void {
+        (&raw mut self.1).cast()
+    }
+
+    unsafe fn output_from_ptr(status: IoctlOutput, _: *mut c_void) -> rustix::io::Result<IoctlOutput> {
+        Ok(status)
+    }
+}
+
+/// Sends an NVMe command. Its operation code says whether `data` is sent, or gets the answer.
+pub(super) fn nvme(
+    device: &File,
+    command: NvmeCommand,
+    data: &mut [u8],
+    limit: Duration,
+) -> Result<(), Refusal> {
+    let passthrough = Passthrough {
+        opcode: command.opcode,
+        namespace: command.namespace,
+        data: data.as_mut_ptr().expose_provenance() as u64,
+        data_bytes: u32::try_from(data.len()).map_err(|_| Refusal::Other("too much data".to_owned()))?,
+        words: [command.words[0], command.words[1], 0, 0, 0, 0],
+        timeout_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
+        ..Passthrough::default()
+    };
+    let request = NvmeRequest(if command.is_admin { NVME_ADMIN } else { NVME_IO }, passthrough);
+    // SAFETY: the only buffer is `data`. It has the stated length, is mutable, and lives until the
+    // call returns. Callers give each command a buffer of the size that the command transfers.
+    let status = unsafe { ioctl(device, request) }.map_err(|errno| Refusal::System(errno.into()))?;
+    // The higher bits are hints for a retry.
+    match status & 0x7ff {
+        0 => Ok(()),
+        0x83 => Err(Refusal::Conflict),
+        0x01 | 0x02 => Err(Refusal::Unknown),
+        status => Err(Refusal::Other(format!("NVMe status {status:#05x}"))),
     }
 }

@@ -1,0 +1,87 @@
+//! Registers a voter at its disks for `--fence scsi`, and removes the registration.
+
+use std::time::Duration;
+
+use ostrakon_core::format::LogEntry;
+use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::platform::event::Unmounted;
+
+use super::Exit;
+use super::mount_args::Args;
+use crate::complain::complain;
+use crate::disk::Access;
+use crate::fence::{Covered, Means, Reservation};
+use crate::host::{Order, Orders};
+use crate::offline::{Region, Volume};
+use crate::runtime::RuntimeDir;
+
+/// Pause between two looks at what an earlier mount has left.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Another mount of this volume on this host.
+pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
+    let dirs = RuntimeDir::candidates();
+    dirs.iter().find_map(|dir| dir.neighbour(volume, rid))
+}
+
+/// The newest leader that has not stopped.
+pub(super) fn leader(volume: &Volume) -> Option<LogEntry> {
+    let log = Region::read(volume).live_entries(volume.view().silent_up_to());
+    log.into_values().next_back()
+}
+
+/// Registers a voter, which must not write before that. It must have taken its lock, so that of two
+/// mounts that start at once, at least one sees the other.
+///
+/// The first mount of a process is refused if something is left of an earlier mount. A later one
+/// waits for that, until it has the order to leave.
+pub(super) fn register(means: &Means, orders: &Orders, is_first: bool) -> Result<Reservation, Exit> {
+    let failed = |why: String| Exit::Failed.because(format_args!("--fence scsi: {why}"));
+    let mut told = None;
+    loop {
+        let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
+        covered.assign(&means.runtime, means.volume).map_err(failed)?;
+        let Some(why) = obstacle(means, &covered) else {
+            return Reservation::take(covered, &means.own, means.write_time_max).map_err(failed);
+        };
+        if is_first {
+            return Err(Exit::Refused.because(format_args!("--fence scsi: {why}")));
+        }
+        if told.as_ref() != Some(&why) {
+            complain(format_args!("--fence scsi: waiting to register again: {why}"));
+            told = Some(why);
+        }
+        std::thread::sleep(LOOK_INTERVAL);
+        if orders.standing() != Order::Stay {
+            return Err(Exit::NotClean);
+        }
+    }
+}
+
+/// Why this host must not register now.
+fn obstacle(means: &Means, covered: &Covered) -> Option<String> {
+    if let Some(neighbour) = neighbour(means.volume, means.own.ballot.rid) {
+        return Some(format!(
+            "mount {neighbour} of this volume, or its program, still runs on this host; expected one mount for each \
+             host. End that one first"
+        ));
+    }
+    let left = covered.remains(means.write_time_max)?;
+    Some(format!(
+        "{left}; expected that nothing on this host can write to the disks before it registers. End what uses them, \
+         or reboot this host"
+    ))
+}
+
+/// Removes the mount's key when it leaves and others stay. The last mounts leave their keys, so
+/// that the reservation goes on barring fenced hosts.
+pub(super) fn unregister(args: &Args, reservation: &Reservation, how: Unmounted, barrier: u64) {
+    let left = matches!(how, Unmounted::Farewell | Unmounted::NeverMounted);
+    let others_stay = || {
+        let volume = Volume::open(&args.device, Access::Read);
+        volume.is_ok_and(|volume| volume.state().unmount_barrier == barrier)
+    };
+    if left && others_stay() {
+        reservation.leave();
+    }
+}

@@ -1,0 +1,97 @@
+//! The disks that a reservation covers, and what must hold on this host before a mount registers.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ostrakon_core::format::ids::VolumeId;
+
+use super::key;
+use super::layout::{self, Layout};
+use crate::disk::stack::name;
+use crate::program::{self, DiskSockets, Disks, namespace};
+use crate::runtime::RuntimeDir;
+
+/// The logical units below the volume and the data disks.
+#[derive(Debug)]
+pub struct Covered {
+    /// The volume, and then the data disks.
+    pub(super) devices: Vec<PathBuf>,
+    pub(super) units: Vec<Layout>,
+    /// Whether the operator has said which disks a service writes to, even if they are none.
+    pub(super) has_service: bool,
+}
+
+impl Covered {
+    /// Finds the units. Without named disks, only the volume is covered.
+    ///
+    /// # Errors
+    /// Why a reservation cannot cover one of the devices, and what to do.
+    pub fn find(volume: &Path, data: &Disks) -> Result<Self, String> {
+        let mut devices = vec![volume.to_owned()];
+        if let Disks::Named(named) = data {
+            devices.extend_from_slice(named);
+        }
+        Ok(Self {
+            units: layout::below(&devices)?,
+            devices,
+            has_service: *data != Disks::All,
+        })
+    }
+
+    /// Notes that the units belong to this volume, until this host boots again. A path has one
+    /// registration. So a mount of another volume would let a barred service write again.
+    ///
+    /// # Errors
+    /// If a unit belongs to another volume, or an error of the system.
+    pub fn assign(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
+        for unit in &self.units {
+            let note = runtime.unit_note(key::hash(&unit.id));
+            let note = note.map_err(|error| error.to_string())?;
+            let owner = match std::os::unix::fs::symlink(volume.to_string(), &note) {
+                Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+                _ => std::fs::read_link(&note),
+            };
+            let owner = owner.map_err(|error| format!("{}: {error}", note.display()))?;
+            if owner != Path::new(&volume.to_string()) {
+                return Err(format!(
+                    "the volume {} has used {} on this host; expected disks that belong to one volume. Use another \
+                     disk. If nothing of that volume runs any more, remove {}",
+                    owner.display(),
+                    name(&unit.top),
+                    note.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes what could still write to the units if this host registered now. Call this when no
+    /// process of an earlier mount is left.
+    ///
+    /// If this host is barred, the disks refuse what is left in the kernel's caches, and the kernel
+    /// drops it. A write that has failed may still reach a disk within `write_time_max`.
+    pub fn remains(&self, write_time_max: Duration) -> Option<String> {
+        let left = self.user();
+        if left.is_some() || !self.has_service {
+            return left;
+        }
+        let written = Disks::Named(self.devices.clone()).write_out();
+        written
+            .or_else(|| DiskSockets::of_this_host().unsent())
+            .or_else(|| {
+                std::thread::sleep(write_time_max);
+                self.user()
+            })
+    }
+
+    /// Describes a filesystem or another user in the kernel, anywhere on the units.
+    fn user(&self) -> Option<String> {
+        let mut devices = BTreeSet::from_iter(self.units.iter().flat_map(Layout::uppermost));
+        // The mount has claimed the volume itself.
+        devices.retain(|&device| Some(device) != namespace::block_device(&self.devices[0]));
+        let looped = self.units.iter().find_map(Layout::loop_device);
+        program::held(&devices).or_else(|| Some(format!("{} uses one of the disks", looped?)))
+    }
+}

@@ -1,0 +1,51 @@
+//! What other hosts must know of a mount: its key, and its set of disks.
+
+use std::collections::BTreeSet;
+
+use ostrakon_core::format::{FenceParam, LogEntry};
+
+/// The key of a mount. The upper half names its host, and the lower half is from its rid.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Key(pub(super) u64);
+
+impl Key {
+    /// The address counts too, because cloned machines may share a machine id. The highest bit is
+    /// set, because 0 is no key.
+    pub(super) fn of(mount: &LogEntry) -> Self {
+        let host = hash(&format!("{:x} {}", mount.host.0, mount.addr.ip()));
+        Self(1 << 63 | host << 32 | mount.ballot.rid.value() & u64::from(u32::MAX))
+    }
+
+    pub(super) const fn is_of_same_host(self, other: Self) -> bool {
+        self.0 >> 32 == other.0 >> 32
+    }
+}
+
+/// The fence parameter of a mount that is registered at the units with these world-wide names.
+pub(super) fn param<'a>(ids: impl Iterator<Item = &'a str>) -> FenceParam {
+    let ids = Vec::from_iter(BTreeSet::from_iter(ids));
+    let text = format!("scsi-{}-{:016x}", ids.len(), hash(&ids.join("\n")));
+    crate::fence::fence_param(&text).expect("a short and plain name")
+}
+
+/// FNV-1a, folded so that each half depends on all bytes. All hosts must compute the same.
+pub(super) fn hash(text: &str) -> u64 {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, step);
+    hash ^ hash >> 32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fence::bench::victim;
+    use crate::fence::published;
+
+    /// A host that computed another key would take its victim for unregistered.
+    #[test]
+    fn keys_and_parameters_never_change() {
+        assert_eq!(Key::of(&victim("10.0.0.2:70", "")), Key(0xb246_f509_0000_001f));
+        let param = param(["b", "a", "b"].into_iter());
+        assert_eq!(published(&param), b"scsi-2-e5beb119e1ab5769");
+    }
+}

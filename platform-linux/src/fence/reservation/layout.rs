@@ -1,0 +1,229 @@
+//! Finds the logical units below a block device, and the paths to each of them.
+//!
+//! A *logical unit* is a whole disk of the storage: a SCSI LUN or an NVMe namespace. A reservation
+//! always covers a whole unit.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::disk::stack::{entries, is_multipath, is_private, name, text};
+use crate::program::namespace::{self, Device};
+
+/// The commands that a unit understands.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Protocol {
+    Scsi,
+    Nvme,
+}
+
+/// A logical unit, as this host reaches it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Layout {
+    /// The folder in sysfs of the disk, or of its multipath device.
+    pub(super) top: PathBuf,
+    /// The world-wide name, which is the same on all hosts.
+    pub(super) id: String,
+    pub(super) protocol: Protocol,
+    /// The folders in sysfs of its paths.
+    pub(super) paths: Vec<PathBuf>,
+}
+
+/// The units below these devices, in the order of the devices.
+///
+/// Two names of one unit may give two entries. World-wide names do not join them, because some
+/// targets give one name to different disks. To bar a host twice does no harm.
+pub(super) fn below(devices: &[PathBuf]) -> Result<Vec<Layout>, String> {
+    let mut units = Vec::new();
+    for path in devices {
+        let found = folder_of(path).and_then(|folder| descend(&folder, &mut units));
+        found.map_err(|why| format!("{}: {why}", path.display()))?;
+    }
+    Ok(units)
+}
+
+fn folder_of(path: &Path) -> Result<PathBuf, String> {
+    fs::metadata(path).map_err(|error| error.to_string())?;
+    let (major, minor) =
+        namespace::block_device(path).ok_or("expected a block device: a file has no reservations")?;
+    Ok(format!("/sys/dev/block/{major}:{minor}").into())
+}
+
+fn descend(folder: &Path, units: &mut Vec<Layout>) -> Result<(), String> {
+    let folder = real(folder);
+    if let Some(disk) = folder.parent().filter(|_| folder.join("partition").exists()) {
+        return descend(disk, units);
+    }
+    let lower = Vec::from_iter(linked(&folder.join("slaves")));
+    let paths = match (is_multipath(&folder), lower.is_empty()) {
+        (true, _) => lower,
+        (false, true) => vec![folder.clone()],
+        (false, false) => return lower.iter().try_for_each(|lower| descend(lower, units)),
+    };
+    let unit = Layout::of(folder, paths)?;
+    if !units.contains(&unit) {
+        units.push(unit);
+    }
+    Ok(())
+}
+
+impl Layout {
+    fn of(top: PathBuf, paths: Vec<PathBuf>) -> Result<Self, String> {
+        let disk = name(&top);
+        if let Some(above) = linked(&top.join("holders")).find(|above| is_multipath(above)) {
+            return Err(format!(
+                "{disk} is one path of the multipath device {}; expected that device itself",
+                name(&above)
+            ));
+        }
+        let known = paths.iter().find_map(|path| identify(path));
+        let (protocol, id) = known.ok_or_else(|| {
+            format!(
+                "{disk} leads to no disk with reservations; expected a SCSI or NVMe disk with a world-wide name. Check its \
+                 paths, or choose another fence"
+            )
+        })?;
+        if let Some(layer) = stacked(&top).iter().find(|layer| is_private(layer)) {
+            return Err(format!(
+                "{disk} carries {}, a RAID, cache or thin pool that writes even when this host does not lead; expected \
+                 only partitions and plain volumes. Use other disks, or a fence agent",
+                name(layer)
+            ));
+        }
+        Ok(Self {
+            top,
+            id,
+            protocol,
+            paths,
+        })
+    }
+
+    /// The devices of this unit on which nothing else is stacked. A filesystem anywhere on the unit
+    /// prevents the exclusive open of one of them.
+    pub(super) fn uppermost(&self) -> BTreeSet<Device> {
+        let all = stacked(&self.top);
+        let uppermost = all.iter().filter(|layer| above(layer).next().is_none());
+        uppermost.filter_map(|layer| number(layer)).collect()
+    }
+
+    /// A loop device that uses this unit. It does not prevent an exclusive open.
+    pub(super) fn loop_device(&self) -> Option<String> {
+        let all = BTreeSet::from_iter(stacked(&self.top).iter().filter_map(|layer| number(layer)));
+        let backing = |disk: &Path| namespace::block_device(text(&disk.join("loop/backing_file"))?);
+        let mut disks = entries(Path::new("/sys/block"));
+        let found = disks.find(|disk| backing(disk).is_some_and(|device| all.contains(&device)));
+        found.map(|disk| name(&disk))
+    }
+}
+
+fn identify(path: &Path) -> Option<(Protocol, String)> {
+    let kinds = [
+        (Protocol::Scsi, "device/scsi_disk", "device/wwid"),
+        (Protocol::Nvme, "nsid", "wwid"),
+    ];
+    let (protocol, _, id) = kinds.into_iter().find(|(_, sign, _)| path.join(sign).exists())?;
+    Some((protocol, text(&path.join(id)).filter(|id| !id.is_empty())?))
+}
+
+/// The number of a device.
+pub(super) fn number(folder: &Path) -> Option<Device> {
+    namespace::number(&text(&folder.join("dev"))?)
+}
+
+/// A device, and all that is made from it.
+fn stacked(folder: &Path) -> Vec<PathBuf> {
+    let higher = above(folder).flat_map(|above| stacked(&above));
+    higher.chain([folder.to_owned()]).collect()
+}
+
+fn above(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let partitions = entries(folder).filter(|part| part.join("partition").exists());
+    linked(&folder.join("holders")).chain(partitions)
+}
+
+/// The targets of the links in a folder, sorted.
+fn linked(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    BTreeSet::from_iter(entries(folder).map(|link| real(&link))).into_iter()
+}
+
+fn real(folder: &Path) -> PathBuf {
+    fs::canonicalize(folder).unwrap_or_else(|_| folder.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A forged sysfs.
+    struct Sys(tempfile::TempDir);
+
+    impl Sys {
+        /// Two paths to one unit, a multipath device, and a single disk with two partitions.
+        fn new() -> Self {
+            let sys = Self(tempfile::tempdir().unwrap());
+            for (disk, id) in [("sda", "naa.1"), ("sdb", "naa.1"), ("sdc", "naa.2")] {
+                sys.write(&format!("{disk}/device/wwid"), id);
+                sys.write(&format!("{disk}/device/scsi_disk/0"), "");
+            }
+            for number in [1, 2] {
+                sys.write(&format!("sdc/sdc{number}/partition"), "1");
+                sys.write(&format!("sdc/sdc{number}/dev"), &format!("8:{number}"));
+            }
+            sys.stack("dm-0", "mpath-1", &["sda", "sdb"]);
+            sys
+        }
+
+        fn write(&self, file: &str, text: &str) {
+            let path = self.0.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+
+        fn stack(&self, upper: &str, uuid: &str, lower: &[&str]) {
+            self.write(&format!("{upper}/dm/uuid"), uuid);
+            self.write(&format!("{upper}/dev"), &upper.replace("dm-", "254:"));
+            for &lower in lower {
+                for (from, kind, to) in [(upper, "slaves", lower), (lower, "holders", upper)] {
+                    let (folder, to) = (self.0.path().join(from).join(kind), self.0.path().join(to));
+                    fs::create_dir_all(&folder).unwrap();
+                    std::os::unix::fs::symlink(&to, folder.join(name(&to))).unwrap();
+                }
+            }
+        }
+
+        fn units(&self, devices: &[&str]) -> Result<Vec<Layout>, String> {
+            let mut units = Vec::new();
+            for device in devices {
+                descend(&self.0.path().join(device), &mut units)?;
+            }
+            Ok(units)
+        }
+    }
+
+    #[test]
+    fn each_unit_below_volumes_and_partitions_is_found_once_with_all_its_paths() {
+        let sys = Sys::new();
+        sys.stack("dm-1", "LVM-a", &["dm-0", "sdc/sdc1"]);
+        let units = sys.units(&["dm-1", "sdc/sdc2", "dm-0"]).unwrap();
+        let found = Vec::from_iter(units.iter().map(|unit| (&*unit.id, unit.paths.len())));
+        assert_eq!(found, [("naa.1", 2), ("naa.2", 1)]);
+        assert_eq!(units[1].uppermost(), [(254, 1), (8, 2)].into());
+    }
+
+    #[test]
+    fn what_a_reservation_cannot_cover_is_refused() {
+        let sys = Sys::new();
+        sys.write("vda/dev", "253:0");
+        sys.stack("dm-1", "LVM-a", &["dm-0", "vda"]);
+        sys.stack("dm-2", "LVM-b", &["sdc/sdc2"]);
+        sys.write("dm-2/dm/name", "pool_tdata");
+        for (device, words) in [
+            ("sda", "one path of the multipath device dm-0"),
+            ("dm-1", "vda leads to no disk with reservations"),
+            ("sdc/sdc1", "sdc carries dm-2"),
+        ] {
+            let why = sys.units(&[device]).unwrap_err();
+            assert!(why.contains(words), "{why}");
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Reservations of an NVMe namespace (NVMe Base Specification 2.0, 7.2 to 7.5).
+//!
+//! A namespace knows a host by its host identifier, on all paths. So NVMe's own multipath device
+//! counts as one path here.
+//!
+//! The type of the reservation is *write exclusive, all registrants*. It lets the same hosts write
+//! as *registrants only*. With that type, Linux's own target ignores a preempt by the holder.
+
+use super::command::{Capabilities, Held, NO_SINGLE_HOLDER, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
+use super::generic::{self, NvmeCommand};
+use super::path::{Node, Refusal, UnitPath};
+use crate::disk::stack::{name, text};
+
+const ALL_REGISTRANTS: u8 = 5;
+
+/// Operation codes.
+const IDENTIFY: u8 = 0x06;
+const REGISTER: u8 = 0x0d;
+const REPORT: u8 = 0x0e;
+const ACQUIRE: u8 = 0x11;
+
+/// Actions and flags of `REGISTER`.
+const ADD: u32 = 0;
+const REMOVE: u32 = 1;
+const REPLACE: u32 = 2;
+const IGNORE_EXISTING: u32 = 1 << 3;
+const PERSIST: u32 = 3 << 30;
+
+/// Actions of `ACQUIRE`.
+const RESERVE: u32 = 0;
+const PREEMPT: u32 = 1;
+const PREEMPT_AND_ABORT: u32 = 2;
+
+/// A report has a header and an entry for each registrant, all of this size.
+const ENTRY_BYTES: usize = 64;
+const REPORT_BYTES: usize = 256 * ENTRY_BYTES;
+
+/// The answer to `IDENTIFY`, and the place of the capabilities of reservations in it.
+const IDENTITY_BYTES: usize = 4096;
+const CAPABILITIES_AT: usize = 31;
+
+#[derive(Debug)]
+pub(super) struct Nvme(pub(super) Node);
+
+impl Nvme {
+    fn carry_out(&self, opcode: u8, words: [u32; 2], data: &mut [u8]) -> Result<(), Refusal> {
+        let namespace = text(&self.0.folder.join("nsid")).and_then(|number| number.parse().ok());
+        let command = NvmeCommand {
+            is_admin: opcode == IDENTIFY,
+            opcode,
+            namespace: namespace.ok_or_else(|| Refusal::Other("the path is gone".to_owned()))?,
+            words,
+        };
+        generic::nvme(self.0.file()?, command, data, self.0.limit)
+    }
+
+    /// The type of the reservation, and the keys.
+    fn report(&self) -> Result<(u8, Vec<u64>), Refusal> {
+        let mut answer = vec![0; REPORT_BYTES];
+        // The second word asks for the format with long host identifiers, as fabrics have them.
+        self.carry_out(REPORT, [REPORT_BYTES as u32 / 4 - 1, 1], &mut answer)?;
+        decode(&answer).ok_or_else(|| Refusal::Other("its answer makes no sense".to_owned()))
+    }
+
+    fn change(&self, opcode: u8, action: u32, keys: [u64; 2]) -> Result<(), Refusal> {
+        self.carry_out(opcode, [action, 0], keys.map(u64::to_le_bytes).as_flattened_mut())
+    }
+
+    fn register(&self, action: u32, keys: [u64; 2], keep: bool) -> Result<(), Refusal> {
+        self.change(REGISTER, action | if keep { PERSIST } else { 0 }, keys)
+    }
+
+    fn acquire(&self, action: u32, keys: [u64; 2]) -> Result<(), Refusal> {
+        self.change(ACQUIRE, action | u32::from(ALL_REGISTRANTS) << 8, keys)
+    }
+}
+
+impl UnitPath for Nvme {
+    fn name(&self) -> String {
+        name(&self.0.folder)
+    }
+
+    fn keys(&self) -> Result<Vec<u64>, Refusal> {
+        self.report().map(|(_, keys)| keys)
+    }
+
+    fn held(&self) -> Result<Option<Held>, Refusal> {
+        let scope_and_type = match self.report()?.0 {
+            0 => return Ok(None),
+            ALL_REGISTRANTS => WRITE_EXCLUSIVE_REGISTRANTS_ONLY,
+            other => other,
+        };
+        Ok(Some(Held {
+            key: NO_SINGLE_HOLDER,
+            scope_and_type,
+        }))
+    }
+
+    fn capabilities(&self) -> Result<Capabilities, Refusal> {
+        let mut answer = vec![0; IDENTITY_BYTES];
+        self.carry_out(IDENTIFY, [0, 0], &mut answer)?;
+        let able = answer[CAPABILITIES_AT];
+        Ok(Capabilities {
+            persists: able & 1 != 0,
+            registrants_only: Some(able & 1 << ALL_REGISTRANTS != 0),
+        })
+    }
+
+    fn tell(&self, tell: Tell) -> Result<(), Refusal> {
+        match tell {
+            Tell::RegisterIgnoringExisting { key: 0, keep } => {
+                self.register(REMOVE | IGNORE_EXISTING, [0, 0], keep)
+            }
+            // A conflict means that this host has another key.
+            Tell::RegisterIgnoringExisting { key, keep } => match self.register(ADD, [0, key], keep) {
+                Err(Refusal::Conflict) => self.register(REPLACE | IGNORE_EXISTING, [0, key], keep),
+                added => added,
+            },
+            Tell::Confirm { key, keep } => self.register(REPLACE, [key, key], keep),
+            Tell::Reserve { key } => self.acquire(RESERVE, [key, 0]),
+            Tell::Preempt { key, victim } => self.acquire(PREEMPT, [key, victim]),
+            Tell::PreemptAndAbort { key, victim } => self.acquire(PREEMPT_AND_ABORT, [key, victim]),
+        }
+    }
+}
+
+/// Decodes a report. `None` if it fills the buffer, because a key may be missing then.
+fn decode(answer: &[u8]) -> Option<(u8, Vec<u64>)> {
+    let (header, entries) = answer.as_chunks::<ENTRY_BYTES>().0.split_first()?;
+    let count = usize::from(u16::from_le_bytes([header[5], header[6]]));
+    let key = |entry: &[u8; ENTRY_BYTES]| u64::from_le_bytes(entry.as_chunks().0[1]);
+    (count < entries.len()).then(|| (header[4], entries[..count].iter().map(key).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_believed_only_whole() {
+        let mut answer = [0; 4 * ENTRY_BYTES];
+        (answer[4], answer[5], answer[72], answer[137]) = (ALL_REGISTRANTS, 2, 7, 1);
+        assert_eq!(decode(&answer), Some((ALL_REGISTRANTS, vec![7, 256])));
+        assert_eq!(decode(&answer[..3 * ENTRY_BYTES]), None);
+        assert_eq!(decode(&[]), None);
+    }
+}

@@ -1,0 +1,178 @@
+//! One path from this host to a logical unit.
+
+use std::fmt;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rustix::fs::{Mode, OFlags};
+
+use super::command::{self, Ask, Capabilities, Held, Tell};
+use super::generic;
+use super::layout::{self, Protocol};
+use super::nvme::Nvme;
+use crate::disk::stack::{name, text};
+use crate::program;
+
+/// Size of the buffer for answers. It holds the keys of a thousand paths.
+const ANSWER_BYTES: u16 = 8 + 8 * 1024;
+
+/// How often a command is repeated after unit attentions. Each reports one event since the last
+/// command.
+const TRIES_MAX: usize = 8;
+
+/// Why a command failed.
+#[derive(Debug)]
+pub(super) enum Refusal {
+    /// The system refused to send the command: the path is down, or the user has no permission.
+    System(io::Error),
+    /// Another host's reservation or registration prevents the command.
+    Conflict,
+    /// The device does not support the command, or not with these fields.
+    Unknown,
+    /// The device was reset, or its reservations changed. It has now reported that, and the command
+    /// can be repeated.
+    Attention,
+    /// Any other error.
+    Other(String),
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::System(error) => write!(f, "the system does not pass the command on: {error}"),
+            Self::Conflict => f.write_str("reservation conflict"),
+            Self::Unknown => f.write_str("the device does not know this command (illegal request)"),
+            Self::Attention => f.write_str("unit attention, again and again"),
+            Self::Other(words) => f.write_str(words),
+        }
+    }
+}
+
+/// A path that takes the commands of reservations. Each command may hang for minutes.
+pub(super) trait UnitPath: fmt::Debug + Send + Sync {
+    /// The kernel's name of the path.
+    fn name(&self) -> String;
+    /// The key of each registration.
+    fn keys(&self) -> Result<Vec<u64>, Refusal>;
+    /// The reservation, if there is one.
+    fn held(&self) -> Result<Option<Held>, Refusal>;
+    fn capabilities(&self) -> Result<Capabilities, Refusal>;
+    fn tell(&self, tell: Tell) -> Result<(), Refusal>;
+}
+
+/// The path with this folder in sysfs. `limit` is the time-out of each command.
+pub(super) fn at(folder: &Path, protocol: Protocol, limit: Duration) -> Arc<dyn UnitPath> {
+    let node = Node {
+        folder: folder.to_owned(),
+        file: OnceLock::new(),
+        limit,
+    };
+    match protocol {
+        Protocol::Scsi => Arc::new(Scsi(node)),
+        Protocol::Nvme => Arc::new(Nvme(node)),
+    }
+}
+
+/// The block device of a path.
+#[derive(Debug)]
+pub(super) struct Node {
+    pub(super) folder: PathBuf,
+    /// Stays open, so that the kernel does not give its number to another disk.
+    file: OnceLock<File>,
+    pub(super) limit: Duration,
+}
+
+impl Node {
+    /// Opens the device at its first use, because even that may hang.
+    pub(super) fn file(&self) -> Result<&File, Refusal> {
+        if let Some(file) = self.file.get() {
+            return Ok(file);
+        }
+        let path = layout::number(&self.folder).and_then(program::device_path);
+        let path = path.ok_or_else(|| Refusal::Other("the path is gone".to_owned()))?;
+        let opened = rustix::fs::open(&path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
+        let opened = opened.map_err(|errno| Refusal::System(errno.into()))?;
+        Ok(self.file.get_or_init(|| opened.into()))
+    }
+}
+
+#[derive(Debug)]
+struct Scsi(Node);
+
+impl Scsi {
+    /// A blocked path would keep a command until its session returns.
+    fn running(&self) -> Result<&File, Refusal> {
+        match text(&self.0.folder.join("device/state")) {
+            Some(state) if state != "running" => Err(Refusal::Other(format!("the path is {state}"))),
+            _ => self.0.file(),
+        }
+    }
+
+    fn ask<T>(&self, ask: Ask, decode: fn(&[u8]) -> Option<T>) -> Result<T, Refusal> {
+        let mut answer = vec![0; usize::from(ANSWER_BYTES)];
+        let bytes = ask.bytes(ANSWER_BYTES);
+        patiently(|| generic::receive(self.running()?, &bytes, &mut answer, self.0.limit))?;
+        decode(&answer).ok_or_else(|| Refusal::Other("its answer makes no sense".to_owned()))
+    }
+}
+
+impl UnitPath for Scsi {
+    fn name(&self) -> String {
+        name(&self.0.folder)
+    }
+
+    fn keys(&self) -> Result<Vec<u64>, Refusal> {
+        self.ask(Ask::Keys, command::keys)
+    }
+
+    fn held(&self) -> Result<Option<Held>, Refusal> {
+        self.ask(Ask::Reservation, command::reservation)
+    }
+
+    fn capabilities(&self) -> Result<Capabilities, Refusal> {
+        self.ask(Ask::Capabilities, command::capabilities)
+    }
+
+    fn tell(&self, tell: Tell) -> Result<(), Refusal> {
+        let (bytes, mut list) = tell.bytes();
+        patiently(|| generic::send(self.running()?, &bytes, &mut list, self.0.limit))
+    }
+}
+
+fn patiently(mut command: impl FnMut() -> Result<(), Refusal>) -> Result<(), Refusal> {
+    for _ in 1..TRIES_MAX {
+        match command() {
+            Err(Refusal::Attention) => {}
+            result => return result,
+        }
+    }
+    command()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attentions_are_told_once_each_and_then_the_command_counts() {
+        let mut left = 3;
+        let result = patiently(|| {
+            left -= 1;
+            if left > 0 { Err(Refusal::Attention) } else { Ok(()) }
+        });
+        assert!(result.is_ok());
+        let mut calls = 0;
+        let result = patiently(|| {
+            calls += 1;
+            Err(Refusal::Attention)
+        });
+        assert!(matches!(result, Err(Refusal::Attention)) && calls == TRIES_MAX);
+        assert!(matches!(
+            patiently(|| Err(Refusal::Conflict)),
+            Err(Refusal::Conflict)
+        ));
+    }
+}

@@ -1,0 +1,169 @@
+use std::path::Path;
+
+use ostrakon_core::format::ids::VolumeId;
+
+use super::fake::{Disk, register};
+use super::*;
+use crate::fence::bench::victim;
+use crate::program::Disks;
+use crate::runtime::RuntimeDir;
+
+/// The paths of the first and of the second host.
+const PATHS: [[u8; 2]; 2] = [[10, 11], [20, 21]];
+
+/// A volume and a data disk.
+struct San([Disk; 2]);
+
+impl San {
+    fn new() -> Self {
+        Self([Disk::new("volume"), Disk::new("data")])
+    }
+
+    fn mount(&self, host: usize) -> (LogEntry, Reservation) {
+        let mut mount = entry(host);
+        let reservation = register(&mut mount, &self.0.each_ref(), &PATHS[host]);
+        (mount, reservation.unwrap())
+    }
+
+    fn data(&self) -> &Disk {
+        &self.0[1]
+    }
+
+    fn is_barred(&self, host: usize) -> bool {
+        self.0.iter().all(|disk| disk.writers(&PATHS[host]).is_empty())
+    }
+}
+
+fn entry(host: usize) -> LogEntry {
+    let mut mount = victim(&format!("10.0.0.{host}:7"), "");
+    mount.ballot.rid = crate::entropy::rid();
+    mount
+}
+
+#[test]
+fn a_fence_bars_every_path_to_every_disk_and_the_victim_cannot_strike_back() {
+    let san = San::new();
+    let ((first, old), (second, new)) = (san.mount(0), san.mount(1));
+    assert_eq!(
+        (old.loss(), san.data().writers(&PATHS[0])),
+        (None, PATHS[0].into())
+    );
+    assert_eq!(new.bar(&first), Ok(Barred::Aborted));
+    assert!(old.loss().unwrap().contains("has no registration"));
+    assert!(
+        old.bar(&second)
+            .unwrap_err()
+            .contains("barred from the device itself")
+    );
+    old.leave();
+    assert!(san.is_barred(0));
+    assert_eq!((new.loss(), new.bar(&first)), (None, Ok(Barred::Unregistered)));
+}
+
+#[test]
+fn a_fence_that_ends_between_two_disks_is_not_confirmed_and_the_next_one_completes_it() {
+    let san = San::new();
+    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    san.data().state().fails = true;
+    assert!(new.bar(&first).unwrap_err().starts_with("data: "));
+    san.data().state().fails = false;
+    assert_eq!(san.mount(1).1.bar(&first), Ok(Barred::Removed));
+    assert!(san.is_barred(0));
+}
+
+#[test]
+fn a_path_that_was_down_at_the_registration_keeps_no_earlier_key() {
+    let san = San::new();
+    san.mount(0);
+    san.data().state().down.insert(10);
+    let ((first, old), (_, new)) = (san.mount(0), san.mount(1));
+    assert_eq!(old.loss(), None, "the path is still down");
+    san.data().state().down.clear();
+    assert!(old.loss().unwrap().contains("path10"));
+    new.bar(&first).unwrap();
+    assert!(san.is_barred(0));
+}
+
+#[test]
+fn a_new_path_is_reported_and_not_registered() {
+    let san = San::new();
+    let (_, reservation) = san.mount(0);
+    reservation.units[1].set_paths(san.data().paths(&[11, 12]));
+    assert!(reservation.loss().unwrap().contains("path12"));
+    assert_eq!(san.data().writers(&[11, 12]), [11]);
+}
+
+#[test]
+fn a_path_that_hangs_does_not_delay_a_fence() {
+    let san = San::new();
+    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    san.data().state().silent.insert(20);
+    assert_eq!(new.bar(&first), Ok(Barred::Aborted));
+    san.data().state().silent.clear();
+}
+
+#[test]
+fn a_host_that_cannot_register_at_a_data_disk_does_not_mount() {
+    let san = San::new();
+    san.mount(0);
+    san.data().state().down.extend(PATHS[1]);
+    let why = register(&mut entry(1), &san.0.each_ref(), &PATHS[1]).unwrap_err();
+    assert!(why.starts_with("data cannot be reserved"), "{why}");
+    assert!(san.is_barred(1));
+}
+
+#[test]
+fn a_victim_with_other_disks_is_not_fenced() {
+    let san = San::new();
+    let (first, _) = san.mount(0);
+    let fewer = register(&mut entry(1), &[&san.0[0]], &PATHS[1]).unwrap();
+    assert!(fewer.bar(&first).unwrap_err().contains("has other disks"));
+    assert!(fewer.bar(&entry(0)).is_err(), "a victim with another fence");
+    let twice = register(&mut entry(1), &[san.data(), &san.0[0], san.data()], &PATHS[1]);
+    assert_eq!(twice.unwrap().bar(&first), Ok(Barred::Removed));
+    assert!(san.is_barred(0));
+}
+
+#[test]
+fn a_reservation_that_is_gone_is_reported_and_a_fence_makes_it_again() {
+    let san = San::new();
+    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    san.data().state().holder = None;
+    assert_eq!(new.loss().unwrap(), "data has lost its reservation");
+    assert_eq!(new.bar(&first), Ok(Barred::Removed));
+    assert!(san.is_barred(0));
+}
+
+#[test]
+fn the_holder_keeps_its_keys_and_they_stay_persistent_when_another_voter_leaves() {
+    let san = San::new();
+    let ((_, holder), (_, other)) = (san.mount(0), san.mount(1));
+    holder.leave();
+    other.leave();
+    assert!(san.is_barred(1) && san.data().state().persists);
+    assert_eq!(holder.loss(), None);
+}
+
+#[test]
+fn a_disk_belongs_to_one_volume() {
+    let folder = tempfile::tempdir().unwrap();
+    let runtime = RuntimeDir::at(folder.path());
+    let (_, Reservation { covered, .. }) = San::new().mount(0);
+    for (volume, is_accepted) in [(1, true), (2, false), (1, true)] {
+        let assigned = covered.assign(&runtime, VolumeId([volume; 16]));
+        assert_eq!(assigned.is_ok(), is_accepted, "{assigned:?}");
+    }
+}
+
+#[test]
+fn what_has_no_reservations_is_refused_with_the_reason() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (path, words) in [
+        (file.path(), "a file has no reservations"),
+        (Path::new("/dev/null"), "expected a block device"),
+        (Path::new("/nonexistent"), "No such file"),
+    ] {
+        let why = Covered::find(path, &Disks::All).unwrap_err();
+        assert!(why.contains(words), "{why}");
+    }
+}

@@ -1,0 +1,305 @@
+//! The registration of one mount at one logical unit, on all its paths.
+
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
+use std::time::{Duration, Instant};
+
+use super::Barred;
+use super::command::{Held, NO_SINGLE_HOLDER, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
+use super::key::Key;
+use super::path::{Refusal, UnitPath};
+use crate::complain::complain;
+
+/// A path gets no further question while it has this many users. So a path that hangs holds few
+/// threads.
+const USERS_MAX: usize = 4;
+
+type Path = Arc<dyn UnitPath>;
+
+#[derive(Debug)]
+pub(super) struct Unit {
+    /// The kernel's name of the disk, or of its multipath device.
+    pub(super) name: String,
+    paths: Mutex<Vec<Path>>,
+    key: Key,
+    /// How long to wait for the answer of a path.
+    limit: Duration,
+    aborts: bool,
+    /// Whether the unit can keep reservations through a loss of power.
+    persists: bool,
+}
+
+impl Unit {
+    /// Registers on each path that answers, and makes the reservation if there is none. Also tests
+    /// everything that a fence will need. No other function makes a registration.
+    pub(super) fn take(name: String, paths: Vec<Path>, key: Key, limit: Duration) -> Result<Self, String> {
+        let mut unit = Self {
+            name,
+            paths: Mutex::new(paths),
+            key,
+            limit,
+            aborts: false,
+            persists: false,
+        };
+        match unit.set_up() {
+            Ok(()) => Ok(unit),
+            Err(why) => Err(format!(
+                "{} cannot be reserved: {why}. If this stays, choose another fence",
+                unit.name
+            )),
+        }
+    }
+
+    fn set_up(&mut self) -> Result<(), String> {
+        let paths = self.answering()?;
+        let first = &*paths[0];
+        self.persists = persists(first)?;
+        let held = held(first)?;
+        if let Some(other) = held.filter(|held| !is_ours(held)) {
+            return Err(format!(
+                "somebody else holds a reservation of scope and type {:#04x} with the key {:016x}: if that is a leftover, clear \
+                 it with `sg_persist --out --clear` or `nvme resv-release`",
+                other.scope_and_type, other.key
+            ));
+        }
+        // A registration that has failed may still arrive, even after a fence. So the mount ends.
+        let register = |path: &Path| {
+            let registered = self.register(&**path, self.key.0);
+            registered.map_err(|error| during(&format!("registering on {}", path.name()), &error))
+        };
+        let able = paths.iter().try_for_each(register);
+        let able = able
+            .and_then(|()| self.reserve(first))
+            .and_then(|()| self.try_out(first))
+            .and_then(|()| self.remove_earlier_keys(first));
+        match (&able, held) {
+            (Ok(()), _) => {}
+            // Nobody else relies on a reservation that was made just now.
+            (Err(_), None) => self.withdraw(&paths),
+            (Err(_), Some(_)) => self.leave(),
+        }
+        able
+    }
+
+    fn reserve(&self, path: &dyn UnitPath) -> Result<(), String> {
+        if held(path)?.is_none() {
+            match path.tell(Tell::Reserve { key: self.key.0 }) {
+                // Another host may have been faster. The next step checks the result.
+                Ok(()) | Err(Refusal::Conflict) => {}
+                Err(error) => return Err(during("reserving", &error)),
+            }
+        }
+        if !keys(path)?.contains(&self.key) {
+            return Err("it does not keep a registration".to_owned());
+        }
+        match held(path)? {
+            Some(held) if is_ours(&held) => Ok(()),
+            held => Err(format!(
+                "it holds {held:?}, expected type {WRITE_EXCLUSIVE_REGISTRANTS_ONLY}"
+            )),
+        }
+    }
+
+    /// Preempts a key that does not exist. A device that supports this answers with a conflict.
+    fn try_out(&mut self, path: &dyn UnitPath) -> Result<(), String> {
+        let nobody = Key(crate::entropy::rid().value());
+        let (key, victim) = (self.key.0, nobody.0);
+        match path.tell(Tell::PreemptAndAbort { key, victim }) {
+            Ok(()) | Err(Refusal::Conflict) => {
+                self.aborts = true;
+                Ok(())
+            }
+            Err(Refusal::Unknown) => self.preempt(path, nobody).map(drop),
+            Err(error) => Err(during("preempting", &error)),
+        }
+    }
+
+    /// A path that is down keeps the key of an earlier mount of this host. When it returns, this
+    /// host could write through it, and a fence of this mount would not stop that.
+    fn remove_earlier_keys(&self, path: &dyn UnitPath) -> Result<(), String> {
+        let mut earlier = keys(path)?;
+        earlier.retain(|&key| key != self.key && key.is_of_same_host(self.key));
+        earlier
+            .into_iter()
+            .try_for_each(|key| self.remove(path, key).map(drop))
+    }
+
+    /// Bars a victim from this unit, on all of the victim's paths.
+    pub(super) fn bar(&self, victim: Key) -> Result<Barred, String> {
+        let path = self.registered_path()?;
+        let barred = self.remove(&*path, victim)?;
+        match held(&*path)? {
+            Some(held) if is_ours(&held) => Ok(barred),
+            Some(held) => Err(format!("somebody else reserved the device: {held:?}")),
+            // The victim could still write until now.
+            None => self.reserve(&*path).map(|()| Barred::Removed),
+        }
+    }
+
+    /// Removes all registrations with this key, and checks that they are gone.
+    fn remove(&self, path: &dyn UnitPath, victim: Key) -> Result<Barred, String> {
+        if !keys(path)?.contains(&victim) {
+            return Ok(Barred::Unregistered);
+        }
+        let barred = self.preempt(path, victim)?;
+        match keys(path)?.contains(&victim) {
+            true => Err(format!("the device keeps the key {:016x}", victim.0)),
+            false => Ok(barred),
+        }
+    }
+
+    fn preempt(&self, path: &dyn UnitPath, Key(victim): Key) -> Result<Barred, String> {
+        let key = self.key.0;
+        let preempt = match self.aborts {
+            true => Tell::PreemptAndAbort { key, victim },
+            false => Tell::Preempt { key, victim },
+        };
+        match path.tell(preempt) {
+            Ok(()) if self.aborts => Ok(Barred::Aborted),
+            // After a conflict, another host may have been faster.
+            Ok(()) | Err(Refusal::Conflict) => Ok(Barred::Removed),
+            Err(error) => Err(during("preempting", &error)),
+        }
+    }
+
+    /// Describes a path that answers but has no registration, or a reservation that is gone.
+    pub(super) fn loss(&self) -> Option<String> {
+        let confirm = self.confirmation();
+        let mut answers = self.ask_all(move |path| path.tell(confirm).and_then(|()| path.held()));
+        answers.find_map(|(path, answer)| match answer {
+            Err(Refusal::Conflict) => Some(format!(
+                "the path {} has no registration: this host was barred, or the path is new",
+                path.name()
+            )),
+            Ok(None) => Some(format!("{} has lost its reservation", self.name)),
+            Ok(Some(_)) | Err(_) => None,
+        })
+    }
+
+    /// Follows the kernel's list of paths. A new path is not registered.
+    pub(super) fn set_paths(&self, mut listed: Vec<Path>) {
+        let mut paths = self.paths();
+        for path in &mut listed {
+            if let Some(known) = paths.iter().find(|known| known.name() == path.name()) {
+                *path = Arc::clone(known);
+            }
+        }
+        *paths = listed;
+    }
+
+    /// Removes the registrations of a mount that leaves while others stay. A holder keeps them,
+    /// because the reservation could end with them. If the holder cannot be read, they stay too.
+    pub(super) fn leave(&self) {
+        let Ok(paths) = self.answering() else { return };
+        if matches!(paths[0].held(), Ok(Some(held)) if ![self.key.0, NO_SINGLE_HOLDER].contains(&held.key)) {
+            self.withdraw(&paths);
+        }
+    }
+
+    fn withdraw(&self, paths: &[Path]) {
+        for path in paths {
+            if let Err(error) = self.register(&**path, 0) {
+                // The next mount of this host removes the key.
+                complain(format_args!("{}: this host's key stays: {error}", path.name()));
+            }
+        }
+    }
+
+    /// Sets the key of a path, or removes it (0). In both cases `keep` counts for all hosts.
+    fn register(&self, path: &dyn UnitPath, key: u64) -> Result<(), Refusal> {
+        let keep = self.persists;
+        path.tell(Tell::RegisterIgnoringExisting { key, keep })
+    }
+
+    const fn confirmation(&self) -> Tell {
+        Tell::Confirm {
+            key: self.key.0,
+            keep: self.persists,
+        }
+    }
+
+    /// The paths that answer. There is at least one.
+    fn answering(&self) -> Result<Vec<Path>, String> {
+        let (mut paths, mut why) = (Vec::new(), "no path answers".to_owned());
+        for (path, answer) in self.ask_all(|path| path.keys()) {
+            match answer {
+                Ok(_) => paths.push(path),
+                Err(error) => why = during(&format!("reading the keys on {}", path.name()), &error),
+            }
+        }
+        if paths.is_empty() { Err(why) } else { Ok(paths) }
+    }
+
+    /// The first path that confirms the registration of this mount.
+    fn registered_path(&self) -> Result<Path, String> {
+        let (confirm, mut why) = (self.confirmation(), "no path answers".to_owned());
+        for (path, answer) in self.ask_all(move |path| path.tell(confirm)) {
+            why = match answer {
+                Ok(()) => return Ok(path),
+                Err(Refusal::Conflict) => "this host was barred from the device itself".to_owned(),
+                Err(error) => during(&path.name(), &error),
+            };
+        }
+        Err(why)
+    }
+
+    /// Asks all paths at once, so that a path that hangs delays no other. Yields the answers that
+    /// come in time. The question must be harmless if it arrives late.
+    fn ask_all<T: Send + 'static, F>(&self, ask: F) -> impl Iterator<Item = (Path, T)> + use<T, F>
+    where
+        F: Fn(&dyn UnitPath) -> T + Copy + Send + 'static,
+    {
+        let (send, answers) = mpsc::channel();
+        let is_free = |path: &&Path| Arc::strong_count(path) <= USERS_MAX;
+        for path in self.paths().iter().filter(is_free) {
+            let (path, send) = (Arc::clone(path), send.clone());
+            let body = move || {
+                let answer = ask(&*path);
+                // The receiver is gone if the answer is late.
+                let _ = send.send((path, answer));
+            };
+            // Without a thread, the path does not answer.
+            let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
+            let _ = thread.spawn(body);
+        }
+        let deadline = Instant::now() + self.limit;
+        std::iter::from_fn(move || {
+            let left = deadline.saturating_duration_since(Instant::now());
+            answers.recv_timeout(left).ok()
+        })
+    }
+
+    fn paths(&self) -> MutexGuard<'_, Vec<Path>> {
+        self.paths.lock().expect("no holder panics")
+    }
+}
+
+/// Checks the capabilities, and returns whether reservations can outlast a loss of power.
+fn persists(path: &dyn UnitPath) -> Result<bool, String> {
+    match path.capabilities() {
+        Ok(able) if able.registrants_only == Some(false) => {
+            Err("it has no reservations that let only registrants write".to_owned())
+        }
+        Ok(able) => Ok(able.persists),
+        // Older devices support reservations, but not this command.
+        Err(Refusal::Unknown) => Ok(false),
+        Err(error) => Err(during("asking for its capabilities", &error)),
+    }
+}
+
+fn keys(path: &dyn UnitPath) -> Result<Vec<Key>, String> {
+    let keys = path.keys().map_err(|error| during("reading the keys", &error))?;
+    Ok(keys.into_iter().map(Key).collect())
+}
+
+fn held(path: &dyn UnitPath) -> Result<Option<Held>, String> {
+    path.held()
+        .map_err(|error| during("reading the reservation", &error))
+}
+
+fn during(step: &str, refusal: &Refusal) -> String {
+    format!("{step}: {refusal}")
+}
+
+const fn is_ours(held: &Held) -> bool {
+    held.scope_and_type == WRITE_EXCLUSIVE_REGISTRANTS_ONLY
+}
