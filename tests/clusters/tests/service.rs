@@ -349,6 +349,8 @@ fn a_host_that_was_killed_while_an_ocf_agent_ran_does_not_succeed_itself() {
 #[test]
 fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
     let Some(mut site) = site_with_agent() else { return };
+    let (_, why) = refusal(&site, "check", &["--fence", "scsi"]);
+    assert!(why.contains("could outlive ostrakon"), "{why}");
     site.start_both().unwrap();
     fs::write(site.folder().join("no-monitor-b"), "").unwrap();
     site.await_service(0).unwrap();

@@ -26,14 +26,15 @@ const MODULES: [&str; 10] = [
     "softdog",
 ];
 
-/// Filesystems, whose modules are in `/filesystems/NAME`. A guest loads them only when it needs them.
-const FILESYSTEMS: [&str; 2] = ["ext4", "xfs"];
+/// Filesystems and the two sides of NVMe over TCP, whose modules are in `/filesystems/NAME`. A guest
+/// loads them only when it needs them.
+const FILESYSTEMS: [&str; 4] = ["ext4", "xfs", "nvme_tcp", "nvmet_tcp"];
 
 /// Programs that a guest runs, beside ostrakon.
 pub(super) const PROGRAMS: [&str; 5] = ["busybox", "iscsid", "iscsiadm", "dmsetup", "nbd-client"];
 
 /// Scripts of a guest, and where they belong.
-const SCRIPTS: [(&str, &str); 8] = [
+const SCRIPTS: [(&str, &str); 9] = [
     ("init", include_str!("guest_files/init")),
     ("bin/append", include_str!("guest_files/append")),
     ("bin/write_once", include_str!("guest_files/write_once")),
@@ -41,6 +42,7 @@ const SCRIPTS: [(&str, &str); 8] = [
     ("bin/fence_moody", include_str!("guest_files/fence_moody")),
     ("marking/mount", include_str!("guest_files/mount")),
     ("bin/prepare", include_str!("guest_files/prepare")),
+    ("bin/use_nvme", include_str!("guest_files/use_nvme")),
     ("bin/service", include_str!("guest_files/service")),
 ];
 

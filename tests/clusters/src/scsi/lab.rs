@@ -1,7 +1,7 @@
 //! Two guests on one iSCSI target.
 
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ostrakon_harness::cargo::target_folder;
 use ostrakon_harness::cluster::reaper::Reaper;
@@ -45,6 +45,11 @@ impl Lab {
     pub(super) fn export_by_nbd(&mut self) -> Result<u16> {
         let port = free_port()?;
         self.world.target.export_by_nbd(port).map(|()| port)
+    }
+
+    /// The file behind a disk.
+    pub(super) fn disk(&self, name: &str) -> PathBuf {
+        self.world.target.disk(name)
     }
 
     /// Checks the records of all programs on a disk, and returns how many were durable.

@@ -2,6 +2,7 @@
 //! under QEMU use one iSCSI target, each by its own kernel.
 
 mod campaign;
+mod data_disks;
 mod failed_write;
 mod guest;
 mod image;
@@ -35,6 +36,9 @@ pub(crate) struct Options {
     /// The scenarios to play (default: all)
     /// - reservation: a frozen host is barred from the disk by --fence scsi, and goes on
     /// - twin: --fence scsi bars a running host that looks like an earlier boot of its successor
+    /// - barred-data: a frozen host with a mounted ext4 is barred, goes on, and leads again
+    /// - barred-paths: the same through multipath and a volume on top, while paths come and go
+    /// - barred-nvme: the same with NVMe over TCP; needs Linux 6.13, with its modules decompressed
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power
     /// - watchdog: ostrakon freezes, or writes hang; --fence lease with a watchdog device
     /// - time-outs: --fence lease alone; the kernel's time-outs are refused, and the advice holds

@@ -6,14 +6,17 @@ use ostrakon_harness::failure::{Result, ensure};
 
 use super::guest::{Guest, OFF};
 use super::lab::Lab;
-use super::{failed_write, under_way, watchdog};
+use super::{data_disks, failed_write, under_way, watchdog};
 
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 16] = [
+pub(super) const ALL: [Scenario; 19] = [
     ("reservation", reservation),
     ("twin", twin),
+    ("barred-data", data_disks::single_path),
+    ("barred-paths", data_disks::multipath),
+    ("barred-nvme", data_disks::nvme),
     ("power-switch", power_switch),
     ("watchdog", watchdog),
     ("time-outs", time_outs),

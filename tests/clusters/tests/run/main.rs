@@ -467,7 +467,7 @@ fn what_cannot_work_is_refused() {
                 "--",
                 "true",
             ],
-            "does not end PROGRAM",
+            "without data disks",
         ),
         (
             1,

@@ -1,0 +1,191 @@
+//! `ostrakon run --fence scsi`: a reservation covers the filesystem of a service.
+
+use std::process::Command;
+
+use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::processes::output;
+use ostrakon_harness::skipped;
+
+use super::guest::Guest;
+use super::image;
+use super::lab::Lab;
+
+const RUN: &str = "run /dev/volume --fence scsi --io-timeout-ms 3000 \
+    --filesystem /dev/data=/data,type=ext4 -- scribe write";
+
+/// Keeps the filesystem mounted beyond the end of the program, and makes its cache dirty.
+const INTRUDE: &str = "exec 7>/proc/$(pidof scribe)/root/data/intruder && seq 20000 >&7";
+
+/// Exit code of `use_nvme target`.
+const NO_NVME_RESERVATIONS: u8 = 7;
+
+pub(super) fn single_path(lab: &mut Lab) -> Result<()> {
+    prepare(lab, "prepare ext4")?;
+    lead(&mut lab.guests[0])?;
+    refusals(&mut lab.guests[1])?;
+    follow(&mut lab.guests[1])?;
+    bar_frozen_leader(lab, &["sda", "sdb"])?;
+    lab.guests[1].type_in("kill $main")?;
+    lead_again(lab)
+}
+
+/// The paths `sda` and `sdd` use the link `volume`. The paths `sdb` and `sdc` use the link `data`.
+pub(super) fn multipath(lab: &mut Lab) -> Result<()> {
+    prepare(lab, "prepare ext4 0 true")?;
+    let [first, second] = &mut lab.guests;
+    return_with_an_old_key(first)?;
+    follow(second)?;
+    second.must("for file in /sys/class/iscsi_session/*/recovery_tmo; do echo 1 >$file; done")?;
+    second.order("set_link data off")?;
+    second.must("until grep -qh offline /sys/block/sdb/device/state; do sleep 0.5; done; sleep 8")?;
+    println!("  host 2 has lost one path to each disk");
+    bar_frozen_leader(lab, &["sda", "sdb", "sdc", "sdd"])?;
+
+    // This target forgets which registration belongs to a path when its session ends.
+    lab.guests[1].order("set_link data on")?;
+    lab.guests[1].wait("has no registration")?;
+    println!("  the paths of host 2 came back without a registration, so it left");
+    lab.guests[1].wait(" started ")?;
+    lab.guests[1].type_in("kill $main")?;
+    lead_again(lab)
+}
+
+/// The second host is also the NVMe target. It loses one of its paths before the fence.
+pub(super) fn nvme(lab: &mut Lab) -> Result<()> {
+    prepare(lab, "prepare ext4")?;
+    let [first, second] = &mut lab.guests;
+    if second.run("use_nvme target")? == NO_NVME_RESERVATIONS {
+        skipped::note("NVMe reservations", "the NVMe target of this kernel has none");
+        return Ok(());
+    }
+    first.must("use_nvme host")?;
+    second.must("use_nvme host")?;
+    lead(first)?;
+    follow(second)?;
+    second.must("echo 1 >/sys/class/nvme/nvme0/delete_controller")?;
+    bar_frozen_leader(lab, &["volume", "data"])?;
+    lab.guests[1].type_in("kill $main")?;
+    lead_again(lab)
+}
+
+/// Makes the filesystem, and runs a command on both guests.
+fn prepare(lab: &mut Lab, command: &str) -> Result<()> {
+    let options = ["-b4096", "-Elazy_itable_init=0,lazy_journal_init=0"];
+    output(tool("mkfs.ext4")?.args(options).arg(lab.disk("data")))?;
+    lab.guests.iter_mut().try_for_each(|guest| guest.must(command))
+}
+
+fn start(guest: &mut Guest) -> Result<()> {
+    guest.start(RUN)?;
+    guest.type_in("main=$!")
+}
+
+fn lead(guest: &mut Guest) -> Result<()> {
+    start(guest)?;
+    guest.wait("DURABLE").map(drop)
+}
+
+fn follow(guest: &mut Guest) -> Result<()> {
+    start(guest)?;
+    guest.wait(" connected ").map(drop)
+}
+
+/// A disk with a thin pool is refused. A host warns if the leader has other disks.
+fn refusals(guest: &mut Guest) -> Result<()> {
+    guest.must("dmsetup --noudevsync create pool_tdata --table '0 8 linear /dev/sdb 0'")?;
+    start(guest)?;
+    guest.wait("sdb carries dm-0")?;
+    guest.must("dmsetup --noudevsync remove pool_tdata")?;
+    guest.start("run /dev/volume --fence scsi --disk none -- true")?;
+    guest.wait("has other disks")?;
+    guest.must("kill $!; wait $!")
+}
+
+/// A path is down while its host starts again, so it keeps the key of the earlier mount.
+fn return_with_an_old_key(guest: &mut Guest) -> Result<()> {
+    lead(guest)?;
+    guest.must("kill $main; wait $main; echo offline >/sys/block/sdb/device/state")?;
+    lead(guest)?;
+    guest.must("kill -STOP $main $(pidof scribe); echo running >/sys/block/sdb/device/state")?;
+    cannot_write(guest, "sdb")?;
+    guest.must("kill -CONT $main $(pidof scribe)")?;
+    guest.wait("the path sdb has no registration")?;
+    guest.wait("FOUND")?;
+    guest.wait("DURABLE")?;
+    println!("  a path of host 1 was down at the start; it could not write until host 1 mounted again");
+    Ok(())
+}
+
+/// The first host leads and is frozen. When it goes on, its program runs before ostrakon does.
+fn bar_frozen_leader(lab: &mut Lab, paths: &[&str]) -> Result<()> {
+    let data = lab.disk("data");
+    let read = || std::fs::read(&data).during("reading the data disk");
+    let [first, second] = &mut lab.guests;
+    first.must(&format!("{INTRUDE} && kill -STOP $main"))?;
+    first.order("stop")?;
+    second.wait("barred from the device by a reservation")?;
+    second.wait("DURABLE")?;
+    second.must("kill -STOP $(pidof scribe); sleep 1; sync; sync")?;
+    let before = read()?;
+
+    first.order("cont")?;
+    first.wait("scribe: ")?;
+    first.run("sync")?;
+    paths.iter().try_for_each(|path| cannot_write(first, path))?;
+    first.must("kill -CONT $main")?;
+    first.wait("is still in use; expected that nothing")?;
+    paths.iter().try_for_each(|path| cannot_write(first, path))?;
+    println!("  host 1 was barred and went on; it did not register while its filesystem was mounted");
+
+    first.must("exec 7>&-")?;
+    first.wait(" connected ")?;
+    first.must("sync")?;
+    ensure(read()? == before, || {
+        "the barred host has changed the data disk".to_owned()
+    })?;
+    println!("  host 1 registered again, and no write of it has reached the data disk");
+    second.must("kill -CONT $(pidof scribe)")?;
+    second.wait("DURABLE").map(drop)
+}
+
+/// The disk answers a read on this path, and refuses a write.
+fn cannot_write(guest: &mut Guest, path: &str) -> Result<()> {
+    let read = format!("dd if=/dev/{path} of=/tmp/block skip=4095 iflag=direct bs=4096 count=1 status=none");
+    let write = format!("dd if=/tmp/block of=/dev/{path} seek=4095 oflag=direct conv=notrunc bs=4096");
+    // The first read may report an earlier write of the kernel's cache that has failed.
+    guest.must(&format!(
+        "({read} || {read}) && {write} 2>&1 | grep 'Invalid exchange'"
+    ))
+}
+
+/// The second host has left. The first one must find every durable record, in a sound filesystem.
+fn lead_again(lab: &mut Lab) -> Result<()> {
+    let [first, second] = &mut lab.guests;
+    second.run("wait $main")?;
+    first.wait("FOUND")?;
+    first.wait("DURABLE")?;
+    first.must("kill $main; wait $main")?;
+    let mut said = second.said().to_vec();
+    said.extend_from_slice(first.said());
+    let pairs = |word: &'static str| {
+        said.iter().filter_map(move |line| {
+            let mut numbers = line.text.strip_prefix(word)?.split(' ').map(str::parse::<u64>);
+            Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+        })
+    };
+    let found = std::collections::BTreeMap::from_iter(pairs("FOUND "));
+    let last = found.keys().max();
+    for (term, number) in pairs("DURABLE ").filter(|(term, _)| Some(term) != last) {
+        ensure(found.get(&term).is_some_and(|&count| number < count), || {
+            format!("record {number} of term {term} was durable, and is lost")
+        })?;
+    }
+    output(tool("e2fsck")?.arg("-fn").arg(lab.disk("data")))?;
+    println!("  host 1 led again and found every durable record; the filesystem is clean");
+    Ok(())
+}
+
+fn tool(name: &str) -> Result<Command> {
+    let found = image::find(name).map(Command::new);
+    found.ok_or_else(|| Failure::new(format!("{name} is not there; install e2fsprogs")))
+}
