@@ -33,8 +33,8 @@ const PARTS: [Part; 6] = [
 
 /// Measures ostrakon on this machine and on the disk of the target folder.
 ///
-/// Also measures etcd, sanlock and keepalived, where they are installed. Writes tables, and the reason for
-/// everything that could not be measured. A whole run takes about half an hour and writes
+/// Also measures etcd, sanlock and keepalived, where they are installed. Writes tables, and the
+/// reason for everything that could not be measured. A whole run takes about 40 minutes and writes
 /// BENCHMARKS.md. A quick run, or one of some parts, writes target/bench.md.
 ///
 /// A whole run needs root (for loop devices), 30,000 open files, and on Debian:
@@ -51,6 +51,9 @@ struct Bench {
     /// Also measure the fail-over of an earlier build. The file must have the name ostrakon
     #[arg(long, value_name = "BINARY")]
     before: Option<PathBuf>,
+    /// Number of fail-overs in the part one-writer
+    #[arg(long, value_name = "N", default_value_t = 1000)]
+    fail_overs: usize,
     /// The `ostrakon` binary.
     #[arg(skip)]
     binary: PathBuf,

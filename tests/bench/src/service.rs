@@ -25,9 +25,10 @@ host off, the service starts `--io-timeout-ms` later. keepalived gets SIGTERM. I
 checks that the address has gone. Pacemaker is not measured.";
 
 const OVERLAP_TEXT: &str = "\
-The program writes to ext4 without a pause. Its host is killed, or the service is moved, in turns.
-Every tenth host is frozen instead. Before each mount, the new host runs `e2fsck -n`. It also reads
-the kernel's count of sectors that the other host has written, which must not grow any more.";
+The program writes to ext4 without a pause. Of 20 fail-overs, one follows a kill of the whole host,
+one a freeze, and three a planned move. In the others only ostrakon is killed. Before each mount, the
+new host runs `e2fsck -n`. It also reads the kernel's count of sectors that the other host has
+written, which must not grow any more.";
 
 /// etcd holds this many values of 1 MiB: 158 MB.
 const ETCD_VALUES: u32 = 151;
@@ -73,7 +74,12 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         (
             "etcd with 158 MB, its host is killed",
             "1500",
-            etcd(bench, rounds),
+            etcd(bench, kill, rounds),
+        ),
+        (
+            "the same, only ostrakon is killed",
+            "1500",
+            etcd(bench, Site::kill_ostrakon, rounds),
         ),
         ("PostgreSQL, planned move", "1000", pg(bench, rounds)),
         ("address alone, planned move", "50", address(bench, rounds)),
@@ -133,13 +139,13 @@ fn restart(site: &mut Site, host: usize) -> Result<()> {
     }
 }
 
-fn etcd(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
+fn etcd(bench: &Bench, fault: Fault, rounds: usize) -> Result<Vec<Duration>> {
     let mut site = started(bench, &ETCD)?;
     let value = "AAAA".repeat((1 << 20) / 3);
     let put = |key| post("put", &format!(r#"{{"key":"A{key:07}","value":"{value}"}}"#)).map(drop);
     site.as_client(|| (0..ETCD_VALUES).try_for_each(put))?
         .during("filling etcd")?;
-    waits(&mut site, ETCD.write, kill, rounds)
+    waits(&mut site, ETCD.write, fault, rounds)
 }
 
 fn pg(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
@@ -208,7 +214,7 @@ fn keepalived(bench: &Bench, interval: &str, rounds: usize) -> Result<Vec<Durati
 }
 
 pub(super) fn overlap(bench: &mut Bench) -> Result<()> {
-    let rounds = if bench.quick { 20 } else { 1000 };
+    let rounds = if bench.quick { 20 } else { bench.fail_overs };
     let mut site = Site::new(&bench.binary, &target_folder(), "busy")?;
     site.install(BUSY_FILESYSTEM)?;
     site.start_both()?;
@@ -222,10 +228,11 @@ pub(super) fn overlap(bench: &mut Bench) -> Result<()> {
     let mut overlaps = 0;
     for round in 0..rounds {
         let host = site.settled()?;
-        let fault: Fault = if round % 10 == 9 {
-            Site::freeze
-        } else {
-            [kill, move_away][round % 2]
+        let fault: Fault = match round % 20 {
+            6 => kill,
+            13 => Site::freeze,
+            3 | 10 | 17 => move_away,
+            _ => Site::kill_ostrakon,
         };
         fault(&site, host)?;
         site.await_service(1 - host)?;

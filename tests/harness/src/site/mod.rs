@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, Options, PATIENCE};
@@ -190,6 +190,17 @@ impl Site {
             status["works"] == true && hosts.len() == 2 && hosts.iter().all(|host| host["obstacle"].is_null())
         })?;
         Ok(usize::from(status["node"] == NODES[1]))
+    }
+
+    /// Kills only `ostrakon run` of a host. Its other processes end by themselves.
+    pub fn kill_ostrakon(&self, host: usize) -> Result<()> {
+        let newest = self
+            .cluster
+            .mounts()
+            .iter()
+            .rfind(|mount| mount.name() == NODES[host]);
+        let pid = newest.and_then(|mount| Pid::from_raw(mount.pid() as i32));
+        lan::signal(pid.as_slice(), Signal::KILL)
     }
 
     /// Stops all processes of a host.

@@ -133,8 +133,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes before, during and after `fault`, which returns when the service runs again. Returns the
-    /// longest time between two acknowledgements.
+    /// Writes before, during and after `fault`, which returns when the service runs again. Returns
+    /// the longest time between two acknowledgements.
     pub fn through(
         &mut self,
         site: &Site,
