@@ -232,8 +232,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Sets whether this leader does useful work even if no other mount reaches it. It then does not
-    /// yield because its `server_addr` may be wrong.
+    /// Sets whether this leader does useful work even if no other mount reaches it. It then does
+    /// not yield because its `server_addr` may be wrong.
     pub const fn set_useful_alone(&mut self, useful: bool) {
         self.useful_alone = useful;
     }

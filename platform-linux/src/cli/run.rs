@@ -16,8 +16,8 @@ use crate::program::{Disks, OnExit, ProgramOptions, namespace};
 /// Run a service on exactly one host: the host that leads, and only while it leads.
 ///
 /// A service is a program, with its filesystems, addresses and checks. Describe it with the options
-/// below, or in a file /etc/ostrakon/NAME.toml with the same words as keys. NAME.host.toml beside it
-/// has what differs between hosts. SERVICES.md has examples.
+/// below, or in a file /etc/ostrakon/NAME.toml with the same words as keys. NAME.host.toml beside
+/// it has what differs between hosts. SERVICES.md has examples.
 ///
 /// This command mounts the volume as a voter, like `ostrakon mount`, whose help explains --fence.
 /// When this host is elected, it first makes sure that earlier leaders write no more. Then it

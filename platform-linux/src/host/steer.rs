@@ -5,7 +5,7 @@ use ostrakon_core::platform::time::Instant;
 
 use super::{HeapMemory, HostEvent, Notice};
 
-/// What a host does with its hooks and its program while it leads.
+/// Whether a host that leads runs its hooks and its program.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Course {
     /// Starts them, and acts when they fail.

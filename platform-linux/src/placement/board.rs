@@ -1,7 +1,7 @@
 //! The server's side: takes messages, and hands out the bulletin.
 //!
-//! Messages and the bulletin are JSON. They travel in pieces, because core keeps only short requests
-//! and answers. All numbers are little-endian.
+//! Messages and the bulletin are JSON. They travel in pieces, because core keeps only short
+//! requests and answers. All numbers are little-endian.
 //!
 //! | command | request | answer |
 //! |---|---|---|

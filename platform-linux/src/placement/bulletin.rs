@@ -12,11 +12,11 @@ pub type HostId = u64;
 /// The term of the server that took a directive, and a counter. A later directive has a higher one.
 pub type Version = (u64, u64);
 
-/// What the operator has ordered for all hosts. Each host keeps a copy, and the newest one counts.
+/// The operator's orders for all hosts. Each host keeps a copy, and the newest one counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Directives {
     pub(super) version: Version,
-    /// The service is neither started, nor stopped, nor moved.
+    /// No host starts, stops or moves the service.
     pub maintenance: bool,
     /// The version of the last cleanup. A host forgets its failures when this changes.
     pub cleaned: Version,
@@ -34,7 +34,7 @@ pub enum Obstacle {
     Failures,
 }
 
-/// What the service does on a host.
+/// The state of the service on a host.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Activity {
@@ -64,7 +64,7 @@ pub struct HostReport {
     pub rank: usize,
     /// `None` if the host may run the service.
     pub obstacle: Option<Obstacle>,
-    /// What the service does there.
+    /// The state of the service there.
     pub activity: Activity,
     /// When the service last started there, in milliseconds since 1970.
     pub since_ms: u64,

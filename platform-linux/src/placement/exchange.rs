@@ -87,7 +87,8 @@ impl Exchange {
             self.incoming.clear();
         }
         self.incoming.extend(piece);
-        // Also after the last piece, because the next question tells the server that it has arrived.
+        // Also after the last piece, because the next question tells the server that it has
+        // arrived.
         self.next_at = now;
         (self.incoming.len() == total).then(|| serde_json::from_slice(&self.incoming).ok())?
     }

@@ -43,7 +43,7 @@ pub struct Member {
     surroundings: Surroundings,
     exchange: Exchange,
     own: HostReport,
-    /// What the present server has been told.
+    /// The last report to the present server.
     posted: Option<HostReport>,
     bulletin: Option<Bulletin>,
     failed_at: Instant,

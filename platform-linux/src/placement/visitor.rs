@@ -11,7 +11,7 @@ use crate::host::{HeapMemory, HostEvent, Steer, Steering};
 /// Pause between two questions for a new bulletin.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What a command does after it has seen a bulletin.
+/// The next step of a command, after a bulletin.
 #[derive(Debug)]
 pub enum Progress<T> {
     /// Sends a message. The next bulletin is from after its arrival.

@@ -38,7 +38,7 @@ pub(super) struct Attendant {
     pub(super) tell: Tell,
 }
 
-/// What the reports of one run have said.
+/// A summary of the reports of one run.
 #[derive(Default)]
 struct Heard {
     mounted: BTreeSet<Device>,
@@ -138,8 +138,8 @@ impl Attendant {
         heard
     }
 
-    /// Whether the program is an OCF agent. What it starts may be outside the namespaces, so only its
-    /// own stop ends that.
+    /// Whether the program is an OCF agent. What it starts may be outside the namespaces, so only
+    /// its own stop ends that.
     const fn has_agent(&self) -> bool {
         matches!(self.options.service.launch, Launch::Ocf(_))
     }

@@ -95,12 +95,13 @@ impl Disks {
         let deadline = Instant::now() + REFRESH_TIME;
         run_all(&disks.unshared, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
         let late = run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
-        // This host writes to a disk whose flush is slow. An unnamed one belongs to another service.
+        // This host writes to a disk whose flush is slow. An unnamed one belongs to another
+        // service.
         late.filter(|_| *self != Self::All).map_or(Ok(()), Err)
     }
 
-    /// Makes the kernel write its cache of these disks and of all network filesystems, and waits for
-    /// the writes that are under way. Describes a disk or filesystem that takes too long.
+    /// Makes the kernel write its cache of these disks and of all network filesystems, and waits
+    /// for the writes that are under way. Describes a disk or filesystem that takes too long.
     pub fn write_out(&self) -> Option<String> {
         let deadline = Instant::now() + WRITE_TIME;
         let disks = FreeDisks::among(self);

@@ -1,8 +1,8 @@
 //! The service files of `platform-linux/examples` keep every acknowledged write through a kill, a
 //! freeze, a cut cable and a planned move.
 //!
-//! Both hosts share one kernel, which writes out a killed host's cache. `cargo xtask scsi` has hosts
-//! that lose their power.
+//! Both hosts share one kernel, which writes out a killed host's cache. `cargo xtask scsi` has
+//! hosts that lose their power.
 
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::failure::Result;

@@ -20,8 +20,8 @@ const NODE_BYTES_MAX: usize = 63;
 #[group(skip)]
 #[command(next_help_heading = "The service")]
 pub(in crate::cli) struct Args {
-    /// Mount this filesystem before PROGRAM starts. Only the service sees the mount. The device counts
-    /// as a --disk. May be repeated
+    /// Mount this filesystem before PROGRAM starts. Only the service sees the mount. The device
+    /// counts as a --disk. May be repeated
     #[arg(long, value_name = "DEVICE=DIRECTORY[,type=TYPE][,OPTION...]")]
     pub(in crate::cli) filesystem: Vec<Filesystem>,
     /// Add this address after the filesystems, and announce it. If the interface loses its link,
@@ -61,8 +61,8 @@ pub(in crate::cli) struct Args {
     /// After this many failed checks in a row, the service has failed
     #[arg(long, value_name = "N", default_value_t = Health::default().fall, value_parser = clap::value_parser!(u32).range(1..))]
     check_fall: u32,
-    /// What to do when the service fails: PROGRAM ends by itself, whatever its exit code, or fails its
-    /// checks
+    /// What to do when the service fails: PROGRAM ends by itself, whatever its exit code, or fails
+    /// its checks
     #[arg(long, value_enum, value_name = "POLICY", default_value = "resign")]
     pub(in crate::cli) on_exit: OnExit,
     /// After this many failures, this host does not run the service any more. 0 means no limit. The
@@ -72,8 +72,8 @@ pub(in crate::cli) struct Args {
     /// This host forgets its failures this long after the last one, or at `ostrakon cleanup`
     #[arg(long, value_name = "MS", default_value_t = 600_000, value_parser = milliseconds(1))]
     failure_timeout_ms: u64,
-    /// The name of this host, for `ostrakon move` and --preferred-nodes. The default is the host name
-    /// without its domain
+    /// The name of this host, for `ostrakon move` and --preferred-nodes. The default is the host
+    /// name without its domain
     #[arg(long, value_name = "NAME", value_parser = parse_node)]
     node: Option<String>,
     /// Hosts that take over before others, the best first. A service that runs does not move back
@@ -165,7 +165,8 @@ impl Args {
     /// Checks that this host has what the service needs, and looks its user up. If `has_hook`,
     /// --on-elected may make a device, as it does when it activates a volume group.
     pub(in crate::cli) fn look_at_host(&self, service: &mut Service, has_hook: bool) -> Result<(), String> {
-        // After a kill, the filesystems of a unit stay mounted until the next leadership of this host.
+        // After a kill, the filesystems of a unit stay mounted until the next leadership of this
+        // host.
         let is_left = self.unit.is_some() && RuntimeDir::default_dir().has_hooked();
         for (index, filesystem) in self.filesystem.iter().enumerate() {
             let comes_later = has_hook && !Path::new(&filesystem.device).exists();

@@ -71,7 +71,7 @@ pub(super) fn without_server(cluster: &Cluster) -> Result<String, Exit> {
         }
         (Some(_), Some(addr)) => format!(
             "unknown: the leader at {addr} does not answer here, or runs no service. If it is dead, another host must \
-             be elected and fence it"
+             fence it. If that takes long, look for fence_failed in the logs"
         ),
         _ => format!(
             "stopped, because no host leads. That needs {} of the hosts, and one with a network link. Their logs say more",

@@ -46,8 +46,9 @@ pub(in crate::cli) enum Command {
     },
     /// Leave a service alone, on all hosts.
     ///
-    /// In maintenance, failed checks and a lost link have no effect, and no host starts the service.
-    /// Its host is still fenced if it dies. If the program ends, its filesystems and addresses go too.
+    /// In maintenance, failed checks and a lost link have no effect, and no host starts the
+    /// service. Its host is still fenced if it dies. If the program ends, its filesystems and
+    /// addresses go too.
     Maintenance {
         #[command(flatten)]
         common: Common,
@@ -154,7 +155,7 @@ fn direct(
     let mut is_first = true;
     move |bulletin| {
         let mut hosts = bulletin.hosts.values();
-        // It is sent at least once, to outrank an older directive of a host that is off.
+        // Send at least once, to outrank an older directive of a host that is off.
         match (has_arrived(&bulletin.directives), std::mem::take(&mut is_first)) {
             (false, _) | (_, true) => Progress::Send(message.clone()),
             _ if hosts.all(|host| host.directives == bulletin.directives) => Progress::Done(Ok(())),

@@ -20,7 +20,7 @@ const LEAVE_TIME: Duration = Duration::from_secs(1);
 
 /// The cluster of a service.
 pub(super) struct Cluster {
-    /// What the operator has called it.
+    /// The argument of the command.
     pub(super) name: String,
     pub(super) device: PathBuf,
     pub(super) file: ServiceFile,

@@ -48,7 +48,7 @@ impl Address {
     /// Checks what this host can know before it leads.
     ///
     /// # Errors
-    /// What is wrong, and what to do.
+    /// A message for the operator.
     pub fn check(&self) -> Result<(), String> {
         Link::named(&self.nic).map_err(|error| format!("{error}; `ip link` lists them"))?;
         match Addresses::now()

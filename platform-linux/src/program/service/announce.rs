@@ -19,7 +19,8 @@ const ADVERTISEMENT: [u8; 8] = [136, 0, 0, 0, 0x20, 0, 0, 0];
 /// The start of the option "target link-layer address".
 const TARGET_OPTION: [u8; 2] = [2, 1];
 
-/// Hosts accept an advertisement only with this hop limit, which proves that no router passed it on.
+/// Hosts accept an advertisement only with this hop limit, which proves that no router passed it
+/// on.
 const HOPS: u32 = 255;
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);

@@ -24,7 +24,7 @@ impl Filesystem {
     /// Checks that the device is there, and that this host has not mounted it.
     ///
     /// # Errors
-    /// What is wrong, and what to do.
+    /// A message for the operator.
     pub fn check_device(&self) -> Result<(), String> {
         let missing = "no such block device; expected a name from /dev/disk/by-id";
         let device = namespace::block_device(&self.device).ok_or(missing)?;
@@ -39,7 +39,7 @@ impl Filesystem {
     /// Checks the mount point. It may be inside one of the `earlier` filesystems.
     ///
     /// # Errors
-    /// What is wrong, and what to do.
+    /// A message for the operator.
     pub fn check_directory(&self, earlier: &[Self]) -> Result<(), String> {
         let directory = Path::new(&self.directory);
         let is_nested = earlier

@@ -30,7 +30,7 @@ pub struct Ocf {
     parameters: Vec<(String, String)>,
 }
 
-/// What an agent or systemd is asked to do.
+/// A request to an agent or to systemd.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Action {
     Start,

@@ -1,7 +1,7 @@
 //! A *service*: a program with its filesystems, addresses and checks.
 //!
-//! The supervisor runs a *steward* in place of the program. The steward mounts the filesystems, adds
-//! the addresses, starts the program, and reports its health:
+//! The supervisor runs a *steward* in place of the program. The steward mounts the filesystems,
+//! adds the addresses, starts the program, and reports its health:
 //!
 //! ```text
 //! ostrakon run ── supervisor ── steward ── PROGRAM, checks
@@ -45,7 +45,7 @@ const SERVICE_VARIABLE: &str = "OSTRAKON_SERVICE";
 /// This program, even if its file was replaced.
 const ITSELF: &str = "/proc/self/exe";
 
-/// What belongs to a program.
+/// The parts of a service, apart from the program's command line.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Service {
     /// Mounted in this order.
@@ -115,7 +115,7 @@ impl Service {
         self.health.check.is_some() || self.launch != Launch::Exec
     }
 
-    /// What the supervisor runs, and the signal that asks it to end.
+    /// The supervisor's command, and the signal that asks it to end.
     pub(super) fn command(&self, program: &[OsString]) -> (Vec<OsString>, StopSignal) {
         if self.is_only_a_program() {
             return (program.to_vec(), self.stop_signal);

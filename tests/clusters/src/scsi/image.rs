@@ -26,8 +26,8 @@ const MODULES: [&str; 10] = [
     "softdog",
 ];
 
-/// Filesystems and the two sides of NVMe over TCP, whose modules are in `/filesystems/NAME`. A guest
-/// loads them only when it needs them.
+/// Filesystems and the two sides of NVMe over TCP, whose modules are in `/filesystems/NAME`. A
+/// guest loads them only when it needs them.
 const FILESYSTEMS: [&str; 4] = ["ext4", "xfs", "nvme_tcp", "nvmet_tcp"];
 
 /// Programs that a guest runs, beside ostrakon.
