@@ -250,6 +250,10 @@ pub const DEAD_AFTER_MIN: Duration = Duration::from_millis(1_200);
 /// Replaces [`DEAD_AFTER_MIN`] for a leader that has answered before. Its disk may only stall.
 pub(crate) const STALLED_MIN: Duration = Duration::from_millis(5_600);
 
+/// The longest turn that a leader without a quorum gives each other voter. A turn follows the cycle
+/// time, and a freeze looks like one very long cycle.
+pub(crate) const TURN_MAX: Duration = Duration::from_secs(20);
+
 /// Cycles that are added to [`DEAD_AFTER_MIN`], once for the leader to answer and once for the
 /// asker to read the answer.
 pub const DEAD_CYCLES: u64 = 2;

@@ -49,6 +49,7 @@ fn random_runs_end_well() {
 /// - 3000579036: fast voters kept overwriting the blocks that a very slow candidate needed.
 /// - 3000735383: a check overlooked a change of leader that had begun just before it.
 /// - 3000792990: a check forgot that a copy of the super block had been invalid.
+/// - 4000007809: a leader took its own freeze for a slow disk, and gave others a turn of minutes.
 #[test]
 fn runs_that_once_failed_end_well() {
     for seed in [
@@ -62,6 +63,7 @@ fn runs_that_once_failed_end_well() {
         3_000_579_036,
         3_000_735_383,
         3_000_792_990,
+        4_000_007_809,
     ] {
         assert_eq!(
             random_run(seed, Listen::Nobody).verdict,

@@ -4,7 +4,7 @@
 use super::{Next, Stage, Turn};
 use crate::bounds::{
     BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX, PONG_TIME,
-    RESEAL_INTERVAL, RINGING_TIME, STALLED_MIN, UNREACHABLE_AFTER, UNREACHABLE_FORGOTTEN,
+    RESEAL_INTERVAL, RINGING_TIME, STALLED_MIN, TURN_MAX, UNREACHABLE_AFTER, UNREACHABLE_FORGOTTEN,
 };
 use crate::election::LeaderFacts;
 use crate::election::rules::succession;
@@ -203,7 +203,7 @@ impl Lead {
         // A voter waits for one election time-out before it asks, and for one before it stands.
         let slowest = voter.seen.peers.slowest_cycle(voter.seen.collect_began);
         let turn = STALLED_MIN + voter.pace.election_timeout(slowest, 0).times(2);
-        voter.only_votes.let_others_try(now, all - 1, turn);
+        voter.only_votes.let_others_try(now, all - 1, turn.min(TURN_MAX));
         true
     }
 
