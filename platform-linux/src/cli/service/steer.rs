@@ -146,20 +146,29 @@ fn follow(
     }
 }
 
-/// Sends a directive until it `has_arrived`, because a server that dies may lose it. Then waits
-/// until every host has it.
+/// Sends a directive, and waits until every host has it. A server that dies may lose the directive,
+/// so each new server gets it unless it `has_arrived`.
 fn direct(
     message: Message,
     mut has_arrived: impl FnMut(&Directives) -> bool,
 ) -> impl FnMut(&Bulletin) -> Step {
-    let mut is_first = true;
+    let mut sent_to = None;
     move |bulletin| {
         let mut hosts = bulletin.hosts.values();
-        // Send at least once, to outrank an older directive of a host that is off.
-        match (has_arrived(&bulletin.directives), std::mem::take(&mut is_first)) {
-            (false, _) | (_, true) => Progress::Send(message.clone()),
-            _ if hosts.all(|host| host.directives == bulletin.directives) => Progress::Done(Ok(())),
-            _ => Progress::Wait,
+        match (has_arrived(&bulletin.directives), sent_to) {
+            (true, Some(_)) if hosts.all(|host| host.directives == bulletin.directives) => {
+                Progress::Done(Ok(()))
+            }
+            (true, Some(_)) => Progress::Wait,
+            (false, Some(server)) if server == bulletin.leader => Progress::Done(Err((
+                Exit::Failed,
+                "another command has replaced this order".to_owned(),
+            ))),
+            // Send at least once, to outrank an older directive of a host that is off.
+            _ => {
+                sent_to = Some(bulletin.leader);
+                Progress::Send(message.clone())
+            }
         }
     }
 }
@@ -236,5 +245,32 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool) -> Step {
     match bulletin.directives.maintenance || has_noticed && (status::works(bulletin) || !can_run) {
         true => Progress::Done(Ok(())),
         false => Progress::Wait,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The step of `maintenance` after its order to host 1, if this leader is not in maintenance.
+    fn step_without_effect(leader: HostId) -> Step {
+        let of = |leader| Bulletin {
+            leader,
+            ..Bulletin::default()
+        };
+        let mut command = direct(Message::Maintenance(true), |now| now.maintenance);
+        assert!(matches!(command(&of(1)), Progress::Send(_)));
+        command(&of(leader))
+    }
+
+    #[test]
+    fn a_directive_that_a_dead_server_has_lost_is_sent_again() {
+        assert!(matches!(step_without_effect(2), Progress::Send(_)));
+    }
+
+    /// Otherwise two opposite commands would undo each other until their time is over.
+    #[test]
+    fn a_directive_that_another_command_has_replaced_is_not_sent_again() {
+        assert!(matches!(step_without_effect(1), Progress::Done(Err(_))));
     }
 }
