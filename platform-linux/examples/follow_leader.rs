@@ -10,37 +10,15 @@
 
 use std::error::Error;
 
-use ostrakon_core::{Config, Event, NoService};
-use ostrakon_linux::disk::{Access, DeviceFile, Hold};
-use ostrakon_linux::host::{HeapMemory, HookCommands, Host, HostEvent, HostOptions, Order, Orders};
+use ostrakon_core::{Event, NoService};
+use ostrakon_linux::disk::Access;
+use ostrakon_linux::host::{Host, HostEvent, HostOptions, Order, Orders};
 use ostrakon_linux::offline::Volume;
-use ostrakon_linux::runtime::RuntimeDir;
-use ostrakon_linux::{entropy, machine};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let path = std::env::args_os().nth(1).ok_or("usage: follow_leader DEVICE")?;
-    let device = DeviceFile::open(path.as_ref(), Access::ReadWrite)?;
-    if !device.hold(Hold::Shared)? {
-        return Err("another program is changing this volume".into());
-    }
-    let (volume, rid, orders) = (Volume::on(device)?, entropy::rid(), Orders::default());
-    let options = HostOptions {
-        config: Config {
-            host: machine::host_id(),
-            boot: machine::boot_id(),
-            ..Config::client(rid)
-        },
-        lock: RuntimeDir::default_dir().lock(volume.state().volume, rid)?,
-        device: volume.into_device(),
-        orders: orders.clone(),
-        hooks: HookCommands::default(),
-        heartbeat: None,
-        // Only a voter needs the rest.
-        memory: HeapMemory::none(),
-        means: None,
-        program: None,
-        guard: None,
-    };
+    let (volume, orders) = (Volume::open(path.as_ref(), Access::ReadWrite)?, Orders::default());
+    let options = HostOptions::client(volume, orders.clone())?;
     std::thread::spawn(move || {
         let _ = std::io::stdin().read_line(&mut String::new());
         orders.give(Order::Unmount);

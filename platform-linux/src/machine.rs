@@ -22,7 +22,11 @@ fn host_id_from(path: &Path) -> HostId {
     let id = text.trim();
     let drawn = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     // The file of an image that was never booted says "uninitialized", or is empty.
-    HostId(if drawn { fnv1a(id.as_bytes()) } else { 0 })
+    HostId(if drawn {
+        fnv1a(format!("{id}ostrakon host").as_bytes())
+    } else {
+        0
+    })
 }
 
 fn boot_id_from(path: &Path) -> BootId {
@@ -36,13 +40,10 @@ fn boot_id_from(path: &Path) -> BootId {
 
 /// The hash FNV-1a. It must be the same in every build of this program, and the standard library
 /// does not promise that for its hasher.
-fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .chain(b"ostrakon host")
-        .fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-        })
+pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
+    })
 }
 
 #[cfg(test)]

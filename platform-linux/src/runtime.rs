@@ -33,6 +33,7 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal};
 
+use crate::disk::stack::entries;
 use crate::machine;
 
 /// Longest valid lock file, in bytes.
@@ -257,14 +258,7 @@ impl RuntimeDir {
 
     /// Whether effects of an --on-elected command may be left on this host, for any volume.
     pub(crate) fn has_hooked(&self) -> bool {
-        let entries = |folder| {
-            fs::read_dir(folder)
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|entry| entry.path())
-        };
-        let mut files = entries(self.0.join("ostrakon")).flat_map(entries);
+        let mut files = entries(&self.0.join("ostrakon")).flat_map(|volume| entries(&volume));
         files.any(|file| file.extension().is_some_and(|extension| extension == "hooked"))
     }
 

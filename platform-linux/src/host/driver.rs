@@ -22,12 +22,13 @@ use super::hooks::environment;
 use super::system::{EVENTS_MAX, LockedDevice, System, WAKER};
 use super::waits::{Situation, Waits};
 use super::{Guard, HeapMemory, HookCommands, Hooks, HostEvent, Notice, Order, Orders, Steer};
-use crate::disk::{BlockIo, Caching, DeviceFile, Pool};
+use crate::disk::{BlockIo, Caching, DeviceFile, Hold, Pool};
 use crate::fence::{Fencer, Means, Trial};
 use crate::net::Net;
+use crate::offline::Volume;
 use crate::program::{Ending, ProgramOptions, Runner};
-use crate::runtime::{MountLock, Note};
-use crate::{clock, entropy, kernel};
+use crate::runtime::{MountLock, Note, RuntimeDir};
+use crate::{clock, entropy, kernel, machine};
 
 /// A wait of this length or longer counts as rest. Nothing urgent is going on then, and spare
 /// buffers are freed.
@@ -56,6 +57,37 @@ pub struct HostOptions {
     pub hooks: HookCommands,
     /// A function that the loop calls regularly, as a sign of life.
     pub heartbeat: Option<Heartbeat>,
+}
+
+impl HostOptions {
+    /// The options of a plain client with a new rid, and without hooks.
+    ///
+    /// # Errors
+    /// If a tool is changing the volume, or if the lock of the mount cannot be taken.
+    pub fn client(volume: Volume, orders: Orders) -> io::Result<Self> {
+        if !volume.device().hold(Hold::Shared).map_err(io::Error::other)? {
+            return Err(io::Error::other(
+                "a tool is changing the volume: wait until that has ended",
+            ));
+        }
+        let rid = entropy::rid();
+        Ok(Self {
+            config: Config {
+                host: machine::host_id(),
+                boot: machine::boot_id(),
+                ..Config::client(rid)
+            },
+            lock: RuntimeDir::default_dir().lock(volume.state().volume, rid)?,
+            device: volume.into_device(),
+            orders,
+            hooks: HookCommands::default(),
+            heartbeat: None,
+            memory: HeapMemory::none(),
+            means: None,
+            program: None,
+            guard: None,
+        })
+    }
 }
 
 /// A sign of life: the interval, and the function to call.

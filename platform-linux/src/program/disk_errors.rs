@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use super::DiskSockets;
+use crate::disk::stack::entries;
 
 /// How often the counters are read. They also grow on healthy hosts, for example by SMART queries,
 /// so the time of the last error matters.
@@ -95,11 +96,6 @@ fn counters() -> BTreeMap<PathBuf, String> {
         .flat_map(|disk| ["device/ioerr_cnt", "device/iotmo_cnt"].map(|name| disk.join(name)))
         .filter_map(|file| fs::read_to_string(&file).ok().map(|count| (file, count)))
         .collect()
-}
-
-fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path())
 }
 
 #[cfg(test)]

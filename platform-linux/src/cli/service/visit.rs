@@ -2,17 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
+use ostrakon_core::NoService;
 use ostrakon_core::platform::time::Duration;
-use ostrakon_core::{Config, NoService};
 
 use super::file::ServiceFile;
 use crate::cli::{Exit, mount};
-use crate::disk::{Access, Hold};
-use crate::host::{HeapMemory, HookCommands, Host, HostOptions, Orders};
+use crate::clock;
+use crate::disk::Access;
+use crate::host::{Host, HostOptions, Orders};
 use crate::offline::Volume;
 use crate::placement::{Bulletin, Progress, Visitor};
-use crate::runtime::RuntimeDir;
-use crate::{clock, entropy, machine};
 
 /// How long a command waits for a server, and how long it then tries to leave cleanly.
 const SERVER_TIME: Duration = Duration::from_secs(3);
@@ -60,35 +59,9 @@ impl Cluster {
     ) -> Result<Option<T>, Exit> {
         let failed =
             |error: &dyn std::fmt::Display| Exit::Failed.because(format_args!("{}: {error}", self.name));
-        let (volume, rid) = (self.open(Access::ReadWrite)?, entropy::rid());
-        if !volume
-            .device()
-            .hold(Hold::Shared)
-            .map_err(|error| failed(&error))?
-        {
-            return Err(failed(
-                &"a tool is changing the volume: wait until that has ended",
-            ));
-        }
-        let options = HostOptions {
-            config: Config {
-                host: machine::host_id(),
-                boot: machine::boot_id(),
-                unmount_time_max: Some(LEAVE_TIME),
-                ..Config::client(rid)
-            },
-            lock: RuntimeDir::default_dir()
-                .lock(volume.state().volume, rid)
-                .map_err(|error| failed(&error))?,
-            device: volume.into_device(),
-            orders: self.orders.clone(),
-            hooks: HookCommands::default(),
-            heartbeat: None,
-            memory: HeapMemory::none(),
-            means: None,
-            program: None,
-            guard: None,
-        };
+        let options = HostOptions::client(self.open(Access::ReadWrite)?, self.orders.clone());
+        let mut options = options.map_err(|error| failed(&error))?;
+        options.config.unmount_time_max = Some(LEAVE_TIME);
         let mut visitor = Visitor::new(decide, clock::now() + SERVER_TIME, patience);
         let mut host = Host::start(options, NoService).map_err(|error| failed(&error))?;
         host.run_steered(&mut visitor, drop)

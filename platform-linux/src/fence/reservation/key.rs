@@ -30,8 +30,7 @@ pub(super) fn param<'a>(ids: impl Iterator<Item = &'a str>) -> FenceParam {
 
 /// FNV-1a, folded so that each half depends on all bytes. All hosts must compute the same.
 pub(super) fn hash(text: &str) -> u64 {
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, step);
+    let hash = crate::machine::fnv1a(text.as_bytes());
     hash ^ hash >> 32
 }
 
