@@ -106,6 +106,8 @@ impl Args {
         let usage = |why: String| Exit::Usage.because(file.locate(&why));
         let failed = |why: String| Exit::Failed.because(file.locate(&why));
         let mut service = self.service.service().map_err(usage)?;
+        let devices = service.filesystems.iter().map(|filesystem| &filesystem.device);
+        self.mount.add_disks(devices.map(PathBuf::from));
         self.check_fence(&service).map_err(|why| usage(why.to_owned()))?;
         let has_hook = self.mount.hooks().elected.is_some();
         if let Launch::Unit(unit) = &service.launch {
@@ -131,15 +133,7 @@ impl Args {
             .look_at_host(&mut service, has_hook)
             .map_err(failed)?;
         plan.look_at_host(&self.mount).map_err(failed)?;
-        self.mount.add_disks(
-            service
-                .filesystems
-                .iter()
-                .map(|filesystem| filesystem.device.clone().into()),
-        );
         if self.mount.is_scsi() {
-            // The list of disks is complete only now.
-            self.mount.plan().map_err(usage)?;
             let covered = Covered::find(&self.mount.device, &self.mount.disks());
             covered.map_err(|why| failed(format!("--fence scsi: {why}")))?;
         }
@@ -170,7 +164,7 @@ impl Args {
                 "--unit or --ocf with --fence scsi: what they start could outlive ostrakon, and write when this host \
                  registers again. Give PROGRAM instead, or --fence agent:PROGRAM",
             )
-        } else if self.mount.is_scsi() && self.mount.disks() == Disks::All && service.filesystems.is_empty() {
+        } else if self.mount.is_scsi() && self.mount.disks() == Disks::All {
             Err(
                 "--fence scsi without data disks: a reservation protects only the disks that are named. Name all shared \
                  disks of the service with --filesystem or --disk, or give `--disk none`",

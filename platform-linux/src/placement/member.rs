@@ -38,8 +38,7 @@ pub struct Policy {
 #[derive(Debug)]
 pub struct Member {
     policy: Policy,
-    /// The activity of a program that has just started, and of one that is ready.
-    activities: (Activity, Activity),
+    service: Service,
     surroundings: Surroundings,
     exchange: Exchange,
     own: HostReport,
@@ -62,11 +61,7 @@ impl Member {
             .collect();
         let rank = policy.preferred.iter().position(|node| *node == policy.node);
         Ok(Self {
-            activities: match (service.is_only_a_program(), service.is_checked()) {
-                (true, _) => (Activity::Running, Activity::Running),
-                (false, false) => (Activity::Starting, Activity::Running),
-                (false, true) => (Activity::Starting, Activity::Healthy),
-            },
+            service: service.clone(),
             surroundings: Surroundings::watch(state, nics, orders)?,
             exchange: Exchange::new(POLL_INTERVAL),
             own: HostReport {
@@ -83,8 +78,9 @@ impl Member {
 
     fn activity_after(&self, event: &RunnerEvent) -> Option<Activity> {
         Some(match event {
-            RunnerEvent::Started(..) => self.activities.0.clone(),
-            RunnerEvent::Condition(Condition::Healthy) => self.activities.1.clone(),
+            RunnerEvent::Started(..) if !self.service.is_only_a_program() => Activity::Starting,
+            RunnerEvent::Condition(Condition::Healthy) if self.service.is_checked() => Activity::Healthy,
+            RunnerEvent::Started(..) | RunnerEvent::Condition(Condition::Healthy) => Activity::Running,
             RunnerEvent::Condition(Condition::Failing(why) | Condition::Failed(why)) => {
                 Activity::Failing(short(why))
             }
@@ -209,8 +205,7 @@ impl Steer<Board> for Member {
         self.look_for_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin.as_ref()));
         // Otherwise a host that is cut off beyond its link could take a healthy service away.
-        mount
-            .set_useful_alone(self.activities.0 == Activity::Starting && self.own.activity != Activity::Idle);
+        mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
         let course = self.course();
         if matches!(mount.leadership(now), Leadership::Lead { .. }) {
             if course != Course::Run && self.own.activity == Activity::Settling {
