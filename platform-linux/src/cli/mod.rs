@@ -74,7 +74,7 @@ enum Command {
     Check(Box<run::Args>),
     Status(status::Args),
     #[command(flatten)]
-    Steer(service::steer::Command),
+    Steer(service::commands::Command),
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
     Fence(fence::Args),
@@ -135,7 +135,7 @@ pub fn main() -> ExitCode {
         Command::Mount(args) => mount::run(&args),
         Command::Run(args) => return run::run(*args, &file.unwrap_or_default()),
         Command::Check(args) => run::check(*args, &file.unwrap_or_default()),
-        Command::Steer(command) => service::steer::run(&command).unwrap_or_else(|exit| exit),
+        Command::Steer(command) => service::commands::run(&command).unwrap_or_else(|exit| exit),
         Command::Status(args) => status::run(&args),
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),

@@ -18,7 +18,7 @@ use ostrakon_core::format::wire::{Command, Status};
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::server::service::{Reply, Request, Service};
 
-use super::{Bulletin, HostId, Message};
+use super::{Bulletin, Message, MountId};
 use crate::{clock, entropy};
 
 pub(super) const PUT: Command = Command::SERVICE;
@@ -54,8 +54,8 @@ pub struct Board {
     text: Vec<u8>,
     /// Changes with the text. Each server begins with a random number.
     edition: u64,
-    heard: BTreeMap<HostId, Heard>,
-    unfinished: BTreeMap<HostId, Vec<u8>>,
+    heard: BTreeMap<MountId, Heard>,
+    unfinished: BTreeMap<MountId, Vec<u8>>,
 }
 
 impl Board {
@@ -67,7 +67,7 @@ impl Board {
     }
 
     /// `None` if the piece is not the next one, or the message is invalid.
-    fn put(&mut self, now: Instant, from: HostId, body: &[u8]) -> Option<()> {
+    fn put(&mut self, now: Instant, from: MountId, body: &[u8]) -> Option<()> {
         let (&[a, b, c, d], piece) = body.split_first_chunk()?;
         let [offset, total] = [[a, b], [c, d]].map(|bytes| usize::from(u16::from_le_bytes(bytes)));
         let mut message = self
@@ -90,7 +90,7 @@ impl Board {
         Some(())
     }
 
-    fn take(&mut self, now: Instant, from: HostId, message: Message) {
+    fn take(&mut self, now: Instant, from: MountId, message: Message) {
         let Bulletin {
             directives,
             hosts,
@@ -117,7 +117,7 @@ impl Board {
         self.publish();
     }
 
-    fn get(&mut self, now: Instant, from: HostId, body: &[u8]) -> Option<Vec<u8>> {
+    fn get(&mut self, now: Instant, from: MountId, body: &[u8]) -> Option<Vec<u8>> {
         let (&edition, offset) = body.split_first_chunk()?;
         let offset = usize::from(u16::from_le_bytes(offset.try_into().ok()?));
         let edition = u64::from_le_bytes(edition);
@@ -136,7 +136,7 @@ impl Board {
         Some([&self.edition.to_le_bytes()[..], &total.to_le_bytes(), piece].concat())
     }
 
-    fn keep_hosts(&mut self, keeps: impl Fn(HostId, &Heard) -> bool) {
+    fn keep_hosts(&mut self, keeps: impl Fn(MountId, &Heard) -> bool) {
         let before = self.heard.len();
         self.heard.retain(|&id, heard| keeps(id, heard));
         if self.heard.len() < before {
@@ -214,7 +214,7 @@ mod tests {
         board
     }
 
-    fn report(board: &mut Board, id: HostId, directives: Directives) {
+    fn report(board: &mut Board, id: MountId, directives: Directives) {
         let report = HostReport {
             node: id.to_string(),
             directives,
@@ -224,7 +224,7 @@ mod tests {
     }
 
     /// The host says that it has the whole present edition.
-    fn confirm(board: &mut Board, now: Instant, id: HostId) {
+    fn confirm(board: &mut Board, now: Instant, id: MountId) {
         let body = [
             &board.edition.to_le_bytes()[..],
             &(board.text.len() as u16).to_le_bytes(),

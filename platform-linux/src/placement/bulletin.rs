@@ -7,7 +7,7 @@ use ostrakon_core::mount::Eagerness;
 use serde::{Deserialize, Serialize};
 
 /// The rid of a host's mount.
-pub type HostId = u64;
+pub type MountId = u64;
 
 /// The term of the server that took a directive, and a counter. A later directive has a higher one.
 pub type Version = (u64, u64);
@@ -84,7 +84,7 @@ pub enum Message {
     /// The state of the sender.
     Report(HostReport),
     /// Hand the service over to this host.
-    Move(HostId),
+    Move(MountId),
     /// Begin or end maintenance.
     Maintenance(bool),
     /// Forget all failures.
@@ -95,13 +95,13 @@ pub enum Message {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Bulletin {
     /// The host of the server.
-    pub leader: HostId,
+    pub leader: MountId,
     /// The newest directives.
     pub directives: Directives,
     /// The host to which the operator moves the service.
-    pub target: Option<HostId>,
+    pub target: Option<MountId>,
     /// The hosts that the server hears.
-    pub hosts: BTreeMap<HostId, HostReport>,
+    pub hosts: BTreeMap<MountId, HostReport>,
 }
 
 impl Activity {
@@ -118,14 +118,14 @@ impl Bulletin {
     }
 
     /// The best host, other than the leader, that may run the service.
-    pub fn best_other(&self) -> Option<HostId> {
+    pub fn best_other(&self) -> Option<MountId> {
         let others = self.hosts.iter().filter(|&(&id, _)| id != self.leader);
         let eligible = others.filter(|(_, host)| host.obstacle.is_none());
         eligible.min_by_key(|(_, host)| host.rank).map(|(&id, _)| id)
     }
 
     /// The host to which the leader should hand over now.
-    pub fn heir(&self) -> Option<HostId> {
+    pub fn heir(&self) -> Option<MountId> {
         let must_go = self.leading().is_some_and(|leader| leader.obstacle.is_some());
         let heir = self.target.or(self.best_other().filter(|_| must_go));
         heir.filter(|_| !self.directives.maintenance)
@@ -133,7 +133,7 @@ impl Bulletin {
 }
 
 /// How soon a host becomes a candidate. `bulletin` is the last one that it has fetched.
-pub(super) fn eagerness(id: HostId, own: &HostReport, bulletin: Option<&Bulletin>) -> Eagerness {
+pub(super) fn eagerness(id: MountId, own: &HostReport, bulletin: Option<&Bulletin>) -> Eagerness {
     let best_rank = bulletin.map_or(Some(0), |bulletin| {
         Some(bulletin.hosts[&bulletin.best_other()?].rank)
     });
@@ -192,7 +192,7 @@ mod tests {
         bulletin.hosts.iter().map(of).collect()
     }
 
-    fn block(bulletin: &mut Bulletin, id: HostId, obstacle: Obstacle) {
+    fn block(bulletin: &mut Bulletin, id: MountId, obstacle: Obstacle) {
         bulletin.hosts.get_mut(&id).unwrap().obstacle = Some(obstacle);
     }
 

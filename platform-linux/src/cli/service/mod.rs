@@ -3,12 +3,13 @@
 //! - `args`: the options of `ostrakon run` that describe a service.
 //! - `file`: turns a service file into such options.
 //! - `plan`: the text of `ostrakon check`.
-//! - `visit`: joins the cluster for one command.
-//! - `status`, `steer`: the commands.
+//! - `cluster`: joins the cluster for one command.
+//! - `status`: the status of a service.
+//! - `commands`: move, standby, maintenance and cleanup.
 
 pub(super) mod args;
+mod cluster;
+pub(super) mod commands;
 pub(super) mod file;
 pub(super) mod plan;
 pub(super) mod status;
-pub(super) mod steer;
-mod visit;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ostrakon_core::platform::time;
 use serde_json::{Value, json};
 
-use super::visit::Cluster;
+use super::cluster::Cluster;
 use crate::cli::{Exit, show};
 use crate::clock;
 use crate::disk::Access;

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use ostrakon_core::platform::time::Duration;
 
 use super::args::{host_name, parse_node};
+use super::cluster::Cluster;
 use super::status;
-use super::visit::Cluster;
 use crate::cli::{Exit, show};
 use crate::disk::Access;
 use crate::placement::{
-    Activity, Bulletin, Directives, HostId, HostReport, Message, Obstacle, Progress, StateDir,
+    Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, StateDir,
 };
 use crate::untrusted::printable;
 
@@ -174,7 +174,7 @@ fn direct(
 }
 
 /// `order` is the old leader and the target, once the order was sent.
-fn move_service(bulletin: &Bulletin, name: Option<&str>, order: &mut Option<(HostId, HostId)>) -> Step {
+fn move_service(bulletin: &Bulletin, name: Option<&str>, order: &mut Option<(MountId, MountId)>) -> Step {
     let failed = |why: &str| Progress::Done(Err((Exit::Failed, why.to_owned())));
     match *order {
         None => match choose(bulletin, name) {
@@ -194,7 +194,7 @@ fn move_service(bulletin: &Bulletin, name: Option<&str>, order: &mut Option<(Hos
     }
 }
 
-fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<HostId, String> {
+fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<MountId, String> {
     if bulletin.directives.maintenance {
         return Err(
             "the service is in maintenance. End that first, with `ostrakon maintenance SERVICE --off`"
@@ -211,7 +211,7 @@ fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<HostId, String> {
     host.obstacle.as_ref().map_or(Ok(id), refusal)
 }
 
-fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(HostId, &'a HostReport), String> {
+fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &'a HostReport), String> {
     match Vec::from_iter(bulletin.hosts.iter().filter(|(_, host)| host.node == name))[..] {
         [(&id, host)] => Ok((id, host)),
         [] => Err(format!(
@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     /// The step of `maintenance` after its order to host 1, if this leader is not in maintenance.
-    fn step_without_effect(leader: HostId) -> Step {
+    fn step_without_effect(leader: MountId) -> Step {
         let of = |leader| Bulletin {
             leader,
             ..Bulletin::default()
