@@ -199,7 +199,7 @@ fn raise_file_limit() {
     let _ = rustix::process::setrlimit(Resource::Nofile, limit);
 }
 
-/// What one mount of this process passes on to the next.
+/// The state that one mount of this process passes on to the next.
 #[derive(Default)]
 struct Lasting {
     /// How the program ended last.

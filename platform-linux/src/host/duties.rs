@@ -26,7 +26,7 @@ pub(super) struct Duties {
     hooks: Hooks,
     runner: Option<Runner>,
     stage: Stage,
-    /// What to do while this host leads.
+    /// Whether the duties run while this host leads.
     pub(super) course: Course,
     /// Whether effects of the last leadership are left.
     remains: Remains,

@@ -80,7 +80,7 @@ const WITH_BLOCK_DEVICES: &str = "block-devices";
 /// `OSTRAKON_*` is removed too, because a service keeps its arguments there.
 const OWN_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
-/// What to do when the program ends by itself, or fails its checks.
+/// The action when the program ends by itself, or fails its checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum OnExit {
     /// This host resigns, and another one takes over. It stays mounted and may be elected again
@@ -120,7 +120,7 @@ pub struct ProgramOptions {
     pub command: Vec<OsString>,
     /// What to do when the program ends by itself.
     pub on_exit: OnExit,
-    /// What belongs to the program.
+    /// The filesystems, addresses and checks of the program.
     pub service: service::Service,
     /// Path of the device, for the program's environment.
     pub device: PathBuf,

@@ -210,7 +210,7 @@ impl Runner {
         Some((event, failure))
     }
 
-    /// What to do when the program has failed.
+    /// The action when the program has failed.
     pub const fn on_exit(&self) -> OnExit {
         self.options.on_exit
     }

@@ -34,7 +34,7 @@ const PARTS: [Part; 6] = [
 /// Measures ostrakon on this machine and on the disk of the target folder.
 ///
 /// Also measures etcd, sanlock and keepalived, where they are installed. Writes tables, and the
-/// reason for everything that could not be measured. A whole run takes about 40 minutes and writes
+/// reason for everything that could not be measured. A whole run takes over half an hour and writes
 /// BENCHMARKS.md. A quick run, or one of some parts, writes target/bench.md.
 ///
 /// A whole run needs root (for loop devices), 30,000 open files, and on Debian:

@@ -10,7 +10,7 @@ use ostrakon_harness::site::recipes::{ETCD, PG, Recipe, SAMBA, Writer};
 use ostrakon_harness::site::{NODES, Site};
 use ostrakon_harness::skipped;
 
-/// What happens to the host of the service, and what then brings that host back.
+/// A fault of the service's host, and the repair that brings this host back.
 type Fault = (fn(&Site, usize) -> Result<()>, fn(&mut Site, usize) -> Result<()>);
 
 const FAULTS: [Fault; 4] = [

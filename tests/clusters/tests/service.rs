@@ -269,7 +269,7 @@ fn an_address_of_an_administrator_does_not_count_against_a_program_that_cannot_a
     assert!(!site.log(1 - host).contains("fencing"), "{}", site.failed(""));
 }
 
-/// Its link stays up, so the first host goes on asking for votes. Nobody reaches the second.
+/// The first host keeps its link, and goes on asking for votes. Nobody reaches the second.
 #[test]
 fn a_host_that_is_cut_off_beyond_its_link_does_not_take_a_healthy_service_back() {
     let program = "[program]\nexec = [\"sleep\", \"99\"]\n[check]\nexec = \"test ! -e $SITE/cut-$NODE\"\ninterval = \"50ms\"";
@@ -308,7 +308,7 @@ fn site_with_agent() -> Option<Site> {
     Some(site)
 }
 
-/// Its resource may be outside the namespaces, as a virtual machine is.
+/// An agent's resource may be outside the namespaces, as a virtual machine is.
 #[test]
 fn an_ocf_agent_that_was_never_asked_to_stop_is_no_clean_stop() {
     let Some(mut site) = site_with_agent() else { return };

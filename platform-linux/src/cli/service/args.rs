@@ -61,8 +61,8 @@ pub(in crate::cli) struct Args {
     /// After this many failed checks in a row, the service has failed
     #[arg(long, value_name = "N", default_value_t = Health::default().fall, value_parser = clap::value_parser!(u32).range(1..))]
     check_fall: u32,
-    /// What to do when the service fails: PROGRAM ends by itself, whatever its exit code, or fails
-    /// its checks
+    /// The action after a failure. The service fails if PROGRAM ends by itself, with any exit code. It
+    /// also fails if its checks fail
     #[arg(long, value_enum, value_name = "POLICY", default_value = "resign")]
     pub(in crate::cli) on_exit: OnExit,
     /// After this many failures, this host does not run the service any more. 0 means no limit. The

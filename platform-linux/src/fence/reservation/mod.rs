@@ -104,7 +104,7 @@ impl Reservation {
         })
     }
 
-    /// What this mount must publish as its fence parameter.
+    /// The fence parameter that this mount must publish.
     pub fn param(&self) -> FenceParam {
         key::param(self.covered.units.iter().map(|unit| &*unit.id))
     }

@@ -36,7 +36,7 @@ pub(super) struct Options {
     fence: Option<Fence>,
 }
 
-/// What has happened in a round.
+/// The counts of a round.
 #[derive(Default)]
 struct Counts {
     by_name: BTreeMap<String, usize>,

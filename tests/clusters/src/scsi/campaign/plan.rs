@@ -31,7 +31,7 @@ pub(super) enum Fence {
     Liar,
 }
 
-/// Who mounts the filesystem.
+/// The part of the service that mounts the filesystem.
 #[derive(Clone, Copy, Debug)]
 enum Mounter {
     Program,
@@ -178,7 +178,7 @@ impl Setup {
     }
 }
 
-/// What happens to a host. Signals go to the processes that the script `service` names.
+/// A fault of a host. Signals go to the processes that the script `service` names.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
     Terminate(&'static str),

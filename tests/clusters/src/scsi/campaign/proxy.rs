@@ -40,7 +40,7 @@ impl Route {
     }
 }
 
-/// Who may write to the data disk.
+/// The host that may write to the data disk.
 #[derive(Default)]
 pub(super) struct Writers {
     /// The host and the term of the last mark.
