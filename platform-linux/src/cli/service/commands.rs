@@ -108,8 +108,8 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
                 .set_standby(!off)
                 .map_err(|error| Exit::Failed.because(error))?;
             show::print_line(&format!("{node} is {}on standby", if *off { "not " } else { "" }));
-            await_hosts(&|bulletin| find(bulletin, &node).is_ok())?;
-            follow(&mut |bulletin| await_standby(bulletin, &node, !off))
+            let was_heard = await_hosts(&|bulletin| find(bulletin, &node).is_ok())?.is_some();
+            follow(&mut |bulletin| await_standby(bulletin, &node, !off, was_heard))
         }
         Command::Maintenance { off, .. } => follow(&mut direct(Message::Maintenance(!off), |now| {
             now.maintenance != *off
@@ -224,9 +224,12 @@ fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &'a HostRepo
 }
 
 /// Waits until the host has noticed its standby, and the service has found its place.
-fn await_standby(bulletin: &Bulletin, node: &str, on: bool) -> Step {
+fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_heard: bool) -> Step {
     let host = match find(bulletin, node) {
         Ok((_, host)) => host,
+        // The host has handed over, and has not reported to the new server yet.
+        Err(_) if was_heard && !status::works(bulletin) => return Progress::Wait,
+        Err(_) if was_heard => return Progress::Done(Ok(())),
         Err(why) => {
             let why = format!(
                 "this is noted, but not confirmed: {why}. If ostrakon runs here under another name, give --node"
@@ -266,6 +269,13 @@ mod tests {
     #[test]
     fn a_directive_that_a_dead_server_has_lost_is_sent_again() {
         assert!(matches!(step_without_effect(2), Progress::Send(_)));
+    }
+
+    #[test]
+    fn a_standby_is_in_doubt_only_if_its_host_was_never_heard() {
+        let step = |was_heard| await_standby(&Bulletin::default(), "b", true, was_heard);
+        assert!(matches!(step(true), Progress::Wait));
+        assert!(matches!(step(false), Progress::Done(Err(_))));
     }
 
     /// Otherwise two opposite commands would undo each other until their time is over.
