@@ -231,19 +231,46 @@ fn in_maintenance_nothing_is_stopped_or_started_even_after_a_restart_of_all_host
 }
 
 #[test]
-fn a_host_without_a_link_hands_over_and_does_not_take_the_service_back() {
+fn a_host_without_a_link_hands_over_and_asks_for_no_votes() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let host = site.start_both().unwrap();
     site.lan.sever(host).unwrap();
     site.await_service(1 - host).unwrap();
-    // Longer than a leader that nobody reaches waits before it yields.
-    std::thread::sleep(Duration::from_secs(7));
-    assert!(
-        !site.log(1 - host).contains("program_stopping"),
-        "{}",
-        site.failed("")
-    );
+    // Longer than any pause of a voter that has resigned.
+    std::thread::sleep(Duration::from_secs(4));
+    let log = site.log(host);
+    let (_, later) = log.split_once("handing_over").unwrap();
+    assert!(!later.contains("asking"), "{}", site.failed(""));
     assert!(!site.log(1 - host).contains("fencing"));
+}
+
+/// A second mount would share the first, which outlives the service.
+#[test]
+fn a_filesystem_that_another_namespace_has_mounted_is_not_mounted() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    let mut holder = Command::new("unshare");
+    holder.args([
+        "--mount",
+        "sh",
+        "-c",
+        "mount $0 /mnt && exec sleep 60",
+        &site.disks[1].path,
+    ]);
+    let mut holder = holder.spawn().unwrap();
+    eventually(&site, "not mounted", || site.disks[1].is_in_use());
+    site.start(1).unwrap();
+    eventually(&site, "no start", || {
+        ["program_ready", "service_failed"]
+            .iter()
+            .any(|event| site.log(1).contains(event))
+    });
+    let log = site.log(1);
+    holder.kill().unwrap();
+    holder.wait().unwrap();
+    assert!(
+        log.contains("is still in use") && !log.contains("program_ready"),
+        "{log}"
+    );
 }
 
 #[test]
