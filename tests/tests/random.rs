@@ -50,6 +50,7 @@ fn random_runs_end_well() {
 /// - 3000735383: a check overlooked a change of leader that had begun just before it.
 /// - 3000792990: a check forgot that a copy of the super block had been invalid.
 /// - 4000007809: a leader took its own freeze for a slow disk, and gave others a turn of minutes.
+/// - 4000093759: a check forgot that voters take turns while they are cut off.
 #[test]
 fn runs_that_once_failed_end_well() {
     for seed in [
@@ -64,6 +65,7 @@ fn runs_that_once_failed_end_well() {
         3_000_735_383,
         3_000_792_990,
         4_000_007_809,
+        4_000_093_759,
     ] {
         assert_eq!(
             random_run(seed, Listen::Nobody).verdict,

@@ -139,6 +139,7 @@ impl World {
             }
             Rest::CutOff => {
                 self.isolate(host);
+                self.course.cut_off += 1;
             }
             Rest::NoDisk(hangs) => {
                 self.lose_disk(host, hangs);

@@ -22,9 +22,11 @@ pub struct Course {
     pub voters_leave: bool,
     /// Faults stopped for a core quorum first.
     pub core_first: bool,
-    /// Time from that moment until the core had a server.
+    /// Voters that stayed cut off from the network until faults stopped for all.
+    pub cut_off: u64,
+    /// Time from the stop of its faults until the core had a server.
     pub core_to_server: Option<Time>,
-    /// Time from that moment until all of the core was connected to it.
+    /// Time from the same moment until all of the core was connected to it.
     pub core_to_connect: Option<Time>,
     /// When faults stopped for all.
     pub calm_at: Time,

@@ -75,6 +75,9 @@ const WATCH: Time = 8_000_000;
 /// count.
 const SERVED_AFTER_MAX: u64 = 6;
 
+/// A voter with a cut link may lead so often in addition.
+const TURNS_MAX: u64 = 2;
+
 /// Runs this seed.
 pub fn random_run(seed: u64, listen: Listen) -> Outcome {
     random_run_under(Rules::Ours, seed, listen)
@@ -421,9 +424,12 @@ impl World {
         let others = self.course.served_in_chaos + self.course.served_evicted;
         let served = self.check.counts.served - others;
         self.course.served_after = served;
-        // Two groups that cannot reach each other may each have a quorum.
-        let turns = u64::from(self.may_replace_a_leader()) * 2 * self.options.voters as u64;
-        if self.wrong.is_none() && served > SERVED_AFTER_MAX + turns {
+        // While links are cut, a voter learns whom it reaches only when it leads.
+        let learners = match self.may_replace_a_leader() {
+            true => self.options.voters as u64,
+            false => self.course.cut_off,
+        };
+        if self.wrong.is_none() && served > SERVED_AFTER_MAX + TURNS_MAX * learners {
             stall!(self, "{served} leaders served before the world became calm");
         }
     }
