@@ -480,7 +480,9 @@ impl Voter {
             Stage::Seal(_) | Stage::Claim(_) => Duration::ZERO,
             Stage::Silence(silence) if silence.is_over(self) => Duration::ZERO,
             Stage::Stop(_) => RETRY_PAUSE,
-            Stage::Follow(_) if self.helps_to_seal(now) => Duration::ZERO,
+            Stage::Follow(timer) if self.helps_to_seal(now) || self.awaits_hand_over(now, *timer) => {
+                Duration::ZERO
+            }
             Stage::Candidate(_) if self.are_few(now) => Duration::ZERO,
             Stage::Ask(ask) if ask.is_in_haste(now, self) && self.are_few(now) => Duration::ZERO,
             Stage::Ask(ask) if ask.is_alone(now, self) => lonely(ask.since).min(ask.until_dead(now, self)),

@@ -2,7 +2,9 @@
 
 use super::prevote::Ask;
 use super::{Next, Stage, Turn};
-use crate::bounds::{BACKOFF_MIN, CROWDED_ENTRY_WAIT_MAX, ENTRY_WAIT_MAX, RELUCTANCE, VOTERS_MAX};
+use crate::bounds::{
+    BACKOFF_MIN, CROWDED_ENTRY_WAIT_MAX, ELECTION_TIMEOUT_MIN, ENTRY_WAIT_MAX, RELUCTANCE, VOTERS_MAX,
+};
 use crate::election::Eagerness;
 use crate::election::voter::Voter;
 use crate::format::ids::{Ballot, Term};
@@ -159,6 +161,12 @@ impl Voter {
             None => self.told.eagerness == Eagerness::Invited || self.told.lost.is_some_and(|lost| lost.died),
         };
         timer.kind == TimerKind::Fresh && is_gone && !self.yielded.is_fresh(now)
+    }
+
+    /// Whether this voter is invited, and expects the clean stop of the leader at any moment.
+    pub(in crate::election) fn awaits_hand_over(&self, now: Instant, timer: Timer) -> bool {
+        let has_just_lost = timer.kind == TimerKind::Fresh && now.since(timer.since) < ELECTION_TIMEOUT_MIN;
+        self.told.eagerness == Eagerness::Invited && has_just_lost
     }
 
     /// Whether it is proven that this leader's process has died.

@@ -7,10 +7,10 @@ use crate::bounds::{
     BACKOFF_MAX, BACKOFF_MIN, BELL_INTERVAL, DEAD_AFTER_MIN, MUCH_SLOWER, OUTVOTED_TIME, RING_PAUSE,
     RINGING_TIME, STALLED_MIN,
 };
-use crate::election::Lost;
 use crate::election::rules::prevote::{LeaderSeen, Verdict, judge};
 use crate::election::rules::votes::Peer;
 use crate::election::voter::Voter;
+use crate::election::{Eagerness, Lost};
 use crate::format::ids::Ballot;
 use crate::format::{Answer, VoteKind};
 use crate::platform::event::Event;
@@ -190,7 +190,8 @@ impl Ask {
     /// Whether this asker waits only for votes, which should come soon.
     pub(in crate::election) fn is_in_haste(&self, now: Instant, voter: &Voter) -> bool {
         let died = self.leader.is_some_and(|leader| voter.has_died(leader));
-        let since = self.passed.or(died.then_some(self.since));
+        let is_heir = self.leader.is_none() && voter.told.eagerness == Eagerness::Invited;
+        let since = self.passed.or((died || is_heir).then_some(self.since));
         since.is_some_and(|since| since >= voter.recently(now))
     }
 

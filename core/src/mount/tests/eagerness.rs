@@ -1,6 +1,7 @@
 //! A platform chooses who leads next.
 
 use super::world::{World, elected, serving};
+use crate::bounds::CYCLE_PAUSE;
 use crate::testing::SECOND;
 use crate::{Duration, Eagerness, Event};
 
@@ -27,6 +28,23 @@ fn the_invited_voter_takes_over_at_once_also_if_it_has_just_resigned() {
         world.pass(Duration::from_millis(300));
     }
     assert_eq!(leader(&world), Some(0));
+}
+
+#[test]
+fn the_invited_voter_makes_no_pause_between_its_cycles() {
+    let mut world = World::with_voters(1, 2);
+    for _ in 0..4 {
+        let (leader, heir) = (world.leader(), world.followers()[0]);
+        world.nodes[heir].set_eagerness(Eagerness::Invited);
+        world.nodes[leader].set_eagerness(Eagerness::Reluctant);
+        let before = world.hosts[heir].asked.len();
+        world.nodes[leader].resign(world.now);
+        assert!(world.run_until(SECOND, |world| world.leads(heir).is_some()));
+        for pair in world.hosts[heir].asked[before..].windows(2) {
+            assert!(pair[1].0.since(pair[0].0) < CYCLE_PAUSE.divided(2), "{pair:?}");
+        }
+        world.pass(SECOND);
+    }
 }
 
 #[test]
