@@ -217,6 +217,26 @@ impl RuntimeDir {
         check(&dir).is_ok() && term().is_some_and(|term: u64| leader.term.0 <= term)
     }
 
+    /// Notes why a leader could not be fenced, or that it was. Only `ostrakon status` reads this.
+    pub(crate) fn note_unfenced(&self, volume: VolumeId, leader: Rid, why: Option<String>) {
+        let path = self.unfenced_note(volume, leader);
+        // The log has the reason too.
+        let _ = match why {
+            Some(why) => fs::write(path, why),
+            None => fs::remove_file(path),
+        };
+    }
+
+    /// Why this host could not fence a leader in its last try.
+    pub(crate) fn unfenced(&self, volume: VolumeId, leader: Rid) -> Option<String> {
+        check(&self.volume_dir(volume)).ok()?;
+        fs::read_to_string(self.unfenced_note(volume, leader)).ok()
+    }
+
+    fn unfenced_note(&self, volume: VolumeId, leader: Rid) -> PathBuf {
+        self.volume_dir(volume).join(format!("{leader}.unfenced"))
+    }
+
     /// Whether [`confirm`](Self::confirm) was called for any leader less than `time` ago.
     pub(crate) fn has_confirmed_within(&self, volume: VolumeId, time: std::time::Duration) -> bool {
         let age = |note: &Path| fs::metadata(note).ok()?.modified().ok()?.elapsed().ok();

@@ -10,6 +10,7 @@ use ostrakon_core::format::ids::{Ballot, Rid};
 use ostrakon_core::format::{FenceParam, LogEntry};
 use ostrakon_core::platform::fence::FenceRequest;
 
+use super::service::file::ServiceFile;
 use super::show::print_line;
 use super::{Exit, fence_kill, mount_args};
 use crate::disk::Access;
@@ -29,10 +30,10 @@ use crate::runtime::RuntimeDir;
 /// sure of it first: if it is not true, two hosts may write at once.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// Block device or image file
+    /// Block device, image file, or the name or file of a service
     device: PathBuf,
-    /// Rid of the victim, in hexadecimal
-    #[arg(value_parser = fence_kill::parse_rid)]
+    /// Rid of the victim, in hexadecimal. It may begin with a term and a dot, as in the log
+    #[arg(value_parser = parse_victim)]
     rid: Rid,
     /// Confirm that the victim writes no more
     #[arg(long, conflicts_with = "fence")]
@@ -48,8 +49,19 @@ pub(super) struct Args {
     fence_timeout_ms: u64,
 }
 
+fn parse_victim(text: &str) -> Result<Rid, String> {
+    let ballot = text
+        .split_once('.')
+        .filter(|(term, _)| term.parse::<u64>().is_ok());
+    fence_kill::parse_rid(ballot.map_or(text, |(_, rid)| rid))
+}
+
 pub(super) fn run(args: &Args) -> Exit {
-    let volume = match Volume::open(&args.device, Access::Read) {
+    let device = match ServiceFile::with_device(&args.device) {
+        Ok((_, device)) => device,
+        Err(why) => return Exit::Usage.because(why),
+    };
+    let volume = match Volume::open(&device, Access::Read) {
         Ok(volume) => volume,
         Err(error) => return Exit::of(&error).because(error),
     };
@@ -111,7 +123,7 @@ fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> 
             },
             ..victim
         },
-        device: args.device.clone(),
+        device: volume.device().path().to_owned(),
         volume: volume.state().volume,
         runtime: runtime.clone(),
         on_deposed: None,

@@ -161,6 +161,24 @@ fn a_service_that_fails_everywhere_stays_down_with_the_reason_until_a_cleanup() 
 }
 
 #[test]
+fn status_names_a_fence_that_fails_and_the_command_that_ends_the_wait() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    break_fence(&site, 0);
+    assert_eq!(site.start_both().unwrap(), 1);
+    site.freeze(1).unwrap();
+    let status = site
+        .await_status(0, |status| says(status, "cannot fence"))
+        .unwrap();
+    assert!(says(&status, "10.77.0.2:7000: false"), "{status}");
+    let mut words = status["summary"].as_str().unwrap().rsplit(' ');
+    let ballot = format!("1.{}", words.nth(1).unwrap());
+    site.order(0, "fence", &[&ballot, "--confirmed"]).unwrap();
+    // The other way round, this host would see by itself that the processes are gone.
+    site.lan.kill(1).unwrap();
+    site.await_service(0).unwrap();
+}
+
+#[test]
 fn a_service_that_never_becomes_ready_fails_and_is_tried_again_after_the_time_out() {
     let program = "[program]\nexec = [\"sleep\", \"99\"]\nready = \"notify\"\nready-timeout = \"200ms\"";
     let Some(mut site) = site("failure-limit = 1\nfailure-timeout = \"2s\"", program) else {
@@ -350,17 +368,17 @@ fn an_ocf_agent_that_was_never_asked_to_stop_is_no_clean_stop() {
     );
 }
 
+/// Gives a host a fence agent that always fails.
+fn break_fence(site: &Site, host: usize) {
+    let own = site.folder().join(NODES[host]).join("test.host.toml");
+    let text = fs::read_to_string(&own).unwrap();
+    fs::write(&own, text.replace("ostrakon fence-kill", "false")).unwrap();
+}
+
 #[test]
 fn a_host_that_was_killed_while_an_ocf_agent_ran_does_not_succeed_itself() {
     let Some(mut site) = site_with_agent() else { return };
-    let own = site.folder().join("b/test.host.toml");
-    fs::write(
-        &own,
-        fs::read_to_string(&own)
-            .unwrap()
-            .replace("ostrakon fence-kill", "false"),
-    )
-    .unwrap();
+    break_fence(&site, 1);
     site.start(1).unwrap();
     site.await_service(1).unwrap();
     site.lan.kill(1).unwrap();

@@ -29,18 +29,13 @@ pub(super) struct Cluster {
 impl Cluster {
     /// The argument is the name of a service, its file, or its device.
     pub(super) fn of(argument: &Path) -> Result<Self, Exit> {
-        let file = ServiceFile::find(argument.as_os_str()).map_err(|why| Exit::Usage.because(why))?;
-        let device = file
-            .as_ref()
-            .map(ServiceFile::device)
-            .transpose()
-            .map_err(|why| Exit::Usage.because(why))?;
+        let (file, device) = ServiceFile::with_device(argument).map_err(|why| Exit::Usage.because(why))?;
         let orders = Orders::default();
         let listens = mount::obey_signals(orders.clone(), false, None);
         listens.map_err(|error| Exit::Failed.because(format_args!("cannot listen to signals: {error}")))?;
         Ok(Self {
             name: argument.display().to_string(),
-            device: device.map_or(argument, Path::new).to_owned(),
+            device,
             file: file.unwrap_or_default(),
             orders,
         })

@@ -85,6 +85,14 @@ impl ServiceFile {
         Ok(Some(file))
     }
 
+    /// Like [`find`](Self::find), and also returns the device that the argument stands for.
+    pub(in crate::cli) fn with_device(argument: &Path) -> Result<(Option<Self>, PathBuf), String> {
+        let file = Self::find(argument.as_os_str())?;
+        let device = file.as_ref().map(Self::device).transpose()?;
+        let device = device.map_or(argument, Path::new).to_owned();
+        Ok((file, device))
+    }
+
     /// Adds settings, which replace earlier ones of the same option.
     fn overlay(&mut self, settings: Vec<Setting>) {
         self.settings

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_core::format::LogEntry;
+use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::platform::time;
 use serde_json::{Value, json};
 
@@ -12,6 +14,7 @@ use crate::clock;
 use crate::disk::Access;
 use crate::offline::Region;
 use crate::placement::{Activity, Bulletin, HostReport, Progress};
+use crate::runtime::RuntimeDir;
 use crate::untrusted::{printable, printable_json};
 
 /// Prints the status, and again after each pause if there is one.
@@ -64,11 +67,16 @@ pub(super) fn summary(bulletin: &Bulletin) -> String {
 pub(super) fn without_server(cluster: &Cluster) -> Result<String, Exit> {
     let volume = cluster.open(Access::Read)?;
     let (state, view) = (volume.state(), volume.view());
-    let unsilenced = Region::read(&volume).live_entries(view.silent_up_to()).len();
+    let unsilenced = Region::read(&volume).live_entries(view.silent_up_to());
+    let mut victims = unsilenced.values().filter(|entry| !entry.fence_confirmed);
+    if let Some(failure) = victims.find_map(|victim| fence_failure(cluster, state.volume, victim)) {
+        return Ok(failure);
+    }
     Ok(match (view.live_server(), state.server_addr) {
-        (Some(_), Some(addr)) if unsilenced > 1 => {
-            format!("unknown: the leader at {addr} does not answer. Another host waits until it is fenced")
-        }
+        (Some(_), Some(addr)) if unsilenced.len() > 1 => format!(
+            "unknown: the leader at {addr} does not answer, and is being fenced. If that takes long, run this command on \
+             the other hosts"
+        ),
         (Some(_), Some(addr)) => format!(
             "unknown: the leader at {addr} does not answer here, or runs no service. If it is dead, another host must \
              fence it. If that takes long, look for fence_failed in the logs"
@@ -78,6 +86,16 @@ pub(super) fn without_server(cluster: &Cluster) -> Result<String, Exit> {
             state.quorum_count
         ),
     })
+}
+
+fn fence_failure(cluster: &Cluster, volume: VolumeId, victim: &LogEntry) -> Option<String> {
+    let rid = victim.ballot.rid;
+    let why = RuntimeDir::default_dir().unfenced(volume, rid)?;
+    Some(printable(format!(
+        "blocked, because this host cannot fence the leader at {}: {why}. Repair the fence. Or make sure that the \
+         leader's host is off, and run `ostrakon fence {} {rid} --confirmed`",
+        victim.addr, cluster.name
+    )))
 }
 
 fn age(since_ms: u64) -> humantime::FormattedDuration {
