@@ -59,6 +59,11 @@ pub struct Board {
 }
 
 impl Board {
+    /// The bulletin as it is now. The copy that a host has fetched may be older.
+    pub(super) const fn bulletin(&self) -> &Bulletin {
+        &self.bulletin
+    }
+
     /// The host to hand over to, once every host knows that it is this one.
     pub(super) fn known_heir(&self) -> Option<&str> {
         let all_know = self.heard.values().all(|heard| heard.edition == self.edition);

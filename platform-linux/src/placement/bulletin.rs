@@ -64,6 +64,9 @@ pub struct HostReport {
     pub rank: usize,
     /// `None` if the host may run the service.
     pub obstacle: Option<Obstacle>,
+    /// Whether the host has mounted a filesystem of the service outside the service.
+    #[serde(default)]
+    pub mounted_by_hand: bool,
     /// The state of the service there.
     pub activity: Activity,
     /// When the service last started there, in milliseconds since 1970.
@@ -117,6 +120,11 @@ impl Bulletin {
         self.hosts.get(&self.leader)
     }
 
+    /// A host that has mounted a filesystem of the service outside the service.
+    pub fn mounted_by_hand(&self) -> Option<&HostReport> {
+        self.hosts.values().find(|host| host.mounted_by_hand)
+    }
+
     /// The best host, other than the leader, that may run the service.
     pub fn best_other(&self) -> Option<MountId> {
         let others = self.hosts.iter().filter(|&(&id, _)| id != self.leader);
@@ -124,11 +132,17 @@ impl Bulletin {
         eligible.min_by_key(|(_, host)| host.rank).map(|(&id, _)| id)
     }
 
+    /// Whether another host could take over now. It would start the service before it hears of a
+    /// mount by hand, so there must be none.
+    pub fn has_successor(&self) -> bool {
+        self.best_other().is_some() && self.mounted_by_hand().is_none()
+    }
+
     /// The host to which the leader should hand over now.
     pub fn heir(&self) -> Option<MountId> {
         let must_go = self.leading().is_some_and(|leader| leader.obstacle.is_some());
         let heir = self.target.or(self.best_other().filter(|_| must_go));
-        heir.filter(|_| !self.directives.maintenance)
+        heir.filter(|_| !self.directives.maintenance && self.has_successor())
     }
 }
 
@@ -151,7 +165,9 @@ impl fmt::Display for Obstacle {
         match self {
             Self::NoLink(nic) => write!(f, "{nic} has no link"),
             Self::Standby => f.write_str("on standby"),
-            Self::Failures => f.write_str("too many failures"),
+            Self::Failures => f.write_str(
+                "too many failures, until failure-timeout has passed or `ostrakon cleanup` is run",
+            ),
         }
     }
 }

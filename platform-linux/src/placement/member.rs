@@ -54,15 +54,10 @@ impl Member {
     /// # Errors
     /// An error of the system, if it grants no thread or socket.
     pub fn new(policy: Policy, service: &Service, state: StateDir, orders: Orders) -> io::Result<Self> {
-        let nics = service
-            .addresses
-            .iter()
-            .map(|address| address.nic.clone())
-            .collect();
         let rank = policy.preferred.iter().position(|node| *node == policy.node);
         Ok(Self {
             service: service.clone(),
-            surroundings: Surroundings::watch(state, nics, orders)?,
+            surroundings: Surroundings::watch(state, service, orders)?,
             exchange: Exchange::new(POLL_INTERVAL),
             own: HostReport {
                 node: policy.node.clone(),
@@ -116,15 +111,22 @@ impl Member {
         }
     }
 
-    fn course(&self) -> Course {
-        let has_heir = self.bulletin.as_ref().and_then(Bulletin::best_other).is_some();
+    fn course(&self, board: &Board) -> Course {
+        let has_heir = self.bulletin.as_ref().is_some_and(Bulletin::has_successor);
         match &self.own.obstacle {
             _ if self.own.directives.maintenance => Course::Keep,
             // The service runs until the other hosts know who takes over.
             Some(Obstacle::Standby) if has_heir => Course::Keep,
             Some(_) => Course::Stop,
+            None if self.is_held_back(board) => Course::Keep,
             None => Course::Run,
         }
+    }
+
+    /// Whether a start would mount a filesystem that some host has mounted by hand.
+    fn is_held_back(&self, board: &Board) -> bool {
+        let is_mounted = self.own.mounted_by_hand || board.bulletin().mounted_by_hand().is_some();
+        is_mounted && self.own.pid.is_none()
     }
 
     fn look_for_obstacle(&mut self, now: Instant, notices: &mut Vec<Notice>) {
@@ -135,10 +137,9 @@ impl Member {
             .policy
             .failure_limit
             .is_some_and(|limit| self.own.failures >= limit);
-        let obstacle = self
-            .surroundings
-            .obstacle()
-            .or(is_at_limit.then_some(Obstacle::Failures));
+        let sight = self.surroundings.sight();
+        self.own.mounted_by_hand = sight.mounted_by_hand;
+        let obstacle = sight.obstacle.or(is_at_limit.then_some(Obstacle::Failures));
         if obstacle != self.own.obstacle {
             notices.push(Notice::Eligibility(obstacle.as_ref().map(Obstacle::to_string)));
             self.own.obstacle = obstacle;
@@ -206,7 +207,7 @@ impl Steer<Board> for Member {
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin.as_ref()));
         // Otherwise a host that is cut off beyond its link could take a healthy service away.
         mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
-        let course = self.course();
+        let course = self.course(mount.service());
         if matches!(mount.leadership(now), Leadership::Lead { .. }) {
             if course != Course::Run && self.own.activity == Activity::Settling {
                 self.own.activity = Activity::Idle;

@@ -1,6 +1,7 @@
-//! Watches the network links and the standby of this host, and keeps the directives in a file. A
-//! thread does this, because each of these calls may block.
+//! Watches the network links, the mount table and the standby of this host, and keeps the
+//! directives in a file. A thread does this, because each of these calls may block.
 
+use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::{io, thread};
 
@@ -12,8 +13,9 @@ use super::{Directives, Obstacle, StateDir};
 use crate::complain::complain;
 use crate::host::Orders;
 use crate::netlink::Link;
+use crate::program::service::{Filesystem, Launch, Service};
 
-/// How often the files are looked at. A change of a link is noticed at once.
+/// How often the files are looked at. A change of a link or a mount is noticed at once.
 const LOOK_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 250_000_000,
@@ -21,8 +23,16 @@ const LOOK_INTERVAL: Timespec = Timespec {
 
 #[derive(Debug)]
 struct Shared {
-    obstacle: Option<Obstacle>,
+    sight: Sight,
     directives: Directives,
+}
+
+/// What the thread has seen last.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Sight {
+    pub(super) obstacle: Option<Obstacle>,
+    /// Whether a filesystem of the service is mounted outside the service.
+    pub(super) mounted_by_hand: bool,
 }
 
 /// The thread runs until this value is dropped.
@@ -36,11 +46,15 @@ struct Watch {
     changes: Option<OwnedFd>,
     /// A link without a carrier.
     down: Option<String>,
+    filesystems: Vec<Filesystem>,
+    mount_table: File,
+    mounted_by_hand: bool,
 }
 
 impl Surroundings {
-    /// Watches the interfaces with these names. `orders` wakes the loop after a change.
-    pub(super) fn watch(state: StateDir, nics: Vec<String>, orders: Orders) -> io::Result<Self> {
+    /// `orders` wakes the loop after a change.
+    pub(super) fn watch(state: StateDir, service: &Service, orders: Orders) -> io::Result<Self> {
+        let nics = Vec::from_iter(service.addresses.iter().map(|address| address.nic.clone()));
         let changes = (!nics.is_empty()).then(Link::changes).transpose()?;
         let directives = state.directives();
         let mut watch = Watch {
@@ -48,10 +62,18 @@ impl Surroundings {
             nics,
             changes,
             down: None,
+            filesystems: match service.launch {
+                // The filesystems of a unit belong in the mount table of the host.
+                Launch::Unit(_) => Vec::new(),
+                Launch::Exec | Launch::Ocf(_) => service.filesystems.clone(),
+            },
+            mount_table: File::open("/proc/self/mountinfo")?,
+            mounted_by_hand: false,
         };
         watch.look_at_links();
+        watch.look_at_mounts();
         let shared = Arc::new(Mutex::new(Shared {
-            obstacle: watch.obstacle(),
+            sight: watch.sight(),
             directives,
         }));
         let watched = Arc::downgrade(&shared);
@@ -60,8 +82,8 @@ impl Surroundings {
         Ok(Self(shared))
     }
 
-    pub(super) fn obstacle(&self) -> Option<Obstacle> {
-        locked(&self.0).obstacle.clone()
+    pub(super) fn sight(&self) -> Sight {
+        locked(&self.0).sight.clone()
     }
 
     pub(super) fn directives(&self) -> Directives {
@@ -80,8 +102,8 @@ fn locked(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 impl Watch {
     fn run(mut self, shared: &Weak<Mutex<Shared>>, mut kept: Directives, orders: &Orders) {
         while let Some(shared) = shared.upgrade() {
-            let obstacle = self.obstacle();
-            if std::mem::replace(&mut locked(&shared).obstacle, obstacle.clone()) != obstacle {
+            let sight = self.sight();
+            if std::mem::replace(&mut locked(&shared).sight, sight.clone()) != sight {
                 orders.wake_up();
             }
             let directives = locked(&shared).directives;
@@ -97,18 +119,37 @@ impl Watch {
     }
 
     fn wait(&mut self) {
-        let mut changes = Vec::from_iter(
+        let mut watched = vec![PollFd::new(&self.mount_table, PollFlags::PRI)];
+        watched.extend(
             self.changes
                 .iter()
                 .map(|socket| PollFd::new(socket, PollFlags::IN)),
         );
-        let has_changed =
-            rustix::event::poll(&mut changes, Some(&LOOK_INTERVAL)).is_ok_and(|ready| ready > 0);
-        if let (true, Some(socket)) = (has_changed, &self.changes) {
+        // After an error, nothing counts as changed.
+        let _ = rustix::event::poll(&mut watched, Some(&LOOK_INTERVAL));
+        let has_changed = |index: usize| watched.get(index).is_some_and(|fd| !fd.revents().is_empty());
+        let (mounts_changed, links_changed) = (has_changed(0), has_changed(1));
+        if let (true, Some(socket)) = (links_changed, &self.changes) {
             // The messages themselves do not matter.
             while rustix::net::recv(socket, &mut [0; 1], RecvFlags::DONTWAIT).is_ok() {}
             self.look_at_links();
         }
+        if mounts_changed {
+            self.look_at_mounts();
+        }
+    }
+
+    fn look_at_mounts(&mut self) {
+        let mounted = self
+            .filesystems
+            .iter()
+            .find(|filesystem| filesystem.is_mounted_here());
+        if let (false, Some(Filesystem { device, .. })) = (self.mounted_by_hand, mounted) {
+            complain(format_args!(
+                "somebody has mounted {device} on this host. Unmount it before the service runs on another host"
+            ));
+        }
+        self.mounted_by_hand = mounted.is_some();
     }
 
     /// If the kernel does not answer, the last state stays.
@@ -119,8 +160,11 @@ impl Watch {
         }
     }
 
-    fn obstacle(&self) -> Option<Obstacle> {
+    fn sight(&self) -> Sight {
         let standby = self.state.is_on_standby().then_some(Obstacle::Standby);
-        self.down.clone().map(Obstacle::NoLink).or(standby)
+        Sight {
+            obstacle: self.down.clone().map(Obstacle::NoLink).or(standby),
+            mounted_by_hand: self.mounted_by_hand,
+        }
     }
 }

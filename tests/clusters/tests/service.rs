@@ -162,7 +162,9 @@ fn a_service_that_fails_everywhere_stays_down_with_the_reason_until_a_cleanup() 
 
 #[test]
 fn status_names_a_fence_that_fails_and_the_command_that_ends_the_wait() {
-    let Some(mut site) = site("", PROGRAM) else { return };
+    let Some(mut site) = site("fence-timeout = \"1s\"", PROGRAM) else {
+        return;
+    };
     break_fence(&site, 0);
     assert_eq!(site.start_both().unwrap(), 1);
     site.freeze(1).unwrap();
@@ -289,6 +291,31 @@ fn a_filesystem_that_another_namespace_has_mounted_is_not_mounted() {
         log.contains("is still in use") && !log.contains("program_ready"),
         "{log}"
     );
+}
+
+#[test]
+fn a_mount_by_hand_on_another_host_holds_the_service_back() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    site.start_both().unwrap();
+    for host in [0, 1] {
+        site.order(host, "standby", &[]).unwrap();
+    }
+    let pid = site.lan.pids(0).unwrap()[0].as_raw_pid().to_string();
+    let on_a = |script: &str| run("nsenter", &["--mount", "--target", &pid, "sh", "-c", script]).unwrap();
+    on_a(&format!("mount {} /srv/test", site.disks[0].path));
+    site.await_status(1, |status| says(status, "a has mounted"))
+        .unwrap();
+    let said = site.order(1, "standby", &["--off"]).unwrap();
+    assert!(said.contains("stopped; a has mounted"), "{said}");
+    assert!(refusal(&site, "move", &[]).1.contains("unmount it"));
+    assert_eq!(
+        site.log(1).matches("program_started").count(),
+        1,
+        "{}",
+        site.failed("")
+    );
+    on_a("umount /srv/test");
+    site.await_service(1).unwrap();
 }
 
 #[test]

@@ -201,6 +201,9 @@ fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<MountId, String> {
                 .to_owned(),
         );
     }
+    if let Some(host) = bulletin.mounted_by_hand() {
+        return Err(status::hand_mount(host));
+    }
     let Some(name) = name else {
         return bulletin
             .best_other()
@@ -244,7 +247,8 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_heard: bool) -> 
         }
         false => host.obstacle != Some(Obstacle::Standby),
     };
-    let can_run = bulletin.hosts.values().any(|host| host.obstacle.is_none());
+    let can_run =
+        bulletin.hosts.values().any(|host| host.obstacle.is_none()) && bulletin.mounted_by_hand().is_none();
     match bulletin.directives.maintenance || has_noticed && (status::works(bulletin) || !can_run) {
         true => Progress::Done(Ok(())),
         false => Progress::Wait,

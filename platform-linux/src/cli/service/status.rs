@@ -49,8 +49,9 @@ pub(super) fn works(bulletin: &Bulletin) -> bool {
 pub(super) fn summary(bulletin: &Bulletin) -> String {
     let host = bulletin.leading().cloned().unwrap_or_default();
     let heir = bulletin.heir().and_then(|heir| bulletin.hosts.get(&heir));
+    let by_hand = bulletin.mounted_by_hand();
     let mut text = match (&host.activity, &host.obstacle) {
-        (Activity::Idle, _) if bulletin.directives.maintenance => "stopped".to_owned(),
+        (Activity::Idle, _) if bulletin.directives.maintenance || by_hand.is_some() => "stopped".to_owned(),
         (Activity::Idle, Some(_)) if heir.is_none() => "stopped, because no host may run it".to_owned(),
         (Activity::Idle, _) => "about to start".to_owned(),
         (Activity::Settling, _) => format!("about to start on {}, which {}", host.node, host.activity),
@@ -60,7 +61,15 @@ pub(super) fn summary(bulletin: &Bulletin) -> String {
     text.extend(is_alone.then_some("; no other host can take over"));
     text.extend(heir.map(|heir| format!("; moves to {}", heir.node)));
     text.extend(bulletin.directives.maintenance.then_some("; in maintenance"));
+    text.extend(by_hand.map(|host| format!("; {}", hand_mount(host))));
     printable(text)
+}
+
+pub(super) fn hand_mount(host: &HostReport) -> String {
+    printable(format!(
+        "{} has mounted the data by hand: unmount it there",
+        host.node
+    ))
 }
 
 /// Only the device can tell why no server answers.

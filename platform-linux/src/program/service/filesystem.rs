@@ -27,13 +27,19 @@ impl Filesystem {
     /// A message for the operator.
     pub fn check_device(&self) -> Result<(), String> {
         let missing = "no such block device; expected a name from /dev/disk/by-id";
-        let device = namespace::block_device(&self.device).ok_or(missing)?;
-        if namespace::mounted_here().contains(&device) {
+        namespace::block_device(&self.device).ok_or(missing)?;
+        if self.is_mounted_here() {
             return Err("this host has mounted the device, so two hosts could write to it. Unmount it, and remove it from \
                  /etc/fstab"
                 .to_owned());
         }
         Ok(())
+    }
+
+    /// Whether the mount table of this process has the device.
+    pub(crate) fn is_mounted_here(&self) -> bool {
+        namespace::block_device(&self.device)
+            .is_some_and(|device| namespace::mounted_here().contains(&device))
     }
 
     /// Checks the mount point. It may be inside one of the `earlier` filesystems.
