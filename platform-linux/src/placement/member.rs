@@ -115,12 +115,18 @@ impl Member {
         let has_heir = self.bulletin.as_ref().is_some_and(Bulletin::has_successor);
         match &self.own.obstacle {
             _ if self.own.directives.maintenance => Course::Keep,
+            Some(_) if self.must_finish_start() => Course::Run,
             // The service runs until the other hosts know who takes over.
             Some(Obstacle::Standby) if has_heir => Course::Keep,
             Some(_) => Course::Stop,
             None if self.is_held_back(board) => Course::Keep,
             None => Course::Run,
         }
+    }
+
+    /// Whether a stop would have to wait for the start, and could take too long for that reason.
+    fn must_finish_start(&self) -> bool {
+        self.own.activity == Activity::Starting && !self.service.launch.stop_cancels_start()
     }
 
     /// Whether a start would mount a filesystem that some host has mounted by hand.
@@ -212,7 +218,7 @@ impl Steer<Board> for Member {
             if course != Course::Run && self.own.activity == Activity::Settling {
                 self.own.activity = Activity::Idle;
             }
-            if !self.own.directives.maintenance {
+            if !self.own.directives.maintenance && !self.must_finish_start() {
                 notices.extend(self.hand_over(now, mount));
             }
         }

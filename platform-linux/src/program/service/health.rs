@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -116,7 +116,7 @@ fn await_readiness(service: &Service, notify: Option<&NotifySocket>) -> Result<(
 fn monitor(service: &Service) -> Result<(), String> {
     let time = service.health.check_time;
     let command = service.launch.command(Action::Monitor, time.as_millis());
-    let result = command.map_or(Ok(()), |command| succeeds_within(command, time, || false));
+    let result = command.map_or(Ok(()), |command| succeeds_within(command, time));
     result.map_err(|why| format!("the program does not run: its monitor {why}"))
 }
 
@@ -126,16 +126,27 @@ fn check(service: &Service) -> Result<(), String> {
     };
     let mut command = User::command(service.user.as_ref(), "/bin/sh");
     command.args(["-c", line]).stdout(Stdio::null());
-    succeeds_within(command, service.health.check_time, || false).map_err(|why| format!("the check {why}"))
+    succeeds_within(command, service.health.check_time).map_err(|why| format!("the check {why}"))
+}
+
+fn succeeds_within(command: Command, time: Duration) -> Result<(), String> {
+    run_within(command, time, || false).and_then(success)
+}
+
+pub(super) fn success(status: ExitStatus) -> Result<(), String> {
+    status
+        .success()
+        .then_some(())
+        .ok_or(format!("ended with {status}"))
 }
 
 /// Runs a command, and kills it with all its children if it takes too long. If `is_interrupted`,
 /// only the command itself is killed.
-pub(super) fn succeeds_within(
+pub(super) fn run_within(
     mut command: Command,
     time: Duration,
     mut is_interrupted: impl FnMut() -> bool,
-) -> Result<(), String> {
+) -> Result<ExitStatus, String> {
     let cannot = |error: io::Error| format!("cannot be run: {error}");
     let mut child = command.process_group(0).spawn().map_err(cannot)?;
     let (pid, begun) = (Pid::from_child(&child), Instant::now());
@@ -155,11 +166,7 @@ pub(super) fn succeeds_within(
             return Err(format!("took longer than {time:?}"));
         }
     }
-    let status = child.wait().map_err(cannot)?;
-    status
-        .success()
-        .then_some(())
-        .ok_or(format!("ended with {status}"))
+    child.wait().map_err(cannot)
 }
 
 fn is_readable(file: impl AsFd, time: Duration) -> bool {

@@ -39,6 +39,12 @@ pub(super) enum Action {
 }
 
 impl Launch {
+    /// Whether a stop also ends a start that is under way. An OCF agent may have handed the start
+    /// to a daemon. Its stop then finds nothing to do, and the resource starts later.
+    pub const fn stop_cancels_start(&self) -> bool {
+        !matches!(self, Self::Ocf(_))
+    }
+
     /// The command for an action. `None` for a program in the foreground. An agent is told that it
     /// has `time_ms` for the action.
     pub(super) fn command(&self, action: Action, time_ms: u128) -> Option<Command> {

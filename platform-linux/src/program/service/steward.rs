@@ -5,6 +5,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::ExitStatus;
 use std::thread;
 use std::time::Duration;
 
@@ -125,16 +126,21 @@ fn run_in_foreground(
 /// The agent is also asked to stop after a failed start, because that may have started something.
 fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     let mut stops = false;
-    let started = act(service, Action::Start, service.health.ready_time, || {
+    let start = act(service, Action::Start, service.health.ready_time, || {
         stops |= signals.pending().any(|signal| signal == SIGTERM);
-        stops
+        stops && service.launch.stop_cancels_start()
     });
-    let started = started.and_then(|()| watch_health(service, None));
+    let is_start_over = start.as_ref().is_ok_and(|status| status.code().is_some());
+    let started = judge("start", start).and_then(|()| watch_health(service, None));
     if started.is_ok() && !stops {
         signals.forever().find(|&signal| signal == SIGTERM);
     }
-    let stopped = act(service, Action::Stop, service.stop_time, || false);
-    report(&stopped.map_or_else(Report::Left, |()| Report::Stopped));
+    let stopped = judge("stop", act(service, Action::Stop, service.stop_time, || false));
+    report(&match stopped {
+        Err(why) => Report::Left(why),
+        Ok(()) if is_start_over || service.launch.stop_cancels_start() => Report::Stopped,
+        Ok(()) => Report::Left("the start of the program was killed, and may still take effect".to_owned()),
+    });
     if stops { Ok(0) } else { started.map(|()| 0) }
 }
 
@@ -143,13 +149,17 @@ fn act(
     action: Action,
     time: Duration,
     is_interrupted: impl FnMut() -> bool,
-) -> Result<(), String> {
-    let verb = if action == Action::Start { "start" } else { "stop" };
+) -> Result<ExitStatus, String> {
     let command = service.launch.command(action, time.as_millis());
-    let result = command.map_or(Ok(()), |command| {
-        health::succeeds_within(command, time, is_interrupted)
-    });
-    result.map_err(|why| format!("the {verb} of the program {why}"))
+    command.map_or(Ok(ExitStatus::default()), |command| {
+        health::run_within(command, time, is_interrupted)
+    })
+}
+
+fn judge(verb: &str, ended: Result<ExitStatus, String>) -> Result<(), String> {
+    ended
+        .and_then(health::success)
+        .map_err(|why| format!("the {verb} of the program {why}"))
 }
 
 fn watch_health(service: &Service, notify: Option<NotifySocket>) -> Result<(), String> {
