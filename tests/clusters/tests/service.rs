@@ -293,6 +293,35 @@ fn a_filesystem_that_another_namespace_has_mounted_is_not_mounted() {
     );
 }
 
+/// The program would write to the disk of its host, and the next host would lack that data.
+#[test]
+fn a_program_runs_only_while_its_filesystem_is_at_its_directory() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    let file = site.folder().join("a/test.toml");
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(
+        &file,
+        text.replace("directory =", "options = \"nofail\"\ndirectory ="),
+    )
+    .unwrap();
+    site.start_both().unwrap();
+    fs::remove_file(site.folder().join("a/DATA")).unwrap();
+    assert_eq!(refusal(&site, "move", &[]).0, Some(1));
+    assert!(site.log(0).contains("cannot be mounted"), "{}", site.failed(""));
+
+    site.await_service(1).unwrap();
+    in_mount_namespace(&site, 1, "rmdir /srv/test && mkdir /srv/test");
+    eventually(&site, "no failure", || {
+        site.log(1).contains("is no longer mounted")
+    });
+}
+
+/// Runs a script with the mounts that ostrakon sees on this host.
+fn in_mount_namespace(site: &Site, host: usize, script: &str) {
+    let pid = site.ostrakon(host).unwrap().as_raw_pid().to_string();
+    run("nsenter", &["--mount", "--target", &pid, "sh", "-c", script]).unwrap();
+}
+
 #[test]
 fn a_mount_by_hand_on_another_host_holds_the_service_back() {
     let Some(mut site) = site("", PROGRAM) else { return };
@@ -300,9 +329,7 @@ fn a_mount_by_hand_on_another_host_holds_the_service_back() {
     for host in [0, 1] {
         site.order(host, "standby", &[]).unwrap();
     }
-    let pid = site.lan.pids(0).unwrap()[0].as_raw_pid().to_string();
-    let on_a = |script: &str| run("nsenter", &["--mount", "--target", &pid, "sh", "-c", script]).unwrap();
-    on_a(&format!("mount {} /srv/test", site.disks[0].path));
+    in_mount_namespace(&site, 0, &format!("mount {} /srv/test", site.disks[0].path));
     site.await_status(1, |status| says(status, "a has mounted"))
         .unwrap();
     let said = site.order(1, "standby", &["--off"]).unwrap();
@@ -314,7 +341,7 @@ fn a_mount_by_hand_on_another_host_holds_the_service_back() {
         "{}",
         site.failed("")
     );
-    on_a("umount /srv/test");
+    in_mount_namespace(&site, 0, "umount /srv/test");
     site.await_service(1).unwrap();
 }
 
@@ -365,6 +392,7 @@ fn a_host_that_is_cut_off_beyond_its_link_does_not_take_a_healthy_service_back()
 /// An agent that notes each action. An action fails while the file `no-ACTION-NODE` exists.
 const AGENT: &str = r#"#!/bin/sh
 test $1 = monitor || echo $1 $NODE $OCF_RESKEY_word $(mountpoint /srv/test) >>$SITE/actions
+while test -e $SITE/slow-$1-$NODE; do sleep 0.05; done
 test ! -e $SITE/no-$1-$NODE
 "#;
 
@@ -390,6 +418,43 @@ fn an_ocf_agent_that_was_never_asked_to_stop_is_no_clean_stop() {
     eventually(&site, "no end", || site.log(1).contains("program_gone"));
     assert!(
         site.log(1).contains("has not confirmed its stop"),
+        "{}",
+        site.failed("")
+    );
+}
+
+/// The agent may have asked a daemon, which goes on after the agent was killed. A stop would then
+/// find nothing to do, and succeed.
+#[test]
+fn the_start_of_an_ocf_agent_is_waited_for_or_else_the_stop_is_not_clean() {
+    let Some(mut site) = site_with_agent() else { return };
+    let folder = site.folder().to_owned();
+    let actions = || fs::read_to_string(folder.join("actions")).unwrap_or_default();
+    for node in NODES {
+        fs::write(folder.join(format!("slow-start-{node}")), "").unwrap();
+    }
+    site.start(0).unwrap();
+    site.start(1).unwrap();
+    eventually(&site, "no start", || actions().contains("start b"));
+    site.await_status(0, |status| status["hosts"][1].is_object())
+        .unwrap();
+    site.ask(0, "move", &["--wait-ms", "1000"]).unwrap();
+    assert!(!site.log(1).contains("program_stopping"), "{}", site.failed(""));
+    fs::remove_file(folder.join("slow-start-b")).unwrap();
+    eventually(&site, "no move", || actions().contains("start a"));
+    assert!(site.log(1).contains("nothing of it is left"));
+
+    let status = site.await_status(1, |status| says(status, "on a")).unwrap();
+    let mut hosts = status["hosts"].as_array().unwrap().iter();
+    let supervisor = hosts.find_map(|host| host["pid"].as_u64()).unwrap();
+    let steward = children(supervisor);
+    signal(&steward, Signal::TERM).unwrap();
+    std::thread::sleep(Duration::from_millis(300));
+    assert!(!actions().contains("stop a"), "{}", actions());
+    signal(&children(steward[0].as_raw_pid()), Signal::KILL).unwrap();
+    eventually(&site, "no end", || site.log(0).contains("program_gone"));
+    assert!(
+        site.log(0).contains("may still take effect"),
         "{}",
         site.failed("")
     );

@@ -1,11 +1,15 @@
 //! A filesystem of a service.
 
-use std::fmt;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::str::FromStr;
+use std::{fmt, thread};
 
+use rustix::event::{PollFd, PollFlags};
 use serde::{Deserialize, Serialize};
 
+use super::launch::quiet;
 use crate::program::{namespace, remains};
 
 /// A filesystem on a shared disk, and its place.
@@ -57,10 +61,25 @@ impl Filesystem {
         Ok(())
     }
 
-    /// Describes the device if it is in use. The kernel would let a second mount share the first,
-    /// and the first would outlive the service.
-    pub(super) fn in_use(&self) -> Option<String> {
-        remains::held(&namespace::block_device(&self.device).into_iter().collect())
+    /// Mounts this filesystem, unless its device is in use. The kernel would let a second mount
+    /// share the first, and the first would outlive the service.
+    pub(super) fn mount(&self) -> Result<(), String> {
+        let device = namespace::block_device(&self.device);
+        remains::held(&device.into_iter().collect()).map_or(Ok(()), Err)?;
+        let (before, words) = (self.number_at_directory(), self.mount_command());
+        let mounted = quiet(&words[0]).args(&words[1..]).output();
+        let mounted = mounted.map_err(|error| format!("mount cannot be run: {error}"))?;
+        if mounted.status.success() && self.number_at_directory() != before {
+            return Ok(());
+        }
+        let said = String::from_utf8_lossy(&mounted.stderr);
+        let said = said.lines().next().unwrap_or("mount did nothing");
+        Err(format!("{} cannot be mounted: {said}", self.device))
+    }
+
+    /// The device number of the filesystem that is at the directory now.
+    fn number_at_directory(&self) -> Option<u64> {
+        fs::metadata(&self.directory).ok().map(|found| found.dev())
     }
 
     /// The command that mounts this filesystem.
@@ -75,6 +94,41 @@ impl Filesystem {
     }
 }
 
+/// Calls `lost` from a thread when one of these mounted filesystems is no longer at its directory.
+/// On the host the directory looks empty and unused. If somebody removes it there, the kernel
+/// unmounts the filesystem.
+pub(super) fn watch(filesystems: &[Filesystem], lost: fn(String)) -> Result<(), String> {
+    if filesystems.is_empty() {
+        return Ok(());
+    }
+    let cannot = |error| format!("cannot watch the filesystems: {error}");
+    let table = File::open("/proc/self/mountinfo").map_err(cannot)?;
+    let mounted = Vec::from_iter(
+        filesystems
+            .iter()
+            .map(|each| (each.clone(), each.number_at_directory())),
+    );
+    let body = move || {
+        loop {
+            // An interrupted wait only causes another look.
+            let _ = rustix::event::poll(&mut [PollFd::new(&table, PollFlags::PRI)], None);
+            let gone = mounted
+                .iter()
+                .find(|(each, number)| each.number_at_directory() != *number);
+            if let Some((
+                Filesystem {
+                    device, directory, ..
+                },
+                _,
+            )) = gone
+            {
+                return lost(format!("{device} is no longer mounted at {directory}"));
+            }
+        }
+    };
+    thread::Builder::new().spawn(body).map(drop).map_err(cannot)
+}
+
 impl FromStr for Filesystem {
     type Err = String;
 
@@ -85,6 +139,8 @@ impl FromStr for Filesystem {
             return Err("expected DEVICE=DIRECTORY with two absolute paths".to_owned());
         };
         let (kinds, options): (Vec<_>, _) = parts
+            // With this option, `mount` succeeds although the device is missing.
+            .filter(|&option| option != "nofail")
             .map(str::to_owned)
             .partition(|part| part.starts_with("type="));
         Ok(Self {
@@ -111,7 +167,7 @@ mod tests {
         let command = |text: &str| Ok::<_, String>(text.parse::<Filesystem>()?.mount_command().join(" "));
         assert_eq!(command("/dev/a=/srv").unwrap(), "mount /dev/a /srv");
         assert_eq!(
-            command("/dev/a=/srv,noatime,type=xfs,logbufs=8").unwrap(),
+            command("/dev/a=/srv,noatime,type=xfs,nofail,logbufs=8").unwrap(),
             "mount -t xfs -o noatime,logbufs=8 /dev/a /srv"
         );
         for text in ["", "/dev/a", "/dev/a=srv", "UUID=1=/srv"] {

@@ -14,8 +14,9 @@ use rustix::process::{Pid, Signal};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
+use super::filesystem::{self, Filesystem};
 use super::health::{self, NotifySocket};
-use super::launch::{Action, quiet};
+use super::launch::Action;
 use super::{Launch, Ready, Service, User};
 use crate::program::wire::{Ending, Report};
 
@@ -67,16 +68,13 @@ fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u
 fn prepare(service: &Service) -> Result<(), String> {
     // A unit cannot see into this namespace. A hook has mounted its filesystems on the host.
     let is_unit = matches!(service.launch, Launch::Unit(_));
-    for filesystem in service.filesystems.iter().filter(|_| !is_unit) {
-        filesystem.in_use().map_or(Ok(()), Err)?;
-        let words = filesystem.mount_command();
-        let mounted = quiet(&words[0]).args(&words[1..]).output();
-        let mounted = mounted.map_err(|error| format!("mount cannot be run: {error}"))?;
-        if !mounted.status.success() {
-            let said = String::from_utf8_lossy(&mounted.stderr);
-            let said = said.lines().next().unwrap_or_default();
-            return Err(format!("{} cannot be mounted: {said}", filesystem.device));
-        }
+    if !is_unit {
+        service.filesystems.iter().try_for_each(Filesystem::mount)?;
+        filesystem::watch(&service.filesystems, |why| {
+            report(&Report::Failed(why));
+            // The supervisor then kills the program. During a stop it could go on writing.
+            std::process::exit(FAILED.into())
+        })?;
     }
     for address in &service.addresses {
         address

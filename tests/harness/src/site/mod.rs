@@ -192,15 +192,15 @@ impl Site {
         Ok(usize::from(status["node"] == NODES[1]))
     }
 
+    /// The newest `ostrakon run` of a host.
+    pub fn ostrakon(&self, host: usize) -> Option<Pid> {
+        let mut mounts = self.cluster.mounts().iter();
+        Pid::from_raw(mounts.rfind(|mount| mount.name() == NODES[host])?.pid() as i32)
+    }
+
     /// Kills only `ostrakon run` of a host. Its other processes end by themselves.
     pub fn kill_ostrakon(&self, host: usize) -> Result<()> {
-        let newest = self
-            .cluster
-            .mounts()
-            .iter()
-            .rfind(|mount| mount.name() == NODES[host]);
-        let pid = newest.and_then(|mount| Pid::from_raw(mount.pid() as i32));
-        lan::signal(pid.as_slice(), Signal::KILL)
+        lan::signal(self.ostrakon(host).as_slice(), Signal::KILL)
     }
 
     /// Stops all processes of a host.
