@@ -22,30 +22,32 @@ use report::Report;
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 6] = [
+const PARTS: [Part; 7] = [
     ("failover", failover::run),
     ("frozen", frozen::run),
     ("idle", idle::run),
     ("scale", scale::run),
     ("service", service::run),
+    ("service-pacemaker", service::pacemaker::run),
     ("one-writer", service::overlap),
 ];
 
 /// Measures ostrakon on this machine and on the disk of the target folder.
 ///
-/// Also measures etcd, sanlock and keepalived, where they are installed. Writes tables, and the
-/// reason for everything that could not be measured. A whole run takes over half an hour and writes
-/// BENCHMARKS.md. A quick run, or one of some parts, writes target/bench.md.
+/// Also measures etcd, sanlock, keepalived and Pacemaker, where they are installed. Writes tables,
+/// and the reason for everything that could not be measured. A whole run takes over half an hour
+/// and writes BENCHMARKS.md. A quick run, or one of some parts, writes target/bench.md.
 ///
 /// A whole run needs root (for loop devices), 30,000 open files, and on Debian:
 /// apt-get install etcd-server etcd-client sanlock postgresql-15 keepalived
+/// pacemaker pacemaker-cli-utils corosync resource-agents psmisc tini
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct Bench {
     /// Make fewer and shorter measurements
     #[arg(long)]
     quick: bool,
-    /// Measure only these parts
+    /// Measure only these parts. The part service includes service-pacemaker
     #[arg(long, value_name = "PART", num_args = 1.., value_parser = PARTS.map(|(name, _)| name))]
     only: Vec<String>,
     /// Also measure the fail-over of an earlier build. The file must have the name ostrakon
@@ -75,7 +77,7 @@ fn run(mut bench: Bench) -> Result<()> {
     let mut failed = Vec::new();
     for (name, part) in PARTS
         .iter()
-        .filter(|(name, _)| only.is_empty() || only.iter().any(|part| part == name))
+        .filter(|(name, _)| only.is_empty() || only.iter().any(|part| name.starts_with(part)))
     {
         eprintln!("== {name}");
         if let Err(failure) = part(&mut bench) {

@@ -1,5 +1,7 @@
 //! Services: how long a client waits, and whether two hosts ever write at once.
 
+pub(super) mod pacemaker;
+
 use std::io::{self, ErrorKind};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -22,7 +24,7 @@ an address alone, the client only connects. It tries again after 10 ms.
 
 The fence kills processes, and knows when their last write is over. After a fence that switches a
 host off, the service starts `--io-timeout-ms` later. keepalived gets SIGTERM. It neither fences nor
-checks that the address has gone. Pacemaker is not measured.";
+checks that the address has gone.";
 
 const OVERLAP_TEXT: &str = "\
 The program writes to ext4 without a pause. Of 20 fail-overs, one follows a kill of the whole host,
@@ -141,11 +143,17 @@ fn restart(site: &mut Site, host: usize) -> Result<()> {
 
 fn etcd(bench: &Bench, fault: Fault, rounds: usize) -> Result<Vec<Duration>> {
     let mut site = started(bench, &ETCD)?;
+    fill_etcd(&site)?;
+    waits(&mut site, ETCD.write, fault, rounds)
+}
+
+fn fill_etcd(site: &Site) -> Result<()> {
     let value = "AAAA".repeat((1 << 20) / 3);
     let put = |key| post("put", &format!(r#"{{"key":"A{key:07}","value":"{value}"}}"#)).map(drop);
-    site.as_client(|| (0..ETCD_VALUES).try_for_each(put))?
-        .during("filling etcd")?;
-    waits(&mut site, ETCD.write, fault, rounds)
+    // A busy disk can delay one answer for too long.
+    let insist = |key| put(key).or_else(|_| put(key)).or_else(|_| put(key));
+    site.as_client(|| (0..ETCD_VALUES).try_for_each(insist))?
+        .during("filling etcd")
 }
 
 fn pg(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
