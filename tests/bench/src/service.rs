@@ -3,6 +3,7 @@
 pub(super) mod pacemaker;
 
 use std::io::{self, ErrorKind};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use ostrakon_harness::cargo::target_folder;
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::lan::signal;
 use ostrakon_harness::processes::is_there;
-use ostrakon_harness::site::recipes::{ETCD, PG, Recipe, Writer, connect, post};
+use ostrakon_harness::site::recipes::{ETCD, PG, Recipe, Writer, post};
 use ostrakon_harness::site::{ADDRESS, NODES, Site};
 use rustix::process::{Pid, Signal};
 
@@ -20,7 +21,7 @@ use crate::report::{median, spread};
 const TEXT: &str = "\
 Two hosts and a client are network namespaces. Each host has its own loop device for the data disk.
 The client writes all the time, and the table has its longest wait between two acknowledgements. For
-an address alone, the client only connects. It tries again after 10 ms.
+an address alone, the client only connects. It tries again after 3 ms.
 
 The fence kills processes, and knows when their last write is over. After a fence that switches a
 host off, the service starts `--io-timeout-ms` later. keepalived gets SIGTERM. It neither fences nor
@@ -34,6 +35,9 @@ written, which must not grow any more.";
 
 /// etcd holds this many values of 1 MiB: 158 MB.
 const ETCD_VALUES: u32 = 151;
+
+/// A longer wait for a lost probe would count as time without the address.
+const PROBE_TIME: Duration = Duration::from_millis(1);
 
 const ADDRESS_ALONE: &str = r#"
 device = "/dev/disk/by-id/VOTES"
@@ -162,7 +166,8 @@ fn pg(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
 
 /// Nobody listens at this port, so a refusal shows that a host has the address.
 fn reach(_: u32) -> io::Result<()> {
-    connect(9).map(drop).or_else(|error| {
+    let probe = TcpStream::connect_timeout(&(ADDRESS, 9).into(), PROBE_TIME);
+    probe.map(drop).or_else(|error| {
         if error.kind() == ErrorKind::ConnectionRefused {
             Ok(())
         } else {
