@@ -116,7 +116,7 @@ fn every_rule_is_left_out_by_a_row_or_known_to_make_no_difference() {
     assert_eq!(kept, [&"void_before_highest"]);
 }
 
-/// States of each world. The step `sim` of `cargo xtask ci` explores the worlds to their end.
+/// States of each world. `cargo xtask ci` explores the worlds to their end.
 const STATES: u64 = 100_000;
 
 #[test]

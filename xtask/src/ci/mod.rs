@@ -2,6 +2,7 @@
 
 mod sources;
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
 use std::time::Instant;
@@ -65,11 +66,6 @@ const STEPS: &[Step] = &[
         run: || check("size"),
     },
     Step {
-        name: "sim",
-        about: "the simulator and the exhaustive search find nothing in fixed sets of runs and worlds",
-        run: sim,
-    },
-    Step {
         name: "rules-off",
         about: "the simulator finds a violation for each safety rule that is left out of core",
         run: rules_off,
@@ -91,8 +87,8 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "test",
-        about: "every test passes (`cargo xtask test`)",
-        run: || test::run(&[]).map(|()| Vec::new()),
+        about: "every test passes (`cargo xtask test`), and the simulator and the exhaustive search find nothing",
+        run: tests_and_searches,
     },
 ];
 
@@ -172,14 +168,22 @@ fn check(name: &str) -> Result<Vec<String>> {
     Ok(skipped)
 }
 
-fn sim() -> Result<Vec<String>> {
+/// The tests mostly wait, so the searches run beside them at the lowest priority.
+fn tests_and_searches() -> Result<Vec<String>> {
     // These are the builds of the tests, so nothing else is compiled, and every assertion holds.
-    let (sim, model) = (build("sim", false)?, build("model", false)?);
-    // The search uses one processor only, and the simulator all that are free.
+    let searches = [
+        (build("sim", false)?, &SIM_ARGUMENTS[..]),
+        (build("model", false)?, &[]),
+    ];
+    let search = |(program, arguments): &(PathBuf, &[&str])| {
+        let mut command = Command::new("nice");
+        succeed(command.args(["-n", "19"]).arg(program).args(*arguments))
+    };
     thread::scope(|scope| {
-        let search = scope.spawn(|| all(&mut Command::new(model)));
-        succeed(Command::new(sim).args(SIM_ARGUMENTS))?;
-        search.join().expect("the thread only waits for a process")
+        let searching = scope.spawn(|| searches.iter().try_for_each(search));
+        let tested = test::run(&[]);
+        let searched = searching.join().expect("the thread only waits for processes");
+        tested.and(searched).map(|()| Vec::new())
     })
 }
 
