@@ -134,6 +134,9 @@ fn follow(
         decide(last.insert(bulletin.clone()))
     })?;
     let Some(last) = last else {
+        if cluster.was_interrupted() {
+            return Err(Exit::Failed.because("interrupted before the leader had answered"));
+        }
         let why = status::without_server(cluster)?;
         return Err(Exit::Down.because(format_args!("no server answers. The service is {why}")));
     };
