@@ -406,7 +406,7 @@ impl Driver<'_> {
         steer: &mut impl Steer<S>,
         mount: &mut Mount<HeapMemory, S>,
     ) -> Option<Instant> {
-        let steering = steer.turn(clock::now(), mount);
+        let steering = steer.turn(clock::now(), mount, self.system.duties.acts());
         let system = &mut *self.system;
         system.program_moved |=
             std::mem::replace(&mut system.duties.course, steering.course) != steering.course;

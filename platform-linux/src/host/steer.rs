@@ -33,8 +33,9 @@ pub trait Steer<S> {
     /// Hears an event. Returns whether the event concerns nobody else.
     fn hear(&mut self, event: &HostEvent) -> bool;
 
-    /// Takes a turn, after the events of the mount's turn.
-    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, S>) -> Steering;
+    /// Takes a turn, after the events of the mount's turn. `acts` says whether a hook, the program
+    /// or anything that they have left may run on this host.
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, S>, acts: bool) -> Steering;
 }
 
 /// A host that always runs its duties while it leads.
@@ -43,7 +44,7 @@ impl<S> Steer<S> for () {
         false
     }
 
-    fn turn(&mut self, _now: Instant, _mount: &mut Mount<HeapMemory, S>) -> Steering {
+    fn turn(&mut self, _now: Instant, _mount: &mut Mount<HeapMemory, S>, _acts: bool) -> Steering {
         Steering::default()
     }
 }

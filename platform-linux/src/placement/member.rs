@@ -42,6 +42,8 @@ pub struct Member {
     surroundings: Surroundings,
     exchange: Exchange,
     own: HostReport,
+    /// The state of the program. Hooks run before and after it.
+    program: Activity,
     /// The last report to the present server.
     posted: Option<HostReport>,
     bulletin: Option<Bulletin>,
@@ -64,6 +66,7 @@ impl Member {
                 rank: rank.unwrap_or(policy.preferred.len()),
                 ..HostReport::default()
             },
+            program: Activity::Idle,
             posted: None,
             bulletin: None,
             failed_at: Instant(0),
@@ -85,6 +88,20 @@ impl Member {
             RunnerEvent::Gone(_) => Activity::Idle,
             RunnerEvent::Failed(_) | RunnerEvent::Limited(_) => return None,
         })
+    }
+
+    /// An operator may touch the data of a service that is idle. So hooks count as its start or its
+    /// stop.
+    fn note_activity(&mut self, acts: bool, is_wanted: bool) {
+        let is_idle = |activity: &Activity| matches!(activity, Activity::Idle | Activity::Settling);
+        if acts && is_idle(&self.own.activity) {
+            self.own.since_ms = clock::unix_ms();
+        }
+        self.own.activity = match (acts && is_idle(&self.program), is_wanted) {
+            (true, true) => Activity::Starting,
+            (true, false) => Activity::Stopping,
+            (false, _) => self.program.clone(),
+        };
     }
 
     fn forget_failures(&mut self) {
@@ -174,12 +191,13 @@ impl Steer<Board> for Member {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match event {
             HostEvent::Mount(Event::Started) => {
-                (self.exchange, self.own.activity) = (Exchange::new(POLL_INTERVAL), Activity::Idle);
+                self.exchange = Exchange::new(POLL_INTERVAL);
+                (self.program, self.own.pid) = (Activity::Idle, None);
             }
             HostEvent::Mount(Event::Connected { .. }) => self.posted = None,
-            HostEvent::Mount(Event::StoppedServing { .. }) => self.own.activity = Activity::Idle,
+            HostEvent::Mount(Event::StoppedServing { .. }) => self.program = Activity::Idle,
             HostEvent::Notice(Notice::Settling(_)) if self.own.obstacle.is_none() => {
-                self.own.activity = Activity::Settling
+                self.program = Activity::Settling
             }
             HostEvent::Notice(Notice::ServiceFailed(why)) => {
                 (self.failed_at, self.own.last_failure) = (clock::now(), Some(short(why)));
@@ -194,7 +212,7 @@ impl Steer<Board> for Member {
                     _ => {}
                 }
                 if let Some(activity) = self.activity_after(event) {
-                    self.own.activity = activity;
+                    self.program = activity;
                 }
             }
             _ => {}
@@ -202,7 +220,7 @@ impl Steer<Board> for Member {
         self.exchange.hear(event)
     }
 
-    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, Board>) -> Steering {
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, Board>, acts: bool) -> Steering {
         let (id, mut notices) = (mount.rid().value(), Vec::new());
         if let Some(bulletin) = self.exchange.receive(now, mount) {
             let term = mount.connected_to().map_or(0, |(server, _)| server.term.0);
@@ -211,16 +229,16 @@ impl Steer<Board> for Member {
         self.follow_directives(&mut notices);
         self.look_for_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin.as_ref()));
+        let course = self.course(mount.service());
+        let leads = matches!(mount.leadership(now), Leadership::Lead { .. });
+        if leads && course != Course::Run && self.program == Activity::Settling {
+            self.program = Activity::Idle;
+        }
+        self.note_activity(acts, leads && course == Course::Run);
         // Otherwise a host that is cut off beyond its link could take a healthy service away.
         mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
-        let course = self.course(mount.service());
-        if matches!(mount.leadership(now), Leadership::Lead { .. }) {
-            if course != Course::Run && self.own.activity == Activity::Settling {
-                self.own.activity = Activity::Idle;
-            }
-            if !self.own.directives.maintenance && !self.must_finish_start() {
-                notices.extend(self.hand_over(now, mount));
-            }
+        if leads && !self.own.directives.maintenance && !self.must_finish_start() {
+            notices.extend(self.hand_over(now, mount));
         }
         if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {
             self.exchange.post(&Message::Report(self.own.clone()));

@@ -52,7 +52,7 @@ impl<F: FnMut(&Bulletin) -> Progress<T>, T> Steer<NoService> for Visitor<F, T> {
         self.exchange.hear(event)
     }
 
-    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>) -> Steering {
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
         if self.until == Instant::NEVER {
             return Steering::default();
         }

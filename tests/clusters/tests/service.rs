@@ -225,6 +225,23 @@ fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
 }
 
 #[test]
+fn a_service_is_not_reported_as_stopped_while_its_hook_runs() {
+    let hooks = "on-elected = \"true\"\non-deposed = \"touch $SITE/hook; while test -e $SITE/hook; do sleep 0.05; done\"";
+    let Some(mut site) = site(hooks, PROGRAM) else {
+        return;
+    };
+    site.start(1).unwrap();
+    site.await_service(1).unwrap();
+    let standby = site.ask(1, "standby", &["--wait-ms", "1500"]).unwrap();
+    assert!(!standby.status.success(), "{standby:?}");
+    eventually(&site, "no hook", || site.folder().join("hook").exists());
+    assert!(says(&site.await_status(1, |_| true).unwrap(), "stopping"));
+    fs::remove_file(site.folder().join("hook")).unwrap();
+    site.await_status(1, |status| says(status, "stopped, because no host may"))
+        .unwrap();
+}
+
+#[test]
 fn in_maintenance_nothing_is_stopped_or_started_even_after_a_restart_of_all_hosts() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let host = site.start_both().unwrap();
