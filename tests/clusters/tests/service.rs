@@ -327,7 +327,7 @@ fn a_program_runs_only_while_its_filesystem_is_at_its_directory() {
     assert!(site.log(0).contains("cannot be mounted"), "{}", site.failed(""));
 
     site.await_service(1).unwrap();
-    in_mount_namespace(&site, 1, "rmdir /srv/test && mkdir /srv/test");
+    in_mount_namespace(&site, 1, "mv /srv/test /srv/old && mkdir /srv/test");
     eventually(&site, "no failure", || {
         site.log(1).contains("is no longer mounted")
     });

@@ -6,11 +6,17 @@ use std::path::Path;
 use std::str::FromStr;
 use std::{fmt, thread};
 
-use rustix::event::{PollFd, PollFlags};
+use rustix::event::{PollFd, PollFlags, Timespec};
 use serde::{Deserialize, Serialize};
 
 use super::launch::quiet;
 use crate::program::{namespace, remains};
+
+/// How often the mount points are looked at. The kernel does not report a rename.
+const LOOK_INTERVAL: Timespec = Timespec {
+    tv_sec: 0,
+    tv_nsec: 100_000_000,
+};
 
 /// A filesystem on a shared disk, and its place.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -95,8 +101,8 @@ impl Filesystem {
 }
 
 /// Calls `lost` from a thread when one of these mounted filesystems is no longer at its directory.
-/// On the host the directory looks empty and unused. If somebody removes it there, the kernel
-/// unmounts the filesystem.
+/// On the host the directory looks empty and unused. Unlike other mount points, it can be
+/// removed or renamed there.
 pub(super) fn watch(filesystems: &[Filesystem], lost: fn(String)) -> Result<(), String> {
     if filesystems.is_empty() {
         return Ok(());
@@ -111,7 +117,7 @@ pub(super) fn watch(filesystems: &[Filesystem], lost: fn(String)) -> Result<(), 
     let body = move || {
         loop {
             // An interrupted wait only causes another look.
-            let _ = rustix::event::poll(&mut [PollFd::new(&table, PollFlags::PRI)], None);
+            let _ = rustix::event::poll(&mut [PollFd::new(&table, PollFlags::PRI)], Some(&LOOK_INTERVAL));
             let gone = mounted
                 .iter()
                 .find(|(each, number)| each.number_at_directory() != *number);

@@ -72,7 +72,8 @@ fn prepare(service: &Service) -> Result<(), String> {
         service.filesystems.iter().try_for_each(Filesystem::mount)?;
         filesystem::watch(&service.filesystems, |why| {
             report(&Report::Failed(why));
-            // The supervisor then kills the program. During a stop it could go on writing.
+            // The supervisor then kills the program. An orderly stop would let the program write to
+            // the local disk.
             std::process::exit(FAILED.into())
         })?;
     }
