@@ -12,6 +12,9 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
             json!({ "pid": pid, "term": ballot.term.0 }),
             format!("process {pid}, term {}", ballot.term),
         ),
+        RunnerEvent::Condition(Condition::Launched) => {
+            say("program_launched", json!({}), "the start has succeeded")
+        }
         RunnerEvent::Condition(Condition::Healthy) => say("program_ready", json!({}), "the service works"),
         RunnerEvent::Condition(Condition::Failing(why) | Condition::Failed(why)) => {
             say("check_failed", json!({ "message": why }), why.clone())

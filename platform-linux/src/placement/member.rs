@@ -44,6 +44,8 @@ pub struct Member {
     own: HostReport,
     /// The state of the program. Hooks run before and after it.
     program: Activity,
+    /// Whether the start of an OCF agent is under way, and cannot be interrupted.
+    agent_starts: bool,
     /// The last report to the present server.
     posted: Option<HostReport>,
     bulletin: Option<Bulletin>,
@@ -67,6 +69,7 @@ impl Member {
                 ..HostReport::default()
             },
             program: Activity::Idle,
+            agent_starts: false,
             posted: None,
             bulletin: None,
             failed_at: Instant(0),
@@ -86,7 +89,9 @@ impl Member {
                 Activity::Stopping
             }
             RunnerEvent::Gone(_) => Activity::Idle,
-            RunnerEvent::Failed(_) | RunnerEvent::Limited(_) => return None,
+            RunnerEvent::Condition(Condition::Launched)
+            | RunnerEvent::Failed(_)
+            | RunnerEvent::Limited(_) => return None,
         })
     }
 
@@ -132,18 +137,13 @@ impl Member {
         let has_heir = self.bulletin.as_ref().is_some_and(Bulletin::has_successor);
         match &self.own.obstacle {
             _ if self.own.directives.maintenance => Course::Keep,
-            Some(_) if self.must_finish_start() => Course::Run,
+            Some(_) if self.agent_starts => Course::Run,
             // The service runs until the other hosts know who takes over.
             Some(Obstacle::Standby) if has_heir => Course::Keep,
             Some(_) => Course::Stop,
             None if self.is_held_back(board) => Course::Keep,
             None => Course::Run,
         }
-    }
-
-    /// Whether a stop would have to wait for the start, and could take too long for that reason.
-    fn must_finish_start(&self) -> bool {
-        self.own.activity == Activity::Starting && !self.service.launch.stop_cancels_start()
     }
 
     /// Whether a start would mount a filesystem that some host has mounted by hand.
@@ -192,7 +192,7 @@ impl Steer<Board> for Member {
         match event {
             HostEvent::Mount(Event::Started) => {
                 self.exchange = Exchange::new(POLL_INTERVAL);
-                (self.program, self.own.pid) = (Activity::Idle, None);
+                (self.program, self.own.pid, self.agent_starts) = (Activity::Idle, None, false);
             }
             HostEvent::Mount(Event::Connected { .. }) => self.posted = None,
             HostEvent::Mount(Event::StoppedServing { .. }) => self.program = Activity::Idle,
@@ -204,6 +204,8 @@ impl Steer<Board> for Member {
                 self.own.failures = self.own.failures.saturating_add(1);
             }
             HostEvent::Notice(Notice::Program(event)) => {
+                self.agent_starts =
+                    matches!(event, RunnerEvent::Started(..)) && self.service.launch.is_open_agent();
                 match event {
                     RunnerEvent::Started(pid, _) => {
                         (self.own.since_ms, self.own.pid) = (clock::unix_ms(), Some(*pid))
@@ -237,7 +239,7 @@ impl Steer<Board> for Member {
         self.note_activity(acts, leads && course == Course::Run);
         // Otherwise a host that is cut off beyond its link could take a healthy service away.
         mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
-        if leads && !self.own.directives.maintenance && !self.must_finish_start() {
+        if leads && !self.own.directives.maintenance && !self.agent_starts {
             notices.extend(self.hand_over(now, mount));
         }
         if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {

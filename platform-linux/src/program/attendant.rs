@@ -18,7 +18,7 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space}
 use super::namespace::Device;
 use super::remains::{self, Addresses};
 use super::runner::{Tell, order};
-use super::service::{Address, Launch, Renewal, User};
+use super::service::{Address, Renewal, User};
 use super::wire::{Condition, Ending, Order, Report};
 use super::{AGENT_NOT_STOPPED, DiskErrors, End, ProgramOptions, RunnerEvent, caches, supervisor};
 use crate::runtime::{MountLock, Note};
@@ -90,7 +90,8 @@ impl Attendant {
             supervisor.wait()?;
             return Err(error);
         }
-        self.lock.set_note(Note::Agent, self.has_agent());
+        self.lock
+            .set_note(Note::Agent, self.options.service.launch.is_open_agent());
         (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
         order(&self.orders, Order::Start);
         Ok((supervisor, before))
@@ -115,7 +116,12 @@ impl Attendant {
             match line.parse() {
                 Ok(Report::Failed(why)) => (self.tell)(RunnerEvent::Failed(why)),
                 Ok(Report::Prepared) => {
-                    heard.left = self.has_agent().then(|| AGENT_NOT_STOPPED.to_owned());
+                    heard.left = self
+                        .options
+                        .service
+                        .launch
+                        .is_open_agent()
+                        .then(|| AGENT_NOT_STOPPED.to_owned());
                     renewal = self.renew_addresses();
                 }
                 Ok(Report::Stopped) => heard.left = None,
@@ -136,12 +142,6 @@ impl Attendant {
             }
         }
         heard
-    }
-
-    /// Whether the program is an OCF agent. What it starts may be outside the namespaces, so only
-    /// its own stop ends that.
-    const fn has_agent(&self) -> bool {
-        matches!(self.options.service.launch, Launch::Ocf(_))
     }
 
     fn renew_addresses(&self) -> Option<Renewal> {

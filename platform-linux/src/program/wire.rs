@@ -61,7 +61,7 @@ pub(super) enum Report {
     Prepared,
     /// The health of the service.
     Condition(Condition),
-    /// The agent or systemd has confirmed the stop of the program.
+    /// The agent or systemd has confirmed the stop of the program, or it was never started.
     Stopped,
     /// The program could not be stopped.
     Left(String),
@@ -70,6 +70,8 @@ pub(super) enum Report {
 /// The health of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Condition {
+    /// The start of an agent or a unit has succeeded. The service may not be ready yet.
+    Launched,
     /// The service is ready, and its last check was good.
     Healthy,
     /// The last check has failed for this reason, but the next may succeed.
@@ -151,6 +153,7 @@ impl fmt::Display for Report {
             Self::Condition(Condition::Failing(why)) => with_reason("failing", why),
             Self::Condition(Condition::Failed(why)) => with_reason("unhealthy", why),
             Self::Condition(Condition::Healthy) => f.write_str("healthy"),
+            Self::Condition(Condition::Launched) => f.write_str("launched"),
             Self::Stopped => f.write_str("stopped"),
             Self::Prepared => f.write_str("prepared"),
             Self::Ended(Ending::Code(code)) => write!(f, "ended code {code}"),
@@ -177,6 +180,7 @@ impl FromStr for Report {
             ("failing", _) => Ok(Self::Condition(Condition::Failing(rest.to_owned()))),
             ("unhealthy", _) => Ok(Self::Condition(Condition::Failed(rest.to_owned()))),
             ("healthy", None) => Ok(Self::Condition(Condition::Healthy)),
+            ("launched", None) => Ok(Self::Condition(Condition::Launched)),
             ("stopped", None) => Ok(Self::Stopped),
             ("prepared", None) => Ok(Self::Prepared),
             ("ended", Some((how, number))) => {

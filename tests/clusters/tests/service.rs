@@ -42,11 +42,15 @@ fall = 2
 
 /// `None` if this machine cannot make the hosts. The reason is noted.
 fn site(head: &str, program: &str) -> Option<Site> {
+    site_of(&format!("{head}{PARTS}{program}"))
+}
+
+fn site_of(file: &str) -> Option<Site> {
     let site = Site::new(binary_under_test(), &std::env::temp_dir(), "test");
     let site = site
         .map_err(|why| skipped::note("a service", &why.to_string()))
         .ok()?;
-    site.install(&format!("{head}{PARTS}{program}")).unwrap();
+    site.install(file).unwrap();
     Some(site)
 }
 
@@ -413,11 +417,16 @@ while test -e $SITE/slow-$1-$NODE; do sleep 0.05; done
 test ! -e $SITE/no-$1-$NODE
 "#;
 
-/// A site whose program is that agent.
+/// A site whose program is that agent, which may start something outside the namespaces.
 fn site_with_agent() -> Option<Site> {
-    let program =
-        "[program]\nocf = \"own:agent\"\nparameters = { word = \"w\" }\n[check]\ninterval = \"50ms\"";
-    let site = site("", program)?;
+    let (head, rest) = PARTS.split_once("[[filesystem]]")?;
+    let (_, address) = rest.split_once("[[address]]")?;
+    site_with_ocf(&format!("{head}disk = [\"none\"]\n[[address]]{address}"), "")
+}
+
+fn site_with_ocf(parts: &str, keys: &str) -> Option<Site> {
+    let program = format!("[program]\nocf = \"own:agent\"\nparameters = {{ word = \"w\" }}\n{keys}");
+    let site = site_of(&format!("{parts}{program}\n[check]\ninterval = \"50ms\""))?;
     let agent = site.folder().join("resource.d/own/agent");
     fs::create_dir_all(agent.parent().unwrap()).unwrap();
     fs::write(&agent, AGENT).unwrap();
@@ -477,6 +486,23 @@ fn the_start_of_an_ocf_agent_is_waited_for_or_else_the_stop_is_not_clean() {
     );
 }
 
+#[test]
+fn only_a_contained_agent_gets_filesystems_and_its_start_may_time_out_without_a_fence() {
+    let Some(open) = site_with_ocf(PARTS, "") else {
+        return;
+    };
+    assert!(refusal(&open, "check", &[]).1.contains("contained = true"));
+    let mut site = site_with_ocf(PARTS, "contained = true\nready-timeout = \"500ms\"").unwrap();
+    fs::write(site.folder().join("slow-start-b"), "").unwrap();
+    site.start(1).unwrap();
+    eventually(&site, "no end", || site.log(1).contains("program_gone"));
+    assert!(
+        site.log(1).contains("nothing of it is left"),
+        "{}",
+        site.failed("")
+    );
+}
+
 /// Gives a host a fence agent that always fails.
 fn break_fence(site: &Site, host: usize) {
     let own = site.folder().join(NODES[host]).join("test.host.toml");
@@ -502,7 +528,9 @@ fn a_host_that_was_killed_while_an_ocf_agent_ran_does_not_succeed_itself() {
 
 #[test]
 fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
-    let Some(mut site) = site_with_agent() else { return };
+    let Some(mut site) = site_with_ocf(PARTS, "contained = true") else {
+        return;
+    };
     let (_, why) = refusal(&site, "check", &["--fence", "scsi"]);
     assert!(why.contains("could outlive ostrakon"), "{why}");
     site.start_both().unwrap();

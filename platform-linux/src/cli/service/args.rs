@@ -34,6 +34,10 @@ pub(in crate::cli) struct Args {
     /// A parameter of the agent. May be repeated
     #[arg(long, value_name = "NAME=VALUE", requires = "ocf", value_parser = parse_parameter)]
     ocf_parameter: Vec<(String, String)>,
+    /// Promise that the agent starts its processes itself, as pgsql does. It must not ask a daemon
+    /// of the host, such as systemd, docker or libvirt, and must not set up anything in the kernel
+    #[arg(long, requires = "ocf")]
+    ocf_contained: bool,
     /// Start, monitor and stop this systemd unit in place of PROGRAM. The unit runs outside the
     /// namespaces of the service, so the host mounts the filesystems. Needs a fence agent or a
     /// watchdog
@@ -125,7 +129,7 @@ impl Args {
     pub(in crate::cli) fn service(&self) -> Result<Service, String> {
         let launch = match (&self.command[..], &self.ocf, &self.unit) {
             ([_, ..], None, None) => Launch::Exec,
-            ([], Some(ocf), None) => Launch::Ocf(ocf.with(self.ocf_parameter.clone())),
+            ([], Some(ocf), None) => Launch::Ocf(ocf.with(self.ocf_parameter.clone(), self.ocf_contained)),
             ([], None, Some(unit)) => Launch::Unit(unit.clone()),
             _ => {
                 return Err(
@@ -142,6 +146,12 @@ impl Args {
         }
         if launch != Launch::Exec && self.user.is_some() {
             return Err("--user: an agent or unit chooses its own user. Leave it out".to_owned());
+        }
+        if launch.is_open_agent() && !self.filesystem.is_empty() {
+            return Err("--filesystem with --ocf: a daemon of the host, such as docker, would not see the filesystem, and \
+                        would write to the local disk. If the agent starts its processes itself, write contained = true \
+                        in [program], or give --ocf-contained. Otherwise mount with on-elected and on-deposed"
+                .to_owned());
         }
         let ms = Duration::from_millis;
         Ok(Service {

@@ -47,7 +47,7 @@ pub(in crate::cli) enum Command {
     /// Leave a service alone, on all hosts.
     ///
     /// In maintenance, failed checks and a lost link have no effect, and no host starts the
-    /// service. Its host is still fenced if it dies. If the program ends, its filesystems and
+    /// service. Its host is still fenced if it dies. If a PROGRAM ends, its filesystems and
     /// addresses go too.
     Maintenance {
         #[command(flatten)]

@@ -18,10 +18,11 @@ const DEVICE: &str = "device";
 const PROGRAM: &str = "exec";
 
 /// The keys of the tables `[program]` and `[check]`, and their options.
-const TABLES: [(&str, &str, &str); 14] = [
+const TABLES: [(&str, &str, &str); 15] = [
     ("program", "exec", PROGRAM),
     ("program", "ocf", "ocf"),
     ("program", "parameters", "ocf-parameter"),
+    ("program", "contained", "ocf-contained"),
     ("program", "unit", "unit"),
     ("program", "user", "user"),
     ("program", "ready", "ready"),

@@ -28,6 +28,8 @@ pub struct Ocf {
     agent: String,
     /// Names and values.
     parameters: Vec<(String, String)>,
+    /// Whether the resource ends with the namespaces of the service.
+    is_contained: bool,
 }
 
 /// A request to an agent or to systemd.
@@ -39,10 +41,16 @@ pub(super) enum Action {
 }
 
 impl Launch {
-    /// Whether a stop also ends a start that is under way. An OCF agent may have handed the start
-    /// to a daemon. Its stop then finds nothing to do, and the resource starts later.
-    pub const fn stop_cancels_start(&self) -> bool {
-        !matches!(self, Self::Ocf(_))
+    /// Whether this is an OCF agent whose resource may be outside the namespaces. Only a stop that
+    /// succeeds after the end of the start shows that such a resource is gone.
+    pub const fn is_open_agent(&self) -> bool {
+        matches!(
+            self,
+            Self::Ocf(Ocf {
+                is_contained: false,
+                ..
+            })
+        )
     }
 
     /// The command for an action. `None` for a program in the foreground. An agent is told that it
@@ -71,11 +79,12 @@ impl Ocf {
         std::env::var_os("OCF_ROOT").map_or(OCF_ROOT.into(), PathBuf::from)
     }
 
-    /// The same agent with these parameters.
+    /// The same agent with these settings.
     #[must_use]
-    pub fn with(&self, parameters: Vec<(String, String)>) -> Self {
+    pub fn with(&self, parameters: Vec<(String, String)>, is_contained: bool) -> Self {
         Self {
             parameters,
+            is_contained,
             ..self.clone()
         }
     }
@@ -116,6 +125,7 @@ impl FromStr for Ocf {
                 provider: provider.to_owned(),
                 agent: agent.to_owned(),
                 parameters: Vec::new(),
+                is_contained: false,
             }),
             _ => Err("expected PROVIDER:AGENT, as in heartbeat:pgsql".to_owned()),
         }

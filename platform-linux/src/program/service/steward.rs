@@ -18,7 +18,7 @@ use super::filesystem::{self, Filesystem};
 use super::health::{self, NotifySocket};
 use super::launch::Action;
 use super::{Launch, Ready, Service, User};
-use crate::program::wire::{Ending, Report};
+use crate::program::wire::{Condition, Ending, Report};
 
 /// Exit code if the service could not be started.
 const FAILED: u8 = 1;
@@ -55,6 +55,7 @@ fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u
     let prepared = prepare(service);
     // The signal has also reached `mount`, which then fails.
     if signals.pending().any(|signal| signal == SIGTERM) {
+        report(&Report::Stopped);
         return Ok(0);
     }
     prepared?;
@@ -124,20 +125,23 @@ fn run_in_foreground(
 
 /// The agent is also asked to stop after a failed start, because that may have started something.
 fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
-    let mut stops = false;
+    let (mut stops, is_open) = (false, service.launch.is_open_agent());
     let start = act(service, Action::Start, service.health.ready_time, || {
         stops |= signals.pending().any(|signal| signal == SIGTERM);
-        stops && service.launch.stop_cancels_start()
+        stops && !is_open
     });
     let is_start_over = start.as_ref().is_ok_and(|status| status.code().is_some());
-    let started = judge("start", start).and_then(|()| watch_health(service, None));
+    let started = judge("start", start).and_then(|()| {
+        report(&Report::Condition(Condition::Launched));
+        watch_health(service, None)
+    });
     if started.is_ok() && !stops {
         signals.forever().find(|&signal| signal == SIGTERM);
     }
     let stopped = judge("stop", act(service, Action::Stop, service.stop_time, || false));
     report(&match stopped {
         Err(why) => Report::Left(why),
-        Ok(()) if is_start_over || service.launch.stop_cancels_start() => Report::Stopped,
+        Ok(()) if is_start_over || !is_open => Report::Stopped,
         Ok(()) => Report::Left("the start of the program was killed, and may still take effect".to_owned()),
     });
     if stops { Ok(0) } else { started.map(|()| 0) }
