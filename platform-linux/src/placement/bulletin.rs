@@ -165,9 +165,9 @@ impl fmt::Display for Obstacle {
         match self {
             Self::NoLink(nic) => write!(f, "{nic} has no link"),
             Self::Standby => f.write_str("on standby"),
-            Self::Failures => f.write_str(
-                "too many failures, until failure-timeout has passed or `ostrakon cleanup` is run",
-            ),
+            Self::Failures => {
+                f.write_str("too many failures (run `ostrakon cleanup`, or wait for failure-timeout)")
+            }
         }
     }
 }

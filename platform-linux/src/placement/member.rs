@@ -30,7 +30,7 @@ pub struct Policy {
     pub preferred: Vec<String>,
     /// After this many failures, this host does not run the service. `None` for no limit.
     pub failure_limit: Option<u32>,
-    /// A host forgets its failures this long after the last one.
+    /// A host forgets its failures after this long without a failure or a start.
     pub failure_time: Duration,
 }
 
@@ -49,6 +49,7 @@ pub struct Member {
     /// The last report to the present server.
     posted: Option<HostReport>,
     bulletin: Option<Bulletin>,
+    /// The time of this host's last failure, or of a later start on any host.
     failed_at: Instant,
 }
 
@@ -153,6 +154,15 @@ impl Member {
     }
 
     fn look_for_obstacle(&mut self, now: Instant, notices: &mut Vec<Notice>) {
+        // Starts that fail slowly must reach the limit too.
+        let leader = self.bulletin.as_ref().and_then(Bulletin::leading);
+        if leader
+            .into_iter()
+            .chain([&self.own])
+            .any(|host| host.activity == Activity::Starting)
+        {
+            self.failed_at = now;
+        }
         if now.since(self.failed_at) >= self.policy.failure_time {
             self.forget_failures();
         }

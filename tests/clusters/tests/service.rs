@@ -204,6 +204,16 @@ fn a_service_that_never_becomes_ready_fails_and_is_tried_again_after_the_time_ou
 }
 
 #[test]
+fn starts_that_take_longer_than_the_failure_time_out_reach_the_limit() {
+    let program = "[program]\nexec = [\"sleep\", \"99\"]\nready = \"notify\"\nready-timeout = \"3s\"\non-exit = \"restart\"";
+    let Some(mut site) = site("failure-limit = 2\nfailure-timeout = \"2s\"", program) else {
+        return;
+    };
+    site.start(1).unwrap();
+    eventually(&site, "no limit", || site.log(1).contains("ineligible"));
+}
+
+#[test]
 fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start_both().unwrap();

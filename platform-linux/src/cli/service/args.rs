@@ -73,7 +73,8 @@ pub(in crate::cli) struct Args {
     /// default with a service file is 3
     #[arg(long, value_name = "N", default_value_t = 0)]
     failure_limit: u32,
-    /// This host forgets its failures this long after the last one, or at `ostrakon cleanup`
+    /// This host forgets its failures when the service has neither failed here nor started anywhere for
+    /// this long, or at `ostrakon cleanup`
     #[arg(long, value_name = "MS", default_value_t = 600_000, value_parser = milliseconds(1))]
     failure_timeout_ms: u64,
     /// The name of this host, for `ostrakon move` and --preferred-nodes. The default is the host
