@@ -217,8 +217,8 @@ impl RuntimeDir {
         check(&dir).is_ok() && term().is_some_and(|term: u64| leader.term.0 <= term)
     }
 
-    /// Notes why a leader could not be fenced, or that it was. Only `ostrakon status` reads this.
-    pub(crate) fn note_unfenced(&self, volume: VolumeId, leader: Rid, why: Option<String>) {
+    /// Notes for `ostrakon status` why a leader could not be fenced. `None` removes the note.
+    pub(crate) fn note_unfenced(&self, volume: VolumeId, leader: Ballot, why: Option<String>) {
         let path = self.unfenced_note(volume, leader);
         // The log has the reason too.
         let _ = match why {
@@ -228,12 +228,12 @@ impl RuntimeDir {
     }
 
     /// Why this host could not fence a leader in its last try.
-    pub(crate) fn unfenced(&self, volume: VolumeId, leader: Rid) -> Option<String> {
+    pub(crate) fn unfenced(&self, volume: VolumeId, leader: Ballot) -> Option<String> {
         check(&self.volume_dir(volume)).ok()?;
         fs::read_to_string(self.unfenced_note(volume, leader)).ok()
     }
 
-    fn unfenced_note(&self, volume: VolumeId, leader: Rid) -> PathBuf {
+    fn unfenced_note(&self, volume: VolumeId, leader: Ballot) -> PathBuf {
         self.volume_dir(volume).join(format!("{leader}.unfenced"))
     }
 

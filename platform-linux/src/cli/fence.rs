@@ -33,8 +33,8 @@ pub(super) struct Args {
     /// Block device, image file, or the name or file of a service
     device: PathBuf,
     /// Rid of the victim, in hexadecimal. It may begin with a term and a dot, as in the log
-    #[arg(value_parser = parse_victim)]
-    rid: Rid,
+    #[arg(value_name = "RID", value_parser = parse_victim)]
+    victim: (Option<u64>, Rid),
     /// Confirm that the victim writes no more
     #[arg(long, conflicts_with = "fence")]
     confirmed: bool,
@@ -49,11 +49,12 @@ pub(super) struct Args {
     fence_timeout_ms: u64,
 }
 
-fn parse_victim(text: &str) -> Result<Rid, String> {
+fn parse_victim(text: &str) -> Result<(Option<u64>, Rid), String> {
     let ballot = text
         .split_once('.')
-        .filter(|(term, _)| term.parse::<u64>().is_ok());
-    fence_kill::parse_rid(ballot.map_or(text, |(_, rid)| rid))
+        .and_then(|(term, rid)| Some((Some(term.parse().ok()?), rid)));
+    let (term, rid) = ballot.unwrap_or((None, text));
+    Ok((term, fence_kill::parse_rid(rid)?))
 }
 
 pub(super) fn run(args: &Args) -> Exit {
@@ -65,14 +66,21 @@ pub(super) fn run(args: &Args) -> Exit {
         Ok(volume) => volume,
         Err(error) => return Exit::of(&error).because(error),
     };
-    let Some(victim) = find(&volume, args.rid) else {
+    let (term, rid) = args.victim;
+    let Some(victim) = find(&volume, rid) else {
         return Exit::Refused.because(format_args!(
             "mount {} is not in the election log of {}. Either it never led, or it stopped cleanly, or it was fenced. \
              `ostrakon status` shows the log",
-            args.rid,
+            rid,
             args.device.display()
         ));
     };
+    if let Some(term) = term.filter(|&term| term != victim.ballot.term.0) {
+        return Exit::Refused.because(format_args!(
+            "mount {rid} was elected in term {}, expected term {term}. It may be alive: see `ostrakon status`",
+            victim.ballot.term
+        ));
+    }
     let id = volume.state().volume;
     let runtime = RuntimeDir::default_dir();
     let how = if args.confirmed {
@@ -80,7 +88,7 @@ pub(super) fn run(args: &Args) -> Exit {
     } else {
         match ask(args, &volume, &runtime, victim) {
             Ok(how) => how,
-            Err(why) => return Exit::Failed.because(format_args!("mount {} is not fenced: {why}", args.rid)),
+            Err(why) => return Exit::Failed.because(format_args!("mount {} is not fenced: {why}", rid)),
         }
     };
     if matches!(how, How::DeadProcess | How::EarlierBoot) {
@@ -88,7 +96,7 @@ pub(super) fn run(args: &Args) -> Exit {
         // takes.
         return print_line(&format!(
             "mount {} at {}: {how}; the mounts of this host find that out by themselves",
-            args.rid, victim.addr
+            rid, victim.addr
         ));
     }
     if let Err(error) = runtime.confirm(id, victim.ballot) {
@@ -96,7 +104,7 @@ pub(super) fn run(args: &Args) -> Exit {
     }
     print_line(&format!(
         "mount {} at {}: {how}; the mounts of this host now take it for silent",
-        args.rid, victim.addr
+        rid, victim.addr
     ))
 }
 

@@ -299,9 +299,7 @@ impl Fencer {
             let failures = std::mem::take(&mut running.failures);
             self.running.remove(&victim);
             let why = tried.how.is_none().then(|| failures.join("; "));
-            self.means
-                .runtime
-                .note_unfenced(self.means.volume, victim.rid, why);
+            self.means.runtime.note_unfenced(self.means.volume, victim, why);
             return Some(FenceReport {
                 victim,
                 how: tried.how,

@@ -177,9 +177,11 @@ fn status_names_a_fence_that_fails_and_the_command_that_ends_the_wait() {
         .unwrap();
     assert!(says(&status, "10.77.0.2:7000: false"), "{status}");
     let mut words = status["summary"].as_str().unwrap().rsplit(' ');
-    let ballot = format!("1.{}", words.nth(1).unwrap());
-    site.order(0, "fence", &[&ballot, "--confirmed"]).unwrap();
-    // The other way round, this host would see by itself that the processes are gone.
+    let ballot = words.nth(1).unwrap();
+    let (_, why) = refusal(&site, "fence", &[&format!("9{ballot}"), "--confirmed"]);
+    assert!(why.contains("It may be alive"), "{why}");
+    site.order(0, "fence", &[ballot, "--confirmed"]).unwrap();
+    // After an earlier kill, the host would need no confirmation.
     site.lan.kill(1).unwrap();
     site.await_service(0).unwrap();
 }

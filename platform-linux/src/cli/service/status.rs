@@ -83,8 +83,8 @@ pub(super) fn without_server(cluster: &Cluster) -> Result<String, Exit> {
     }
     Ok(match (view.live_server(), state.server_addr) {
         (Some(_), Some(addr)) if unsilenced.len() > 1 => format!(
-            "unknown: the leader at {addr} does not answer, and is being fenced. If that takes long, run this command on \
-             the other hosts"
+            "unknown: the leader at {addr} does not answer, and another host is taking over. If that takes long, run \
+             `ostrakon status` on the other hosts"
         ),
         (Some(_), Some(addr)) => format!(
             "unknown: the leader at {addr} does not answer here, or runs no service. If it is dead, another host must \
@@ -98,11 +98,11 @@ pub(super) fn without_server(cluster: &Cluster) -> Result<String, Exit> {
 }
 
 fn fence_failure(cluster: &Cluster, volume: VolumeId, victim: &LogEntry) -> Option<String> {
-    let rid = victim.ballot.rid;
-    let why = RuntimeDir::default_dir().unfenced(volume, rid)?;
+    let ballot = victim.ballot;
+    let why = RuntimeDir::default_dir().unfenced(volume, ballot)?;
     Some(printable(format!(
         "blocked, because this host cannot fence the leader at {}: {why}. Repair the fence. Or make sure that the \
-         leader's host is off, and run `ostrakon fence {} {rid} --confirmed`",
+         leader's host is off, and run `ostrakon fence {} {ballot} --confirmed`",
         victim.addr, cluster.name
     )))
 }
