@@ -25,7 +25,8 @@ use crate::complain::complain;
 use crate::disk::{Access, DeviceFile, Hold, Stack};
 use crate::fence::Means;
 use crate::host::{
-    Guard, HeapMemory, Heartbeat, HookCommands, Host, HostEvent, HostOptions, Notice, Order, Orders, Watchdog,
+    Guard, HeapMemory, Heartbeat, HookCommands, Host, HostEvent, HostOptions, Notice, Order, Orders, Steer,
+    Watchdog,
 };
 use crate::net::port;
 use crate::offline::{OfflineError, Volume};
@@ -132,6 +133,14 @@ fn run_guarded(
             Err(exit) => exit,
         };
         return (exit, lasting.ending);
+    }
+}
+
+/// Checks that this host has the address. The port is left alone, because a mount may have it.
+pub(super) fn check_addr(addr: SocketAddr) -> Result<(), Exit> {
+    match std::net::UdpSocket::bind((addr.ip(), 0)) {
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => hold_port(addr).map(drop),
+        _ => Ok(()),
     }
 }
 
@@ -268,6 +277,11 @@ fn mount_once(
         lasting.member = Some(
             member.map_err(|error| Exit::Failed.because(format_args!("cannot watch the links: {error}")))?,
         );
+    }
+    if let Some(member) = &mut lasting.member {
+        for notice in &notices {
+            member.hear(&HostEvent::Notice(notice.clone()));
+        }
     }
     let mut host = Host::start(options, Board::default()).map_err(|error| Exit::Failed.because(error))?;
     let hear = |event| {

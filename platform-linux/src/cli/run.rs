@@ -77,7 +77,7 @@ pub(super) fn run(mut args: Args, file: &ServiceFile) -> ExitCode {
                 .into();
         }
     };
-    match mount::run_with(&args.mount, Some((options, args.service.policy())), printer) {
+    match mount::run_with(&args.mount, Some((options, args.service.policy(file))), printer) {
         (Exit::Done, Some(ending)) if args.service.on_exit == OnExit::Leave => ending.exit_code().into(),
         (exit, _) => exit.into(),
     }
@@ -88,12 +88,13 @@ pub(super) fn check(mut args: Args, file: &ServiceFile) -> Exit {
     let mut describe = || {
         let options = args.program(file)?;
         let plan = args.mount.plan().map_err(|why| Exit::Usage.because(why))?;
+        plan.server_addr().map_or(Ok(()), mount::check_addr)?;
         let volume = Volume::open(&options.device, Access::Read);
         volume.map_err(|error| Exit::of(&error).because(file.locate(&error.to_string())))?;
         let silencing = plan.silencing.expect("a voter has a fence");
         Ok(service::plan::describe(
             &options,
-            &args.service.policy(),
+            &args.service.policy(file),
             silencing,
         ))
     };

@@ -51,8 +51,8 @@ impl fmt::Display for OfflineError {
             Self::Io { path, block, error } => write!(f, "{}: block {block}: {error}", path.display()),
             Self::NotAVolume(path) => write!(
                 f,
-                "{} holds no ostrakon volume; if this is the right device, stop ostrakon on every host, and then run `ostrakon \
-                 format`",
+                "{} holds no ostrakon volume. If it had one, check its name, its size and its paths. Otherwise stop ostrakon on \
+                 every host, and then run `ostrakon format`",
                 path.display()
             ),
             Self::Super { path, error } => {

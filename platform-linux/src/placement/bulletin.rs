@@ -67,6 +67,12 @@ pub struct HostReport {
     /// Whether the host has mounted a filesystem of the service outside the service.
     #[serde(default)]
     pub mounted_by_hand: bool,
+    /// Whether the host found at its start that others could not fence it.
+    #[serde(default)]
+    pub is_unfenceable: bool,
+    /// A hash of the service file with which the host started.
+    #[serde(default)]
+    pub file_hash: Option<u64>,
     /// The state of the service there.
     pub activity: Activity,
     /// When the service last started there, in milliseconds since 1970.
@@ -132,8 +138,8 @@ impl Bulletin {
         eligible.min_by_key(|(_, host)| host.rank).map(|(&id, _)| id)
     }
 
-    /// Whether another host could take over now. It would start the service before it hears of a
-    /// mount by hand, so there must be none.
+    /// Whether another host could take over now. False while a host has mounted the data by hand,
+    /// because a new leader starts the service before it hears of that.
     pub fn has_successor(&self) -> bool {
         self.best_other().is_some() && self.mounted_by_hand().is_none()
     }

@@ -26,6 +26,8 @@ const REASON_CHARS_MAX: usize = 120;
 pub struct Policy {
     /// The name of this host.
     pub node: String,
+    /// A hash of the service file, if there is one.
+    pub file_hash: Option<u64>,
     /// Names of hosts, the best first.
     pub preferred: Vec<String>,
     /// After this many failures, this host does not run the service. `None` for no limit.
@@ -66,6 +68,7 @@ impl Member {
             exchange: Exchange::new(POLL_INTERVAL),
             own: HostReport {
                 node: policy.node.clone(),
+                file_hash: policy.file_hash,
                 rank: rank.unwrap_or(policy.preferred.len()),
                 ..HostReport::default()
             },
@@ -208,6 +211,9 @@ impl Steer<Board> for Member {
             HostEvent::Mount(Event::StoppedServing { .. }) => self.program = Activity::Idle,
             HostEvent::Notice(Notice::Settling(_)) if self.own.obstacle.is_none() => {
                 self.program = Activity::Settling
+            }
+            HostEvent::Notice(Notice::NotFenceable(_) | Notice::NotInMap(_)) => {
+                self.own.is_unfenceable = true
             }
             HostEvent::Notice(Notice::ServiceFailed(why)) => {
                 (self.failed_at, self.own.last_failure) = (clock::now(), Some(short(why)));

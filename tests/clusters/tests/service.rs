@@ -216,6 +216,25 @@ fn starts_that_take_longer_than_the_failure_time_out_reach_the_limit() {
 }
 
 #[test]
+fn status_warns_of_a_host_that_cannot_be_fenced_and_of_a_changed_file() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    fs::write(site.folder().join("fences"), "10.77.0.1 plug=a\n").unwrap();
+    site.start(1).unwrap();
+    site.await_service(1).unwrap();
+    let (file, status) = (site.folder().join("b/test.toml"), || {
+        site.order(1, "status", &[]).unwrap()
+    });
+    assert!(status().contains("could not be fenced"));
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(&file, format!("# A comment.\n{text}")).unwrap();
+    assert!(!status().contains("another service file"));
+    fs::write(&file, text.replace("fall = 2", "fall = 3")).unwrap();
+    assert!(status().contains("another service file"));
+    let (_, why) = refusal(&site, "check", &["--server-addr", "10.77.0.2:7000"]);
+    assert!(why.contains("no such address"), "{why}");
+}
+
+#[test]
 fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start_both().unwrap();

@@ -75,7 +75,7 @@ const WATCH: Time = 8_000_000;
 /// count.
 const SERVED_AFTER_MAX: u64 = 6;
 
-/// A voter with a cut link may lead so often in addition.
+/// Further leaderships that are allowed for each voter with a cut link.
 const TURNS_MAX: u64 = 2;
 
 /// Runs this seed.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ostrakon_core::platform::time;
 
+use super::file::ServiceFile;
 use crate::cli::mount_args::milliseconds;
 use crate::placement::Policy;
 use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service, User};
@@ -217,8 +218,9 @@ impl Args {
         }
     }
 
-    pub(in crate::cli) fn policy(&self) -> Policy {
+    pub(in crate::cli) fn policy(&self, file: &ServiceFile) -> Policy {
         Policy {
+            file_hash: file.hash,
             node: self.node.clone().unwrap_or_else(host_name),
             preferred: self.preferred_nodes.clone(),
             failure_limit: Some(self.failure_limit).filter(|&limit| limit > 0),

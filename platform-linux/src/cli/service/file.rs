@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use serde_json::json;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -53,6 +54,8 @@ struct Setting {
 pub(in crate::cli) struct ServiceFile {
     path: PathBuf,
     settings: Vec<Setting>,
+    /// A hash of the settings that all hosts have in common.
+    pub(super) hash: Option<u64>,
 }
 
 impl ServiceFile {
@@ -77,9 +80,14 @@ impl ServiceFile {
         let own = path.with_extension("host.toml");
         let mut file = Self {
             settings: vec![default],
+            hash: None,
             path,
         };
         file.overlay(read(&file.path)?);
+        let meanings = file.settings.iter().map(|each| (&each.option, &each.value));
+        file.hash = Some(crate::machine::fnv1a(
+            json!(Vec::from_iter(meanings)).to_string().as_bytes(),
+        ));
         if own.exists() {
             file.overlay(read(&own)?);
         }
@@ -397,6 +405,7 @@ mod tests {
     fn file(text: &str) -> Result<ServiceFile, String> {
         let path = PathBuf::from("pg.toml");
         Ok(ServiceFile {
+            hash: None,
             settings: parse(&path, text)?,
             path,
         })

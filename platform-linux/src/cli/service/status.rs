@@ -118,12 +118,28 @@ pub(super) fn text(cluster: &Cluster, summary: &str, bulletin: Option<&Bulletin>
     hosts.sort_by_key(|host| (host.rank, &host.node));
     let namesakes = |node: &str| hosts.iter().filter(|host| host.node == node).count();
     let present = hosts.iter().map(|host| {
-        let warning = if namesakes(&host.node) > 1 {
-            "; its name is not unique: set the key node"
-        } else {
-            ""
-        };
-        (&*host.node, host_line(host) + warning)
+        let differs = host
+            .file_hash
+            .zip(cluster.file.hash)
+            .is_some_and(|(theirs, ours)| theirs != ours);
+        let warnings = [
+            (
+                namesakes(&host.node) > 1,
+                "; its name is not unique: set the key node",
+            ),
+            (
+                host.is_unfenceable,
+                "; it could not be fenced when it started: see its log",
+            ),
+            (
+                differs,
+                "; it started with another service file than this host has now",
+            ),
+        ];
+        let warnings = warnings
+            .into_iter()
+            .filter_map(|(holds, text)| holds.then_some(text));
+        (&*host.node, host_line(host) + &String::from_iter(warnings))
     });
     let preferred = cluster.file.values("preferred-nodes");
     let absent = preferred.filter(|node| bulletin.is_some() && namesakes(node) == 0);
