@@ -1,18 +1,17 @@
 //! A service with a filesystem, an address and checks, and the commands that steer it.
 
+mod ocf;
+
 use std::fs;
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::PATIENCE;
-use ostrakon_harness::lan::signal;
-use ostrakon_harness::processes::{children, run};
+use ostrakon_harness::processes::run;
 use ostrakon_harness::site::{CLIENT, NODES, Site};
 use ostrakon_harness::skipped;
-use rustix::process::Signal;
 use serde_json::{Value, json};
 
 const PARTS: &str = r#"
@@ -74,6 +73,13 @@ fn refusal(site: &Site, verb: &str, more: &[&str]) -> (Option<i32>, String) {
         output.status.code(),
         String::from_utf8_lossy(&output.stderr).into_owned(),
     )
+}
+
+/// Gives a host a fence agent that always fails.
+fn break_fence(site: &Site, host: usize) {
+    let own = site.folder().join(NODES[host]).join("test.host.toml");
+    let text = fs::read_to_string(&own).unwrap();
+    fs::write(&own, text.replace("ostrakon fence-kill", "false")).unwrap();
 }
 
 #[test]
@@ -439,145 +445,6 @@ fn a_host_that_is_cut_off_beyond_its_link_does_not_take_a_healthy_service_back()
         "{}",
         site.failed("")
     );
-}
-
-/// An agent that notes each action. An action fails while the file `no-ACTION-NODE` exists.
-const AGENT: &str = r#"#!/bin/sh
-test $1 = monitor || echo $1 $NODE $OCF_RESKEY_word $(mountpoint /srv/test) >>$SITE/actions
-while test -e $SITE/slow-$1-$NODE; do sleep 0.05; done
-test ! -e $SITE/no-$1-$NODE
-"#;
-
-/// A site whose program is that agent, which may start something outside the namespaces.
-fn site_with_agent() -> Option<Site> {
-    let (head, rest) = PARTS.split_once("[[filesystem]]")?;
-    let (_, address) = rest.split_once("[[address]]")?;
-    site_with_ocf(&format!("{head}disk = [\"none\"]\n[[address]]{address}"), "")
-}
-
-fn site_with_ocf(parts: &str, keys: &str) -> Option<Site> {
-    let program = format!("[program]\nocf = \"own:agent\"\nparameters = {{ word = \"w\" }}\n{keys}");
-    let site = site_of(&format!("{parts}{program}\n[check]\ninterval = \"50ms\""))?;
-    let agent = site.folder().join("resource.d/own/agent");
-    fs::create_dir_all(agent.parent().unwrap()).unwrap();
-    fs::write(&agent, AGENT).unwrap();
-    fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
-    Some(site)
-}
-
-/// An agent's resource may be outside the namespaces, as a virtual machine is.
-#[test]
-fn an_ocf_agent_that_was_never_asked_to_stop_is_no_clean_stop() {
-    let Some(mut site) = site_with_agent() else { return };
-    site.start(1).unwrap();
-    let supervisor = site.await_service(1).unwrap()["hosts"][0]["pid"].clone();
-    signal(&children(supervisor), Signal::KILL).unwrap();
-    eventually(&site, "no end", || site.log(1).contains("program_gone"));
-    assert!(
-        site.log(1).contains("has not confirmed its stop"),
-        "{}",
-        site.failed("")
-    );
-}
-
-/// The agent may have asked a daemon, which goes on after the agent was killed. A stop would then
-/// find nothing to do, and succeed.
-#[test]
-fn the_start_of_an_ocf_agent_is_waited_for_or_else_the_stop_is_not_clean() {
-    let Some(mut site) = site_with_agent() else { return };
-    let folder = site.folder().to_owned();
-    let actions = || fs::read_to_string(folder.join("actions")).unwrap_or_default();
-    for node in NODES {
-        fs::write(folder.join(format!("slow-start-{node}")), "").unwrap();
-    }
-    site.start(0).unwrap();
-    site.start(1).unwrap();
-    eventually(&site, "no start", || actions().contains("start b"));
-    site.await_status(0, |status| status["hosts"][1].is_object())
-        .unwrap();
-    site.ask(0, "move", &["--wait-ms", "1000"]).unwrap();
-    assert!(!site.log(1).contains("program_stopping"), "{}", site.failed(""));
-    fs::remove_file(folder.join("slow-start-b")).unwrap();
-    eventually(&site, "no move", || actions().contains("start a"));
-    assert!(site.log(1).contains("nothing of it is left"));
-
-    let status = site.await_status(1, |status| says(status, "on a")).unwrap();
-    let mut hosts = status["hosts"].as_array().unwrap().iter();
-    let supervisor = hosts.find_map(|host| host["pid"].as_u64()).unwrap();
-    let steward = children(supervisor);
-    signal(&steward, Signal::TERM).unwrap();
-    std::thread::sleep(Duration::from_millis(300));
-    assert!(!actions().contains("stop a"), "{}", actions());
-    signal(&children(steward[0].as_raw_pid()), Signal::KILL).unwrap();
-    eventually(&site, "no end", || site.log(0).contains("program_gone"));
-    assert!(
-        site.log(0).contains("may still take effect"),
-        "{}",
-        site.failed("")
-    );
-}
-
-#[test]
-fn only_a_contained_agent_gets_filesystems_and_its_start_may_time_out_without_a_fence() {
-    let Some(open) = site_with_ocf(PARTS, "") else {
-        return;
-    };
-    assert!(refusal(&open, "check", &[]).1.contains("contained = true"));
-    let mut site = site_with_ocf(PARTS, "contained = true\nready-timeout = \"500ms\"").unwrap();
-    fs::write(site.folder().join("slow-start-b"), "").unwrap();
-    site.start(1).unwrap();
-    eventually(&site, "no end", || site.log(1).contains("program_gone"));
-    assert!(
-        site.log(1).contains("nothing of it is left"),
-        "{}",
-        site.failed("")
-    );
-}
-
-/// Gives a host a fence agent that always fails.
-fn break_fence(site: &Site, host: usize) {
-    let own = site.folder().join(NODES[host]).join("test.host.toml");
-    let text = fs::read_to_string(&own).unwrap();
-    fs::write(&own, text.replace("ostrakon fence-kill", "false")).unwrap();
-}
-
-#[test]
-fn a_host_that_was_killed_while_an_ocf_agent_ran_does_not_succeed_itself() {
-    let Some(mut site) = site_with_agent() else { return };
-    break_fence(&site, 1);
-    site.start(1).unwrap();
-    site.await_service(1).unwrap();
-    site.lan.kill(1).unwrap();
-    site.start(1).unwrap();
-    eventually(&site, "no report", || site.log(1).contains("fence_report"));
-    assert!(
-        site.log(1).contains("has not confirmed its stop"),
-        "{}",
-        site.failed("")
-    );
-}
-
-#[test]
-fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
-    let Some(mut site) = site_with_ocf(PARTS, "contained = true") else {
-        return;
-    };
-    let (_, why) = refusal(&site, "check", &["--fence", "scsi"]);
-    assert!(why.contains("could outlive ostrakon"), "{why}");
-    site.start_both().unwrap();
-    fs::write(site.folder().join("no-monitor-b"), "").unwrap();
-    site.await_service(0).unwrap();
-    let actions = fs::read_to_string(site.folder().join("actions")).unwrap();
-    let expected =
-        ["start b", "stop b", "start a"].map(|action| format!("{action} w /srv/test is a mountpoint\n"));
-    assert_eq!(actions, expected.concat());
-
-    fs::write(site.folder().join("no-stop-a"), "").unwrap();
-    site.settled().unwrap();
-    site.ask(1, "move", &["--wait-ms", "1000"]).unwrap();
-    eventually(&site, "a clean stop", || site.log(0).contains("not stepped down"));
-    assert!(site.log(0).contains("the stop of the program ended with"));
-    eventually(&site, "no fence", || site.log(1).contains("fencing"));
 }
 
 #[test]
