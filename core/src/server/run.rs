@@ -282,8 +282,9 @@ impl<S: Service> Parts<'_, S> {
             self.tell_if_there_is_room(Event::Fault(Fault::TableDamaged(at)));
         }
         let layout = self.run.layout;
-        self.run.table = Table::Ready(Committer::new(layout, seq, repair));
         index::build(self.clients);
+        let repair = repair | self.delete_second_records();
+        self.run.table = Table::Ready(Committer::new(layout, seq, repair));
         for (slot, client) in self.clients.iter().enumerate() {
             let slot = slot as u32;
             self.run.recovery.count(client);
@@ -294,6 +295,31 @@ impl<S: Service> Parts<'_, S> {
             }
         }
         Completed::Fine
+    }
+
+    /// A late write of a fenced server may have added a second record of a client. The client would
+    /// return to one record only, and be evicted for the other. Returns whether there was one.
+    fn delete_second_records(&mut self) -> bool {
+        let mut any = false;
+        for slot in 0..self.clients.len() as u32 {
+            let Some(record) = self.clients[slot as usize].record else {
+                continue;
+            };
+            let Some(other) = index::find(self.clients, record.rid).filter(|&found| found != slot) else {
+                continue;
+            };
+            // An eviction must last.
+            let spare = if record.evicted { other } else { slot };
+            index::remove(self.clients, spare);
+            self.clients[spare as usize].clear();
+            self.run
+                .layout
+                .head(self.clients, Layout::block_of(spare))
+                .block
+                .in_next_group = true;
+            any = true;
+        }
+        any
     }
 
     /// Starts the timers of a server whose address is published. Absence counts from now on.

@@ -12,8 +12,9 @@ use crate::server::State;
 use crate::testing::sessions::{ADD, World};
 use crate::testing::{FAILS, Io, VOLUME, rid};
 
-#[test]
-fn a_late_record_in_a_block_that_was_empty_costs_no_client_its_place() {
+/// The late write has the record of a client that the next server has put into another block. That
+/// server dies `lives` after the write has landed.
+fn a_second_record_costs_no_client_its_place(lives: Duration) {
     let mut world = World::with_voters(1, 2);
     world.crowd(35);
     assert_eq!(world.recorded().len(), 37, "the first block is full");
@@ -34,8 +35,7 @@ fn a_late_record_in_a_block_that_was_empty_costs_no_client_its_place() {
     world.pass(Duration::from_secs(2));
     assert!(world.is_connected(x));
     world.disk.carry_out(&late);
-    // Long after W, and after the table was written again.
-    world.pass(Duration::from_secs(60));
+    world.pass(lives);
     world.kill_server(1);
     world.serve(1, 3);
     world.pass(Duration::from_secs(30));
@@ -46,6 +46,24 @@ fn a_late_record_in_a_block_that_was_empty_costs_no_client_its_place() {
         !gone && !told,
         "gone: {gone}, told as evicted: {told}, though it is connected"
     );
+    assert_eq!(
+        world
+            .recorded()
+            .iter()
+            .filter(|&&each| each == rid(x).value())
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn a_late_record_is_overwritten_after_w() {
+    a_second_record_costs_no_client_its_place(Duration::from_secs(60));
+}
+
+#[test]
+fn a_server_that_loads_two_records_of_a_client_deletes_one() {
+    a_second_record_costs_no_client_its_place(Duration::ZERO);
 }
 
 /// The service gives away what an evicted client held. Then the server dies before the eviction is
