@@ -80,7 +80,14 @@ impl World {
                 .collect(),
         });
         drop(known);
-        let after = newest(&self.check.table[block]);
+        let mut after = newest(&self.check.table[block]);
+        // After a late write, a client may have a record in two blocks. One of them is enough.
+        for &rid in before.keys() {
+            if !after.contains_key(&rid) {
+                let mut all = self.check.table.iter().flat_map(newest_records);
+                after.extend(all.find(|record| record.rid == rid).map(|record| (rid, *record)));
+            }
+        }
         if self.check.table[block].iter().all(Option::is_none) {
             violate!(self, "both copies of table block {block} are lost");
         }
@@ -224,8 +231,14 @@ impl World {
 }
 
 /// Records of a table block, from its newer valid copy.
-fn newest(copies: &[Option<TableCopy>; 2]) -> BTreeMap<Rid, ClientRecord> {
+fn newest_records(copies: &[Option<TableCopy>; 2]) -> &[ClientRecord] {
     let newest = copies.iter().flatten().max_by_key(|copy| copy.seq);
-    let records = newest.into_iter().flat_map(|copy| copy.records.iter());
-    records.map(|record| (record.rid, *record)).collect()
+    newest.map_or(&[], |copy| &copy.records)
+}
+
+fn newest(copies: &[Option<TableCopy>; 2]) -> BTreeMap<Rid, ClientRecord> {
+    newest_records(copies)
+        .iter()
+        .map(|record| (record.rid, *record))
+        .collect()
 }
