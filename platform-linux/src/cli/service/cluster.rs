@@ -1,5 +1,6 @@
 //! Joins the cluster of a service as a plain client, for one command.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::NoService;
@@ -23,6 +24,8 @@ pub(super) struct Cluster {
     pub(super) name: String,
     pub(super) device: PathBuf,
     pub(super) file: ServiceFile,
+    /// The votes that elect a leader, once the volume was opened.
+    pub(super) quorum: Cell<usize>,
     orders: Orders,
 }
 
@@ -37,12 +40,15 @@ impl Cluster {
             name: argument.display().to_string(),
             device,
             file: file.unwrap_or_default(),
+            quorum: Cell::new(0),
             orders,
         })
     }
 
     pub(super) fn open(&self, access: Access) -> Result<Volume, Exit> {
-        Volume::open(&self.device, access).map_err(|error| Exit::of(&error).because(error))
+        let volume = Volume::open(&self.device, access).map_err(|error| Exit::of(&error).because(error))?;
+        self.quorum.set(volume.state().quorum_count.into());
+        Ok(volume)
     }
 
     /// Shows each new bulletin to `decide`. `None` if no server answers, if `decide` is not done

@@ -154,7 +154,12 @@ pub(super) fn text(cluster: &Cluster, summary: &str, bulletin: Option<&Bulletin>
     let lines = rows
         .iter()
         .map(|(node, state)| printable(format!("  {node:width$}  {state}")));
-    Vec::from_iter([format!("{}: {summary}", cluster.name)].into_iter().chain(lines)).join("\n")
+    let (others, quorum) = (hosts.len().saturating_sub(1), cluster.quorum.get());
+    let too_few = (1..quorum).contains(&others).then(|| {
+        format!("If the leader dies or leaves, nobody can be elected: that needs {quorum} other hosts")
+    });
+    let head = format!("{}: {summary}", cluster.name);
+    Vec::from_iter([head].into_iter().chain(lines).chain(too_few)).join("\n")
 }
 
 fn host_line(host: &HostReport) -> String {

@@ -241,6 +241,22 @@ fn status_warns_of_a_host_that_cannot_be_fenced_and_of_a_changed_file() {
 }
 
 #[test]
+fn status_warns_if_the_other_hosts_are_no_quorum() {
+    let Some(mut site) = site("", PROGRAM) else { return };
+    let (binary, votes) = (
+        binary_under_test().to_str().unwrap(),
+        site.folder().join("a/VOTES"),
+    );
+    run(binary, &["set-quorum-count", votes.to_str().unwrap(), "2"]).unwrap();
+    site.start_both().unwrap();
+    assert!(
+        site.order(0, "status", &[])
+            .unwrap()
+            .contains("nobody can be elected")
+    );
+}
+
+#[test]
 fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start_both().unwrap();
