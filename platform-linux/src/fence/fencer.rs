@@ -367,8 +367,8 @@ fn bar(means: &Means, victim: &LogEntry) -> Tried {
             return outwait(means, victim);
         }
         return Tried::failed(
-            "the victim ran on this host, which cannot bar itself, or on a host with the same machine id: give each \
-             host its own /etc/machine-id",
+            "the victim ran on this host, which cannot bar itself: start another host, or reboot this one. If it ran \
+             elsewhere, give each host its own /etc/machine-id",
         );
     }
     if barred != Barred::Aborted {

@@ -13,7 +13,7 @@ use super::{Directives, Obstacle, StateDir};
 use crate::complain::complain;
 use crate::host::Orders;
 use crate::netlink::Link;
-use crate::program::service::{Filesystem, Launch, Service};
+use crate::program::service::{Filesystem, Service};
 
 /// How often the files are looked at. A change of a link or a mount is noticed at once.
 const LOOK_INTERVAL: Timespec = Timespec {
@@ -62,11 +62,7 @@ impl Surroundings {
             nics,
             changes,
             down: None,
-            filesystems: match service.launch {
-                // The filesystems of a unit belong in the mount table of the host.
-                Launch::Unit(_) => Vec::new(),
-                Launch::Exec | Launch::Ocf(_) => service.filesystems.clone(),
-            },
+            filesystems: service.private_filesystems().to_vec(),
             mount_table: File::open("/proc/self/mountinfo")?,
             mounted_by_hand: false,
         };

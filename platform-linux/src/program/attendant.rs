@@ -15,7 +15,7 @@ use ostrakon_core::platform::time::Duration;
 use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
-use super::namespace::Device;
+use super::namespace::{self, Device};
 use super::remains::{self, Addresses};
 use super::runner::{Tell, order};
 use super::service::{Address, Renewal, User};
@@ -92,9 +92,21 @@ impl Attendant {
         }
         self.lock
             .set_note(Note::Agent, self.options.service.launch.is_open_agent());
+        self.note_mounted(&BTreeSet::new());
         (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
         order(&self.orders, Order::Start);
         Ok((supervisor, before))
+    }
+
+    /// Notes these devices for the next mount of this host. The filesystems of the service always
+    /// count, because this process may be frozen or killed before it hears of their mounts.
+    fn note_mounted(&self, devices: &BTreeSet<Device>) {
+        let own = self.options.service.private_filesystems().iter();
+        let own = own.filter_map(|filesystem| namespace::block_device(&filesystem.device));
+        let all = BTreeSet::from_iter(own.chain(devices.iter().copied()));
+        if !all.is_empty() {
+            self.lock.note_mounted(&Report::Mounted(all).to_string());
+        }
     }
 
     /// Only namespaces can keep the program from block devices.
@@ -135,7 +147,7 @@ impl Attendant {
                     (self.tell)(RunnerEvent::Ended(ending));
                 }
                 Ok(Report::Mounted(devices)) => {
-                    self.lock.note_mounted(&line);
+                    self.note_mounted(&devices);
                     heard.mounted = devices;
                 }
                 Err(why) => eprintln!("ostrakon: {why}"),

@@ -110,6 +110,15 @@ impl Service {
         !has_parts && !self.is_checked() && self.user.is_none() && self.health.ready == Ready::Check
     }
 
+    /// The filesystems that only the service sees. Those of a unit are mounted on the host, by a
+    /// hook.
+    pub fn private_filesystems(&self) -> &[Filesystem] {
+        match self.launch {
+            Launch::Exec | Launch::Ocf(_) => &self.filesystems,
+            Launch::Unit(_) => &[],
+        }
+    }
+
     /// Whether anything checks the health of the program while it runs.
     pub fn is_checked(&self) -> bool {
         self.health.check.is_some() || self.launch != Launch::Exec

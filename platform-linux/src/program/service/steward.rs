@@ -67,17 +67,14 @@ fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u
 
 /// Mounts the filesystems, and adds the addresses.
 fn prepare(service: &Service) -> Result<(), String> {
-    // A unit cannot see into this namespace. A hook has mounted its filesystems on the host.
-    let is_unit = matches!(service.launch, Launch::Unit(_));
-    if !is_unit {
-        service.filesystems.iter().try_for_each(Filesystem::mount)?;
-        filesystem::watch(&service.filesystems, |why| {
-            report(&Report::Failed(why));
-            // The supervisor then kills the program. An orderly stop would let the program write to
-            // the local disk.
-            std::process::exit(FAILED.into())
-        })?;
-    }
+    let filesystems = service.private_filesystems();
+    filesystems.iter().try_for_each(Filesystem::mount)?;
+    filesystem::watch(filesystems, |why| {
+        report(&Report::Failed(why));
+        // The supervisor then kills the program. An orderly stop would let the program write to the
+        // local disk.
+        std::process::exit(FAILED.into())
+    })?;
     for address in &service.addresses {
         address
             .add(true)

@@ -390,6 +390,25 @@ fn a_program_runs_only_while_its_filesystem_is_at_its_directory() {
     });
 }
 
+/// ostrakon may be frozen while the filesystem is mounted, and so never hear of the mount.
+#[test]
+fn after_a_kill_a_host_checks_a_filesystem_whose_mount_was_not_reported() {
+    let parts = PARTS.replace("directory =", "type = \"unknown\"\ndirectory =");
+    let program = "[program]\nexec = [\"true\"]\non-exit = \"restart\"";
+    let Some(mut site) = site_of(&format!("{parts}{program}")) else {
+        return;
+    };
+    break_fence(&site, 1);
+    site.start(1).unwrap();
+    eventually(&site, "no try", || site.log(1).contains("cannot be mounted"));
+    site.lan.kill(1).unwrap();
+    let flags = rustix::fs::OFlags::EXCL;
+    let _holder = rustix::fs::open(&site.disks[1].path, flags, rustix::fs::Mode::empty()).unwrap();
+    site.start(1).unwrap();
+    eventually(&site, "no report", || site.log(1).contains("fence_report"));
+    assert!(site.log(1).contains("is still in use"), "{}", site.failed(""));
+}
+
 /// Runs a script with the mounts that ostrakon sees on this host.
 fn in_mount_namespace(site: &Site, host: usize, script: &str) {
     let pid = site.ostrakon(host).unwrap().as_raw_pid().to_string();
