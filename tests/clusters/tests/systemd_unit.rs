@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use common::Mount;
 use common::stage::{Stage, command};
+use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::processes::children;
 use ostrakon_harness::skipped;
 
@@ -136,6 +137,13 @@ fn a_unit_runs_on_its_filesystem_and_ends_with_the_leadership_also_after_a_kill(
         assert!(systemd.does("systemctl is-active demo"));
         host
     };
+    let sandboxed = format!(
+        "unshare --mount {} check IMAGE --server-addr=127.0.0.1:340 --fence=agent:false --unit=demo --filesystem={}={}",
+        binary_under_test().display(),
+        stage.disks[0],
+        stage.path("folder0")
+    );
+    assert!(systemd.does(&format!("{sandboxed} 2>&1 | grep 'mount namespace of its own'")));
     let mut killed = start();
     assert!(systemd.does("pkill -KILL -x ostrakon"));
     killed.end();

@@ -214,6 +214,11 @@ impl Args {
                 "--ocf: there is no agent {}. The package resource-agents has the usual ones",
                 ocf.path().display()
             )),
+            Launch::Unit(_) if !self.filesystem.is_empty() && has_own_mounts() => Err(
+                "--unit with --filesystem: ostrakon has a mount namespace of its own, so the unit would not see the \
+                 filesystem. Remove PrivateTmp=, TemporaryFileSystem= and the like from ostrakon's unit"
+                    .to_owned(),
+            ),
             Launch::Unit(unit) => check_unit(unit).map_err(|why| format!("--unit {unit}: {why}")),
         }
     }
@@ -227,6 +232,12 @@ impl Args {
             failure_time: time::Duration::from_millis(self.failure_timeout_ms),
         }
     }
+}
+
+/// Whether this process is known to have another mount namespace than systemd.
+fn has_own_mounts() -> bool {
+    let of = |process| std::fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
+    of("self").zip(of("1")).is_some_and(|(own, first)| own != first)
 }
 
 fn check_unit(unit: &str) -> Result<(), String> {
