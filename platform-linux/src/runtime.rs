@@ -276,6 +276,14 @@ impl RuntimeDir {
         .unwrap_or(true)
     }
 
+    /// Takes back [`Note::Agent`] of a dead mount whose --on-deposed command is still due. Returns
+    /// whether it was such a mount. A full confirmation would skip that command.
+    pub(crate) fn confirm_agent_stop(&self, volume: VolumeId, rid: Rid) -> bool {
+        let hooked = self.hooked(volume, rid);
+        let is_due = hooked.exists() && matches!(self.look(volume, rid), Found::Dead);
+        is_due && fs::remove_file(hooked.with_extension(Note::Agent.extension())).is_ok()
+    }
+
     /// Whether effects of an --on-elected command may be left on this host, for any volume.
     pub(crate) fn has_hooked(&self) -> bool {
         let mut files = entries(&self.0.join("ostrakon")).flat_map(|volume| entries(&volume));

@@ -83,6 +83,12 @@ pub(super) fn run(args: &Args) -> Exit {
     }
     let id = volume.state().volume;
     let runtime = RuntimeDir::default_dir();
+    if args.confirmed && runtime.confirm_agent_stop(id, rid) {
+        return print_line(&format!(
+            "mount {rid} died on this host, and its OCF resource now counts as stopped; the next mount of this host \
+             runs --on-deposed for it"
+        ));
+    }
     let how = if args.confirmed {
         How::Operator
     } else {

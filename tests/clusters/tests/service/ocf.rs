@@ -18,11 +18,16 @@ while test -e $SITE/slow-$1-$NODE; do sleep 0.05; done
 test ! -e $SITE/no-$1-$NODE
 "#;
 
+const HOOKS: &str = "on-elected = \"true\"\non-deposed = \"touch $SITE/undone\"\n";
+
 /// A site whose program is that agent, which may start something outside the namespaces.
 fn site_with_agent() -> Option<Site> {
     let (head, rest) = PARTS.split_once("[[filesystem]]")?;
     let (_, address) = rest.split_once("[[address]]")?;
-    site_with_ocf(&format!("{head}disk = [\"none\"]\n[[address]]{address}"), "")
+    site_with_ocf(
+        &format!("{head}{HOOKS}disk = [\"none\"]\n[[address]]{address}"),
+        "",
+    )
 }
 
 fn site_with_ocf(parts: &str, keys: &str) -> Option<Site> {
@@ -118,6 +123,14 @@ fn a_host_that_was_killed_while_an_ocf_agent_ran_does_not_succeed_itself() {
         "{}",
         site.failed("")
     );
+
+    // The operator has stopped the resource. What the hook has set up is still there.
+    let log = site.log(1);
+    let (_, command) = log.split_once("fence DEVICE ").unwrap();
+    site.order(1, "fence", &[command.split(' ').next().unwrap(), "--confirmed"])
+        .unwrap();
+    site.await_service(1).unwrap();
+    assert!(site.folder().join("undone").exists());
 }
 
 #[test]
