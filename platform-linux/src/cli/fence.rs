@@ -13,6 +13,7 @@ use ostrakon_core::platform::fence::FenceRequest;
 use super::service::file::ServiceFile;
 use super::show::print_line;
 use super::{Exit, fence_kill, mount_args};
+use crate::complain::complain;
 use crate::disk::Access;
 use crate::fence::{FenceAgent, FenceMap, Fencer, How, Means};
 use crate::machine;
@@ -107,6 +108,12 @@ pub(super) fn run(args: &Args) -> Exit {
     }
     if let Err(error) = runtime.confirm(id, victim.ballot) {
         return Exit::Failed.because(format_args!("the confirmation cannot be stored: {error}"));
+    }
+    if runtime.hooked(id, rid).exists() {
+        complain(format_args!(
+            "--on-deposed will not run for mount {rid}. Undo now by hand what --on-elected has done on this host, or two \
+             hosts may write"
+        ));
     }
     print_line(&format!(
         "mount {} at {}: {how}; the mounts of this host now take it for silent",
