@@ -52,6 +52,7 @@ fn random_runs_end_well() {
 /// - 4000007809: a leader took its own freeze for a slow disk, and gave others a turn of minutes.
 /// - 4000093759: a check forgot that voters take turns while they are cut off.
 /// - 4000314374: a check took the deletion of a client's second record for its eviction.
+/// - 4000636372: a voter whose port was taken left just before another one needed its vote.
 #[test]
 fn runs_that_once_failed_end_well() {
     for seed in [
@@ -68,6 +69,7 @@ fn runs_that_once_failed_end_well() {
         4_000_007_809,
         4_000_093_759,
         4_000_314_374,
+        4_000_636_372,
     ] {
         assert_eq!(
             random_run(seed, Listen::Nobody).verdict,

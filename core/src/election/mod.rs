@@ -238,6 +238,14 @@ impl Election {
         self.voter.only_votes.begin(now);
     }
 
+    /// Whether this mount has failed to serve, and other voters have not had their turn yet. They
+    /// may need its vote.
+    pub fn gives_others_a_turn(&self, now: Instant) -> bool {
+        let only_votes = &self.voter.only_votes;
+        let waits = matches!(self.stage, Stage::Stop(_)) || only_votes.is_pausing(now);
+        waits && self.voter.is_in_company(now)
+    }
+
     /// Makes this mount only vote from now on, because its server can never serve this volume.
     pub const fn only_vote(&mut self) {
         self.voter.only_votes.for_good();

@@ -385,6 +385,11 @@ impl OnlyVotes {
         now < self.turns_until
     }
 
+    /// Whether this voter leaves candidacies to others now, but not for good.
+    pub(super) fn is_pausing(&self, now: Instant) -> bool {
+        now < self.until.max(self.turns_until) && self.until != Instant::NEVER
+    }
+
     /// This voter becomes a candidate.
     pub(super) const fn stands(&mut self, now: Instant) {
         self.stood_at = now;

@@ -17,8 +17,8 @@ use crate::platform::time::Instant;
 use crate::server::Memory;
 use crate::server::service::Service;
 
-/// A leaving mount gives up its farewell when its own server has failed this often. The next server
-/// evicts it.
+/// A leaving mount gives up its farewell when its own server has failed this often, and the other
+/// voters have had a turn since. The next server evicts it.
 const STARTS_BEFORE_LEAVING: u32 = 2;
 
 impl<M: Memory, S: Service> Mount<M, S> {
@@ -55,7 +55,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 .as_ref()
                 .is_some_and(|election| election.is_abandoned());
             // No server will answer the farewell: there is no other one, and the own one fails.
-            let helpless = self.client.is_leaving() && self.start_failures >= STARTS_BEFORE_LEAVING;
+            let helpless = self.client.is_leaving()
+                && self.start_failures >= STARTS_BEFORE_LEAVING
+                && !self
+                    .election
+                    .as_ref()
+                    .is_some_and(|election| election.gives_others_a_turn(now));
             let how = self
                 .client
                 .ended()
