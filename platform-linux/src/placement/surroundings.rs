@@ -27,7 +27,7 @@ struct Shared {
     directives: Directives,
 }
 
-/// What the thread has seen last.
+/// The state of this host, from the last check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Sight {
     pub(super) obstacle: Option<Obstacle>,
