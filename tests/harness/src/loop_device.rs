@@ -27,6 +27,17 @@ impl LoopDevice {
         Ok(Self { path, _open: open })
     }
 
+    /// Checks the ext4 on this device as the next mount would find it.
+    ///
+    /// A leader that is forced out shuts its filesystem down. Such a filesystem is consistent only
+    /// with its journal, and `e2fsck -n` ignores the journal. So the journal is replayed first.
+    pub fn check_ext4(&self) -> Result<()> {
+        // The cache of this device may be older than what was written through another one.
+        run("blockdev", &["--flushbufs", &self.path])?;
+        run("e2fsck", &["-p", "-E", "journal_only", &self.path])?;
+        run("sh", &["-c", "e2fsck -fn $0 >&2", &self.path]).map(drop)
+    }
+
     /// Whether the device is mounted, in any namespace.
     pub fn is_in_use(&self) -> bool {
         rustix::fs::open(&self.path, OFlags::EXCL | OFlags::CLOEXEC, Mode::empty()).is_err()

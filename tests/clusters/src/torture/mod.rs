@@ -388,7 +388,7 @@ impl Field {
                 std::fs::read_to_string(self.sandbox.folder().join("data/log")).during("reading the log")?
             }
             Some(disk) => {
-                processes::run("e2fsck", &["-fn", &disk.path]).during("DAMAGED FILESYSTEM")?;
+                disk.check_ext4().during("DAMAGED FILESYSTEM")?;
                 processes::run("debugfs", &["-R", "cat /log", &disk.path])?
             }
         };

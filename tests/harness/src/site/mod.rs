@@ -251,7 +251,7 @@ impl Site {
                 std::thread::sleep(Duration::from_millis(10));
             }
         }
-        output(Command::new("e2fsck").arg("-fn").arg(self.folder().join("data"))).map(drop)
+        self.disks[0].check_ext4()
     }
 }
 
