@@ -24,8 +24,9 @@ use crate::{clock, machine, offline};
 /// client.
 ///
 /// SIGTERM or ctrl-c makes the mount leave cleanly. A second signal makes it leave at once, and the
-/// server then removes its record. SIGHUP and SIGQUIT also make it leave cleanly. A mount that was
-/// evicted mounts again under a new identity.
+/// server then removes its record. A leader then kills its program, and the program's filesystems
+/// lose what was not synced, as in a power cut. SIGHUP and SIGQUIT also make the mount leave
+/// cleanly. A mount that was evicted mounts again under a new identity.
 ///
 /// WHO MAY JOIN. The device holds the key that a host needs to join. Each backup and snapshot of
 /// the device holds it too. Use a firewall, so that only the hosts of the cluster can reach the
