@@ -15,46 +15,11 @@ use super::{Eagerness, Life, Mount, Timer};
 use crate::bounds::DEPOSED_TIME;
 use crate::format::ids::Ballot;
 use crate::platform::event::Unmounted;
+use crate::platform::leadership::{Duty, Leadership, Remains, Then};
 use crate::platform::time::Instant;
 use crate::safety::{self, Rule};
 use crate::server::service::Service;
 use crate::server::{Memory, State};
-
-/// What this host has to do as leader. This is a state, not an event: read it after each poll.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Leadership {
-    /// This host does not lead, and has nothing to stop.
-    None,
-    /// Act as leader under this ballot. Terms only grow, so the term serves as a fencing token.
-    Lead {
-        /// The ballot.
-        ballot: Ballot,
-        /// The end of the right to act, unless a later reading prolongs it. Everything that runs
-        /// because this host leads must end by itself at that time. [`Instant::NEVER`] without a
-        /// lease.
-        until: Instant,
-    },
-    /// Stop everything that runs because this host leads, then call [`Mount::stepped_down`].
-    StepDown {
-        /// The ballot.
-        ballot: Ballot,
-        /// When the answer is due. It may become earlier, if a successor appears meanwhile.
-        by: Instant,
-        /// The end of the right to act, as for `Lead`. A leader that resigns or leaves still renews
-        /// its right.
-        until: Instant,
-    },
-}
-
-/// What is left on this host of a leadership that ends.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Remains {
-    /// No process, no mounted filesystem, no address, and no write that is still to reach the
-    /// device.
-    Nothing,
-    /// Something that cannot be stopped.
-    Something,
-}
 
 /// A ballot of this mount, from the start of its server until the server is off and the platform
 /// has stepped down.
@@ -62,7 +27,7 @@ pub enum Remains {
 pub(super) struct ServedBallot {
     pub(super) ballot: Ballot,
     server: ServerPart,
-    platform: PlatformPart,
+    platform: Duty,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,68 +40,28 @@ enum ServerPart {
     Stops,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum PlatformPart {
-    /// The platform was not told to lead yet, or has stepped down.
-    Waits,
-    /// The platform may have read that it leads.
-    Leads,
-    /// The platform must answer by this time.
-    StepsDown { by: Instant, then: Then },
-}
-
-/// The next step when the platform has stepped down.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Then {
-    /// The election has already ended the leadership.
-    Stop,
-    /// The next election is left to others.
-    Resign,
-    /// The mount leaves.
-    Unmount,
-}
-
 impl ServedBallot {
     pub(super) const fn begin(ballot: Ballot) -> Self {
         Self {
             ballot,
             server: ServerPart::Starts,
-            platform: PlatformPart::Waits,
+            platform: Duty::Waits,
         }
     }
 
     pub(super) const fn platform_acts(&self) -> bool {
-        matches!(
-            self.platform,
-            PlatformPart::Leads | PlatformPart::StepsDown { .. }
-        )
+        self.platform.acts()
     }
 
     /// When the platform's answer is due, if it was asked to step down.
     pub(super) const fn steps_down_by(&self) -> Option<Instant> {
-        match self.platform {
-            PlatformPart::StepsDown { by, .. } => Some(by),
-            PlatformPart::Waits | PlatformPart::Leads => None,
-        }
+        self.platform.steps_down_by()
     }
 
     /// Whether the leadership ends as soon as the server is off.
     pub(super) fn is_over(&self) -> bool {
         let stepped_down = !self.platform_acts() || safety::left_out(Rule::StopAfterPlatform);
         self.server == ServerPart::Stops && stepped_down
-    }
-
-    /// Tells a leading platform to step down. An earlier deadline stays in force.
-    fn ask(&mut self, by: Instant, then: Then) {
-        let (by, then) = match self.platform {
-            PlatformPart::Waits => return,
-            PlatformPart::Leads => (by, then),
-            PlatformPart::StepsDown {
-                by: before,
-                then: kept,
-            } => (by.min(before), if then == Then::Stop { kept } else { then }),
-        };
-        self.platform = PlatformPart::StepsDown { by, then };
     }
 }
 
@@ -152,24 +77,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return Leadership::None;
         };
         let ballot = served.ballot;
-        // Once a successor has silenced this ballot, the platform must stop writing at once.
-        let replaced = served.platform_acts() && election.is_replaced(ballot);
-        let until = if replaced { now } else { election.right_until() };
-        match served.platform {
-            PlatformPart::Waits => Leadership::None,
-            PlatformPart::Leads if now < until => Leadership::Lead { ballot, until },
-            // A later look at the device may give the right back. Then the platform leads again.
-            PlatformPart::Leads => Leadership::StepDown {
-                ballot,
-                by: until,
-                until,
-            },
-            PlatformPart::StepsDown { by, .. } => Leadership::StepDown {
-                ballot,
-                by: if replaced { by.min(now) } else { by },
-                until,
-            },
-        }
+        let replaced = election.is_replaced(ballot);
+        served
+            .platform
+            .leadership(now, ballot, election.right_until(), replaced)
     }
 
     /// The platform's answer to [`Leadership::StepDown`]: what is left of the leadership under this
@@ -191,9 +102,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if remains == Remains::Something {
             return self.leave_behind();
         }
-        let before = core::mem::replace(&mut served.platform, PlatformPart::Waits);
-        let PlatformPart::StepsDown { then, .. } = before else {
-            // Only the right ran out.
+        let Some(then) = served.platform.end() else {
             return;
         };
         self.has_input = true;
@@ -218,9 +127,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return;
         };
         match served.platform {
-            PlatformPart::Waits => self.give_up_election(now),
-            PlatformPart::Leads => served.ask(now + self.client.config().step_down_time, Then::Resign),
-            PlatformPart::StepsDown { .. } => {}
+            Duty::Waits => self.give_up_election(now),
+            Duty::Leads => served
+                .platform
+                .ask(now + self.client.config().step_down_time, Then::Resign),
+            Duty::StepsDown { .. } => {}
         }
     }
 
@@ -248,7 +159,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         let by = now + self.client.config().step_down_time;
         match &mut self.served {
-            Some(served) if served.platform_acts() => served.ask(by, Then::Unmount),
+            Some(served) if served.platform_acts() => served.platform.ask(by, Then::Unmount),
             _ => self.client.unmount(now),
         }
     }
@@ -258,7 +169,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let platform = self.served.map(|served| served.platform);
         let waits = matches!(
             platform,
-            Some(PlatformPart::StepsDown {
+            Some(Duty::StepsDown {
                 then: Then::Unmount,
                 ..
             })
@@ -294,8 +205,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if begins {
             served.server = ServerPart::Serves;
         }
-        if may_lead && (served.server, served.platform) == (ServerPart::Serves, PlatformPart::Waits) {
-            served.platform = PlatformPart::Leads;
+        if may_lead && (served.server, served.platform) == (ServerPart::Serves, Duty::Waits) {
+            served.platform = Duty::Leads;
         }
         begins
     }
@@ -312,7 +223,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         };
         served.server = ServerPart::Stops;
         let by = now + DEPOSED_TIME + self.client.config().write_time_max;
-        served.ask(by, Then::Stop);
+        served.platform.ask(by, Then::Stop);
         true
     }
 

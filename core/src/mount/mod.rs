@@ -33,6 +33,7 @@ use crate::platform::config::Config;
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
+pub use crate::platform::leadership::{Leadership, Remains};
 use crate::platform::logging;
 use crate::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
 use crate::platform::request_ids::{IoIds, Owner};
@@ -45,7 +46,6 @@ use crate::superblock::{SuperStore, SuperView};
 use absent::Election;
 use events::OwnEvents;
 use leadership::ServedBallot;
-pub use leadership::{Leadership, Remains};
 pub use run::Platform;
 use timers::Timer;
 

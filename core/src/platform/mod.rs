@@ -3,6 +3,7 @@
 //! defined beside the loop that calls it, in `mount/run.rs`.
 //!
 //! - [`disk`], [`net`], [`fence`]: requests of core, and how the platform answers them.
+//! - [`leadership`]: when the platform leads, and when it steps down.
 //! - [`time`], [`config`]: what the platform passes in.
 //! - [`event`]: what core tells the platform; `logging` hands it to the crates `log` and `defmt`.
 //! - [`checksum`]: CRC-32C, which a platform can replace with a faster routine.
@@ -14,7 +15,7 @@ pub mod conformance;
 pub mod disk;
 pub mod event;
 pub mod fence;
-
+pub mod leadership;
 pub(crate) mod logging;
 pub mod net;
 pub(crate) mod request_ids;
