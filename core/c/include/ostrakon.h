@@ -781,7 +781,7 @@ typedef struct ostrakon_new_volume {
     uint8_t key[32];
     // Blocks of the device.
     uint64_t device_blocks;
-    // Clients to make room for, from 1.
+    // Clients to make room for. With 0, the volume is for electors.
     uint32_t clients_max;
     // Votes that elect a leader, from 1 to 16.
     uint16_t quorum_count;

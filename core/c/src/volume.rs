@@ -20,7 +20,7 @@ pub struct ostrakon_new_volume {
     pub key: [u8; 32],
     /// Blocks of the device.
     pub device_blocks: u64,
-    /// Clients to make room for, from 1.
+    /// Clients to make room for. With 0, the volume is for electors.
     pub clients_max: u32,
     /// Votes that elect a leader, from 1 to 16.
     pub quorum_count: u16,
@@ -70,9 +70,7 @@ impl ostrakon_new_volume {
         if self.id == [0; _] || self.key == [0; _] {
             return Err(ostrakon_error::VolumeSecret);
         }
-        if !(1..=VOTERS_MAX).contains(&usize::from(self.quorum_count))
-            || !(1..=CLIENTS_LIMIT).contains(&self.clients_max)
-        {
+        if !(1..=VOTERS_MAX).contains(&usize::from(self.quorum_count)) || self.clients_max > CLIENTS_LIMIT {
             return Err(ostrakon_error::VolumeGeometry);
         }
         let geometry = Geometry::plan(self.device_blocks, self.clients_max)

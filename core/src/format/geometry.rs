@@ -23,7 +23,7 @@ const _: () = assert!(REGION_FIRST > SUPER_COPIES[1].0 && SUPER_COPIES[1].0 > SU
 pub struct Geometry {
     /// First block of the quorum region ([`crate::bounds::REGION_BLOCKS`] blocks).
     pub region: BlockNo,
-    /// The doorbell block.
+    /// The doorbell block. On a volume for electors, the next block is a second doorbell.
     pub doorbell: BlockNo,
     /// First block of the client table. Logical block `i` has its copies at `clients + i` and
     /// `clients + clients_blocks + i`.
@@ -40,22 +40,21 @@ pub struct Geometry {
 
 impl Geometry {
     /// Lays out a volume of `device_blocks` for `clients_max` clients. The rest of the device is
-    /// reserved for later use.
+    /// reserved for later use. A volume for no clients is for electors.
     ///
     /// # Errors
     /// The number of blocks needed, if the device is too small.
     ///
     /// # Panics
-    /// If `clients_max` is 0 or above [`CLIENTS_LIMIT`].
+    /// If `clients_max` is above [`CLIENTS_LIMIT`].
     pub fn plan(device_blocks: u64, clients_max: u32) -> Result<Self, u64> {
-        assert!(clients_max >= 1, "a volume has room for one client at least");
         assert!(
             clients_max <= CLIENTS_LIMIT,
             "more clients than a volume can have"
         );
         let region = REGION_FIRST;
         let doorbell = region + REGION_BLOCKS as u64;
-        let clients = doorbell + 1;
+        let clients = doorbell + doorbell_blocks(clients_max);
         let clients_blocks = table_blocks(clients_max);
         let reserved = clients + 2 * u64::from(clients_blocks);
         if device_blocks < reserved {
@@ -72,10 +71,26 @@ impl Geometry {
         })
     }
 
+    /// Whether the volume has no client table. Only electors use such a volume, and they use no
+    /// other.
+    pub const fn is_for_electors(&self) -> bool {
+        self.clients_max == 0
+    }
+
+    /// The number of doorbells, which follow one another.
+    pub const fn doorbells(&self) -> u64 {
+        doorbell_blocks(self.clients_max)
+    }
+
     /// Blocks that the volume takes, from the start of the device.
     pub fn total_blocks(&self) -> u64 {
         self.reserved.0.saturating_add(self.reserved_blocks)
     }
+}
+
+/// Electors have two doorbells, so that their heartbeat survives one bad block.
+const fn doorbell_blocks(clients_max: u32) -> u64 {
+    if clients_max == 0 { 2 } else { 1 }
 }
 
 /// Logical blocks of a table for this many clients.
@@ -127,7 +142,7 @@ impl GeometryBytes {
     pub(super) fn read(&self) -> Result<Geometry, BadField> {
         let clients_max = self.clients_max.get();
         check(
-            (1..=CLIENTS_LIMIT).contains(&clients_max),
+            clients_max <= CLIENTS_LIMIT,
             "clients_max",
             u64::from(clients_max),
         )?;
@@ -139,7 +154,12 @@ impl GeometryBytes {
         )?;
         let after_supers = SUPER_COPIES[1].0 + 1;
         let after_region = follows("region", after_supers, self.region, REGION_BLOCKS as u64)?;
-        let after_doorbell = follows("doorbell", after_region, self.doorbell, 1)?;
+        let after_doorbell = follows(
+            "doorbell",
+            after_region,
+            self.doorbell,
+            doorbell_blocks(clients_max),
+        )?;
         let table = 2 * u64::from(clients_blocks);
         let after_clients = follows("clients", after_doorbell, self.clients, table)?;
         zero("reserved_176", &self.reserved_176)?;

@@ -1,6 +1,6 @@
 //! Laying out a new volume: which blocks are written, in which order, with which bytes.
 
-use super::ids::{BlockNo, Term};
+use super::ids::BlockNo;
 use super::{Doorbell, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block, header};
 use crate::bounds::REGION_BLOCKS;
 use crate::platform::checksum::Checksum;
@@ -61,16 +61,12 @@ impl NewVolume {
             return Some(at);
         }
         step -= REGION;
-        if step == 0 {
-            let bell = Doorbell {
-                rid: None,
-                ring: 0,
-                term: Term(0),
-            };
-            bell.encode(geometry.doorbell, volume, checksum, block);
-            return Some(geometry.doorbell);
+        if step < geometry.doorbells() {
+            let at = BlockNo(geometry.doorbell.0 + step);
+            Doorbell::SILENT.encode(at, volume, checksum, block);
+            return Some(at);
         }
-        step -= 1;
+        step -= geometry.doorbells();
         if step < 2 * table {
             let at = BlockNo(geometry.clients.0 + step);
             // The copies get different numbers, so that one is always the newer.

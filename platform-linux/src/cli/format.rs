@@ -26,9 +26,10 @@ pub(super) struct Args {
     /// cut off cannot take over. Choose 1 for two voters
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=VOTERS_MAX as i64))]
     quorum_count: u16,
-    /// Largest number of mounted clients
+    /// Largest number of mounted clients. With 0, the volume is for firmware without a network
+    /// (electors), and `ostrakon mount` refuses it
     #[arg(long, value_name = "M", default_value_t = CLIENTS_DEFAULT,
-          value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENTS_LIMIT)))]
+          value_parser = clap::value_parser!(u32).range(..=i64::from(CLIENTS_LIMIT)))]
     clients_max: u32,
     /// Make a new image file of this size, such as 64M. Refused if the file exists
     #[arg(long, value_name = "S", value_parser = parse_size)]

@@ -125,7 +125,7 @@ impl From<OfflineError> for FormatError {
 /// Creates a volume on `path`.
 ///
 /// # Panics
-/// If `quorum_count` or `clients_max` is 0.
+/// If `quorum_count` is 0.
 pub fn format(path: &Path, options: &FormatOptions) -> Result<Formatted, FormatError> {
     assert!(options.quorum_count > 0, "somebody has to vote");
     let Some(size) = options.size else {

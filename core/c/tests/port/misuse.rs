@@ -255,7 +255,7 @@ fn a_volume_that_could_not_be_used_is_not_laid_out() {
         (|_| {}, E::None),
         (|volume| volume.quorum_count = 0, E::VolumeGeometry),
         (|volume| volume.quorum_count = 17, E::VolumeGeometry),
-        (|volume| volume.clients_max = 0, E::VolumeGeometry),
+        (|volume| volume.clients_max = u32::MAX, E::VolumeGeometry),
         (|volume| volume.id = [0; 16], E::VolumeSecret),
         (|volume| volume.key = [0; 32], E::VolumeSecret),
     ];

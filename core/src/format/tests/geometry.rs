@@ -42,9 +42,18 @@ fn a_plan_says_how_many_blocks_it_takes() {
 }
 
 #[test]
-#[should_panic(expected = "one client at least")]
-fn a_volume_for_nobody_is_never_planned() {
-    let _ = Geometry::plan(1000, 0);
+fn a_volume_for_no_clients_has_two_doorbells_and_no_table() {
+    let geometry = Geometry::plan(130, 0).expect("it fits");
+    assert!(geometry.is_for_electors());
+    assert_eq!((geometry.doorbells(), geometry.clients_blocks), (2, 0));
+    assert_eq!(judge(geometry), Ok(geometry));
+    assert_eq!(Geometry::plan(129, 0), Err(130));
+    let overlaps = Geometry {
+        clients: BlockNo(129),
+        ..geometry
+    };
+    let (name, found) = ("clients", 129);
+    assert_eq!(judge(overlaps), Err(BlockError::Field { name, found }));
 }
 
 #[test]
@@ -87,7 +96,6 @@ fn geometries_that_no_volume_has_are_refused() {
         ("clients_blocks", u32::MAX as u64, |g, v| {
             g.clients_blocks = v as u32
         }),
-        ("clients_max", 0, |g, v| g.clients_max = v as u32),
         ("clients_max", CLIENTS_LIMIT as u64 + 1, |g, v| {
             g.clients_max = v as u32;
         }),
