@@ -228,6 +228,13 @@ pub(crate) const CROWDED_ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// could have a living leader fenced.
 pub const BELL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Pause between two heartbeats of an elector that leads, and between two readings of them.
+pub const BEAT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The fewest readings without a new heartbeat after which an elector takes its leader for dead.
+/// Reader and writer are not in step, so one or two are normal.
+pub(crate) const BEATS_MISSED_MIN: u32 = 4;
+
 /// How long after the last ring a leader goes on answering.
 pub(crate) const RINGING_TIME: Duration = Duration::from_secs(3);
 

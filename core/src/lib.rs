@@ -106,7 +106,9 @@
 //!
 //! | feature | effect |
 //! |---|---|
-//! | `voter` (default) | Mounts can vote and serve. Without it, every mount is a plain client |
+//! | none | Only [`Elector`] exists, and no cryptography is built |
+//! | `client` | [`Mount`] exists, and is a plain client |
+//! | `voter` (default) | Mounts can also vote and serve |
 //! | `log`, `defmt` | Each event also goes to the crate of that name |
 //! | `small` | The hash of the handshake takes less code and more time |
 //! | `key-table` | A table of 30 KiB makes the key of a connection three times as fast |
@@ -121,6 +123,7 @@
 //! | [`format`](mod@format) | The bytes of blocks and messages |
 //! | `superblock` | Reads and writes the super block in its two copies |
 //! | `election` | Elects a leader; `election::rules` has the decisions, without I/O |
+//! | [`elector`] | The election alone, with a heartbeat on the disk instead of a network |
 //! | `session` | The handshake; requests and answers that outlive a connection |
 //! | `client` | Finds a server, joins, keeps in touch, leaves |
 //! | [`server`] | Admits clients, keeps their records, evicts, lets them leave |
@@ -130,19 +133,26 @@
 
 #![no_std]
 #![forbid(unsafe_code)]
+// Formats and bounds have parts that only mounts use. The default build finds dead code.
+#![cfg_attr(not(feature = "client"), allow(dead_code))]
 
 pub mod bounds;
+pub mod elector;
 pub mod format;
+#[cfg(feature = "client")]
 pub mod mount;
 pub mod platform;
 pub mod safety;
+#[cfg(feature = "client")]
 pub mod server;
 
 // Public only for the project's own simulator, model and benchmarks.
+#[cfg(feature = "client")]
 #[doc(hidden)]
 pub mod client;
 #[doc(hidden)]
 pub mod election;
+#[cfg(feature = "client")]
 #[doc(hidden)]
 pub mod session;
 #[doc(hidden)]
@@ -151,20 +161,27 @@ pub mod superblock;
 #[doc(hidden)]
 pub mod testing;
 
+#[doc(inline)]
+pub use election::Eagerness;
+pub use elector::{Elector, ElectorPlatform};
 pub use format::ids::{Ballot, BlockNo, Rid, VolumeId, VolumeKey};
 pub use format::{FenceParam, Geometry, NewVolume, SuperBlock};
-pub use mount::{Eagerness, Leadership, Mount, Platform, Remains};
 pub use platform::config::{Config, ConfigError, VoterConfig};
 pub use platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 pub use platform::event::{Event, Unmounted};
 pub use platform::fence::{FenceOutcome, FenceRequest};
-pub use platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
+pub use platform::leadership::{Leadership, Remains};
 pub use platform::time::{Duration, Instant};
-pub use server::service::{NoService, Service};
-pub use server::{FixedMemory, Memory};
-pub use session::handshake::SEED_BYTES;
 #[doc(inline)]
 pub use superblock::{Copies, SuperError, SuperView};
+#[cfg(feature = "client")]
+pub use {
+    mount::{Mount, Platform},
+    platform::net::{Closed, ConnId, NetRequest, ProofOfDeath},
+    server::service::{NoService, Service},
+    server::{FixedMemory, Memory},
+    session::handshake::SEED_BYTES,
+};
 
 /// The porting guide's examples are compiled with the other documentation tests.
 #[cfg(doctest)]

@@ -27,7 +27,7 @@ mod voter;
 mod tests;
 
 use crate::format::ids::{Ballot, Rid};
-use crate::platform::config::{Config, VoterConfig};
+use crate::platform::config::{Basics, Config, VoterConfig};
 use crate::platform::event::Event;
 use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::request_ids::{IoIds, Owner};
@@ -58,7 +58,8 @@ pub struct Lost {
     pub server: Ballot,
     /// When the server was heard last.
     pub heard: Instant,
-    /// Whether the server's host proved that the server's process has died. Otherwise it may live.
+    /// Whether the server is taken for dead without a ring of the doorbell. Its host has proved
+    /// that its process has died, or the heartbeat of an elector has ended.
     pub died: bool,
 }
 
@@ -135,6 +136,12 @@ impl Election {
         self.voter.told.admitted = admitted;
     }
 
+    /// Says that leaders have a heartbeat. A candidate gives up when it hears one again, so it does
+    /// not ring for its predecessors. A failed ring would stop its writes for W.
+    pub(crate) const fn rely_on_heartbeat(&mut self) {
+        self.voter.told.has_heartbeat = true;
+    }
+
     /// Sets how soon this voter becomes a candidate.
     pub fn set_eagerness(&mut self, eagerness: Eagerness) {
         let before = core::mem::replace(&mut self.voter.told.eagerness, eagerness);
@@ -194,6 +201,20 @@ impl Election {
     /// The ballot of this mount that is neither void nor stopped cleanly.
     pub const fn own(&self) -> Option<Ballot> {
         self.stage.ballot()
+    }
+
+    /// The own ballot, once its claim was issued (R8).
+    pub(crate) fn claimed(&self) -> Option<Ballot> {
+        self.own().filter(|_| self.stage.is_claimed())
+    }
+
+    pub(crate) const fn config(&self) -> &Basics {
+        &self.voter.config
+    }
+
+    /// Adds an event of the owner to the queue.
+    pub(crate) fn tell(&mut self, event: Event) {
+        self.voter.tell(event);
     }
 
     /// The predecessors whose fence was confirmed before this mount led.

@@ -38,6 +38,8 @@ pub(super) struct Told {
     pub(super) leaves: bool,
     /// A server has admitted this voter.
     pub(super) admitted: bool,
+    /// Leaders have a heartbeat, so none needs a ring to learn of a candidate.
+    pub(super) has_heartbeat: bool,
     pub(super) eagerness: Eagerness,
     pub(super) lost: Option<Lost>,
     pub(super) facts: LeaderFacts,
@@ -139,6 +141,7 @@ impl Voter {
                 wanted: false,
                 leaves: false,
                 admitted: false,
+                has_heartbeat: false,
                 eagerness: Eagerness::Usual,
                 lost: None,
                 facts: LeaderFacts::default(),

@@ -2,12 +2,13 @@
 
 use core::mem::{replace, take};
 
-use crate::platform::event::{Event, Unmounted};
+use crate::platform::event::{Event, Fault, Unmounted};
 
 /// Remembers which events are due, and gives each out once.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OwnEvents {
     started_told: bool,
+    refusal_due: bool,
     unmounting_due: bool,
     quorum: Option<(u16, u16)>,
     quorum_due: bool,
@@ -15,6 +16,11 @@ pub(super) struct OwnEvents {
 }
 
 impl OwnEvents {
+    /// The volume is for electors, so this mount never starts.
+    pub(super) const fn refuse_volume(&mut self) {
+        (self.refusal_due, self.started_told) = (true, true);
+    }
+
     pub(super) const fn begin_unmounting(&mut self) {
         self.unmounting_due = true;
     }
@@ -29,6 +35,9 @@ impl OwnEvents {
     pub(super) fn next(&mut self, started: bool) -> Option<Event> {
         if started && !replace(&mut self.started_told, true) {
             return Some(Event::Started);
+        }
+        if take(&mut self.refusal_due) {
+            return Some(Event::Fault(Fault::VolumeForElectors));
         }
         if take(&mut self.unmounting_due) {
             return Some(Event::Unmounting);

@@ -248,6 +248,16 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// Acts on inputs, and on the deadlines that have passed. Does a bounded amount of work.
     pub(crate) fn poll(&mut self, now: Instant) {
+        if !self.has_ended()
+            && self
+                .supers
+                .view()
+                .is_some_and(|view| view.state.geometry.is_for_electors())
+        {
+            self.force();
+            self.events.refuse_volume();
+            self.life = Life::Ended(Unmounted::NeverMounted);
+        }
         if !self.has_ended() {
             self.has_input = false;
             self.wire(now);

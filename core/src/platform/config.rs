@@ -1,6 +1,6 @@
 //! The configuration of a mount.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::checksum::{self, Checksum, PaddedChecksum};
 use crate::bounds::{QUIET_MS_MAX, RECONNECT_WAIT_MAX};
@@ -26,7 +26,8 @@ pub struct Config {
     /// Blocks that one disk request may span, 1 to [`crate::bounds::TRANSFER_BLOCKS_MAX`].
     pub transfer_blocks: u32,
     /// A peer that was not heard for this long is taken for disconnected. After a quarter of it a
-    /// voter begins to ask whether the leader is dead.
+    /// voter begins to ask whether the leader is dead. An elector takes over after this time
+    /// without a heartbeat, but after 400 ms at the earliest.
     pub silence_max: Duration,
     /// A known client that does not connect within this time is evicted. The server waits for at
     /// least `silence_max` and a second.
@@ -171,6 +172,17 @@ impl Config {
             return Err(ConfigError::QuietTime);
         }
         Ok(())
+    }
+
+    /// An [`Elector`](crate::Elector) that can fence, with default times. An elector ignores
+    /// `recovery_time` and `server_addr`.
+    pub const fn elector(rid: Rid, fence_param: FenceParam) -> Self {
+        let nowhere = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+        Self {
+            voter: Some(VoterConfig::fencing(nowhere, fence_param)),
+            silence_max: Duration::from_millis(600),
+            ..Self::client(rid)
+        }
     }
 
     /// A plain client with default times.

@@ -129,11 +129,12 @@ pub enum Event {
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Unmounted {
-    /// The server answered the farewell.
+    /// The server answered the farewell. Or an elector has left cleanly.
     Farewell,
     /// The unmount barrier in the super block released the mount.
     Barrier,
-    /// No server ever admitted the mount, so it had no record to delete.
+    /// No server ever admitted the mount, so it had no record to delete. Or the volume is of the
+    /// wrong kind, as a [`Fault`] has said.
     NeverMounted,
     /// The mount waited for longer than
     /// [`Config::unmount_time_max`](crate::platform::config::Config::unmount_time_max), and left
@@ -148,8 +149,7 @@ pub enum Unmounted {
     /// silences that ballot. Mount anew with a fresh rid.
     Superseded,
     /// The mount led, and something of its leadership is left on this host, or its platform did not
-    /// answer ([`Mount::stepped_down`](crate::mount::Mount::stepped_down)). The next leader has
-    /// this host fenced, or waits until its lease has run out.
+    /// answer. The next leader has this host fenced, or waits until its lease has run out.
     NotSteppedDown,
 }
 
@@ -247,6 +247,10 @@ pub enum Fault {
     Unproven(SocketAddr),
     /// The right to act ran out: the server holds its answers back.
     LeaseRanOut,
+    /// The volume was formatted for no clients, so only electors can use it. This mount ends.
+    VolumeForElectors,
+    /// The volume was formatted for clients, so only mounts can use it. This elector ends.
+    VolumeForMounts,
 }
 
 const _: () = assert!(PEERS_MAX <= u16::MAX as usize);

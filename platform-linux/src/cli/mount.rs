@@ -353,6 +353,13 @@ fn open(args: &Args, plan: &Plan, orders: &Orders) -> Result<Option<(Volume, Sta
     let begun = std::time::Instant::now();
     loop {
         match opened.recv_timeout(ORDER_INTERVAL) {
+            Ok(Ok(Some((volume, _)))) if volume.state().geometry.is_for_electors() => {
+                return Err(Exit::Refused.because(format_args!(
+                    "{} was formatted with --clients-max 0, for firmware without a network. Such a volume has no \
+                     server to connect to. Use another device",
+                    args.device.display()
+                )));
+            }
             Ok(Ok(Some(opened))) => return Ok(Some(opened)),
             Ok(Ok(None)) => {
                 return Err(Exit::Refused.because(format_args!(

@@ -182,6 +182,7 @@ fn server_line(status: &Value) -> String {
     let who = format!("{} since term {}", word(&server["rid"]), server["term"]);
     match (server["live"] == json!(true), status["server_addr"].as_str()) {
         (true, Some(addr)) => format!("{who}, at {addr}"),
+        (true, None) if status["clients_max"] == json!(0) => format!("{who}, an elector without a network"),
         (true, None) => format!("{who}, does not listen yet"),
         (false, _) => format!("none; the last was {who}, and is gone"),
     }

@@ -275,7 +275,7 @@ impl Stage {
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
         match self {
             Self::Ask(ask) => ask.wants_to_ring(now, voter),
-            Self::Silence(silence) => silence.wants_to_ring(now, voter),
+            Self::Silence(silence) => !voter.told.has_heartbeat && silence.wants_to_ring(now, voter),
             _ => false,
         }
     }

@@ -1,0 +1,266 @@
+//! The election alone, for hosts that have no network between them. See "Electors" in
+//! `core/DESIGN.md`.
+//!
+//! - `heartbeat`: how the leader shows on the disk that it lives.
+//! - `leadership`: when the platform leads, and how an elector leaves.
+//! - `run`: the loop, and the trait [`ElectorPlatform`] that a port implements.
+
+mod heartbeat;
+mod leadership;
+mod run;
+
+use crate::bounds::{BEAT_INTERVAL, BLOCK_BYTES, VOTERS_MAX};
+use crate::election::{Eagerness, Election, LeaderFacts, Lost};
+use crate::format::ids::{Ballot, Rid};
+use crate::platform::config::Config;
+use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
+use crate::platform::event::{Event, Fault, Unmounted};
+use crate::platform::fence::FenceOutcome;
+use crate::platform::request_ids::{IoIds, Owner};
+use crate::platform::time::{Duration, Instant, earliest};
+use crate::superblock::{SuperStore, SuperView};
+use heartbeat::{Heartbeat, Role};
+use leadership::Office;
+pub use run::ElectorPlatform;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Life {
+    Stays,
+    /// Was told to leave, and stops waiting for its device at this time.
+    Leaves {
+        until: Option<Instant>,
+    },
+    Ended(Unmounted),
+}
+
+/// A voter that takes part in the election and does nothing else. It has no server, no client and
+/// no network. Its volume is formatted for no clients.
+///
+/// A platform passes its input to the `handle_*` methods, and [`turn`](Self::turn) gives all output
+/// to the [`ElectorPlatform`]. A turn is due after any input, and at
+/// [`next_deadline`](Self::next_deadline).
+pub struct Elector {
+    election: Election,
+    supers: SuperStore,
+    heartbeat: Heartbeat,
+    ids: IoIds,
+    life: Life,
+    /// [`Event::Started`] was told.
+    has_started: bool,
+    office: Option<Office>,
+    /// The heartbeat of the own ballot ends at this time, unless the ballot leads by then.
+    beats_until: Option<Instant>,
+    /// When this elector reads the super block next, if the election does not read it.
+    reads_super_at: Option<Instant>,
+    /// The last reading of the super block has failed, and that was reported.
+    super_fails: bool,
+    step_down_time: Duration,
+    unmount_time_max: Option<Duration>,
+    polled_at: Instant,
+    /// An input came during the turn, so the next turn is due at once.
+    has_input: bool,
+    /// Every disk buffer is in use. A request that is due waits for the end of another one.
+    lacks_buffer: bool,
+}
+
+impl Elector {
+    /// Begins to take part. `seed` is a random number, which decides the lengths of time-outs and
+    /// the blocks to write. Make the configuration with [`Config::elector`].
+    ///
+    /// # Panics
+    /// If [`Config::check`] rejects the configuration, or if it has no `voter`.
+    // Inlined to build the value in place. A firmware's stack has no room for a second copy.
+    #[inline(always)]
+    pub fn new(now: Instant, config: Config, seed: u64) -> Self {
+        let (Some(voter), Ok(())) = (config.voter, config.check()) else {
+            panic!("the configuration of a voter that works");
+        };
+        Self {
+            election: Election::new(&config, voter, seed),
+            supers: SuperStore::empty(),
+            heartbeat: Heartbeat::new(config.silence_max),
+            ids: IoIds::new(Owner::Client),
+            life: Life::Stays,
+            has_started: false,
+            office: None,
+            beats_until: None,
+            reads_super_at: Some(now),
+            super_fails: false,
+            step_down_time: config.step_down_time,
+            unmount_time_max: config.unmount_time_max,
+            polled_at: now,
+            has_input: true,
+            lacks_buffer: false,
+        }
+    }
+
+    /// A disk request ended.
+    pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
+        if self.has_ended() {
+            return;
+        }
+        if Owner::of(id) == Some(Owner::Election) {
+            return self.election.handle_disk(now, &mut self.supers, id, outcome);
+        }
+        let config = self.election.config();
+        let fault = match self.supers.handle_read(id, outcome, config.checksum, &mut |_| {}) {
+            Some(result) => {
+                self.reads_super_at = result.is_err().then_some(now + BEAT_INTERVAL);
+                let failed_before = core::mem::replace(&mut self.super_fails, result.is_err());
+                result.err().filter(|_| !failed_before).map(Fault::Super)
+            }
+            None => self.supers.view().and_then(|view| {
+                self.heartbeat
+                    .handle_disk(now, id, outcome, (config, &view.state))
+            }),
+        };
+        if let Some(fault) = fault {
+            self.election.tell(Event::Fault(fault));
+        }
+    }
+
+    /// Takes the outcome of the fence request for this victim.
+    pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
+        if !self.has_ended() {
+            self.election.handle_fence(now, victim, outcome);
+        }
+    }
+
+    /// Sets how soon this elector becomes a candidate in later elections. Does not end a leadership
+    /// or a candidacy.
+    pub fn set_eagerness(&mut self, eagerness: Eagerness) {
+        self.election.set_eagerness(eagerness);
+    }
+
+    /// The ballot of another elector that leads, as long as its heartbeat is heard.
+    pub const fn follows(&self) -> Option<Ballot> {
+        self.heartbeat.living()
+    }
+
+    /// This elector's identity.
+    pub const fn rid(&self) -> Rid {
+        self.election.config().rid
+    }
+
+    /// The newest reading of the super block.
+    pub const fn super_view(&self) -> Option<&SuperView> {
+        self.supers.view()
+    }
+
+    /// Whether the elector has ended, and makes no more requests. Reads may still be outstanding.
+    pub const fn has_ended(&self) -> bool {
+        matches!(self.life, Life::Ended(_))
+    }
+
+    /// When the next [`turn`](Self::turn) is due, if no input comes earlier.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        if self.has_ended() {
+            return None;
+        }
+        // A reading that is due already has been issued, or waits for the election or a buffer.
+        let reading = self.reads_super_at.filter(|&at| at > self.polled_at);
+        earliest(&[
+            self.has_input.then_some(self.polled_at),
+            self.election.next_deadline(),
+            self.heartbeat.next_deadline().filter(|_| !self.lacks_buffer),
+            reading,
+            self.office_deadline(),
+        ])
+    }
+
+    /// Acts on inputs, and on the deadlines that have passed.
+    fn poll(&mut self, now: Instant) {
+        (self.polled_at, self.has_input) = (now, false);
+        if !self.has_ended() && self.knows_volume() {
+            self.keep_office(now);
+            self.watch(now);
+            self.election.poll(now);
+        }
+        self.end_if_due(now);
+    }
+
+    /// Whether the super block was read. Ends this elector if the volume is for mounts: they would
+    /// find no server to join, and would depose it.
+    fn knows_volume(&mut self) -> bool {
+        let Some(view) = self.supers.view() else {
+            return false;
+        };
+        if !view.state.geometry.is_for_electors() {
+            self.election.tell(Event::Fault(Fault::VolumeForMounts));
+            self.end(Unmounted::NeverMounted);
+            return false;
+        }
+        if !core::mem::replace(&mut self.has_started, true) {
+            self.election.rely_on_heartbeat();
+            self.election.tell(Event::Started);
+        }
+        true
+    }
+
+    /// Sets the role of the heartbeat, and tells the election whether to take part.
+    fn watch(&mut self, now: Instant) {
+        let named = self.supers.view().and_then(SuperView::live_server);
+        let other = named.filter(|leader| leader.rid != self.rid());
+        let role = match (self.beating_ballot(now), other) {
+            (Some(own), _) => Role::Beats(own),
+            (None, Some(leader)) if !self.is_leaving() => Role::Watches(leader),
+            (None, _) => Role::Idle,
+        };
+        self.heartbeat.set_role(role);
+        if self.heartbeat.take_doubt() {
+            self.reads_super_at = Some(now);
+        }
+        if self.heartbeat.living().is_some() {
+            // The entry wait would delay the take-over. It is meant for hosts that start together.
+            self.election.set_admitted(true);
+        }
+        let dead = self.heartbeat.dead();
+        let lost = dead.map(|server| Lost {
+            server,
+            heard: Instant(0),
+            died: true,
+        });
+        let has_claimed = self.election.claimed().is_some();
+        let wanted = !self.is_leaving() && (has_claimed || other.is_none() || dead.is_some());
+        self.election.set_wanted(now, wanted, lost);
+        // No other leader could hear more voters, so this one never yields.
+        let facts = LeaderFacts {
+            serving: self.election.elected().is_some(),
+            voters: VOTERS_MAX as u16,
+            in_reach: u16::MAX,
+            remote_seen: true,
+        };
+        self.election.set_facts(now, facts);
+    }
+
+    /// The ballot whose heartbeat this elector writes. The heartbeat begins with the claim and ends
+    /// with the clean stop. Each of these two gets twice W, so that a leader that cannot finish them
+    /// is replaced.
+    fn beating_ballot(&mut self, now: Instant) -> Option<Ballot> {
+        let Some(own) = self.election.claimed() else {
+            self.beats_until = None;
+            return None;
+        };
+        if self.office.is_some() || self.beats_until.is_none() {
+            self.beats_until = Some(now + self.election.config().write_time_max.times(2));
+        }
+        (Some(now) < self.beats_until && !self.election.is_replaced(own)).then_some(own)
+    }
+
+    /// The next disk request. The heartbeat goes first, because a late beat may cause a fence.
+    fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<DiskRequest> {
+        let config = *self.election.config();
+        assert!(
+            buffer.len() / BLOCK_BYTES >= config.transfer_blocks as usize,
+            "a buffer of transfer_blocks blocks"
+        );
+        let id = self.ids.draw();
+        let view = self.supers.view();
+        view.and_then(|view| self.heartbeat.poll_disk(now, id, (&config, &view.state), buffer))
+            .or_else(|| self.election.poll_disk(now, &mut self.supers, buffer))
+            .or_else(|| {
+                let is_due = self.reads_super_at.is_some_and(|at| at <= now) && self.election.is_off();
+                is_due.then(|| self.supers.poll_read(id, config.write_time_max))?
+            })
+    }
+}

@@ -1,0 +1,109 @@
+//! The loop around an elector. A port implements [`ElectorPlatform`].
+
+use super::{Elector, Life};
+use crate::platform::disk::DiskRequest;
+use crate::platform::event::{Event, Unmounted};
+use crate::platform::fence::{FenceOutcome, FenceRequest};
+use crate::platform::leadership::{Leadership, Remains};
+use crate::platform::logging;
+use crate::platform::time::Instant;
+
+/// The trait that a port without a network implements. Only [`wait`](Self::wait) may wait.
+pub trait ElectorPlatform {
+    /// Microseconds of one monotonic clock that goes on while the machine is suspended.
+    fn now(&self) -> Instant;
+
+    /// Waits until the disk or a fence answers, or until `deadline`. `None` means no deadline.
+    /// Then passes all answers to [`Elector::handle_disk`] and [`Elector::handle_fence`].
+    fn wait(&mut self, elector: &mut Elector, deadline: Option<Instant>);
+
+    /// Starts or stops acting as leader. After stepping down, returns what is left running.
+    fn follow(&mut self, leadership: Leadership) -> Option<Remains>;
+
+    /// Sets a watchdog, which must reset a host that hangs beyond this time. The time is the end of
+    /// this elector's right to write, or `None` without that right. Only a lease needs a watchdog.
+    ///
+    /// The time of a `Lead` comes here before it comes to [`follow`](Self::follow). After `None`,
+    /// keep the last time for as long as anything of the leadership still runs.
+    fn guard(&mut self, _until: Option<Instant>) {}
+
+    /// Reports an event. [`Event::Unmounted`] is the last.
+    fn tell(&mut self, event: Event);
+
+    /// Begins to fence a victim. Returns the outcome if it is known at once; otherwise
+    /// [`Elector::handle_fence`] takes it later.
+    fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome>;
+
+    /// The buffer of the next disk request, with room for `transfer_blocks` blocks. `None` while
+    /// every buffer is in use.
+    fn disk_buffer(&mut self) -> Option<&mut [u8]>;
+
+    /// Begins a disk request with the buffer that [`disk_buffer`](Self::disk_buffer) gave out last.
+    /// The buffer holds the bytes of a write, and is free again when the request has ended.
+    fn disk(&mut self, request: DiskRequest);
+}
+
+impl Elector {
+    /// Drives this elector until it has ended, and returns how it ended. A platform with other
+    /// duties calls [`turn`](Self::turn) in its own loop.
+    pub fn run(&mut self, platform: &mut impl ElectorPlatform) -> Unmounted {
+        loop {
+            if let Some(how) = self.turn(platform) {
+                return how;
+            }
+            let deadline = self.next_deadline();
+            platform.wait(self, deadline);
+        }
+    }
+
+    /// Gives all requests and events to the platform. Returns how the elector ended, once it has.
+    ///
+    /// Pass all pending input first. The next turn is due at
+    /// [`next_deadline`](Self::next_deadline), or when input arrives.
+    pub fn turn(&mut self, platform: &mut impl ElectorPlatform) -> Option<Unmounted> {
+        self.poll(platform.now());
+        self.give_leadership(platform);
+        let right = self.writes_until(platform.now());
+        platform.guard(right.map(|(_, until)| until));
+        if !self.has_ended() {
+            self.give_requests(platform);
+        }
+        while let Some(event) = self.election.poll_event() {
+            logging::event(&event);
+            platform.tell(event);
+        }
+        match self.life {
+            Life::Ended(how) => Some(how),
+            Life::Stays | Life::Leaves { .. } => None,
+        }
+    }
+
+    fn give_leadership(&mut self, platform: &mut impl ElectorPlatform) {
+        let leadership = self.leadership(platform.now());
+        if let Leadership::Lead { until, .. } = leadership {
+            // Before anything starts, because the host may freeze until the right is over.
+            platform.guard(Some(until));
+        }
+        let remains = platform.follow(leadership);
+        if let (Leadership::StepDown { .. }, Some(remains)) = (leadership, remains) {
+            self.stepped_down(platform.now(), remains);
+        }
+    }
+
+    fn give_requests(&mut self, platform: &mut impl ElectorPlatform) {
+        while let Some(request) = self.election.poll_fence(platform.now()) {
+            if let Some(outcome) = platform.fence(&request) {
+                self.handle_fence(platform.now(), request.victim.ballot, outcome);
+            }
+        }
+        loop {
+            let now = platform.now();
+            let buffer = platform.disk_buffer();
+            self.lacks_buffer = buffer.is_none();
+            let Some(request) = buffer.and_then(|buffer| self.poll_disk(now, buffer)) else {
+                return;
+            };
+            platform.disk(request);
+        }
+    }
+}
