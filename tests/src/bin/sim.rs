@@ -72,6 +72,8 @@ struct Arguments {
 enum Chosen {
     /// The rules of this repository
     Ours,
+    /// The same rules, for hosts without a network
+    Electors,
     /// The rules of the 2019 design, in the same worlds. They are known to fail
     #[value(name = "2019")]
     Of2019,
@@ -81,6 +83,7 @@ impl Chosen {
     const fn rules(self) -> Rules {
         match self {
             Self::Ours => Rules::Ours,
+            Self::Electors => Rules::Electors,
             Self::Of2019 => Rules::Of2019,
         }
     }

@@ -154,12 +154,11 @@ impl World {
     fn are_served(&self, hosts: &[usize]) -> bool {
         let Some(on) = self.server() else { return false };
         let server = self.serves(on);
-        let is_cut = |host: usize| self.net.is_out_of_reach(host, on);
+        let is_cut = |host: usize| !self.is_of_electors() && self.net.is_out_of_reach(host, on);
         // A connection that was just cut still counts until its end is noticed.
         let connected = |host: usize| {
             let proc = self.process_on(host).map(|proc| &self.procs[proc]);
-            let told =
-                proc.is_some_and(|proc| proc.connected == server && self.check.record(proc.rid).is_some());
+            let told = proc.is_some_and(|proc| proc.connected == server && self.is_admitted(proc.rid));
             told && !is_cut(host) && self.hosts[on].path == Path::Fine
         };
         let voters = (0..self.options.voters).filter(|&host| connected(host)).count();

@@ -304,6 +304,14 @@ impl World {
         if self.device.refuses_any() {
             return false;
         }
+        if self.is_of_electors() {
+            // The volume has no table. The heartbeat is damaged instead.
+            let bell = self.dice.below(2);
+            // Bad medium stays, and one doorbell must work.
+            let medium = bell == u64::from(self.volume.0[0] & 1) && self.dice.one_in(2);
+            self.damage(self.device.geometry().doorbell.0 + bell, medium);
+            return true;
+        }
         let block = self.dice.below(self.check.table.len() as u64) as usize;
         let busy = self.is_written(|area| matches!(area, Area::Table { .. }));
         let [Some(first), Some(second)] = &self.check.table[block] else {

@@ -1,7 +1,7 @@
 //! Formats a volume in memory, as `ostrakon format` does on a device.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS};
-use ostrakon_core::format::ids::{BlockNo, Fingerprint, Mark, Term, VolumeId, VolumeKey};
+use ostrakon_core::format::ids::{BlockNo, Fingerprint, Mark, VolumeId, VolumeKey};
 use ostrakon_core::format::{Doorbell, Geometry, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block};
 
 use super::checksum::checksum;
@@ -58,14 +58,11 @@ fn write_all(super_block: &SuperBlock, bytes: &mut [u8]) {
             encode_empty(at, volume, checksum, out);
         });
     }
-    let bell = Doorbell {
-        rid: None,
-        ring: 0,
-        term: Term(0),
-    };
-    block(geometry.doorbell, &|at, out| {
-        bell.encode(at, volume, checksum, out)
-    });
+    for index in 0..geometry.doorbells() {
+        block(BlockNo(geometry.doorbell.0 + index), &|at, out| {
+            Doorbell::SILENT.encode(at, volume, checksum, out);
+        });
+    }
     for index in 0..u64::from(geometry.clients_blocks) * 2 {
         block(BlockNo(geometry.clients.0 + index), &|at, out| {
             encode_table_block(0, std::iter::empty(), at, volume, checksum, out);

@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use ostrakon_core::format::FenceParam;
 use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid};
-use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::config::{Config, VoterConfig};
 use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use ostrakon_core::platform::event::Unmounted;
@@ -13,6 +12,7 @@ use ostrakon_core::platform::fence::FenceOutcome;
 use ostrakon_core::platform::net::ConnId;
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::session::handshake::SEED_BYTES;
+use ostrakon_core::{Elector, Mount};
 
 use super::checksum::{checksum, padded};
 use super::clock::{Clock, Time};
@@ -240,6 +240,7 @@ impl World {
         let config = self.config(host, rid);
         let mut seed = [0; SEED_BYTES];
         self.dice.fill(&mut seed);
+        let number = u64::from_le_bytes(seed[..8].try_into().expect("eight bytes"));
         let small = self.suffers(host, Handicap::SmallMemory);
         let machine = &mut self.hosts[host];
         machine.runs += 1;
@@ -267,6 +268,7 @@ impl World {
                     Adder::default(),
                 ))
             }
+            Rules::Electors => Machine::Elector(Elector::new(now, config, number)),
             Rules::Of2019 => {
                 let old = of2019::Config {
                     rid,
@@ -276,8 +278,7 @@ impl World {
                     transfer: self.options.transfer_blocks as usize,
                     limit: config.write_time_max,
                 };
-                let seed = u64::from_le_bytes(seed[..8].try_into().expect("eight bytes"));
-                Machine::Of2019(of2019::Mount::new(now, old, seed))
+                Machine::Of2019(of2019::Mount::new(now, old, number))
             }
         };
         machine.process = Some(Box::new(Process {
@@ -449,6 +450,7 @@ impl World {
             held,
             crashes,
         } = port.end;
+        self.observe_elector(&process);
         self.check_process(&mut process, &answers);
         if process.mount.has_ended() {
             return self.end_process(host, *process);

@@ -1,13 +1,14 @@
-//! The mount in a process: the real one, or one under the 2019 rules. Both have the same functions.
+//! The mount in a process: the real one, an elector, or one under the 2019 rules. All have
+//! the same functions.
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::format::wire::{Command, RequestId};
-use ostrakon_core::mount::{Mount, Platform};
 use ostrakon_core::platform::disk::{DiskOutcome, IoId};
 use ostrakon_core::platform::fence::FenceOutcome;
 use ostrakon_core::platform::net::ConnId;
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::{ClientSlot, ConnSlot, Memory, unauthenticated_for};
+use ostrakon_core::{Elector, ElectorPlatform, Mount, Platform};
 
 use super::of2019;
 use super::service::{Act, Adder};
@@ -18,6 +19,8 @@ pub enum Rules {
     /// Our rules.
     #[default]
     Ours,
+    /// Our rules, for hosts without a network.
+    Electors,
     /// The rules of 2019.
     Of2019,
 }
@@ -51,6 +54,8 @@ impl Memory for Slots {
 pub enum Machine {
     /// The real mount.
     Ours(Mount<Slots, Adder>),
+    /// The election alone.
+    Elector(Elector),
     /// A mount under the 2019 rules.
     Of2019(of2019::Mount),
 }
@@ -60,6 +65,7 @@ impl Machine {
     pub fn right(&self, now: Instant) -> Option<Ballot> {
         match self {
             Self::Ours(mount) => mount.writes_until(now).map(|(ballot, _)| ballot),
+            Self::Elector(elector) => elector.writes_until(now).map(|(ballot, _)| ballot),
             Self::Of2019(mount) => mount.serves(),
         }
     }
@@ -67,6 +73,7 @@ impl Machine {
     pub(crate) fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         match self {
             Self::Ours(mount) => mount.handle_disk(now, id, outcome),
+            Self::Elector(elector) => elector.handle_disk(now, id, outcome),
             Self::Of2019(mount) => mount.handle_disk(now, id, outcome),
         }
     }
@@ -74,6 +81,7 @@ impl Machine {
     pub(crate) fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         match self {
             Self::Ours(mount) => mount.handle_fence(now, victim, outcome),
+            Self::Elector(elector) => elector.handle_fence(now, victim, outcome),
             Self::Of2019(mount) => mount.handle_fence(now, outcome),
         }
     }
@@ -81,6 +89,7 @@ impl Machine {
     pub(crate) fn may_accept(&mut self, now: Instant) -> bool {
         match self {
             Self::Ours(mount) => mount.may_accept(now),
+            Self::Elector(_) => false,
             Self::Of2019(_) => true,
         }
     }
@@ -88,6 +97,7 @@ impl Machine {
     pub(crate) fn handle_accept(&mut self, now: Instant) -> Option<ConnId> {
         match self {
             Self::Ours(mount) => mount.handle_accept(now),
+            Self::Elector(_) => None,
             Self::Of2019(mount) => Some(mount.talk().handle_accept(now)),
         }
     }
@@ -95,6 +105,7 @@ impl Machine {
     pub(crate) fn handle_connected(&mut self, now: Instant, id: ConnId) {
         match self {
             Self::Ours(mount) => mount.handle_connected(now, id),
+            Self::Elector(_) => {}
             Self::Of2019(mount) => mount.talk().handle_connected(now),
         }
     }
@@ -102,6 +113,7 @@ impl Machine {
     pub(crate) fn handle_closed(&mut self, now: Instant, id: ConnId) {
         match self {
             Self::Ours(mount) => mount.handle_closed(now, id),
+            Self::Elector(_) => {}
             Self::Of2019(mount) => mount.talk().handle_closed(id),
         }
     }
@@ -109,14 +121,16 @@ impl Machine {
     pub(crate) fn handle_bytes(&mut self, now: Instant, id: ConnId, bytes: &mut [u8]) -> usize {
         match self {
             Self::Ours(mount) => mount.handle_bytes(now, id, bytes),
+            Self::Elector(_) => 0,
             Self::Of2019(mount) => mount.talk().handle_bytes(now, id, bytes),
         }
     }
 
     /// One turn of the shipped loop.
-    pub(crate) fn turn(&mut self, platform: &mut impl Platform) {
+    pub(crate) fn turn(&mut self, platform: &mut (impl Platform + ElectorPlatform)) {
         match self {
             Self::Ours(mount) => _ = mount.turn(platform),
+            Self::Elector(elector) => _ = elector.turn(platform),
             Self::Of2019(mount) => mount.turn(platform),
         }
     }
@@ -124,6 +138,7 @@ impl Machine {
     pub(crate) fn next_deadline(&mut self) -> Option<Instant> {
         match self {
             Self::Ours(mount) => mount.next_deadline(),
+            Self::Elector(elector) => elector.next_deadline(),
             Self::Of2019(mount) => mount.next_deadline(),
         }
     }
@@ -131,6 +146,7 @@ impl Machine {
     pub(crate) fn has_ended(&self) -> bool {
         match self {
             Self::Ours(mount) => mount.has_ended(),
+            Self::Elector(elector) => elector.has_ended(),
             Self::Of2019(mount) => mount.has_ended(),
         }
     }
@@ -138,6 +154,7 @@ impl Machine {
     pub(crate) fn unmount(&mut self, now: Instant) {
         match self {
             Self::Ours(mount) => mount.unmount(now),
+            Self::Elector(elector) => elector.unmount(now),
             Self::Of2019(mount) => mount.unmount(),
         }
     }
@@ -145,6 +162,7 @@ impl Machine {
     pub(crate) fn force(&mut self) {
         match self {
             Self::Ours(mount) => mount.force(),
+            Self::Elector(elector) => elector.force(),
             Self::Of2019(mount) => mount.force(),
         }
     }
@@ -153,14 +171,14 @@ impl Machine {
     pub(crate) fn submit(&mut self, command: Command, body: &[u8]) -> Option<RequestId> {
         match self {
             Self::Ours(mount) => mount.submit(command, body),
-            Self::Of2019(_) => None,
+            Self::Elector(_) | Self::Of2019(_) => None,
         }
     }
 
     pub(crate) fn answer(&self, id: RequestId) -> &[u8] {
         match self {
             Self::Ours(mount) => mount.answer(id),
-            Self::Of2019(_) => &[],
+            Self::Elector(_) | Self::Of2019(_) => &[],
         }
     }
 
@@ -168,7 +186,7 @@ impl Machine {
     pub(crate) fn take_acts(&mut self) -> Vec<Act> {
         match self {
             Self::Ours(mount) => std::mem::take(&mut mount.service().acts),
-            Self::Of2019(_) => Vec::new(),
+            Self::Elector(_) | Self::Of2019(_) => Vec::new(),
         }
     }
 }

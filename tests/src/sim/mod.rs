@@ -11,6 +11,7 @@
 //! - `port`: the platform of a process, as the mount's own loop sees it.
 //! - [`machine`]: the mount in the process. It is the real one, or one under the rules of 2019
 //!   ([`of2019`]) for comparison.
+//! - `electors`: runs in which the hosts have no network.
 //! - [`handicap`]: lasting faults of one host.
 //! - [`program`]: the program that runs while a host leads, and does not always stop in time.
 //!
@@ -34,6 +35,7 @@ pub mod course;
 pub mod dice;
 pub mod disk;
 pub mod draw;
+mod electors;
 pub mod faults;
 pub mod fence;
 pub mod film;

@@ -12,6 +12,7 @@ use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
+use ostrakon_core::{Elector, ElectorPlatform};
 
 use super::disk::Area;
 use super::host::{ProcId, SPIN_MAX};
@@ -140,5 +141,39 @@ impl Platform for Port<'_> {
         let buffer = std::mem::take(&mut self.world.scratch);
         self.issue(request, &buffer);
         self.world.scratch = buffer;
+    }
+}
+
+impl ElectorPlatform for Port<'_> {
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn wait(&mut self, _elector: &mut Elector, _deadline: Option<Instant>) {
+        unreachable!("the world hands over what comes in, and then asks for one turn");
+    }
+
+    fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
+        Platform::follow(self, leadership)
+    }
+
+    fn guard(&mut self, until: Option<Instant>) {
+        Platform::guard(self, until);
+    }
+
+    fn tell(&mut self, event: Event) {
+        Platform::tell(self, event);
+    }
+
+    fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
+        Platform::fence(self, request)
+    }
+
+    fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+        Platform::disk_buffer(self)
+    }
+
+    fn disk(&mut self, request: DiskRequest) {
+        Platform::disk(self, request);
     }
 }

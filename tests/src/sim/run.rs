@@ -4,6 +4,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 
+use ostrakon_core::bounds::BEAT_INTERVAL;
 use ostrakon_core::format::ids::Rid;
 
 use super::check::Counts;
@@ -116,6 +117,9 @@ fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
         ..Options::draw(&mut dice)
     };
     options.draw_extras(seed);
+    if rules == Rules::Electors {
+        options.draw_for_electors(&mut dice);
+    }
     (options, dice)
 }
 
@@ -365,11 +369,11 @@ impl World {
             record.voter
                 && here.is_some_and(|proc| !proc.dead && !proc.unmounting && !self.is_parted(proc.host, on))
         });
-        let held = staying.count() < usize::from(self.options.quorum_count);
+        let held = !self.is_of_electors() && staying.count() < usize::from(self.options.quorum_count);
         let processes = self.hosts.iter().filter_map(|host| host.process.as_ref());
         processes.map(|process| &self.procs[process.id]).all(|proc| {
             let settled = !proc.unmounting || (held && proc.voter);
-            let recorded = self.is_of_2019() || self.check.record(proc.rid).is_some();
+            let recorded = self.is_admitted(proc.rid);
             self.is_parted(proc.host, on) || (settled && proc.connected == Some(server) && recorded)
         })
     }
@@ -460,7 +464,9 @@ impl World {
         for (id, before) in requests.into_iter().enumerate() {
             let proc = &self.procs[id];
             let outside = Some(proc.host) == server || self.is_parted_from_the_server(proc.host);
-            if !outside && proc.requests != before {
+            // An elector reads the heartbeat, and the super block after a beat that it has missed.
+            let allowed = u64::from(self.is_of_electors()) * 3 * WATCH / BEAT_INTERVAL.0;
+            if !outside && proc.requests > before + allowed {
                 let (name, io) = (proc.name.clone(), proc.requests - before);
                 stall!(
                     self,

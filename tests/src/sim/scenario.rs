@@ -181,7 +181,7 @@ impl Scenario {
             }
         }
         // The 2019 rules do not recover from power cuts reliably.
-        if self.options.rules == Rules::Ours {
+        if self.options.rules != Rules::Of2019 {
             power_cut::cut(&self, writes, &story);
         }
     }

@@ -270,7 +270,7 @@ impl World {
     }
 
     /// Programs use the term as a fencing token, so no two leaders may act in the same term.
-    pub(super) fn check_term_is_unused(&mut self, ballot: Ballot) {
+    pub(crate) fn check_term_is_unused(&mut self, ballot: Ballot) {
         let earlier = self.check.leaders.range(..ballot);
         let mut acted = earlier.filter(|(_, leader)| leader.had_right);
         if let Some((&other, _)) = acted.find(|(other, _)| other.term == ballot.term) {

@@ -330,9 +330,11 @@ impl World {
                 return;
             }
         }
-        let of_region = |area: Area| matches!(area, Area::Region(_) | Area::Doorbell);
+        // The heartbeat of an elector runs beside its election.
+        let beats = self.is_of_electors();
+        let of_region = |area: Area| matches!(area, Area::Region(_)) || area == Area::Doorbell && !beats;
         let same_kind = |other: Area| match area {
-            Area::Region(_) | Area::Doorbell => of_region(other),
+            Area::Region(_) | Area::Doorbell => of_region(area) && of_region(other),
             Area::Super(_) => matches!(other, Area::Super(_)),
             Area::Table { .. } | Area::Outside => false,
         };
@@ -498,6 +500,7 @@ impl World {
             .flights
             .iter()
             .filter(|flight| flight.proc == id && flight.is_write && !self.is_refused_super(flight))
+            .filter(|flight| !(flight.answered && self.is_beat(flight)))
             .any(|flight| !flight.answered || flight.may_land());
         let wrong = match proc.ended {
             None => Some("ended without saying how"),

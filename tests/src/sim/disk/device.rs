@@ -110,7 +110,7 @@ impl Device {
         if within(layout.region.0, REGION_BLOCKS as u64) {
             return Area::Region((block - layout.region.0) as usize);
         }
-        if block == layout.doorbell.0 {
+        if (layout.doorbell.0..layout.doorbell.0 + layout.doorbells()).contains(&block) {
             return Area::Doorbell;
         }
         let blocks = u64::from(layout.clients_blocks);

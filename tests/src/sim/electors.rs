@@ -1,0 +1,83 @@
+//! Runs in which every host is an [`Elector`](ostrakon_core::Elector). They have the worlds and the
+//! checks of other runs, except for what needs a network or a client table.
+
+use ostrakon_core::Rid;
+
+use super::dice::Dice;
+use super::disk::{Area, Flight};
+use super::handicap::Handicap;
+use super::host::Process;
+use super::machine::{Machine, Rules};
+use super::options::{Mischief, Options};
+use super::world::World;
+
+/// Faults that cannot touch an elector.
+const OF_THE_NETWORK: [Mischief; 9] = [
+    Mischief::Isolate,
+    Mischief::IsolateLeader,
+    Mischief::CutLink,
+    Mischief::Heal,
+    Mischief::ResetConnection,
+    Mischief::Stranger,
+    Mischief::Flood,
+    Mischief::Request,
+    Mischief::Impostor,
+];
+
+impl Options {
+    /// Makes every voter an elector, on a volume for no clients.
+    pub fn for_electors(&mut self) {
+        self.rules = Rules::Electors;
+        (self.clients, self.clients_max, self.unreachable) = (0, 0, None);
+        self.parted.clear();
+        self.weak
+            .take_if(|(_, what)| matches!(what, Handicap::PortTaken | Handicap::SmallMemory));
+        for mischief in OF_THE_NETWORK {
+            self.chaos.weights[mischief as usize] = 0;
+        }
+    }
+
+    /// The same for a random run. Half of these runs have the default time-out.
+    pub(super) fn draw_for_electors(&mut self, dice: &mut Dice) {
+        self.for_electors();
+        if dice.one_in(2) {
+            self.silence_max_ms = 600;
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn is_of_electors(&self) -> bool {
+        self.options.rules == Rules::Electors
+    }
+
+    /// Whether this mount has a record in the client table, or needs none.
+    pub(super) fn is_admitted(&self, rid: Rid) -> bool {
+        self.options.rules != Rules::Ours || self.check.record(rid).is_some()
+    }
+
+    /// Whether this write is a heartbeat, which does no harm if it lands late.
+    pub(super) fn is_beat(&self, flight: &Flight) -> bool {
+        self.is_of_electors() && self.device.area(flight.first, flight.count) == Area::Doorbell
+    }
+
+    /// An elector has no events for these two facts. It counts as serving from its first right to
+    /// act, and as connected while it hears the heartbeat.
+    pub(super) fn observe_elector(&mut self, process: &Process) {
+        let (Machine::Elector(elector), id) = (&process.mount, process.id) else {
+            return;
+        };
+        let now = self.hosts[self.procs[id].host].clock.local(self.now);
+        let own = process.mount.right(now);
+        self.procs[id].connected = own.or(elector.follows());
+        let Some(ballot) = own else { return };
+        if let Some(leader) = self.check.leaders.get_mut(&ballot)
+            && !leader.had_right
+        {
+            leader.serving = true;
+            self.check.counts.served += 1;
+            self.course.served_in_chaos += u64::from(self.chaos);
+            self.check_term_is_unused(ballot);
+        }
+    }
+}

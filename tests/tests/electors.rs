@@ -1,0 +1,165 @@
+//! Hosts without a network. They elect through the disk, and the leader shows there that it lives.
+
+use ostrakon_core::platform::event::Fault;
+use ostrakon_core::{BlockNo, Event, Unmounted};
+use ostrakon_tests::sim::dice::Dice;
+use ostrakon_tests::sim::machine::Rules;
+use ostrakon_tests::sim::options::Span;
+use ostrakon_tests::sim::run::random_run_under;
+use ostrakon_tests::sim::runner::replay_line;
+use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::{Options, Scenario, World, voters};
+
+const DOORBELLS: [BlockNo; 2] = [BlockNo(128), BlockNo(129)];
+
+/// Electors with the default time-out. One vote elects, and a disk request takes 1 ms.
+fn electors(count: usize) -> Scenario {
+    let scenario = voters(count).quorum(1).disk_latency(1_000, 1_000).seeds(4);
+    scenario.with(Options::for_electors).with(|options| {
+        options.silence_max_ms = 600;
+        options.fence.delay = Span(1_000, 1_000);
+    })
+}
+
+/// Waits until one host leads and all others hear its heartbeat.
+fn settled(world: &mut World) -> usize {
+    world.expect_connected_all();
+    world.expect_server()
+}
+
+#[test]
+fn a_pair_keeps_its_leader_at_the_cost_that_the_guide_states() {
+    electors(2).play(|world| {
+        let leader = settled(world);
+        world.run_for(5_000);
+        let (elected, before) = (
+            world.check.counts.elected,
+            [0, 1].map(|host| world.requests_of(host)),
+        );
+        world.run_for(100_000);
+        assert_eq!(
+            (world.server(), world.check.counts.elected),
+            (Some(leader), elected)
+        );
+        let a_second = |host: usize| (world.requests_of(host) - before[host]).div_ceil(100);
+        let (leads, follows) = (a_second(leader), a_second(1 - leader));
+        assert!(leads <= 12 && follows <= 11, "{leads} and {follows}");
+    });
+}
+
+/// `core/PORTING.md` has this table.
+#[test]
+fn a_successor_takes_over_within_the_time_that_the_guide_states() {
+    for (blocks, ms) in [(64, 1_000), (8, 1_200), (1, 3_000)] {
+        let scenario = electors(2)
+            .seeds(12)
+            .with(|options| options.transfer_blocks = blocks);
+        scenario.play(|world| {
+            let leader = settled(world);
+            world.run_for(5_000 + world.procs[0].rid.value() % 200);
+            world.power_off(leader);
+            world.expect_within(ms, "a successor", |world| world.server() == Some(1 - leader));
+            assert_eq!(world.check.counts.fences, 1);
+        });
+    }
+}
+
+#[test]
+fn a_frozen_leader_is_fenced_or_its_lease_is_waited_out() {
+    for scenario in [electors(2), electors(2).lease(1_000), electors(3).quorum(2)] {
+        scenario.play(|world| {
+            let leader = settled(world);
+            world.pause(leader);
+            let successor = world.expect_another_server_than(leader);
+            world.resume(leader);
+            world.run_for(20_000);
+            assert_eq!(world.server(), Some(successor));
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_leaves_is_not_fenced_however_long_its_program_stops() {
+    let scenario = electors(2).with(|options| options.program.stop = Span(1_500_000, 1_500_000));
+    scenario.play(|world| {
+        let leader = settled(world);
+        world.unmount(leader);
+        assert_eq!(world.expect_left(leader), Unmounted::Farewell);
+        world.expect_within(500, "a successor", |world| world.server() == Some(1 - leader));
+        assert_eq!(world.check.counts.fences, 0);
+    });
+}
+
+#[test]
+fn a_disk_that_stalls_for_both_hosts_changes_nothing() {
+    let scenario = electors(2).with(|options| options.write_time_max_ms = 4_000);
+    scenario.play(|world| {
+        let leader = settled(world);
+        let until = world.now + 3_000_000;
+        world.hosts.iter_mut().for_each(|host| host.stalled_until = until);
+        world.run_for(10_000);
+        assert_eq!((world.server(), world.check.counts.fences), (Some(leader), 0));
+    });
+}
+
+#[test]
+fn one_bad_doorbell_neither_ends_a_leader_nor_prevents_a_take_over() {
+    for bell in DOORBELLS {
+        electors(2).play(|world| {
+            let leader = settled(world);
+            world.refuse_writes(bell);
+            world.run_for(10_000);
+            assert_eq!((world.server(), world.check.counts.fences), (Some(leader), 0));
+            let reports =
+                |event: &Event| matches!(event, Event::Fault(Fault::Disk { first, .. }) if *first == bell);
+            assert_eq!(world.told(leader, reports), 1);
+            world.power_off(leader);
+            world.expect_within(2_000, "a successor", |world| world.server() == Some(1 - leader));
+        });
+    }
+}
+
+/// Each successor would be fenced for the same reason.
+#[test]
+fn a_leader_is_not_fenced_if_both_doorbells_are_bad() {
+    // Not played with power cuts, because no host could take over after one.
+    let mut world = World::new(electors(2).options, Dice::new(0), Listen::Nobody);
+    (0..2).for_each(|host| _ = world.restart(host));
+    let leader = settled(&mut world);
+    DOORBELLS.into_iter().for_each(|bell| world.refuse_writes(bell));
+    world.run_for(30_000);
+    assert_eq!((world.server(), world.check.counts.fences), (Some(leader), 0));
+}
+
+#[test]
+fn electors_and_mounts_refuse_the_volumes_of_each_other_and_write_nothing() {
+    let worlds = [
+        (
+            voters(1).with(|options| options.clients_max = 0),
+            Fault::VolumeForElectors,
+        ),
+        (
+            electors(1).with(|options| options.clients_max = 8),
+            Fault::VolumeForMounts,
+        ),
+    ];
+    for (scenario, fault) in worlds {
+        scenario.nobody_started().seeds(1).play(|world| {
+            world.restart(0);
+            assert_eq!(world.expect_left(0), Unmounted::NeverMounted);
+            assert_eq!(world.told(0, |event| *event == Event::Fault(fault.clone())), 1);
+            assert_eq!(world.writes(), 0);
+        });
+    }
+}
+
+#[test]
+fn random_runs_of_electors_find_nothing() {
+    // In the first two, candidates rang a doorbell that took no write, and overtook one another.
+    for seed in [1432, 2400].into_iter().chain(1..=200) {
+        let failure = random_run_under(Rules::Electors, seed, Listen::Nobody)
+            .verdict
+            .failure();
+        assert_eq!(failure, None, "{}", replay_line(Rules::Electors, None, seed));
+    }
+}
