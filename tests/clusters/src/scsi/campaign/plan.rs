@@ -27,7 +27,8 @@ pub(super) enum Fence {
     Watchdog,
     /// The agent, the lease and the watchdog
     Both,
-    /// An agent that only says "off". The campaign must then fail
+    /// An agent that only says "off". The only fault is then a long pause of the leader, and the
+    /// campaign must fail
     Liar,
 }
 
@@ -96,6 +97,10 @@ impl Setup {
             on_exit: pick(dice, &["resign", "resign", "restart", "leave"]),
             restart_seconds: pick(dice, &[0, 1, 5]),
         }
+    }
+
+    pub(super) fn has_liar(&self) -> bool {
+        self.fence == Fence::Liar
     }
 
     /// The command that prepares a guest after its boot.

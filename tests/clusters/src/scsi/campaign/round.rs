@@ -125,7 +125,11 @@ impl<'a> Round<'a> {
     pub(super) fn play(mut self, dice: &mut Dice, length: Duration) -> Result<()> {
         let mut played = self.recover(true);
         while played.is_ok() && self.begun.elapsed() < length {
-            played = self.episode(dice);
+            played = if self.setup.has_liar() {
+                self.pause_leader()
+            } else {
+                self.episode(dice)
+            };
         }
         let played = played.and_then(|()| self.check_filesystem());
 
@@ -197,6 +201,18 @@ impl<'a> Round<'a> {
             0 | 1 => Ok(()),
             choice => self.recover(choice > 2),
         }
+    }
+
+    /// Pauses the leader's host until the next program works. Only a fence keeps it from writing
+    /// afterwards. After most other faults, the old program ends before the next one begins.
+    fn pause_leader(&mut self) -> Result<()> {
+        let host = self.leader.0;
+        self.counts.add("Pause", 1);
+        self.set(host, Fault::Pause, true);
+        self.pass_until(PATIENCE, |round| round.leader.0 != host)?;
+        self.set(host, Fault::Pause, false);
+        self.pass(Duration::from_secs(10))?;
+        self.recover(true)
     }
 
     /// Begins or ends a fault.
