@@ -192,7 +192,7 @@ fn run_noted(job: Job, hooked: Option<&Path>, added: &mut Added, disks: &Disks) 
         },
         Occasion::Deposed => program::unmount(hooked, added, || command(hooked, true)).or_else(|| {
             *added = Added::default();
-            disks.write_out()
+            disks.mounted().or_else(|| disks.write_out())
         }),
     }
 }

@@ -12,7 +12,7 @@ use rustix::fs::{Advice, OFlags};
 use rustix::io::Errno;
 
 use super::namespace::{self, Device};
-use super::remains::{name, numbers, open};
+use super::remains::{held, name, numbers, open};
 use super::under_way::{self, Disk};
 use crate::kernel;
 
@@ -111,6 +111,15 @@ impl Disks {
         // Twice, because a loop device writes to another disk.
         let late = (0..2).find_map(round).or_else(|| disks.uncounted());
         late.or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
+    }
+
+    /// Describes a filesystem on a named disk that is still mounted, whoever has mounted it.
+    pub fn mounted(&self) -> Option<String> {
+        let Self::Named(named) = self else { return None };
+        let named = Vec::from_iter(named.iter().filter_map(namespace::block_device).map(Disk::of));
+        let mut mounted = in_use();
+        mounted.retain(|&device| named.iter().any(|disk| disk.carries(&[device].into())));
+        held(&mounted)
     }
 
     /// `None` means all disks. A link to a disk may vanish with its last path, while the kernel

@@ -166,6 +166,22 @@ fn noted_devices(note: &str) -> BTreeSet<namespace::Device> {
     }
 }
 
+/// Looks the working directory up again, because a filesystem may have been mounted over it. A
+/// program would otherwise write its relative paths to the local disk.
+fn enter_folder_anew() -> Result<(), String> {
+    let Ok(folder) = std::env::current_dir() else {
+        return Ok(());
+    };
+    match std::env::set_current_dir(&folder) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(format!(
+            "a mounted filesystem hides the working directory {}. Start ostrakon in another one",
+            folder.display()
+        )),
+        // A user may run in a folder whose parents are closed to that user.
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
 /// The environment for programs and hooks.
 pub fn inherited_environment() -> impl Iterator<Item = (OsString, OsString)> {
     std::env::vars_os().filter(|(name, _)| {

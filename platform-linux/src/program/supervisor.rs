@@ -331,6 +331,7 @@ impl Supervisor {
                 "a sandbox does not let ostrakon refuse io_uring to the program: {error}"
             ))
         });
+        let refused = refused.and_then(|()| super::enter_folder_anew().map_err(io::Error::other));
         // The program must not inherit the protection from the out-of-memory killer. If it leaked
         // memory, the kernel would kill everything else first.
         let protection = fs::read_to_string(OOM_SCORE).unwrap_or_default();

@@ -20,6 +20,7 @@ const OUTER: &str =
 /// Hides everything that systemd could change on this machine, and all units but ours. The unit
 /// writes to the folder `$1`, where the disk `$0` must be mounted.
 const INNER: &str = r#"
+set -f
 mount -t tmpfs -o mode=755 none /run && mkdir /run/dev /run/units /run/up /run/work
 mount -t overlay none -o lowerdir=/etc,upperdir=/run/up,workdir=/run/work /etc
 umount -l /sys && mount -t sysfs -o ro none /sys && mount -t cgroup2 none /sys/fs/cgroup
@@ -30,6 +31,13 @@ for target in sysinit basic shutdown multi-user; do
 done
 printf '[Service]\nExecStartPre=/bin/mountpoint %s\nWorkingDirectory=%s\nExecStart=/bin/sleep 999\n' $1 $1 \
     >/run/units/demo.service
+unit() { name=$1; shift; printf '%s\n' "$@" >/run/units/$name.service; }
+sleeps='ExecStart=/bin/sleep 999'
+unit leaky [Service] KillMode=process "$sleeps"
+unit wrapper [Unit] Wants=part.service [Service] Type=oneshot RemainAfterExit=yes ExecStart=/bin/true
+unit part [Unit] PartOf=wrapper.service [Service] "$sleeps"
+unit stuck [Service] "$sleeps" ExecStop=/bin/false
+unit mounts [Service] "ExecStartPre=/bin/mount $0 $1" "$sleeps"
 ip link set lo up
 exec env -i container=other SYSTEMD_UNIT_PATH=/run/units \
     setpriv --bounding-set -sys_time,-sys_module,-sys_boot /lib/systemd/systemd --system --unit=multi-user.target
@@ -53,8 +61,8 @@ impl Systemd {
                 "TARGET",
             ],
         )?;
-        let group = format!("{root}/ostrakon-{}", std::process::id());
-        fs::create_dir(&group).map_err(|error| format!("{group}: {error}"))?;
+        let group = format!("{root}/ostrakon-{}", stage.disks[0].replace('/', "-"));
+        fs::create_dir_all(&group).map_err(|error| format!("{group}: {error}"))?;
         let mut sh = Command::new("sh");
         sh.args([
             "-c",
@@ -87,6 +95,24 @@ impl Systemd {
         Some(nsenter)
     }
 
+    /// Runs a unit under ostrakon, until it is ready.
+    fn run(&self, stage: &Stage, more: &[&str]) -> Mount {
+        let options = "run IMAGE --json --server-addr=127.0.0.1:340 --fence=agent:false --io-timeout-ms=300 \
+                       --check-interval-ms=50";
+        let inner = stage
+            .bench
+            .command(&[&Vec::from_iter(options.split(' ')), more].concat());
+        let mut outer = self.inside().unwrap();
+        // Commands write to the same stream as the events.
+        let only_events = r#"exec 3>&2; exec "$@" 2> >(exec grep --line-buffered '^{' >&3)"#;
+        outer.args(["bash", "-c", only_events, "bash"]);
+        outer.arg(inner.get_program()).args(inner.get_args());
+        outer.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let mut host = Mount::start_run(outer);
+        host.wait("program_ready");
+        host
+    }
+
     fn does(&self, line: &str) -> bool {
         let run = |mut inside: Command| inside.args(["sh", "-c", line]).output();
         self.inside()
@@ -113,27 +139,66 @@ impl Drop for Systemd {
     }
 }
 
+fn booted() -> Option<(Stage, Systemd)> {
+    let stage = Stage::new("a systemd unit")?;
+    let systemd = Systemd::boot(&stage)
+        .inspect_err(|why| skipped::note("a systemd unit", &format!("no systemd of its own: {why}")));
+    Some((stage, systemd.ok()?))
+}
+
+#[test]
+fn a_unit_whose_stop_does_not_end_its_writers_is_refused() {
+    let Some((_stage, systemd)) = booted() else { return };
+    for (unit, words) in [
+        ("basic.target", "expected a service"),
+        ("wrapper", "part.service"),
+        ("leaky", "KillMode=process"),
+    ] {
+        let check = format!(
+            "{} check IMAGE --server-addr=127.0.0.1:340 --fence=agent:false --unit={unit}",
+            binary_under_test().display()
+        );
+        assert!(systemd.does(&format!("{check} 2>&1 | grep '{words}'")), "{unit}");
+    }
+}
+
+/// `systemctl stop` succeeds in both cases.
+#[test]
+fn a_stop_command_that_fails_or_a_disk_that_stays_mounted_is_no_clean_stop() {
+    for unit in ["--unit=stuck", "--unit=mounts"] {
+        let Some((stage, systemd)) = booted() else { return };
+        let mut host = systemd.run(&stage, &[unit, "--disk", &stage.disks[0]]);
+        assert!(systemd.does("pkill -o -x ostrakon"));
+        assert_eq!(host.end().code(), Some(5), "{unit}");
+    }
+}
+
+#[test]
+fn a_unit_does_not_go_on_without_its_filesystem() {
+    let Some((stage, systemd)) = booted() else { return };
+    let folder = stage.path("folder0");
+    let filesystem = format!("--filesystem={}={folder}", stage.disks[0]);
+    let mut host = systemd.run(&stage, &["--unit=part", &filesystem, "--on-exit=restart"]);
+    assert!(systemd.does(&format!("! umount {folder} && umount --lazy {folder}")));
+    // The second failure is the next start. A check may also report that the unit is gone.
+    for _ in 0..2 {
+        while !host
+            .wait("service_failed")
+            .to_string()
+            .contains("no longer mounted")
+        {}
+        assert!(systemd.does("! systemctl is-active part"));
+    }
+    assert!(systemd.does("pkill -o -x ostrakon"));
+    host.end();
+}
+
 #[test]
 fn a_unit_runs_on_its_filesystem_and_ends_with_the_leadership_also_after_a_kill() {
-    let Some(stage) = Stage::new("a systemd unit") else {
-        return;
-    };
-    let systemd = match Systemd::boot(&stage) {
-        Ok(systemd) => systemd,
-        Err(why) => return skipped::note("a systemd unit", &format!("no systemd of its own: {why}")),
-    };
+    let Some((stage, systemd)) = booted() else { return };
     let start = || {
         let filesystem = format!("--filesystem={}={}", stage.disks[0], stage.path("folder0"));
-        let options = "run IMAGE --json --server-addr=127.0.0.1:340 --fence=agent:false --io-timeout-ms=300 \
-                       --unit=demo --check-interval-ms=50";
-        let inner = stage
-            .bench
-            .command(&Vec::from_iter(options.split(' ').chain([&*filesystem])));
-        let mut outer = systemd.inside().unwrap();
-        outer.arg(inner.get_program()).args(inner.get_args());
-        outer.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        let mut host = Mount::start_run(outer);
-        host.wait("program_ready");
+        let host = systemd.run(&stage, &["--unit=demo", &filesystem]);
         assert!(systemd.does("systemctl is-active demo"));
         host
     };

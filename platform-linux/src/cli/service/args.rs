@@ -10,7 +10,7 @@ use ostrakon_core::platform::time;
 use super::file::ServiceFile;
 use crate::cli::mount_args::milliseconds;
 use crate::placement::Policy;
-use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service, User};
+use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, STOP_UNIT, Service, User};
 use crate::program::{OnExit, StopSignal, find_program};
 use crate::runtime::RuntimeDir;
 
@@ -240,28 +240,45 @@ fn has_own_mounts() -> bool {
     of("self").zip(of("1")).is_some_and(|(own, first)| own != first)
 }
 
+/// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
 fn check_unit(unit: &str) -> Result<(), String> {
+    let properties = "--property=Id,LoadState,UnitFileState,KillMode,ConsistsOf,PropagatesStopTo";
     let shown = Command::new("systemctl")
-        .args(["show", "--property=LoadState,UnitFileState", "--", unit])
+        .args(["show", properties, "--", unit])
         .output();
     let shown = shown.map_err(|error| format!("systemctl cannot be run: {error}"))?;
-    let has = |line| {
-        String::from_utf8_lossy(&shown.stdout)
-            .lines()
-            .any(|found| found == line)
-    };
     if !shown.status.success() {
         return Err(String::from_utf8_lossy(&shown.stderr).trim().to_owned());
     }
-    if !has("LoadState=loaded") {
-        return Err("systemd has no such unit, or has masked it".to_owned());
-    }
-    match has("UnitFileState=enabled") || has("UnitFileState=enabled-runtime") {
-        true => Err(format!(
+    let shown = String::from_utf8_lossy(&shown.stdout);
+    let of = |name: &str| {
+        let value = shown
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+        value.unwrap_or_default()
+    };
+    let parts = [of("ConsistsOf"), of("PropagatesStopTo")].join(" ");
+    Err(if of("LoadState") != "loaded" {
+        "systemd has no such unit, or has masked it".to_owned()
+    } else if of("UnitFileState").starts_with("enabled") {
+        format!(
             "systemd starts this unit on every host. Run `systemctl disable --now {unit}`, and remove whatever else enables it"
-        )),
-        false => Ok(()),
-    }
+        )
+    } else if !of("Id").ends_with(".service") {
+        "expected a service. The stop of another kind of unit does not wait for the processes".to_owned()
+    } else if !parts.trim().is_empty() {
+        format!(
+            "its stop does not wait for its parts ({}), so they could run on two hosts. Name the part that writes",
+            parts.trim()
+        )
+    } else if ["process", "none"].contains(&of("KillMode")) {
+        format!(
+            "with KillMode={}, processes outlive the stop, and could run on two hosts. Expected control-group or mixed",
+            of("KillMode")
+        )
+    } else {
+        return Ok(());
+    })
 }
 
 /// The commands for --on-elected and --on-deposed that a unit needs. As hooks, they also run after
@@ -277,7 +294,7 @@ pub(in crate::cli) fn unit_hooks(unit: &str, filesystems: &[Filesystem]) -> (Str
         format!("{{ ! mountpoint -q {directory} || umount {directory} 2>/dev/null || {by_force}; }}")
     });
     let all = |first: String, rest: Vec<String>| [vec![first], rest].concat().join(" && ");
-    let stop = shell_line(&["systemctl", "stop", "--", unit]);
+    let stop = shell_line(&["sh", "-c", STOP_UNIT, unit]);
     // A unit that was started by hand has the wrong files open.
     (all(stop.clone(), mounts.collect()), all(stop, unmounts.collect()))
 }

@@ -67,11 +67,21 @@ impl Filesystem {
         Ok(())
     }
 
-    /// Mounts this filesystem, unless its device is in use. The kernel would let a second mount
-    /// share the first, and the first would outlive the service.
-    pub(super) fn mount(&self) -> Result<(), String> {
-        let device = namespace::block_device(&self.device);
-        remains::held(&device.into_iter().collect()).map_or(Ok(()), Err)?;
+    /// Opens this filesystem, which a hook has mounted. While it is open, `umount` fails.
+    pub(super) fn hold(&self) -> Result<File, String> {
+        let directory = &self.directory;
+        let above = fs::metadata(Path::new(directory).join("..")).map(|above| above.dev());
+        if !self.is_mounted_here() || above.ok() == self.number_at_directory() {
+            return Err(self.lost());
+        }
+        File::open(directory).map_err(|error| format!("{directory}: {error}"))
+    }
+
+    fn lost(&self) -> String {
+        format!("{} is no longer mounted at {}", self.device, self.directory)
+    }
+
+    fn mount(&self) -> Result<(), String> {
         let (before, words) = (self.number_at_directory(), self.mount_command());
         let mounted = quiet(&words[0]).args(&words[1..]).output();
         let mounted = mounted.map_err(|error| format!("mount cannot be run: {error}"))?;
@@ -100,10 +110,23 @@ impl Filesystem {
     }
 }
 
+/// Mounts these filesystems, unless a device is in use. The kernel would let a second mount share
+/// the first, and the first would outlive the service. Subvolumes of a btrfs have the same device.
+pub(super) fn mount_all(filesystems: &[Filesystem]) -> Result<(), String> {
+    let devices = filesystems
+        .iter()
+        .filter_map(|each| namespace::block_device(&each.device));
+    remains::held(&devices.collect()).map_or(Ok(()), Err)?;
+    filesystems.iter().try_for_each(Filesystem::mount)
+}
+
 /// Calls `lost` from a thread when one of these mounted filesystems is no longer at its directory.
 /// On the host the directory looks empty and unused. Unlike other mount points, it can be
 /// removed or renamed there.
-pub(super) fn watch(filesystems: &[Filesystem], lost: fn(String)) -> Result<(), String> {
+pub(super) fn watch(
+    filesystems: &[Filesystem],
+    lost: impl FnOnce(String) + Send + 'static,
+) -> Result<(), String> {
     if filesystems.is_empty() {
         return Ok(());
     }
@@ -121,14 +144,8 @@ pub(super) fn watch(filesystems: &[Filesystem], lost: fn(String)) -> Result<(), 
             let gone = mounted
                 .iter()
                 .find(|(each, number)| each.number_at_directory() != *number);
-            if let Some((
-                Filesystem {
-                    device, directory, ..
-                },
-                _,
-            )) = gone
-            {
-                return lost(format!("{device} is no longer mounted at {directory}"));
+            if let Some((gone, _)) = gone {
+                return lost(gone.lost());
             }
         }
     };

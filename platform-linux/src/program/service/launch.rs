@@ -10,6 +10,15 @@ use serde::{Deserialize, Serialize};
 /// The folder of OCF resource agents, unless `OCF_ROOT` names another.
 const OCF_ROOT: &str = "/usr/lib/ocf";
 
+/// A script that stops the unit `$0`, and fails if something may be left. `systemctl stop` alone
+/// succeeds even if a stop command fails, or a process remains. A unit that has failed before is
+/// judged only by its processes, because its stop commands often fail without a process to stop.
+pub const STOP_UNIT: &str = r#"left='^TasksCurrent=[1-9]'
+systemctl is-failed --quiet -- "$0" || left="$left|^Result=timeout|ignore_errors=no.*status=[1-9]"
+systemctl stop --quiet -- "$0" || exit
+shown=$(systemctl show --property=TasksCurrent,Result,ExecStop,ExecStopPost -- "$0") || exit
+! printf '%s\n' "$shown" | grep -E "$left" >&2"#;
+
 /// How the program of a service is started and stopped.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Launch {
@@ -53,6 +62,15 @@ impl Launch {
         )
     }
 
+    /// Kills the processes of a unit, and keeps systemd from starting them again.
+    pub(super) fn kill_unit(&self) {
+        let Self::Unit(unit) = self else { return };
+        for verb in [["stop", "--no-block"], ["kill", "--signal=KILL"]] {
+            // The hook stops the unit again, and judges what is left.
+            let _ = quiet("systemctl").args(verb).args(["--", unit]).status();
+        }
+    }
+
     /// The command for an action. `None` for a program in the foreground. An agent is told that it
     /// has `time_ms` for the action.
     pub(super) fn command(&self, action: Action, time_ms: u128) -> Option<Command> {
@@ -65,6 +83,11 @@ impl Launch {
         match self {
             Self::Exec => None,
             Self::Ocf(ocf) => Some(ocf.command(verb, time_ms)),
+            Self::Unit(unit) if action == Action::Stop => {
+                let mut command = quiet("sh");
+                command.args(["-c", STOP_UNIT, unit]);
+                Some(command)
+            }
             Self::Unit(unit) => {
                 let mut command = quiet("systemctl");
                 command.args([verb, "--quiet", "--", unit]);

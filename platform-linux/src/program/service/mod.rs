@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 pub use address::Address;
 pub(super) use address::Renewal;
 pub use filesystem::Filesystem;
-pub use launch::{Launch, Ocf, User};
+pub use launch::{Launch, Ocf, STOP_UNIT, User};
 pub use steward::run as run_steward;
 
 use super::StopSignal;

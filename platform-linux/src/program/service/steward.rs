@@ -67,12 +67,22 @@ fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u
 
 /// Mounts the filesystems, and adds the addresses.
 fn prepare(service: &Service) -> Result<(), String> {
-    let filesystems = service.private_filesystems();
-    filesystems.iter().try_for_each(Filesystem::mount)?;
-    filesystem::watch(filesystems, |why| {
+    filesystem::mount_all(service.private_filesystems())?;
+    crate::program::enter_folder_anew()?;
+    let (launch, mut held) = (service.launch.clone(), Vec::new());
+    if let Launch::Unit(_) = launch {
+        held = service
+            .filesystems
+            .iter()
+            .map(Filesystem::hold)
+            .collect::<Result<_, _>>()?;
+    }
+    filesystem::watch(&service.filesystems, move |why| {
+        // An orderly stop would let the program write to the local disk. The supervisor kills every
+        // program but a unit.
+        launch.kill_unit();
+        drop(held);
         report(&Report::Failed(why));
-        // The supervisor then kills the program. An orderly stop would let the program write to the
-        // local disk.
         std::process::exit(FAILED.into())
     })?;
     for address in &service.addresses {

@@ -1,0 +1,60 @@
+//! A program must write to the shared disk, and not to the folder that lies below its mount.
+
+mod common;
+
+use std::fs;
+use std::path::Path;
+
+use common::Mount;
+use common::stage::{AGENT, Stage, command};
+use rustix::process::Signal;
+
+fn is_empty(folder: &str) -> bool {
+    fs::read_dir(folder).unwrap().next().is_none()
+}
+
+#[test]
+fn a_relative_path_leads_to_the_filesystem_that_was_mounted_over_the_working_directory() {
+    let Some(stage) = Stage::new("a mount over the working directory") else {
+        return;
+    };
+    let folder = stage.path("folder0");
+    let filesystem = format!("--filesystem={}={folder}", stage.disks[0]);
+    let hooks = [
+        "--on-elected",
+        "mount $DISK $FOLDER",
+        "--on-deposed",
+        "cd /; umount $FOLDER",
+    ];
+    for (name, mounts) in [("own", &[&*filesystem][..]), ("hook", &hooks)] {
+        let script = format!("echo >{name}; echo {name} >>$W; exec sleep 300");
+        let mut run = stage.command(0, &[AGENT, mounts].concat(), &script);
+        run.current_dir(&folder);
+        let mut host = Mount::start_run(run);
+        stage.wait_for(name);
+        host.signal(Signal::TERM);
+        assert_eq!(host.end().code(), Some(0));
+        assert!(is_empty(&folder), "{name}: the program wrote to the local disk");
+    }
+}
+
+#[test]
+fn a_service_mounts_two_subvolumes_of_one_btrfs() {
+    let test = "two subvolumes of a btrfs";
+    if command("mkfs.btrfs", &["--version"]).is_err() || !Path::new("/sys/fs/btrfs").exists() {
+        return ostrakon_harness::skipped::note(test, "no btrfs here");
+    }
+    let Some(stage) = Stage::new(test) else { return };
+    let (disk, folders) = (
+        &stage.disks[0],
+        ["folder0", "folder1"].map(|name| stage.path(name)),
+    );
+    let make = "mkfs.btrfs -qf --mixed $0 && mount $0 $1 && btrfs subvolume create $1/a && btrfs subvolume create $1/b";
+    command("unshare", &["--mount", "sh", "-c", make, disk, &folders[0]]).unwrap();
+    let [a, b] =
+        [(0, "a"), (1, "b")].map(|(at, name)| format!("--filesystem={disk}={},subvol={name}", folders[at]));
+    let mut host = stage.host(0, &[AGENT, &[&a, &b]].concat(), "echo runs >>$W; exec sleep 300");
+    stage.wait_for("runs");
+    host.signal(Signal::TERM);
+    assert_eq!(host.end().code(), Some(0));
+}
