@@ -11,28 +11,25 @@
 //! leave cleanly.
 //!
 //! The whole port is the `impl Platform` below. Threads send their input to one channel.
+//! `common` has the disk and the fence.
 
 #![forbid(unsafe_code)]
+
+mod common;
 
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::os::unix::fs::FileExt;
-use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration as StdDuration, Instant as StdInstant};
 
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
-use ostrakon_core::platform::checksum;
 use ostrakon_core::{
-    Ballot, Closed, Config, ConnId, DiskError, DiskOutcome, DiskRequest, Event, FenceOutcome, FenceParam,
-    FenceRequest, FixedMemory, Geometry, Instant, Leadership, Memory, Mount, NetRequest, NewVolume,
-    NoService, Platform, Remains, Rid, Service, SuperBlock, Unmounted, VolumeId, VolumeKey, VoterConfig,
+    Ballot, Closed, Config, ConnId, DiskRequest, Event, FenceOutcome, FenceRequest, FixedMemory, Instant,
+    Leadership, Memory, Mount, NetRequest, NoService, Platform, Remains, Service, Unmounted, VoterConfig,
 };
 
-/// Blocks of the shared file.
-const DISK_BLOCKS: u64 = 1024;
 /// Clients that the volume has room for.
 const CLIENTS: usize = 8;
 /// How often the listener is polled.
@@ -47,7 +44,7 @@ enum News {
     /// The peer closed its connection.
     Closed(u64),
     /// A fence has ended.
-    Fenced(Ballot),
+    Fenced(Ballot, FenceOutcome),
     /// The user wants this controller to leave.
     Leave,
 }
@@ -86,9 +83,8 @@ struct Board {
 }
 
 impl Platform for Board {
-    // This clock stands still while the machine is suspended. A real port must use CLOCK_BOOTTIME.
     fn now(&self) -> Instant {
-        time_since(self.started)
+        common::time_since(self.started)
     }
 
     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
@@ -96,8 +92,8 @@ impl Platform for Board {
         let mut wait = deadline.map_or(StdDuration::MAX, |at| StdDuration::from_micros(at.since(now).0));
         if let Some(request) = self.request.take() {
             let started = self.started;
-            let outcome = carry_out(&self.file, &request, &mut self.block);
-            mount.handle_disk(time_since(started), request.id(), outcome);
+            let outcome = common::carry_out(&self.file, &request, &mut self.block);
+            mount.handle_disk(common::time_since(started), request.id(), outcome);
             wait = StdDuration::ZERO;
         }
         if self.listener.is_some() {
@@ -161,26 +157,10 @@ impl Platform for Board {
         })
     }
 
-    /// Both controllers are processes of this machine: a fence is a kill, and waits until the
-    /// process is gone.
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        let (victim, reporter) = (request.victim.ballot, self.reporter.clone());
-        let text = String::from_utf8_lossy(&request.victim.fence_param.0).into_owned();
-        let Some((pid, started)) = text.trim_end_matches('\0').split_once('.') else {
-            // This victim did not say how to fence it.
-            return Some(FenceOutcome::Failed);
-        };
-        if pid == std::process::id().to_string() {
-            // An earlier mount of this program: nothing of it is left.
-            return Some(FenceOutcome::Drained);
-        }
-        let (pid, started) = (pid.to_owned(), started.to_owned());
+        let (victim, reporter) = (request.victim, self.reporter.clone());
         std::thread::spawn(move || {
-            while start_of(&pid).is_some_and(|found| found == started) {
-                let _ = Command::new("kill").args(["-9", &pid]).status();
-                std::thread::sleep(StdDuration::from_millis(5));
-            }
-            let _ = reporter.send(News::Fenced(victim));
+            reporter.send(News::Fenced(victim.ballot, common::kill(victim.fence_param)))
         });
         None
     }
@@ -229,7 +209,7 @@ impl Board {
                     mount.handle_closed(now, conn.name);
                 }
             }
-            News::Fenced(victim) => mount.handle_fence(now, victim, FenceOutcome::Drained),
+            News::Fenced(victim, outcome) => mount.handle_fence(now, victim, outcome),
             News::Leave => mount.unmount(now),
         }
     }
@@ -250,56 +230,6 @@ fn read(mut stream: TcpStream, number: u64, reporter: &Sender<News>) {
     let _ = reporter.send(News::Closed(number));
 }
 
-/// Carries out one request. A real port must bypass all caches (O_DIRECT). Here both processes
-/// share one cache.
-fn carry_out<'a>(file: &File, request: &DiskRequest, block: &'a mut [u8; BLOCK_BYTES]) -> DiskOutcome<'a> {
-    let at = |block: u64| block * BLOCK_BYTES as u64;
-    let done = match *request {
-        DiskRequest::Read { first, .. } => file.read_exact_at(block, at(first.0)),
-        DiskRequest::Write { first, .. } => file
-            .write_all_at(block, at(first.0))
-            .and_then(|()| file.sync_data()),
-        DiskRequest::Flush { .. } => file.sync_data(),
-    };
-    match (done, request) {
-        (Ok(()), DiskRequest::Read { .. }) => DiskOutcome::Read(block),
-        (Ok(()), _) => DiskOutcome::Done,
-        (Err(_), _) => DiskOutcome::Failed(DiskError::Failed),
-    }
-}
-
-fn time_since(started: std::time::Instant) -> Instant {
-    Instant(started.elapsed().as_micros() as u64)
-}
-
-/// The start time of a living process. It tells this process from a later one with the same pid.
-fn start_of(pid: &str) -> Option<String> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (_, fields) = stat.rsplit_once(") ")?;
-    let mut fields = fields.split(' ');
-    let lives = !matches!(fields.next()?, "Z" | "X");
-    fields.nth(18).filter(|_| lives).map(str::to_owned)
-}
-
-fn random<const BYTES: usize>() -> io::Result<[u8; BYTES]> {
-    let mut bytes = [0; BYTES];
-    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    Ok(bytes)
-}
-
-/// Lays a volume out on a new file: one vote elects a leader.
-fn format(path: &str) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).create_new(true).open(path)?;
-    file.set_len(DISK_BLOCKS * BLOCK_BYTES as u64)?;
-    let geometry = Geometry::plan(DISK_BLOCKS, CLIENTS as u32).expect("the file is large enough");
-    let (volume, key) = (VolumeId(random()?), VolumeKey(random()?));
-    let state = SuperBlock::of_new_volume(volume, key, 1, geometry);
-    NewVolume { state }.lay_out(checksum::portable, &mut [0; BLOCK_BYTES], |at, block| {
-        file.write_all_at(block, at.0 * BLOCK_BYTES as u64)?;
-        file.sync_data()
-    })
-}
-
 fn run(path: &str, addr: SocketAddr) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let (reporter, news) = channel();
@@ -316,30 +246,17 @@ fn run(path: &str, addr: SocketAddr) -> io::Result<()> {
         reporter,
         active: false,
     };
-    let mut fence_param = FenceParam::default();
-    let pid = std::process::id().to_string();
-    let started = start_of(&pid).ok_or(io::ErrorKind::NotFound)?;
-    let text = format!("{pid}.{started}");
-    fence_param.0[..text.len()].copy_from_slice(text.as_bytes());
     let leaves = board.reporter.clone();
-    std::thread::spawn(move || {
-        if io::stdin()
-            .lines()
-            .map_while(Result::ok)
-            .any(|line| line == "leave")
-        {
-            let _ = leaves.send(News::Leave);
-        }
-    });
+    common::on_leave(move || drop(leaves.send(News::Leave)));
     loop {
         let config = Config {
-            voter: Some(VoterConfig::fencing(addr, fence_param)),
+            voter: Some(VoterConfig::fencing(addr, common::own_fence_param()?)),
             // The buffer `block` holds one block.
             transfer_blocks: 1,
-            ..Config::client(Rid::new(u64::from_ne_bytes(random()?)).ok_or(io::ErrorKind::Other)?)
+            ..Config::client(common::new_rid()?)
         };
         let memory = FixedMemory::<CLIENTS, { CLIENTS + 16 }>::default();
-        let mut mount = Mount::new(board.now(), config, random()?, memory, NoService);
+        let mut mount = Mount::new(board.now(), config, common::random()?, memory, NoService);
         // After an eviction or an unclean end of leadership, mount again with a new rid.
         if !matches!(mount.run(&mut board), Unmounted::Evicted | Unmounted::Superseded) {
             return Ok(());
@@ -352,7 +269,7 @@ fn main() -> io::Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments[..] {
-        ["format", path] => format(path),
+        ["format", path] => common::format(path, CLIENTS as u32),
         ["run", path, addr] => run(path, addr.parse().map_err(io::Error::other)?),
         _ => Err(io::Error::other("two_controllers format FILE | run FILE IP:PORT")),
     }

@@ -1,4 +1,4 @@
-//! The example of a port works: two controllers on one file, of which one is killed.
+//! The examples of a port work: two controllers on one file, of which one is killed.
 
 #![forbid(unsafe_code)]
 
@@ -9,10 +9,10 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 /// Cargo builds the examples of a package with its tests, in a folder beside them.
-fn example() -> PathBuf {
+fn example(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let folder = test.parent().and_then(|deps| deps.parent()).unwrap();
-    folder.join("examples/two_controllers")
+    folder.join("examples").join(name)
 }
 
 struct Controller {
@@ -22,8 +22,13 @@ struct Controller {
 
 impl Controller {
     fn start(image: &str, port: u16) -> Self {
-        let mut process = Command::new(example())
-            .args(["run", image, &format!("127.0.0.1:{port}")])
+        Self::run("two_controllers", &[image, &format!("127.0.0.1:{port}")])
+    }
+
+    fn run(name: &str, arguments: &[&str]) -> Self {
+        let mut process = Command::new(example(name))
+            .arg("run")
+            .args(arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -60,12 +65,12 @@ fn free_port() -> u16 {
 }
 
 /// Formats a new image, and returns its path.
-fn formatted(name: &str) -> String {
+fn formatted(by: &str, name: &str) -> String {
     let image = std::env::temp_dir().join(format!("ostrakon-example-{name}-{}", std::process::id()));
     let image = image.to_str().unwrap();
     let _ = std::fs::remove_file(image);
     assert!(
-        Command::new(example())
+        Command::new(example(by))
             .args(["format", image])
             .status()
             .unwrap()
@@ -76,7 +81,7 @@ fn formatted(name: &str) -> String {
 
 #[test]
 fn a_peer_that_core_turns_away_sees_the_end_of_its_connection() {
-    let (image, port) = (formatted("closed"), free_port());
+    let (image, port) = (formatted("two_controllers", "closed"), free_port());
     let controller = Controller::start(&image, port);
     controller.expect("ACTIVE");
     std::fs::remove_file(image).unwrap();
@@ -88,7 +93,7 @@ fn a_peer_that_core_turns_away_sees_the_end_of_its_connection() {
 
 #[test]
 fn the_second_controller_is_active_when_the_first_was_killed() {
-    let image = &formatted("killed");
+    let image = &formatted("two_controllers", "killed");
     let first = Controller::start(image, free_port());
     first.expect("ACTIVE");
     let second = Controller::start(image, free_port());
@@ -97,4 +102,24 @@ fn the_second_controller_is_active_when_the_first_was_killed() {
     second.expect("Silenced");
     second.expect("ACTIVE");
     std::fs::remove_file(image).unwrap();
+}
+
+#[test]
+fn without_a_network_a_frozen_controller_is_killed_and_the_other_one_is_active() {
+    let image = &formatted("no_network", "frozen");
+    let first = Controller::run("no_network", &[image]);
+    first.expect("ACTIVE");
+    let mut second = Controller::run("no_network", &[image]);
+    second.expect("Started");
+    std::fs::remove_file(image).unwrap();
+    // On a loaded machine the second one may have fenced the first one already.
+    let _ = Command::new("kill")
+        .args(["-STOP", &first.process.id().to_string()])
+        .status();
+    second.expect("ACTIVE");
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", first.process.id())).unwrap();
+    assert!(stat.contains(") Z "), "it was not fenced: {stat}");
+    writeln!(second.process.stdin.take().unwrap(), "leave").unwrap();
+    second.expect("STANDBY");
+    second.expect("Unmounted(Farewell)");
 }
