@@ -232,8 +232,9 @@ pub const BELL_INTERVAL: Duration = Duration::from_millis(500);
 pub const BEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The fewest readings without a new heartbeat after which an elector takes its leader for dead.
-/// Reader and writer are not in step, so one or two are normal.
-pub(crate) const BEATS_MISSED_MIN: u32 = 4;
+/// Reader and writer are not in step, so one or two are normal. Then the reader rings both
+/// doorbells, and reads both again.
+pub(crate) const BEATS_MISSED_MIN: u32 = 6;
 
 /// How long after the last ring a leader goes on answering.
 pub(crate) const RINGING_TIME: Duration = Duration::from_secs(3);

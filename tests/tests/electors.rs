@@ -1,9 +1,10 @@
 //! Hosts without a network. They elect through the disk, and the leader shows there that it lives.
 
-use ostrakon_core::platform::event::Fault;
-use ostrakon_core::{BlockNo, Event, Unmounted};
+use ostrakon_core::platform::event::{Fault, GaveUp};
+use ostrakon_core::{BlockNo, Eagerness, Elector, Event, Unmounted};
 use ostrakon_tests::sim::dice::Dice;
-use ostrakon_tests::sim::machine::Rules;
+use ostrakon_tests::sim::handicap::Handicap;
+use ostrakon_tests::sim::machine::{Machine, Rules};
 use ostrakon_tests::sim::options::Span;
 use ostrakon_tests::sim::run::random_run_under;
 use ostrakon_tests::sim::runner::replay_line;
@@ -19,6 +20,17 @@ fn electors(count: usize) -> Scenario {
         options.silence_max_ms = 600;
         options.fence.delay = Span(1_000, 1_000);
     })
+}
+
+fn elector(world: &mut World, host: usize) -> &mut Elector {
+    match world.hosts[host]
+        .process
+        .as_mut()
+        .map(|process| &mut process.mount)
+    {
+        Some(Machine::Elector(elector)) => elector,
+        _ => panic!("no elector runs there"),
+    }
 }
 
 /// Waits until one host leads and all others hear its heartbeat.
@@ -129,6 +141,88 @@ fn a_leader_is_not_fenced_if_both_doorbells_are_bad() {
     DOORBELLS.into_iter().for_each(|bell| world.refuse_writes(bell));
     world.run_for(30_000);
     assert_eq!((world.server(), world.check.counts.fences), (Some(leader), 0));
+}
+
+#[test]
+fn a_leader_too_slow_for_its_lease_is_replaced() {
+    let scenario = electors(2)
+        .lease(1_000)
+        .with(|options| options.transfer_blocks = 1);
+    scenario.seeds(2).play(|world| {
+        let leader = settled(world);
+        world.handicap(leader, Some(Handicap::SlowDisk));
+        world.expect_within(60_000, "a successor", |world| world.server() == Some(1 - leader));
+        world.handicap(leader, None);
+    });
+}
+
+/// A reservation refuses writes, and permits reads. The leader watches only the first doorbell.
+#[test]
+fn a_leader_whose_beats_fail_looks_for_its_successor() {
+    electors(2).seeds(2).play(|world| {
+        let leader = settled(world);
+        world.run_for(5_000);
+        let proc = world.newest_process_of(leader);
+        world.procs[proc].region_read = 0;
+        world.refuse_writes(DOORBELLS[1]);
+        world.run_for(1_000);
+        assert_eq!(world.procs[proc].region_read, u64::MAX);
+    });
+}
+
+#[test]
+fn a_frozen_follower_does_not_take_its_leader_for_dead() {
+    electors(2).play(|world| {
+        let leader = settled(world);
+        let elected = world.check.counts.elected;
+        world.pause(1 - leader);
+        world.run_for(5_000);
+        world.resume(1 - leader);
+        world.run_for(5_000);
+        assert_eq!(
+            (world.server(), world.check.counts.elected),
+            (Some(leader), elected)
+        );
+    });
+}
+
+#[test]
+fn a_candidate_gives_up_when_the_heartbeat_returns() {
+    // With one block in a request, the seal takes two seconds.
+    electors(2)
+        .with(|options| options.transfer_blocks = 1)
+        .play(|world| {
+            let leader = settled(world);
+            let elected = world.check.counts.elected;
+            world.pause(leader);
+            world.expect("an election", |world| world.check.counts.elected > elected);
+            world.resume(leader);
+            world.run_for(10_000);
+            let reached = |event: &Event| {
+                matches!(
+                    event,
+                    Event::GaveUp {
+                        why: GaveUp::ServerReached,
+                        ..
+                    }
+                )
+            };
+            assert_eq!(world.told(1 - leader, reached), 1);
+            assert_eq!((world.server(), world.check.counts.fences), (Some(leader), 0));
+        });
+}
+
+#[test]
+fn a_leader_that_resigns_is_followed_by_the_one_that_is_willing() {
+    electors(3).play(|world| {
+        let leader = settled(world);
+        let (unwilling, heir) = ((leader + 1) % 3, (leader + 2) % 3);
+        elector(world, unwilling).set_eagerness(Eagerness::Unwilling);
+        let now = world.hosts[leader].clock.local(world.now);
+        elector(world, leader).resign(now);
+        world.expect_within(700, "the heir", |world| world.server() == Some(heir));
+        assert_eq!((settled(world), world.check.counts.fences), (heir, 0));
+    });
 }
 
 #[test]

@@ -142,6 +142,14 @@ impl Election {
         self.voter.told.has_heartbeat = true;
     }
 
+    /// Makes a leader read the super block and the region at once.
+    pub(crate) fn look(&mut self, now: Instant) {
+        if let Stage::Lead(lead) = &mut self.stage {
+            lead.doubts_volume = true;
+            self.wake(now);
+        }
+    }
+
     /// Sets how soon this voter becomes a candidate.
     pub fn set_eagerness(&mut self, eagerness: Eagerness) {
         let before = core::mem::replace(&mut self.voter.told.eagerness, eagerness);

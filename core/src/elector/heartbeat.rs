@@ -11,7 +11,7 @@ use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::Fault;
 use crate::platform::time::{Duration, Instant};
 
-/// What an elector does with the doorbells.
+/// The use that an elector makes of the doorbells.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
     /// Does nothing, because there is no leader or no volume yet.
@@ -30,7 +30,7 @@ enum Step {
     Write(IoId),
 }
 
-/// What a follower has read of its leader's heartbeat.
+/// A follower's knowledge of its leader's heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Watch {
     /// The number of the last beat in each doorbell.
@@ -38,20 +38,19 @@ struct Watch {
     /// Readings in a row that showed no new beat. They are counted instead of time, so that a disk
     /// that stalls for all hosts makes no leader seem dead.
     missed: u32,
+    /// The next request writes the doorbell that was just read.
+    is_ring_due: bool,
+    /// The doorbells that have taken a write of this follower since the last beat.
+    rung: [bool; 2],
     verdict: Verdict,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Verdict {
-    /// No doorbell has shown two different beats yet.
+    /// No doorbell has shown two different beats yet, or neither doorbell works.
     #[default]
     Unknown,
     Lives,
-    /// The follower writes a doorbell before it judges. If neither can be written and read, the
-    /// leader is not to blame, and each successor would be fenced for the same reason.
-    RingDue,
-    /// The next reading of the same doorbell decides, if it is valid.
-    Rang,
     Dead,
 }
 
@@ -59,8 +58,8 @@ enum Verdict {
 pub(super) struct Heartbeat {
     role: Role,
     step: Step,
-    /// The doorbell of the next request: 0 or 1.
-    bell: u8,
+    /// Whether the next request is for the second doorbell.
+    bell: bool,
     watch: Watch,
     /// Writes of this elector so far.
     written: u64,
@@ -78,10 +77,10 @@ impl Heartbeat {
         Self {
             role: Role::Idle,
             step: Step::Pause(Instant(0)),
-            bell: 0,
+            bell: false,
             watch: Watch::default(),
             written: 0,
-            missed_max: intervals.max(BEATS_MISSED_MIN),
+            missed_max: intervals.clamp(BEATS_MISSED_MIN, u32::MAX - 1),
             is_failing: [false; 2],
             doubts_leader: false,
         }
@@ -144,7 +143,7 @@ impl Heartbeat {
         let (first, limit) = (self.block(volume), config.write_time_max);
         let term = match self.role {
             Role::Beats(own) => own.term,
-            Role::Watches(leader) if self.watch.verdict == Verdict::RingDue => leader.term,
+            Role::Watches(leader) if self.watch.is_ring_due => leader.term,
             Role::Watches(_) | Role::Idle => {
                 self.step = Step::Read(id);
                 let count = 1;
@@ -186,6 +185,7 @@ impl Heartbeat {
             return None;
         }
         self.step = Step::Pause(now + BEAT_INTERVAL);
+        let bell = usize::from(self.bell);
         let error = match outcome {
             _ if write => outcome.write_error(),
             DiskOutcome::Read(_) => None,
@@ -193,46 +193,50 @@ impl Heartbeat {
             DiskOutcome::Done => Some(DiskError::Failed),
         };
         match (self.role, outcome) {
-            (Role::Watches(_), _) if write && self.watch.verdict != Verdict::RingDue => {}
             (Role::Watches(_), _) if write => {
-                self.watch.verdict = error.map_or(Verdict::Rang, |_| Verdict::Unknown);
+                let was_due = core::mem::take(&mut self.watch.is_ring_due);
+                self.watch.rung[bell] = was_due && error.is_none();
             }
             (Role::Watches(leader), DiskOutcome::Read(bytes)) => {
-                let bell = Doorbell::decode(bytes, first, volume.volume, config.checksum);
-                self.judge(now, leader, bell.ok());
+                let found = Doorbell::decode(bytes, first, volume.volume, config.checksum);
+                self.judge(leader, found.ok());
             }
-            (Role::Watches(leader), _) => self.judge(now, leader, None),
+            (Role::Watches(leader), _) => self.judge(leader, None),
             (Role::Beats(_) | Role::Idle, _) => {}
         }
-        let was_failing =
-            core::mem::replace(&mut self.is_failing[usize::from(self.bell & 1)], error.is_some());
-        if !matches!(self.watch.verdict, Verdict::RingDue | Verdict::Rang) {
-            self.bell ^= 1;
+        let was_failing = core::mem::replace(&mut self.is_failing[bell], error.is_some());
+        match self.watch.is_ring_due {
+            true => self.step = Step::Pause(now),
+            false => self.bell = !self.bell,
         }
         let error = error.filter(|_| !was_failing)?;
         Some(Fault::Disk { first, write, error })
     }
 
-    /// Takes a reading of the doorbell. `None` if the block was invalid or unreadable.
-    fn judge(&mut self, now: Instant, leader: Ballot, bell: Option<Doorbell>) {
-        let watch = &mut self.watch;
-        let beat = bell.filter(|bell| (bell.rid, bell.term) == (Some(leader.rid), leader.term));
-        let last = &mut watch.beats[usize::from(self.bell & 1)];
-        if let Some(beat) = beat.filter(|beat| Some(beat.ring) != *last) {
-            let lives = last.replace(beat.ring).is_some() || watch.verdict == Verdict::Lives;
+    /// Takes a reading of a doorbell. `None` if the block was invalid or unreadable.
+    ///
+    /// Before its last two readings the follower rings both doorbells. If writes stall or hang for
+    /// the leader, they do so for the follower, and the leader gets time. If neither doorbell
+    /// works, each successor would be fenced too, so the leader is never taken for dead.
+    fn judge(&mut self, leader: Ballot, found: Option<Doorbell>) {
+        let (watch, bell) = (&mut self.watch, usize::from(self.bell));
+        let beat = found.filter(|found| (found.rid, found.term) == (Some(leader.rid), leader.term));
+        if let Some(beat) = beat.filter(|beat| Some(beat.ring) != watch.beats[bell]) {
+            let lives = watch.beats[bell].replace(beat.ring).is_some() || watch.verdict == Verdict::Lives;
             watch.verdict = if lives { Verdict::Lives } else { Verdict::Unknown };
-            watch.missed = 0;
+            (watch.missed, watch.rung) = (0, [false; 2]);
             return;
         }
         self.doubts_leader = true;
-        watch.missed = watch.missed.saturating_add(1);
-        match watch.verdict {
-            Verdict::Rang => watch.verdict = bell.map_or(Verdict::Unknown, |_| Verdict::Dead),
-            Verdict::Dead => {}
-            _ if watch.missed >= self.missed_max - 1 => {
-                watch.verdict = Verdict::RingDue;
-                self.step = Step::Pause(now);
-            }
+        if watch.verdict == Verdict::Dead {
+            return;
+        }
+        watch.missed += 1;
+        // One more reading is allowed, because the last one may be of a bad doorbell.
+        match (self.missed_max + 1).saturating_sub(watch.missed) {
+            0 | 1 if found.is_some() && watch.rung[bell] => watch.verdict = Verdict::Dead,
+            0 => (watch.missed, watch.verdict) = (0, Verdict::Unknown),
+            3 | 4 => watch.is_ring_due = true,
             _ => {}
         }
     }

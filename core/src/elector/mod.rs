@@ -8,6 +8,8 @@
 mod heartbeat;
 mod leadership;
 mod run;
+#[cfg(test)]
+mod tests;
 
 use crate::bounds::{BEAT_INTERVAL, BLOCK_BYTES, VOTERS_MAX};
 use crate::election::{Eagerness, Election, LeaderFacts, Lost};
@@ -48,7 +50,7 @@ pub struct Elector {
     /// [`Event::Started`] was told.
     has_started: bool,
     office: Option<Office>,
-    /// The heartbeat of the own ballot ends at this time, unless the ballot leads by then.
+    /// The heartbeat of the own ballot ends at this time, unless it has the right to act by then.
     beats_until: Option<Instant>,
     /// When this elector reads the super block next, if the election does not read it.
     reads_super_at: Option<Instant>,
@@ -116,6 +118,8 @@ impl Elector {
         };
         if let Some(fault) = fault {
             self.election.tell(Event::Fault(fault));
+            // A fence may be the cause, and a bad doorbell shows no beats of the successor.
+            self.election.look(now);
         }
     }
 
@@ -233,15 +237,15 @@ impl Elector {
         self.election.set_facts(now, facts);
     }
 
-    /// The ballot whose heartbeat this elector writes. The heartbeat begins with the claim and ends
-    /// with the clean stop. Each of these two gets twice W, so that a leader that cannot finish them
-    /// is replaced.
+    /// The ballot whose heartbeat this elector writes, from the claim to the clean stop. Without
+    /// the right to act the heartbeat lasts for twice W. So a leader is replaced if it cannot
+    /// finish its claim or its stop, or cannot renew its lease.
     fn beating_ballot(&mut self, now: Instant) -> Option<Ballot> {
         let Some(own) = self.election.claimed() else {
             self.beats_until = None;
             return None;
         };
-        if self.office.is_some() || self.beats_until.is_none() {
+        if self.election.right(now).is_some() || self.beats_until.is_none() {
             self.beats_until = Some(now + self.election.config().write_time_max.times(2));
         }
         (Some(now) < self.beats_until && !self.election.is_replaced(own)).then_some(own)

@@ -27,7 +27,7 @@ pub struct Config {
     pub transfer_blocks: u32,
     /// A peer that was not heard for this long is taken for disconnected. After a quarter of it a
     /// voter begins to ask whether the leader is dead. An elector takes over after this time
-    /// without a heartbeat, but after 400 ms at the earliest.
+    /// without a heartbeat, but after 600 ms at the earliest.
     pub silence_max: Duration,
     /// A known client that does not connect within this time is evicted. The server waits for at
     /// least `silence_max` and a second.

@@ -41,8 +41,8 @@ pub(in crate::election) struct Lead {
     /// Reads that failed in a row.
     reads_failed: u32,
     /// The doorbell does not belong to this volume: somebody may have formatted the device anew.
-    /// Only a look at the super block tells.
-    doubts_volume: bool,
+    /// Or a heartbeat has failed. Only a look at the super block tells.
+    pub(in crate::election) doubts_volume: bool,
     /// The right to act has run out, and this was reported.
     lapsed: bool,
 }
@@ -252,7 +252,7 @@ impl Lead {
         self.reads_failed = 0;
         self.bell_looked = now;
         voter.yielded.has_helped |= now.since(self.ringing_until) >= UNREACHABLE_FORGOTTEN;
-        self.doubts_volume = matches!(bell, Err(BlockError::Magic { .. } | BlockError::Volume { .. }));
+        self.doubts_volume |= matches!(bell, Err(BlockError::Magic { .. } | BlockError::Volume { .. }));
         // Ignore a damaged doorbell: the askers ring again.
         let ring = bell.ok().and_then(|bell| Some((bell.rid?, bell.ring)));
         let ring = ring.filter(|&(rid, _)| rid != voter.config.rid);
