@@ -2,10 +2,11 @@
 //! checks of other runs, except for what needs a network or a client table.
 
 use ostrakon_core::Rid;
+use ostrakon_core::bounds::BEAT_INTERVAL;
 
 use super::dice::Dice;
 use super::disk::{Area, Flight};
-use super::handicap::Handicap;
+use super::handicap::{Handicap, SLOWER};
 use super::host::Process;
 use super::machine::{Machine, Rules};
 use super::options::{Mischief, Options};
@@ -42,6 +43,11 @@ impl Options {
         self.for_electors();
         if dice.one_in(2) {
             self.silence_max_ms = 600;
+        }
+        if let Some((_, Handicap::SlowDisk)) = self.weak {
+            // As the guide says. A follower's ring may overwrite one beat.
+            let beat = self.disk.latency.1 * SLOWER + BEAT_INTERVAL.0;
+            self.silence_max_ms = self.silence_max_ms.max(3 * beat / 1_000);
         }
     }
 }
