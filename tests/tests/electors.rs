@@ -212,6 +212,25 @@ fn a_candidate_gives_up_when_the_heartbeat_returns() {
         });
 }
 
+/// Its successor would have to wait for the whole lease again.
+#[test]
+fn a_candidate_that_waits_for_a_lease_is_not_replaced_after_a_short_stall() {
+    electors(3).lease(5_000).seeds(2).play(|world| {
+        let leader = settled(world);
+        world.power_off(leader);
+        world.run_for(3_000);
+        let (_, winner) = world.check.leaders.last_key_value().expect("somebody has won");
+        let (winner, elected) = (world.procs[winner.proc].host, world.check.counts.elected);
+        world.pause(winner);
+        world.run_for(400);
+        world.resume(winner);
+        assert_eq!(
+            (world.expect_server(), world.check.counts.elected),
+            (winner, elected)
+        );
+    });
+}
+
 #[test]
 fn a_leader_that_resigns_is_followed_by_the_one_that_is_willing() {
     electors(3).play(|world| {

@@ -6,6 +6,7 @@ use crate::bounds::{
     BACKOFF_MIN, CROWDED_ENTRY_WAIT_MAX, ELECTION_TIMEOUT_MIN, ENTRY_WAIT_MAX, RELUCTANCE, VOTERS_MAX,
 };
 use crate::election::Eagerness;
+use crate::election::rules::votes::Peer;
 use crate::election::voter::Voter;
 use crate::format::ids::{Ballot, Term};
 use crate::platform::event::{Event, Fault};
@@ -149,7 +150,22 @@ impl Voter {
             Eagerness::Unwilling => false,
         };
         let may_stand = is_willing && self.told.server_off && self.only_votes.is_over(now);
-        may_stand && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
+        may_stand
+            && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
+            && !self.awaits_sealed(now)
+    }
+
+    /// Whether an elector has lately seen a write of a sealed candidate. That candidate may wait
+    /// for a lease or a slow fence, and its successor would begin again. So it gets as long as a
+    /// leader without a heartbeat.
+    fn awaits_sealed(&self, now: Instant) -> bool {
+        let (seen, lately) = (
+            &self.seen,
+            Instant(now.0.saturating_sub(self.config.silence_max.0)),
+        );
+        let is_above = |ballot| !seen.silent_up_to().covers(ballot) && Some(ballot) > seen.server();
+        let waits = |peer: &Peer| peer.sealed() && peer.taking_over().is_some_and(is_above);
+        self.told.has_heartbeat && seen.peers.active(lately).any(waits)
     }
 
     /// Whether this voter may ask without waiting: the server's process has died or has handed over
