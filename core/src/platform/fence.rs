@@ -20,7 +20,7 @@ pub struct FenceRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum FenceOutcome {
     /// The victim is silent for good. The storage may still carry out its last write, within W. So
-    /// this mount does not stop cleanly before that time.
+    /// the platform is not told to lead before that time, and there is no clean stop.
     Done,
     /// Like `Done`, and no write of the victim is under way any more. The same must hold for the
     /// leaders that the victim had fenced.

@@ -35,7 +35,8 @@ pub enum NetRequest {
     Unlisten,
     /// Open a connection. Answered by `handle_connected` or `handle_closed`.
     Connect(ConnId, SocketAddr),
-    /// Close a connection at once. Not answered; the name is free again.
+    /// Close a connection, after the bytes that were sent on it. Not answered; the name is free
+    /// again at once.
     Close(ConnId),
 }
 
