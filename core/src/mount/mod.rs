@@ -20,6 +20,7 @@ mod wiring;
 #[cfg(test)]
 mod tests;
 
+use core::mem::MaybeUninit;
 use core::net::SocketAddr;
 
 use crate::bounds::BLOCK_BYTES;
@@ -141,6 +142,25 @@ impl<M: Memory, S: Service> Mount<M, S> {
             useful_alone: false,
             events: OwnEvents::default(),
         }
+    }
+
+    /// Like [`new`](Self::new), but builds the mount in `place`. An optimized build then needs no
+    /// room for a mount on its stack. An earlier mount in `place` is overwritten, and not dropped.
+    ///
+    /// # Panics
+    /// If [`Config::check`] rejects the configuration.
+    #[inline(never)]
+    pub fn new_in(
+        place: &mut MaybeUninit<Self>,
+        now: Instant,
+        config: Config,
+        seed: [u8; SEED_BYTES],
+        service: S,
+    ) -> &mut Self
+    where
+        M: Default,
+    {
+        place.write(Self::new(now, config, seed, M::default(), service))
     }
 
     /// A disk request ended.

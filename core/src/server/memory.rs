@@ -256,25 +256,24 @@ pub const fn unauthenticated_for(clients: usize) -> usize {
 /// [`crate::bounds::UNAUTHENTICATED_MAX`] more. Choose more where many clients arrive together, and
 /// less where memory is short. With fewer connections, clients that arrive together are admitted
 /// one after the other. The last slot belongs to the server's own mount.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct FixedMemory<const CLIENTS: usize, const CONNS: usize> {
-    clients: [ClientSlot; CLIENTS],
-    conns: [ConnSlot; CONNS],
-}
-
-impl<const CLIENTS: usize, const CONNS: usize> Default for FixedMemory<CLIENTS, CONNS> {
-    fn default() -> Self {
-        Self {
-            clients: core::array::from_fn(|_| ClientSlot::default()),
-            conns: core::array::from_fn(|_| ConnSlot::default()),
-        }
-    }
+    // The lists are filled at their first use. Arrays would be built on the stack, and then moved.
+    clients: heapless::Vec<ClientSlot, CLIENTS>,
+    conns: heapless::Vec<ConnSlot, CONNS>,
 }
 
 impl<const CLIENTS: usize, const CONNS: usize> Memory for FixedMemory<CLIENTS, CONNS> {
     fn slots(&mut self) -> (&mut [ClientSlot], &mut [ConnSlot]) {
-        (&mut self.clients, &mut self.conns)
+        (filled(&mut self.clients), filled(&mut self.conns))
     }
+}
+
+fn filled<T: Default, const N: usize>(list: &mut heapless::Vec<T, N>) -> &mut [T] {
+    while !list.is_full() {
+        let _ = list.push(T::default());
+    }
+    list
 }
 
 /// Memory of a plain client: it never serves.

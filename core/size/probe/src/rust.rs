@@ -1,5 +1,7 @@
 //! The probe for firmware in Rust: one mount, its buffers, and the loop on a board.
 
+use core::mem::MaybeUninit;
+
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
@@ -89,7 +91,7 @@ pub static OSTRAKON_PROBE_MOUNT: [u8; size_of::<Mount<Slots, NoService>>()] =
 /// Begins a mount.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub fn ostrakon_probe_start(platform: &mut dyn Board, firmware: &mut Firmware) {
+pub fn ostrakon_probe_start(platform: &mut dyn Board, place: &mut MaybeUninit<Mount<Slots, NoService>>) {
     let (mut config, seed) = platform.config();
     config.transfer_blocks = 1;
     config.checksum = checksum::compact;
@@ -101,12 +103,7 @@ pub fn ostrakon_probe_start(platform: &mut dyn Board, firmware: &mut Firmware) {
         };
     }
     let now = platform.now();
-    #[allow(
-        clippy::unit_arg,
-        reason = "a plain client has no slots, and says so with a unit"
-    )]
-    let mount = Mount::new(now, config, seed, Slots::default(), NoService);
-    firmware.mount = mount;
+    Mount::new_in(place, now, config, seed, NoService);
 }
 
 /// The loop.

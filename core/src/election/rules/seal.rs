@@ -82,7 +82,8 @@ impl Looks {
         Self {
             written: Blocks::NONE,
             bad: Blocks::NONE,
-            of: [(0, 0); REGION_BLOCKS],
+            // A constant is written in place. A plain array would be built on the stack.
+            of: const { [(0, 0); REGION_BLOCKS] },
         }
     }
 
