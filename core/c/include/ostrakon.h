@@ -421,6 +421,30 @@ typedef uint32_t ostrakon_disk_outcome;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
+// How soon a voter becomes a candidate when there is no leader. A voter always votes for others.
+enum ostrakon_eagerness
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // After the usual time.
+    OSTRAKON_EAGERNESS_USUAL = 0,
+    // At once, if the leader has stopped cleanly. For the host to which a leader hands over. This
+    // also ends the pause of a voter that has resigned.
+    OSTRAKON_EAGERNESS_INVITED = 1,
+    // Only if no other voter has become a candidate for 2 s.
+    OSTRAKON_EAGERNESS_RELUCTANT = 2,
+    // Never. If all voters choose this, there is no leader.
+    OSTRAKON_EAGERNESS_UNWILLING = 3,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_eagerness ostrakon_eagerness;
+#else
+typedef uint32_t ostrakon_eagerness;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+
 // The outcome of a fence request.
 enum ostrakon_fence_outcome
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
@@ -773,6 +797,34 @@ typedef struct ostrakon_platform {
     void (*disk)(void *context, const struct ostrakon_disk_request *request);
 } ostrakon_platform;
 
+// The newest reading of the super block. All fields are 0 before the event STARTED.
+typedef struct ostrakon_volume {
+    // Identity of the volume.
+    uint8_t id[16];
+    // The leader that the volume names. It may have died since.
+    struct ostrakon_ballot leader;
+    // Clients that the volume has room for.
+    uint32_t clients_max;
+    // Votes that elect a leader.
+    uint32_t quorum_count;
+} ostrakon_volume;
+
+// The state of a mount at one moment.
+typedef struct ostrakon_status {
+    // The value that `follow` would receive now.
+    struct ostrakon_leadership leadership;
+    // The value that `guard` would receive now.
+    uint64_t writes_until_us;
+    // The server that this mount is connected to, or none.
+    struct ostrakon_ballot follows;
+    // The volume.
+    struct ostrakon_volume volume;
+    // Clients that are mounted at this mount's server; 0 without a server.
+    uint32_t clients_mounted;
+    // 1 once the mount has ended.
+    uint32_t ended;
+} ostrakon_status;
+
 // A volume to be laid out.
 typedef struct ostrakon_new_volume {
     // Identity of the volume: random bytes.
@@ -901,6 +953,17 @@ ostrakon_error ostrakon_answer(struct ostrakon_mount *mount,
 // `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_resign(struct ostrakon_mount *mount, uint64_t now_us);
 
+// Sets the `ostrakon_eagerness` for later elections. Does not end a leadership or a candidacy.
+//
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_set_eagerness(struct ostrakon_mount *mount, uint32_t eagerness);
+
+// Sets whether this leader does useful work even if no other mount reaches it. With 1, the leader
+// does not yield because its `server_addr` may be wrong. The default is 0.
+//
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_set_useful_alone(struct ostrakon_mount *mount, uint8_t useful);
+
 // Fills `config` with default times, as a plain client without a rid.
 //
 // `config` is null or points to an `ostrakon_config`.
@@ -966,6 +1029,14 @@ ostrakon_error ostrakon_run(struct ostrakon_mount *mount,
 ostrakon_error ostrakon_turn(struct ostrakon_mount *mount,
                              const struct ostrakon_platform *platform,
                              uint64_t *deadline_us);
+
+// Fills `*status`. Changes nothing, so no turn is due afterwards.
+//
+// `mount` is null or comes from `ostrakon_start`; `status` is null or points to an
+// `ostrakon_status`.
+ostrakon_error ostrakon_read_status(struct ostrakon_mount *mount,
+                                    uint64_t now_us,
+                                    struct ostrakon_status *status);
 
 // Formats a volume. The old content of the device is lost, so check first that it is not needed.
 //

@@ -137,7 +137,7 @@ impl ostrakon_address {
     }
 }
 
-fn flag(value: u8) -> Outcome<bool> {
+pub(crate) fn flag(value: u8) -> Outcome<bool> {
     match value {
         0 => Ok(false),
         1 => Ok(true),

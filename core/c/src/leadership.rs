@@ -1,8 +1,8 @@
-//! The leadership that `follow` receives, and the call that resigns.
+//! The leadership that `follow` receives, and the calls that choose who leads.
 
-use ostrakon_core::mount::Leadership;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::{Eagerness, Instant, Leadership};
 
+use crate::convert::{Outcome, flag};
 use crate::memory::enter;
 use crate::{ostrakon_ballot, ostrakon_error, ostrakon_mount};
 
@@ -81,6 +81,65 @@ pub unsafe extern "C" fn ostrakon_resign(mount: *mut ostrakon_mount, now_us: u64
     unsafe {
         enter(mount, |mount| {
             mount.resign(Instant(now_us));
+            Ok(())
+        })
+    }
+}
+
+/// How soon a voter becomes a candidate when there is no leader. A voter always votes for others.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ostrakon_eagerness {
+    /// After the usual time.
+    Usual = 0,
+    /// At once, if the leader has stopped cleanly. For the host to which a leader hands over. This
+    /// also ends the pause of a voter that has resigned.
+    Invited = 1,
+    /// Only if no other voter has become a candidate for 2 s.
+    Reluctant = 2,
+    /// Never. If all voters choose this, there is no leader.
+    Unwilling = 3,
+}
+
+pub(crate) fn read_eagerness(eagerness: u32) -> Outcome<Eagerness> {
+    match eagerness {
+        usual if usual == ostrakon_eagerness::Usual as u32 => Ok(Eagerness::Usual),
+        invited if invited == ostrakon_eagerness::Invited as u32 => Ok(Eagerness::Invited),
+        late if late == ostrakon_eagerness::Reluctant as u32 => Ok(Eagerness::Reluctant),
+        never if never == ostrakon_eagerness::Unwilling as u32 => Ok(Eagerness::Unwilling),
+        _ => Err(ostrakon_error::UnknownValue),
+    }
+}
+
+/// Sets the `ostrakon_eagerness` for later elections. Does not end a leadership or a candidacy.
+///
+/// # Safety
+/// `mount` is null or comes from `ostrakon_start`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_set_eagerness(
+    mount: *mut ostrakon_mount,
+    eagerness: u32,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        enter(mount, |mount| {
+            mount.set_eagerness(read_eagerness(eagerness)?);
+            Ok(())
+        })
+    }
+}
+
+/// Sets whether this leader does useful work even if no other mount reaches it. With 1, the leader
+/// does not yield because its `server_addr` may be wrong. The default is 0.
+///
+/// # Safety
+/// `mount` is null or comes from `ostrakon_start`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_set_useful_alone(mount: *mut ostrakon_mount, useful: u8) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        enter(mount, |mount| {
+            mount.set_useful_alone(flag(useful)?);
             Ok(())
         })
     }

@@ -17,7 +17,8 @@
 //! - `memory`: the caller's memory, and the guard in front of every call.
 //! - `platform`: the functions of a port, and the loop that calls them. `leadership`, `event`: what
 //!   they are told.
-//! - `lifecycle`: from the configuration to the end. `input`: what came in.
+//! - `lifecycle`: from the configuration to the end. `input`: what came in. `status`: what a mount
+//!   knows.
 //! - `service`: callbacks of a service. `volume`: laying a volume out. `conformance`: testing a
 //!   disk.
 
@@ -37,6 +38,7 @@ mod memory;
 mod panic;
 mod platform;
 mod service;
+mod status;
 mod types;
 mod volume;
 
@@ -57,6 +59,7 @@ pub use memory::{
 };
 pub use platform::*;
 pub use service::{ostrakon_request, ostrakon_service};
+pub use status::*;
 pub use types::*;
 pub use volume::{ostrakon_format, ostrakon_new_volume};
 

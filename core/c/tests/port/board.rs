@@ -131,25 +131,37 @@ impl Board {
         }
     }
 
+    pub(crate) fn has_told(&self, kind: ostrakon_event_kind) -> bool {
+        self.events.iter().any(|event| event.kind == kind)
+    }
+
+    /// Carries the disk request out, if there is one. `answer` takes its id and the bytes read.
+    pub(crate) fn carry_out(&mut self, answer: impl FnOnce(u32, *const u8, usize) -> E) -> bool {
+        let Some(request) = self.asked.take() else {
+            return false;
+        };
+        let first = request.first_block as usize * OSTRAKON_BLOCK_BYTES;
+        let blocks = &mut self.device[first..][..request.count as usize * OSTRAKON_BLOCK_BYTES];
+        let (mut read, mut bytes) = (ptr::null(), 0);
+        match request.kind {
+            ostrakon_disk_kind::Read => (read, bytes) = (blocks.as_ptr(), blocks.len()),
+            ostrakon_disk_kind::Write => blocks.copy_from_slice(&self.buffer),
+            ostrakon_disk_kind::Flush => {}
+        }
+        assert_eq!(answer(request.id, read, bytes), E::None);
+        true
+    }
+
     /// Carries the disk request out, or lets time pass until the deadline.
     ///
     /// # Safety
     /// The mount lives.
     unsafe fn pass(&mut self, mount: *mut ostrakon_mount, deadline: u64) {
-        if let Some(request) = self.asked.take() {
-            let first = request.first_block as usize * OSTRAKON_BLOCK_BYTES;
-            let range = first..first + request.count as usize * OSTRAKON_BLOCK_BYTES;
-            let (mut read, mut bytes) = (ptr::null(), 0);
-            match request.kind {
-                ostrakon_disk_kind::Read => {
-                    (read, bytes) = (self.device[range.clone()].as_ptr(), range.len())
-                }
-                ostrakon_disk_kind::Write => self.device[range].copy_from_slice(&self.buffer),
-                ostrakon_disk_kind::Flush => {}
-            }
-            // SAFETY: the mount lives, and the bytes are ours.
-            let error = unsafe { ostrakon_handle_disk(mount, self.now, request.id, 0, read, bytes) };
-            assert_eq!(error, E::None);
+        let now = self.now;
+        // SAFETY: the mount lives, and the bytes are ours.
+        if self
+            .carry_out(|id, bytes, length| unsafe { ostrakon_handle_disk(mount, now, id, 0, bytes, length) })
+        {
             self.now += 100;
         } else {
             self.now = deadline.clamp(self.now + 1, self.now + 1_000_000);
@@ -158,6 +170,26 @@ impl Board {
             self.now < 600_000_000,
             "alone on its volume it needs no ten minutes"
         );
+    }
+}
+
+/// Lets all boards use the device and the clock of the first one. Calls `turn` for each board, with
+/// its index, once a millisecond.
+pub(crate) fn share<const N: usize>(
+    mut boards: [&mut Board; N],
+    seconds: u64,
+    mut turn: impl FnMut(usize, &mut Board),
+) {
+    let (mut device, start) = (std::mem::take(&mut boards[0].device), boards[0].now);
+    for millisecond in 1..=seconds * 1_000 {
+        for (index, board) in boards.iter_mut().enumerate() {
+            (board.device, board.now) = (device, start + millisecond * 1_000);
+            turn(index, board);
+            device = std::mem::take(&mut board.device);
+        }
+    }
+    for board in boards {
+        board.device.clone_from(&device);
     }
 }
 

@@ -3,5 +3,6 @@
 #![allow(unsafe_code, reason = "these tests call the interface as C does")]
 
 mod board;
+mod choices;
 mod misuse;
 mod platform;

@@ -1,0 +1,84 @@
+//! What a mount knows at one moment.
+
+use ostrakon_core::SuperView;
+use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::platform::time::Instant;
+
+use crate::convert::put;
+use crate::memory::enter;
+use crate::{ostrakon_ballot, ostrakon_error, ostrakon_leadership, ostrakon_mount};
+
+/// The newest reading of the super block. All fields are 0 before the event STARTED.
+#[repr(C)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct ostrakon_volume {
+    /// Identity of the volume.
+    pub id: [u8; 16],
+    /// The leader that the volume names. It may have died since.
+    pub leader: ostrakon_ballot,
+    /// Clients that the volume has room for.
+    pub clients_max: u32,
+    /// Votes that elect a leader.
+    pub quorum_count: u32,
+}
+
+impl From<&SuperView> for ostrakon_volume {
+    fn from(view: &SuperView) -> Self {
+        Self {
+            id: view.state.volume.0,
+            leader: or_none(view.live_server()),
+            clients_max: view.state.geometry.clients_max,
+            quorum_count: view.state.quorum_count.into(),
+        }
+    }
+}
+
+/// The state of a mount at one moment.
+#[repr(C)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ostrakon_status {
+    /// The value that `follow` would receive now.
+    pub leadership: ostrakon_leadership,
+    /// The value that `guard` would receive now.
+    pub writes_until_us: u64,
+    /// The server that this mount is connected to, or none.
+    pub follows: ostrakon_ballot,
+    /// The volume.
+    pub volume: ostrakon_volume,
+    /// Clients that are mounted at this mount's server; 0 without a server.
+    pub clients_mounted: u32,
+    /// 1 once the mount has ended.
+    pub ended: u32,
+}
+
+fn or_none(ballot: Option<Ballot>) -> ostrakon_ballot {
+    ballot.map(Into::into).unwrap_or_default()
+}
+
+/// Fills `*status`. Changes nothing, so no turn is due afterwards.
+///
+/// # Safety
+/// `mount` is null or comes from `ostrakon_start`; `status` is null or points to an
+/// `ostrakon_status`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_read_status(
+    mount: *mut ostrakon_mount,
+    now_us: u64,
+    status: *mut ostrakon_status,
+) -> ostrakon_error {
+    let now = Instant(now_us);
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        enter(mount, |mount| {
+            let found = ostrakon_status {
+                leadership: mount.leadership(now).into(),
+                writes_until_us: mount.writes_until(now).map_or(0, |(_, until)| until.0),
+                follows: or_none(mount.connected_to().map(|(server, _)| server)),
+                volume: mount.super_view().map(Into::into).unwrap_or_default(),
+                clients_mounted: mount.clients_mounted(),
+                ended: mount.has_ended().into(),
+            };
+            put(status, found)
+        })
+    }
+}
