@@ -11,6 +11,8 @@ mod run;
 #[cfg(test)]
 mod tests;
 
+use core::mem::MaybeUninit;
+
 use crate::bounds::{BEAT_INTERVAL, BLOCK_BYTES, VOTERS_MAX};
 use crate::election::{Eagerness, Election, LeaderFacts, Lost};
 use crate::format::ids::{Ballot, Rid};
@@ -94,6 +96,16 @@ impl Elector {
             has_input: true,
             lacks_buffer: false,
         }
+    }
+
+    /// Like [`new`](Self::new), but builds the elector in `place`. An optimized build then needs no
+    /// room for an elector on its stack.
+    ///
+    /// # Panics
+    /// As `new` does.
+    #[inline(never)]
+    pub fn new_in(place: &mut MaybeUninit<Self>, now: Instant, config: Config, seed: u64) -> &mut Self {
+        place.write(Self::new(now, config, seed))
     }
 
     /// A disk request ended.
