@@ -8,6 +8,8 @@
  * ostrakon_start, ostrakon_run and ostrakon_release. Calls return an ostrakon_error: 0
  * (OSTRAKON_ERROR_NONE) for success, OSTRAKON_ERROR_NOTHING if there is nothing to return. Only one
  * thread at a time may use a mount. The library allocates nothing and has no global state.
+ *
+ * A port without a network uses ostrakon_elector_platform and the calls ostrakon_elector_... instead.
  */
 
 #ifndef OSTRAKON_H
@@ -71,6 +73,9 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 // Longest body of a request.
 #define OSTRAKON_REQUEST_BYTES 48
+
+// Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
+#define OSTRAKON_ELECTOR_BYTES 11392
 
 // Connections of a server beyond one for each client. See `OSTRAKON_CONNS`.
 #define OSTRAKON_SPARE_CONNS 3
@@ -363,6 +368,10 @@ enum ostrakon_detail
     OSTRAKON_DETAIL_NOT_STEPPED_DOWN = 36,
     // FAULT: a peer that knows the volume's key claimed to be the client `rid`, and was refused.
     OSTRAKON_DETAIL_IMPOSTOR = 37,
+    // FAULT: the volume was formatted for 0 clients, so only electors can use it. This mount ends.
+    OSTRAKON_DETAIL_VOLUME_FOR_ELECTORS = 38,
+    // FAULT: the volume was formatted for clients, so only mounts can use it. This elector ends.
+    OSTRAKON_DETAIL_VOLUME_FOR_MOUNTS = 39,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -512,6 +521,10 @@ typedef uint32_t ostrakon_side;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
+// A voter without a network, in the caller's memory. The type is opaque. Its volume is formatted
+// for 0 clients.
+typedef struct ostrakon_elector ostrakon_elector;
+
 // A mount in the caller's memory. The type is opaque.
 typedef struct ostrakon_mount ostrakon_mount;
 
@@ -570,15 +583,6 @@ typedef struct ostrakon_disk_violation {
     uint64_t took_us;
 } ostrakon_disk_violation;
 
-// One candidacy: ordered by term, then rid. Both 0 where there is none. The term is the fencing
-// token.
-typedef struct ostrakon_ballot {
-    // Number of the election.
-    uint64_t term;
-    // The mount that was elected.
-    uint64_t rid;
-} ostrakon_ballot;
-
 // An IP address and a port.
 typedef struct ostrakon_address {
     // In network order; the first four bytes for IPv4.
@@ -592,6 +596,15 @@ typedef struct ostrakon_address {
     // 0.
     uint8_t reserved;
 } ostrakon_address;
+
+// One candidacy: ordered by term, then rid. Both 0 where there is none. The term is the fencing
+// token.
+typedef struct ostrakon_ballot {
+    // Number of the election.
+    uint64_t term;
+    // The mount that was elected.
+    uint64_t rid;
+} ostrakon_ballot;
 
 // A request that reached the server.
 typedef struct ostrakon_request {
@@ -696,6 +709,34 @@ typedef struct ostrakon_leadership {
     uint64_t by_us;
 } ostrakon_leadership;
 
+// The newest reading of the super block. All fields are 0 before the event STARTED.
+typedef struct ostrakon_volume {
+    // Identity of the volume.
+    uint8_t id[16];
+    // The leader that the volume names. It may have died since.
+    struct ostrakon_ballot leader;
+    // Clients that the volume has room for.
+    uint32_t clients_max;
+    // Votes that elect a leader.
+    uint32_t quorum_count;
+} ostrakon_volume;
+
+// The state of a mount or an elector at one moment.
+typedef struct ostrakon_status {
+    // The value that `follow` would receive now.
+    struct ostrakon_leadership leadership;
+    // The value that `guard` would receive now.
+    uint64_t writes_until_us;
+    // The server that this mount is connected to, or the leader that this elector hears, or none.
+    struct ostrakon_ballot follows;
+    // The volume.
+    struct ostrakon_volume volume;
+    // Clients that are mounted at this mount's server; 0 without a server.
+    uint32_t clients_mounted;
+    // 1 once the mount has ended.
+    uint32_t ended;
+} ostrakon_status;
+
 // An event of a mount. Fields that a kind does not name are 0.
 typedef struct ostrakon_event {
     // The kind of the event.
@@ -724,16 +765,6 @@ typedef struct ostrakon_event {
     uint32_t reserved;
 } ostrakon_event;
 
-// A network request.
-typedef struct ostrakon_net_request {
-    // The kind of the request.
-    ostrakon_net_kind kind;
-    // The connection, for CONNECT and CLOSE.
-    uint32_t conn;
-    // The address, for LISTEN and CONNECT.
-    struct ostrakon_address address;
-} ostrakon_net_request;
-
 // A mount to be fenced: it must issue no write any more. `ostrakon_fence_outcome` says what may
 // still be under way.
 typedef struct ostrakon_fence_request {
@@ -752,6 +783,39 @@ typedef struct ostrakon_fence_request {
     // 0.
     uint32_t reserved;
 } ostrakon_fence_request;
+
+// The functions that a port without a network provides. Each has the contract of the function with
+// its name in `ostrakon_platform`. Answers go to `ostrakon_elector_handle_...`.
+typedef struct ostrakon_elector_platform {
+    // Handed to every function; may be null.
+    void *context;
+    // Reads the clock.
+    uint64_t (*now)(void *context);
+    // Waits for answers, and hands them over. Null is allowed for `ostrakon_elector_turn`.
+    void (*wait)(void *context, struct ostrakon_elector *elector, uint64_t deadline_us);
+    // Starts or stops acting as leader.
+    uint32_t (*follow)(void *context, const struct ostrakon_leadership *leadership);
+    // Sets a watchdog. May be null.
+    void (*guard)(void *context, uint64_t until_us);
+    // Receives an event.
+    void (*tell)(void *context, const struct ostrakon_event *event);
+    // Begins to fence a victim.
+    uint32_t (*fence)(void *context, const struct ostrakon_fence_request *request);
+    // The buffer of the next disk request.
+    uint8_t *(*disk_buffer)(void *context);
+    // Begins a disk request.
+    void (*disk)(void *context, const struct ostrakon_disk_request *request);
+} ostrakon_elector_platform;
+
+// A network request.
+typedef struct ostrakon_net_request {
+    // The kind of the request.
+    ostrakon_net_kind kind;
+    // The connection, for CONNECT and CLOSE.
+    uint32_t conn;
+    // The address, for LISTEN and CONNECT.
+    struct ostrakon_address address;
+} ostrakon_net_request;
 
 // The functions that a port provides. Only `wait` may block or call the mount. A call from any
 // other function returns REENTERED. No function may leave by `longjmp` or an exception.
@@ -797,34 +861,6 @@ typedef struct ostrakon_platform {
     void (*disk)(void *context, const struct ostrakon_disk_request *request);
 } ostrakon_platform;
 
-// The newest reading of the super block. All fields are 0 before the event STARTED.
-typedef struct ostrakon_volume {
-    // Identity of the volume.
-    uint8_t id[16];
-    // The leader that the volume names. It may have died since.
-    struct ostrakon_ballot leader;
-    // Clients that the volume has room for.
-    uint32_t clients_max;
-    // Votes that elect a leader.
-    uint32_t quorum_count;
-} ostrakon_volume;
-
-// The state of a mount at one moment.
-typedef struct ostrakon_status {
-    // The value that `follow` would receive now.
-    struct ostrakon_leadership leadership;
-    // The value that `guard` would receive now.
-    uint64_t writes_until_us;
-    // The server that this mount is connected to, or none.
-    struct ostrakon_ballot follows;
-    // The volume.
-    struct ostrakon_volume volume;
-    // Clients that are mounted at this mount's server; 0 without a server.
-    uint32_t clients_mounted;
-    // 1 once the mount has ended.
-    uint32_t ended;
-} ostrakon_status;
-
 // A volume to be laid out.
 typedef struct ostrakon_new_volume {
     // Identity of the volume: random bytes.
@@ -853,6 +889,89 @@ extern "C" {
 // is null or points to an `ostrakon_disk_violation`.
 ostrakon_error ostrakon_test_disk(const struct ostrakon_disk_test *test,
                                   struct ostrakon_disk_violation *found);
+
+// Fills `config` with the default times of an elector that can fence, without a rid and a seed.
+//
+// `config` is null or points to an `ostrakon_config`.
+ostrakon_error ostrakon_elector_config_default(struct ostrakon_config *config);
+
+// Starts an elector in `bytes` bytes of `memory`, and sets `*elector` to the same address. The
+// memory must not move until `ostrakon_elector_release`.
+//
+// An elector ignores `voter`, `server_addr`, `recovery_time_us` and `service` of `config`.
+//
+// `memory` is null or points to `bytes` bytes; `config` and `elector` are null or valid pointers.
+ostrakon_error ostrakon_elector_start(void *memory,
+                                      size_t bytes,
+                                      uint64_t now_us,
+                                      const struct ostrakon_config *config,
+                                      struct ostrakon_elector **elector);
+
+// Like `ostrakon_handle_disk`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+// `bytes` is null or points to `length` bytes.
+ostrakon_error ostrakon_elector_handle_disk(struct ostrakon_elector *elector,
+                                            uint64_t now_us,
+                                            uint32_t id,
+                                            uint32_t outcome,
+                                            const uint8_t *bytes,
+                                            size_t length);
+
+// Like `ostrakon_handle_fence`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_handle_fence(struct ostrakon_elector *elector,
+                                             uint64_t now_us,
+                                             struct ostrakon_ballot victim,
+                                             uint32_t outcome);
+
+// Like `ostrakon_set_eagerness`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_set_eagerness(struct ostrakon_elector *elector, uint32_t eagerness);
+
+// Like `ostrakon_resign`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_resign(struct ostrakon_elector *elector, uint64_t now_us);
+
+// Like `ostrakon_unmount`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_unmount(struct ostrakon_elector *elector, uint64_t now_us);
+
+// Like `ostrakon_force`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_force(struct ostrakon_elector *elector);
+
+// Like `ostrakon_read_status`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+// `status` is null or points to an `ostrakon_status`.
+ostrakon_error ostrakon_elector_read_status(struct ostrakon_elector *elector,
+                                            uint64_t now_us,
+                                            struct ostrakon_status *status);
+
+// Like `ostrakon_release`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_release(struct ostrakon_elector *elector);
+
+// Like `ostrakon_run`. Call `ostrakon_elector_release` afterwards.
+//
+// `elector` is null or comes from `ostrakon_elector_start`; the other pointers are null or valid.
+ostrakon_error ostrakon_elector_run(struct ostrakon_elector *elector,
+                                    const struct ostrakon_elector_platform *platform,
+                                    ostrakon_detail *how);
+
+// Like `ostrakon_turn`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`; the other pointers are null or valid.
+ostrakon_error ostrakon_elector_turn(struct ostrakon_elector *elector,
+                                     const struct ostrakon_elector_platform *platform,
+                                     uint64_t *deadline_us);
 
 // The text of an `ostrakon_error`, as a static C string. Any value is allowed.
 const char *ostrakon_error_text(int32_t error);

@@ -1,7 +1,7 @@
 //! Checks the values that come from C, and converts the values that go to C.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
-use core::slice;
+use core::{ptr, slice};
 
 use ostrakon_core::format::FenceParam;
 use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid, Term};
@@ -20,20 +20,43 @@ use crate::{
 /// The result of a call, before it becomes an error code.
 pub(crate) type Outcome<T = ()> = Result<T, ostrakon_error>;
 
+/// Checks that a pointer from C is aligned and not null.
+pub(crate) fn check_pointer<T>(pointer: *const T) -> Outcome {
+    if pointer.is_null() {
+        return Err(ostrakon_error::NullPointer);
+    }
+    pointer
+        .is_aligned()
+        .then_some(())
+        .ok_or(ostrakon_error::Misaligned)
+}
+
 /// Writes a result through a pointer from C.
 ///
 /// # Safety
 /// `to` is null or valid for writing a `T`.
 pub(crate) unsafe fn put<T>(to: *mut T, value: T) -> Outcome {
-    if to.is_null() {
-        return Err(ostrakon_error::NullPointer);
-    }
-    if !to.is_aligned() {
-        return Err(ostrakon_error::Misaligned);
-    }
+    check_pointer(to)?;
     // SAFETY: not null, aligned, and valid as the caller promises.
     unsafe { to.write(value) };
     Ok(())
+}
+
+/// Copies a structure of functions, if none of those at the offsets `needed` is null.
+///
+/// # Safety
+/// `functions` is null or points to a `T`. Only the fields at `needed` may be invalid, by being
+/// null.
+pub(crate) unsafe fn read_functions<T: Copy>(functions: *const T, needed: &[usize]) -> Outcome<T> {
+    check_pointer(functions)?;
+    // SAFETY: not null, aligned, and as large as the caller promises. A function pointer has the
+    // size of a `usize`.
+    let function = |at: &usize| unsafe { functions.byte_add(*at).cast::<usize>().read() };
+    if needed.iter().any(|at| function(at) == 0) {
+        return Err(ostrakon_error::PlatformFunction);
+    }
+    // SAFETY: all required functions are set.
+    Ok(unsafe { *functions })
 }
 
 /// Borrows bytes from C for reading.
@@ -151,9 +174,77 @@ fn some(time_us: u64) -> Outcome<Duration> {
         .ok_or(ostrakon_error::ConfigTime)
 }
 
+/// The address of a voter that does not listen.
+const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+
+/// Placeholders for the `Config` that the default times come from.
+pub(crate) const ANY_RID: Rid = Rid::new(1).unwrap();
+pub(crate) const NO_PARAM: FenceParam = FenceParam([0; _]);
+
 impl ostrakon_config {
-    /// Checks and converts the configuration.
+    /// The defaults. The rid, the address and the seed are placeholders that a start refuses.
+    ///
+    /// Call this in a constant. A `Config` at run time would link its checksum table of 16 KiB.
+    pub(crate) const fn with_times_of(config: &Config) -> Self {
+        let voter = VoterConfig::fencing(NOWHERE, NO_PARAM);
+        Self {
+            size: size_of::<Self>() as u32,
+            transfer_blocks: 1,
+            rid: 0,
+            seed: [0; _],
+            host: 0,
+            boot: [0; 16],
+            write_time_max_us: config.write_time_max.0,
+            silence_max_us: config.silence_max.0,
+            recovery_time_us: config.recovery_time.0,
+            unmount_time_max_us: 0,
+            step_down_time_us: config.step_down_time.0,
+            lease_us: 0,
+            linger_us: 0,
+            fence_time_max_us: voter.fence_time_max.0,
+            clock_error_ppm: voter.clock_error_ppm,
+            voter: config.voter.is_some() as u8,
+            can_fence: config.voter.is_some() as u8,
+            reserved: [0; 2],
+            server_addr: ostrakon_address {
+                ip: [0; _],
+                scope: 0,
+                port: 0,
+                family: 0,
+                reserved: 0,
+            },
+            fence_param: [0; _],
+            service: ptr::null(),
+        }
+    }
+
+    /// Borrows a configuration of this version from C.
+    ///
+    /// # Safety
+    /// `config` is null or points to an `ostrakon_config` of any version.
+    pub(crate) unsafe fn borrow<'a>(config: *const Self) -> Outcome<&'a Self> {
+        check_pointer(config)?;
+        // SAFETY: `size` is the first field in every version, and is checked before the rest is
+        // read.
+        if unsafe { (&raw const (*config).size).read() } as usize != size_of::<Self>() {
+            return Err(ostrakon_error::ConfigSize);
+        }
+        // SAFETY: not null, aligned, and of this version.
+        Ok(unsafe { &*config })
+    }
+
+    /// Checks and converts the configuration of a mount.
     pub(crate) fn read(&self) -> Outcome<Config> {
+        let voter = flag(self.voter)?.then(|| self.read_voter(self.server_addr.read()?));
+        self.read_with(voter.transpose()?)
+    }
+
+    /// Checks and converts the configuration of an elector.
+    pub(crate) fn read_elector(&self) -> Outcome<Config> {
+        self.read_with(Some(self.read_voter(NOWHERE)?))
+    }
+
+    fn read_with(&self, voter: Option<VoterConfig>) -> Outcome<Config> {
         let rid = Rid::new(self.rid).ok_or(ostrakon_error::ConfigRid)?;
         if self.seed == [0; _] {
             return Err(ostrakon_error::ConfigSeed);
@@ -161,7 +252,6 @@ impl ostrakon_config {
         if !(1..=ostrakon_core::bounds::TRANSFER_BLOCKS_MAX).contains(&self.transfer_blocks) {
             return Err(ostrakon_error::ConfigTransferBlocks);
         }
-        let voter = flag(self.voter)?.then(|| self.read_voter()).transpose()?;
         let config = Config {
             rid,
             host: HostId(self.host),
@@ -180,13 +270,13 @@ impl ostrakon_config {
         Ok(config)
     }
 
-    fn read_voter(&self) -> Outcome<VoterConfig> {
+    fn read_voter(&self, server_addr: SocketAddr) -> Outcome<VoterConfig> {
         let can_fence = flag(self.can_fence)?;
         if !can_fence && self.lease_us == 0 {
             return Err(ostrakon_error::ConfigFence);
         }
         Ok(VoterConfig {
-            server_addr: self.server_addr.read()?,
+            server_addr,
             fence_param: FenceParam(self.fence_param),
             can_fence,
             lease: some(self.lease_us).ok(),

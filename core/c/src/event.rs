@@ -150,6 +150,10 @@ pub enum ostrakon_detail {
     NotSteppedDown = 36,
     /// FAULT: a peer that knows the volume's key claimed to be the client `rid`, and was refused.
     Impostor = 37,
+    /// FAULT: the volume was formatted for 0 clients, so only electors can use it. This mount ends.
+    VolumeForElectors = 38,
+    /// FAULT: the volume was formatted for clients, so only mounts can use it. This elector ends.
+    VolumeForMounts = 39,
 }
 
 /// An event of a mount. Fields that a kind does not name are 0.
@@ -209,7 +213,7 @@ const KIND_TEXTS: [&CStr; 24] = [
     c"a voter after all",
 ];
 
-const DETAIL_TEXTS: [&CStr; 38] = [
+const DETAIL_TEXTS: [&CStr; 40] = [
     c"nothing to add",
     c"too few votes",
     c"a higher ballot is live",
@@ -248,10 +252,12 @@ const DETAIL_TEXTS: [&CStr; 38] = [
     c"its fence was confirmed before",
     c"something of its leadership is left",
     c"a peer claimed to be another client",
+    c"the volume is for electors",
+    c"the volume is for mounts",
 ];
 
 const _: () = assert!(KIND_TEXTS.len() == ostrakon_event_kind::VoterAfterAll as usize + 1);
-const _: () = assert!(DETAIL_TEXTS.len() == ostrakon_detail::Impostor as usize + 1);
+const _: () = assert!(DETAIL_TEXTS.len() == ostrakon_detail::VolumeForMounts as usize + 1);
 
 /// The texts of an event's kind and detail, as static C strings. Any values are allowed.
 ///
@@ -473,6 +479,8 @@ impl From<&Fault> for ostrakon_event {
                 ..with(Detail::Impostor)
             },
             Fault::LeaseRanOut => with(Detail::LeaseRanOut),
+            Fault::VolumeForElectors => with(Detail::VolumeForElectors),
+            Fault::VolumeForMounts => with(Detail::VolumeForMounts),
             _ => with(Detail::OtherFault),
         }
     }

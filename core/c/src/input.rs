@@ -26,6 +26,22 @@ pub(crate) fn disk_outcome(outcome: u32) -> Outcome<DiskOutcome<'static>> {
     }
 }
 
+/// Converts an `ostrakon_disk_outcome`, with the bytes of a read.
+///
+/// # Safety
+/// `bytes` is null or valid for reading `length` bytes during the call.
+pub(crate) unsafe fn disk_answer<'a>(
+    outcome: u32,
+    bytes: *const u8,
+    length: usize,
+) -> Outcome<DiskOutcome<'a>> {
+    match disk_outcome(outcome)? {
+        // SAFETY: the caller guarantees the bytes.
+        DiskOutcome::Done if !bytes.is_null() => unsafe { read_bytes(bytes, length) }.map(DiskOutcome::Read),
+        outcome => Ok(outcome),
+    }
+}
+
 /// A disk request ended with `outcome`, an `ostrakon_disk_outcome`. After a successful read,
 /// `bytes` holds the whole range. Otherwise it is null.
 ///
@@ -43,11 +59,7 @@ pub unsafe extern "C" fn ostrakon_handle_disk(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
-            let outcome = match disk_outcome(outcome)? {
-                DiskOutcome::Done if !bytes.is_null() => DiskOutcome::Read(read_bytes(bytes, length)?),
-                outcome => outcome,
-            };
-            mount.handle_disk(Instant(now_us), IoId(id), outcome);
+            mount.handle_disk(Instant(now_us), IoId(id), disk_answer(outcome, bytes, length)?);
             Ok(())
         })
     }

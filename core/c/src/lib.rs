@@ -14,7 +14,8 @@
 //! The caller must avoid pointers to too little memory, and calls from two threads at once.
 //!
 //! - `error`: error codes. `types`, `convert`: the structures of the interface, and their checks.
-//! - `memory`: the caller's memory, and the guard in front of every call.
+//! - `guard`: the checks in front of every call. `memory`: a mount in the caller's memory.
+//! - `elector`: the same interface for the election alone.
 //! - `platform`: the functions of a port, and the loop that calls them. `leadership`, `event`: what
 //!   they are told.
 //! - `lifecycle`: from the configuration to the end. `input`: what came in. `status`: what a mount
@@ -28,8 +29,10 @@
 
 mod conformance;
 mod convert;
+mod elector;
 mod error;
 mod event;
+mod guard;
 mod input;
 mod leadership;
 mod lifecycle;
@@ -48,6 +51,7 @@ const _: () = assert!(
 );
 
 pub use conformance::*;
+pub use elector::*;
 pub use error::{ostrakon_error, ostrakon_error_text};
 pub use event::{ostrakon_detail, ostrakon_event, ostrakon_event_kind, ostrakon_event_text};
 pub use input::*;

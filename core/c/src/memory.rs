@@ -1,7 +1,5 @@
-//! The layout of a mount in the caller's memory, and the checks before every call.
+//! The layout of a mount in the caller's memory.
 
-use core::mem::offset_of;
-use core::ptr;
 use core::slice;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
@@ -12,6 +10,7 @@ use ostrakon_core::server::{ClientSlot, ConnSlot, Memory};
 use ostrakon_core::session::handshake::SEED_BYTES;
 
 use crate::convert::Outcome;
+use crate::guard::{self, Inside, Opaque, enter_body};
 use crate::ostrakon_error;
 use crate::service::Callbacks;
 
@@ -43,18 +42,14 @@ pub struct ostrakon_mount {
     _inside: [u8; 0],
 }
 
-/// "ostrakon" in ASCII. It is mixed with the address, so that a moved mount is detected.
-const MAGIC: u64 = 0x6e6f_6b61_7274_736f;
+impl Opaque for ostrakon_mount {
+    type Body = Body;
+    const KIND: u64 = 0;
+    const BASE_BYTES: usize = OSTRAKON_MOUNT_BASE_BYTES;
 
-/// The memory in front of the slots.
-#[repr(C)]
-pub(crate) struct Inside {
-    magic: u64,
-    /// A call is under way.
-    entered: u32,
-    /// Number of clients that the memory was sized for.
-    clients: u32,
-    body: Body,
+    fn has_ended(body: &Body) -> bool {
+        body.mount.has_ended()
+    }
 }
 
 /// The part that is borrowed by one call at a time.
@@ -87,14 +82,12 @@ impl Memory for Slots {
     }
 }
 
-const CLIENTS_OFFSET: usize = size_of::<Inside>();
+const CLIENTS_OFFSET: usize = size_of::<Inside<ostrakon_mount>>();
 
-const _: () = assert!(align_of::<Inside>() <= OSTRAKON_MOUNT_ALIGN);
 const _: () = assert!(align_of::<ClientSlot>() <= OSTRAKON_MOUNT_ALIGN);
 const _: () = assert!(align_of::<ConnSlot>() <= OSTRAKON_MOUNT_ALIGN);
 const _: () = assert!(CLIENTS_OFFSET.is_multiple_of(OSTRAKON_MOUNT_ALIGN));
 const _: () = assert!(size_of::<ClientSlot>().is_multiple_of(OSTRAKON_MOUNT_ALIGN));
-const _: () = assert!(offset_of!(Inside, magic) == 0);
 const _: () = assert!(
     CLIENTS_OFFSET + STRANGERS * size_of::<ConnSlot>() <= OSTRAKON_MOUNT_BASE_BYTES,
     "the header promises enough for a mount without clients"
@@ -128,31 +121,6 @@ pub(crate) fn checksum(bytes: &[u8]) -> u32 {
     }
 }
 
-fn magic(at: *const ostrakon_mount) -> u64 {
-    MAGIC ^ (at.addr() as u64).rotate_left(32)
-}
-
-/// Checks that the pointer is aligned and not null.
-fn place(mount: *mut ostrakon_mount) -> Outcome<*mut Inside> {
-    if mount.is_null() {
-        return Err(ostrakon_error::NullPointer);
-    }
-    if !mount.addr().is_multiple_of(OSTRAKON_MOUNT_ALIGN) {
-        return Err(ostrakon_error::Misaligned);
-    }
-    Ok(mount.cast())
-}
-
-/// Whether a mount was started here and not released.
-///
-/// # Safety
-/// `inside` is aligned and valid for reading its first eight bytes, whatever they are.
-unsafe fn lives(inside: *mut Inside) -> bool {
-    // Volatile: memory that C never wrote may hold anything, and is read as it is.
-    // SAFETY: `magic` is the first field, readable as the caller promises.
-    unsafe { ptr::read_volatile(inside.cast::<u64>()) == magic(inside.cast()) }
-}
-
 /// Begins a mount in the caller's memory.
 ///
 /// # Safety
@@ -163,81 +131,42 @@ pub(crate) unsafe fn start(
     clients: u32,
     make: impl FnOnce() -> Outcome<(Instant, Config, [u8; SEED_BYTES], Callbacks)>,
 ) -> Outcome {
-    let inside = place(memory)?;
     let clients_count = clients as usize;
-    let conns_count = if clients == 0 {
-        0
-    } else {
-        clients_count + STRANGERS
-    };
-    let needed = clients_count
-        .checked_mul(OSTRAKON_MOUNT_CLIENT_BYTES)
-        .and_then(|slots| slots.checked_add(OSTRAKON_MOUNT_BASE_BYTES));
-    if needed.is_none_or(|needed| bytes < needed) {
-        return Err(ostrakon_error::MemoryTooSmall);
-    }
-    // SAFETY: aligned, and large enough for more than the first field.
-    if unsafe { lives(inside) } {
-        return Err(ostrakon_error::AlreadyStarted);
-    }
-    let (now, config, seed, service) = make()?;
-    if config.voter.is_some() != (clients > 0) {
-        return Err(ostrakon_error::ConfigClients);
-    }
-    // SAFETY: everything is aligned and lies within `needed`, as the assertions above check. The
-    // magic is written last, so only a complete mount is accepted.
-    unsafe {
-        let first = memory.cast::<u8>().add(CLIENTS_OFFSET).cast::<ClientSlot>();
-        let conns = first.add(clients_count).cast::<ConnSlot>();
-        for index in 0..clients_count {
-            first.add(index).write(ClientSlot::default());
+    let build = |body: *mut Body| {
+        let (now, config, seed, service) = make()?;
+        if config.voter.is_some() != (clients > 0) {
+            return Err(ostrakon_error::ConfigClients);
         }
-        for index in 0..conns_count {
-            conns.add(index).write(ConnSlot::default());
-        }
-        let slots = Slots {
-            clients: first,
-            conns,
-            clients_count,
-            conns_count,
+        let conns_count = if clients == 0 {
+            0
+        } else {
+            clients_count + STRANGERS
         };
-        let body = &raw mut (*inside).body;
-        (&raw mut (*body).transfer_bytes).write(config.transfer_blocks as usize * BLOCK_BYTES);
-        (&raw mut (*body).message).write_bytes(0, 1);
-        (&raw mut (*body).mount).write(Mount::new(now, config, seed, slots, service));
-        (&raw mut (*inside).entered).write(0);
-        (&raw mut (*inside).clients).write(clients);
-        (&raw mut (*inside).magic).write_volatile(magic(memory));
-    }
-    Ok(())
-}
-
-/// Guards a call: hands the mount to `act` if there is one here and no other call is under way.
-///
-/// # Safety
-/// `mount` is null, or valid for reading eight bytes. If a mount was started there, its memory is
-/// still the one that was given to it, and no other thread calls at the same time.
-pub(crate) unsafe fn enter_body<T>(
-    mount: *mut ostrakon_mount,
-    act: impl FnOnce(&mut Body) -> T,
-) -> Outcome<T> {
-    let inside = place(mount)?;
-    // SAFETY: the magic is checked before anything else is touched; then the fields are what
-    // `start` made. A callback that calls back finds `entered` set and touches nothing more, so the
-    // borrow of the body is exclusive.
-    unsafe {
-        if !lives(inside) {
-            return Err(ostrakon_error::NotAMount);
+        // SAFETY: everything is aligned and lies within the memory that `guard::start` has checked,
+        // as the assertions above say.
+        unsafe {
+            let first = memory.cast::<u8>().add(CLIENTS_OFFSET).cast::<ClientSlot>();
+            let conns = first.add(clients_count).cast::<ConnSlot>();
+            for index in 0..clients_count {
+                first.add(index).write(ClientSlot::default());
+            }
+            for index in 0..conns_count {
+                conns.add(index).write(ConnSlot::default());
+            }
+            let slots = Slots {
+                clients: first,
+                conns,
+                clients_count,
+                conns_count,
+            };
+            (&raw mut (*body).transfer_bytes).write(config.transfer_blocks as usize * BLOCK_BYTES);
+            (&raw mut (*body).message).write_bytes(0, 1);
+            (&raw mut (*body).mount).write(Mount::new(now, config, seed, slots, service));
         }
-        let entered = &raw mut (*inside).entered;
-        if entered.read_volatile() != 0 {
-            return Err(ostrakon_error::Reentered);
-        }
-        entered.write_volatile(1);
-        let found = act(&mut (*inside).body);
-        entered.write_volatile(0);
-        Ok(found)
-    }
+        Ok(())
+    };
+    // SAFETY: the caller guarantees the memory, and `build` writes every field of the body.
+    unsafe { guard::start(memory, bytes, clients, build) }
 }
 
 /// Like [`enter_body`], for a call that needs only the mount.
@@ -251,29 +180,4 @@ pub(crate) unsafe fn enter(
     // SAFETY: the caller guarantees the pointers.
     let outcome = unsafe { enter_body(mount, |body| act(&mut body.mount)) };
     outcome.flatten().err().unwrap_or(ostrakon_error::None)
-}
-
-/// Wipes the memory of a mount that has ended, and gives it back to the caller.
-///
-/// # Safety
-/// As for [`enter`].
-pub(crate) unsafe fn release(mount: *mut ostrakon_mount) -> ostrakon_error {
-    // SAFETY: the caller guarantees the pointers.
-    let error = unsafe {
-        enter(mount, |mount| {
-            mount.has_ended().then_some(()).ok_or(ostrakon_error::NotEnded)
-        })
-    };
-    if error == ostrakon_error::None {
-        // Destructors would miss the volume's key, and the copies that moves leave behind. A mount
-        // owns nothing outside this memory. The magic is wiped first.
-        // SAFETY: `enter` found a mount here, and `start` has checked that it has these bytes.
-        unsafe {
-            let clients = (*mount.cast::<Inside>()).clients as usize;
-            for at in 0..OSTRAKON_MOUNT_BASE_BYTES + clients * OSTRAKON_MOUNT_CLIENT_BYTES {
-                mount.cast::<u8>().add(at).write_volatile(0);
-            }
-        }
-    }
-    error
 }

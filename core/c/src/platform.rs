@@ -2,8 +2,8 @@
 
 use core::ffi::c_void;
 use core::mem::offset_of;
-use core::slice;
 
+use ostrakon_core::ElectorPlatform;
 use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
 use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::event::{Event, Unmounted};
@@ -13,12 +13,12 @@ use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
-use crate::convert::{Outcome, put};
-use crate::input::fence_outcome;
-use crate::memory::enter_body;
+use crate::convert::{Outcome, put, read_functions};
+use crate::elector;
+use crate::guard::enter_body;
 use crate::{
-    ostrakon_detail, ostrakon_disk_request, ostrakon_error, ostrakon_event, ostrakon_fence_request,
-    ostrakon_leadership, ostrakon_mount, ostrakon_net_request, ostrakon_remains,
+    ostrakon_detail, ostrakon_disk_request, ostrakon_elector_platform, ostrakon_error, ostrakon_event,
+    ostrakon_fence_request, ostrakon_leadership, ostrakon_mount, ostrakon_net_request,
 };
 
 /// The functions that a port provides. Only `wait` may block or call the mount. A call from any
@@ -86,25 +86,18 @@ const _: () = assert!(
 );
 
 impl ostrakon_platform {
-    /// Copies the functions, if all are there.
-    ///
-    /// # Safety
-    /// `platform` is null or points to an `ostrakon_platform`.
-    unsafe fn read(platform: *const Self) -> Outcome<Self> {
-        if platform.is_null() {
-            return Err(ostrakon_error::NullPointer);
+    const fn without_network(&self) -> ostrakon_elector_platform {
+        ostrakon_elector_platform {
+            context: self.context,
+            now: self.now,
+            wait: None,
+            follow: self.follow,
+            guard: self.guard,
+            tell: self.tell,
+            fence: self.fence,
+            disk_buffer: self.disk_buffer,
+            disk: self.disk,
         }
-        if !platform.is_aligned() {
-            return Err(ostrakon_error::Misaligned);
-        }
-        // SAFETY: not null, aligned, and as large as the caller promises. A function pointer has
-        // the size of a `usize`.
-        let function = |at: &usize| unsafe { platform.byte_add(*at).cast::<usize>().read() };
-        if NEEDED.iter().any(|at| function(at) == 0) {
-            return Err(ostrakon_error::PlatformFunction);
-        }
-        // SAFETY: all required functions are set.
-        Ok(unsafe { *platform })
     }
 
     /// One turn. `Some` once the mount has ended.
@@ -118,7 +111,10 @@ impl ostrakon_platform {
                 let ended = body.mount.turn(&mut Port {
                     platform: self,
                     message: &mut body.message,
-                    transfer_bytes: body.transfer_bytes,
+                    shared: elector::Port {
+                        platform: &self.without_network(),
+                        transfer_bytes: body.transfer_bytes,
+                    },
                 });
                 *deadline = body.mount.next_deadline().map_or(u64::MAX, |at| at.0);
                 ended
@@ -132,7 +128,8 @@ impl ostrakon_platform {
 struct Port<'a> {
     platform: &'a ostrakon_platform,
     message: &'a mut [u8],
-    transfer_bytes: usize,
+    /// The functions that an elector has too.
+    shared: elector::Port<'a>,
 }
 
 fn done(gone: u32) -> Result<(), Closed> {
@@ -141,34 +138,22 @@ fn done(gone: u32) -> Result<(), Closed> {
 
 impl Platform for Port<'_> {
     fn now(&self) -> Instant {
-        // SAFETY: see `Port`.
-        Instant(unsafe { (self.platform.now)(self.platform.context) })
+        self.shared.now()
     }
 
     /// Never called: `ostrakon_run` waits between two turns, when C may call the mount.
     fn wait<M: Memory, S: Service>(&mut self, _mount: &mut Mount<M, S>, _deadline: Option<Instant>) {}
 
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
-        let leadership = ostrakon_leadership::from(leadership);
-        // SAFETY: see `Port`.
-        let remains = unsafe { (self.platform.follow)(self.platform.context, &leadership) };
-        match remains {
-            nothing if nothing == ostrakon_remains::Nothing as u32 => Some(Remains::Nothing),
-            something if something == ostrakon_remains::Something as u32 => Some(Remains::Something),
-            _ => None,
-        }
+        self.shared.follow(leadership)
     }
 
     fn guard(&mut self, until: Option<Instant>) {
-        if let Some(guard) = self.platform.guard {
-            // SAFETY: see `Port`.
-            unsafe { guard(self.platform.context, until.map_or(0, |until| until.0)) }
-        }
+        self.shared.guard(until);
     }
 
     fn tell(&mut self, event: Event) {
-        // SAFETY: see `Port`.
-        unsafe { (self.platform.tell)(self.platform.context, &(&event).into()) }
+        self.shared.tell(event);
     }
 
     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
@@ -194,25 +179,15 @@ impl Platform for Port<'_> {
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        // SAFETY: see `Port`.
-        match unsafe { (self.platform.fence)(self.platform.context, &request.into()) } {
-            0 => None,
-            outcome => Some(fence_outcome(outcome).unwrap_or(FenceOutcome::Failed)),
-        }
+        self.shared.fence(request)
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
-        // SAFETY: see `Port`. A buffer that is not null is this long, initialized, and used only by
-        // core until `disk`.
-        unsafe {
-            let buffer = (self.platform.disk_buffer)(self.platform.context);
-            (!buffer.is_null()).then(|| slice::from_raw_parts_mut(buffer, self.transfer_bytes))
-        }
+        self.shared.disk_buffer()
     }
 
     fn disk(&mut self, request: DiskRequest) {
-        // SAFETY: see `Port`.
-        unsafe { (self.platform.disk)(self.platform.context, &request.into()) }
+        self.shared.disk(request);
     }
 }
 
@@ -230,7 +205,7 @@ pub unsafe extern "C" fn ostrakon_run(
 ) -> ostrakon_error {
     let run = || {
         // SAFETY: the caller guarantees the pointers.
-        let platform = unsafe { ostrakon_platform::read(platform) }?;
+        let platform = unsafe { read_functions(platform, &NEEDED) }?;
         let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
         // SAFETY: the caller guarantees the pointers.
         unsafe { enter_body(mount, |_| ()) }?;
@@ -272,7 +247,7 @@ pub unsafe extern "C" fn ostrakon_turn(
         // SAFETY: the caller guarantees the pointers.
         unsafe {
             put(deadline_us, deadline)?;
-            let ended = ostrakon_platform::read(platform)?.turn(mount, &mut deadline)?;
+            let ended = read_functions(platform, &NEEDED)?.turn(mount, &mut deadline)?;
             put(deadline_us, deadline)?;
             ended.map_or(Ok(()), |_| Err(ostrakon_error::Nothing))
         }

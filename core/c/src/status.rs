@@ -33,7 +33,7 @@ impl From<&SuperView> for ostrakon_volume {
     }
 }
 
-/// The state of a mount at one moment.
+/// The state of a mount or an elector at one moment.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ostrakon_status {
@@ -41,7 +41,7 @@ pub struct ostrakon_status {
     pub leadership: ostrakon_leadership,
     /// The value that `guard` would receive now.
     pub writes_until_us: u64,
-    /// The server that this mount is connected to, or none.
+    /// The server that this mount is connected to, or the leader that this elector hears, or none.
     pub follows: ostrakon_ballot,
     /// The volume.
     pub volume: ostrakon_volume,
@@ -51,7 +51,7 @@ pub struct ostrakon_status {
     pub ended: u32,
 }
 
-fn or_none(ballot: Option<Ballot>) -> ostrakon_ballot {
+pub(crate) fn or_none(ballot: Option<Ballot>) -> ostrakon_ballot {
     ballot.map(Into::into).unwrap_or_default()
 }
 

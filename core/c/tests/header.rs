@@ -90,11 +90,9 @@ fn small_enums_do_not_change_the_interface() {
 #[test]
 fn the_c_code_of_the_porting_guide_compiles() {
     let guide = std::fs::read_to_string(folder().join("../PORTING.md")).expect("the guide");
-    let mut blocks = guide
-        .split("\n```c\n")
-        .skip(1)
-        .map(|rest| rest.split("\n```").next());
-    let main_loop = blocks.next().flatten().expect("the guide has a main loop in C");
-    assert!(blocks.next().is_none(), "one program, compiled here");
-    compiles(&format!("{main_loop}\n"), "gcc", &["-std=c99"]);
+    let blocks = Vec::from_iter(guide.split("\n```").filter_map(|block| block.strip_prefix("c\n")));
+    assert_eq!(blocks.len(), 2, "a main loop for a mount, and one for an elector");
+    for main_loop in blocks {
+        compiles(&format!("{main_loop}\n"), "gcc", &["-std=c99"]);
+    }
 }

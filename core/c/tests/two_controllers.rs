@@ -340,3 +340,47 @@ fn two_controllers_elect_serve_a_linux_mount_and_take_over() {
     third.must_say("unmounted: ");
     assert!(third.ends_well(), "{:?}", third.seen);
 }
+
+/// The symbols of the program in the porting guide that makes this call, after linking.
+fn symbols_of_guide(scratch: &Path, call: &str) -> String {
+    let guide = std::fs::read_to_string(folder().join("../PORTING.md")).expect("the guide");
+    let mut blocks = guide.split("\n```").filter_map(|block| block.strip_prefix("c\n"));
+    let (source, program) = (scratch.join("guide.c"), scratch.join("guide"));
+    let text = blocks.find(|block| block.contains(call)).expect("a program");
+    std::fs::write(&source, text).expect("the source can be written");
+    // The guide leaves the functions of the platform to the reader.
+    let linked = Command::new("gcc")
+        .args([
+            "-no-pie",
+            "-Wl,--gc-sections,--unresolved-symbols=ignore-all",
+            "-I",
+        ])
+        .args([
+            folder().join("include"),
+            source,
+            target().join("firmware/libostrakon_c.a"),
+        ])
+        .arg("-o")
+        .arg(&program)
+        .status();
+    assert!(linked.expect("gcc runs").success());
+    let symbols = Command::new("nm")
+        .arg(program)
+        .output()
+        .expect("nm comes with gcc");
+    String::from_utf8_lossy(&symbols.stdout).into_owned()
+}
+
+#[test]
+fn a_program_with_an_elector_links_no_cryptography() {
+    let scratch = tempfile::tempdir().expect("a scratch folder");
+    if build(scratch.path(), "a_program_with_an_elector_links_no_cryptography").is_none() {
+        return;
+    }
+    let mount = symbols_of_guide(scratch.path(), "ostrakon_start");
+    let elector = symbols_of_guide(scratch.path(), "ostrakon_elector_start");
+    assert!(elector.contains("T ostrakon_elector_run"));
+    for name in ["25519", "blake2", "chacha", "poly1305", "noise_protocol"] {
+        assert!(mount.contains(name) && !elector.contains(name), "{name}");
+    }
+}

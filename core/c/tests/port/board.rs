@@ -67,6 +67,8 @@ pub(crate) struct Board {
     buffer: Vec<u8>,
     asked: Option<ostrakon_disk_request>,
     pub(crate) events: Vec<ostrakon_event>,
+    /// The fences that were requested. The board does not answer them.
+    pub(crate) victims: Vec<ostrakon_ballot>,
     /// What `follow` was told last, and how often it has been told to step down.
     pub(crate) leadership: Option<ostrakon_leadership>,
     pub(crate) steps_down: u32,
@@ -83,12 +85,17 @@ pub(crate) struct Board {
 impl Board {
     /// A board whose device holds a new volume.
     pub(crate) fn new() -> Self {
+        Self::for_clients(CLIENTS)
+    }
+
+    pub(crate) fn for_clients(clients_max: u32) -> Self {
         let mut board = Self {
             now: 1,
             device: vec![0; DEVICE_BLOCKS * OSTRAKON_BLOCK_BYTES],
             buffer: vec![0; OSTRAKON_BLOCK_BYTES],
             asked: None,
             events: Vec::new(),
+            victims: Vec::new(),
             leadership: None,
             steps_down: 0,
             stepped_down_after: 1,
@@ -101,7 +108,7 @@ impl Board {
             id: [1; 16],
             key: [2; 32],
             device_blocks: DEVICE_BLOCKS as u64,
-            clients_max: CLIENTS,
+            clients_max,
             quorum_count: 1,
             reserved: 0,
         };
@@ -131,6 +138,21 @@ impl Board {
         }
     }
 
+    /// Like [`platform`](Self::platform), for an elector.
+    pub(crate) fn elector_platform(&mut self) -> ostrakon_elector_platform {
+        ostrakon_elector_platform {
+            context: (&raw mut *self).cast(),
+            now,
+            wait: Some(wait_as_elector),
+            follow,
+            guard: None,
+            tell,
+            fence,
+            disk_buffer,
+            disk,
+        }
+    }
+
     pub(crate) fn has_told(&self, kind: ostrakon_event_kind) -> bool {
         self.events.iter().any(|event| event.kind == kind)
     }
@@ -152,16 +174,9 @@ impl Board {
         true
     }
 
-    /// Carries the disk request out, or lets time pass until the deadline.
-    ///
-    /// # Safety
-    /// The mount lives.
-    unsafe fn pass(&mut self, mount: *mut ostrakon_mount, deadline: u64) {
-        let now = self.now;
-        // SAFETY: the mount lives, and the bytes are ours.
-        if self
-            .carry_out(|id, bytes, length| unsafe { ostrakon_handle_disk(mount, now, id, 0, bytes, length) })
-        {
+    /// Carries the disk request out, or lets time pass until the deadline. Returns whether to leave.
+    fn pass(&mut self, deadline: u64, answer: impl FnOnce(u32, *const u8, usize) -> E) -> bool {
+        if self.carry_out(answer) {
             self.now += 100;
         } else {
             self.now = deadline.clamp(self.now + 1, self.now + 1_000_000);
@@ -170,6 +185,10 @@ impl Board {
             self.now < 600_000_000,
             "alone on its volume it needs no ten minutes"
         );
+        self.leaves
+            && self
+                .leadership
+                .is_some_and(|of| of.kind == ostrakon_leadership_kind::Lead)
     }
 }
 
@@ -220,12 +239,24 @@ unsafe extern "C" fn wait(context: *mut c_void, mount: *mut ostrakon_mount, dead
     // SAFETY: see `board`; the mount lives.
     unsafe {
         let board = board(context);
-        board.pass(mount, deadline);
-        let leads = board
-            .leadership
-            .is_some_and(|of| of.kind == ostrakon_leadership_kind::Lead);
-        if leads && board.leaves {
+        let now = board.now;
+        if board.pass(deadline, |id, bytes, length| {
+            ostrakon_handle_disk(mount, now, id, 0, bytes, length)
+        }) {
             assert_eq!(ostrakon_unmount(mount, board.now), E::None);
+        }
+    }
+}
+
+unsafe extern "C" fn wait_as_elector(context: *mut c_void, elector: *mut ostrakon_elector, deadline: u64) {
+    // SAFETY: see `board`; the elector lives.
+    unsafe {
+        let board = board(context);
+        let now = board.now;
+        if board.pass(deadline, |id, bytes, length| {
+            ostrakon_elector_handle_disk(elector, now, id, 0, bytes, length)
+        }) {
+            assert_eq!(ostrakon_elector_unmount(elector, board.now), E::None);
         }
     }
 }
@@ -260,8 +291,10 @@ unsafe extern "C" fn send(_: *mut c_void, _: u32, _: *const u8, _: usize) -> u32
     panic!("it is alone")
 }
 
-unsafe extern "C" fn fence(_: *mut c_void, _: *const ostrakon_fence_request) -> u32 {
-    panic!("it is alone")
+unsafe extern "C" fn fence(context: *mut c_void, request: *const ostrakon_fence_request) -> u32 {
+    // SAFETY: see `board`; the request is one.
+    unsafe { board(context).victims.push((*request).victim) };
+    ostrakon_fence_outcome::Pending as u32
 }
 
 unsafe extern "C" fn disk_buffer(context: *mut c_void) -> *mut u8 {

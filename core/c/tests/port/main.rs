@@ -4,5 +4,6 @@
 
 mod board;
 mod choices;
+mod electors;
 mod misuse;
 mod platform;

@@ -284,7 +284,7 @@ unsafe extern "C" fn takes_block(_context: *mut c_void, _at: u64, _block: *const
 #[test]
 fn texts_are_there_for_every_event() {
     let (mut kind, mut detail) = (ptr::null(), ptr::null());
-    for code in 0..=ostrakon_detail::Impostor as u32 {
+    for code in 0..=ostrakon_detail::VolumeForMounts as u32 {
         // SAFETY: constants that end with a zero.
         let texts = unsafe {
             ostrakon_event_text(code, code, &mut kind, &mut detail);

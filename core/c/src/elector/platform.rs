@@ -1,0 +1,188 @@
+//! The functions that a port without a network provides, and the loop that calls them.
+
+use core::ffi::c_void;
+use core::mem::offset_of;
+use core::slice;
+
+use ostrakon_core::{
+    DiskRequest, Elector, ElectorPlatform, Event, FenceOutcome, FenceRequest, Instant, Leadership, Remains,
+    Unmounted,
+};
+
+use crate::convert::{Outcome, put, read_functions};
+use crate::guard::enter_body;
+use crate::input::fence_outcome;
+use crate::{
+    ostrakon_detail, ostrakon_disk_request, ostrakon_elector, ostrakon_error, ostrakon_event,
+    ostrakon_fence_request, ostrakon_leadership, ostrakon_remains,
+};
+
+/// The functions that a port without a network provides. Each has the contract of the function with
+/// its name in `ostrakon_platform`. Answers go to `ostrakon_elector_handle_...`.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_elector_platform {
+    /// Handed to every function; may be null.
+    pub context: *mut c_void,
+    /// Reads the clock.
+    pub now: unsafe extern "C" fn(context: *mut c_void) -> u64,
+    /// Waits for answers, and hands them over. Null is allowed for `ostrakon_elector_turn`.
+    pub wait:
+        Option<unsafe extern "C" fn(context: *mut c_void, elector: *mut ostrakon_elector, deadline_us: u64)>,
+    /// Starts or stops acting as leader.
+    pub follow: unsafe extern "C" fn(context: *mut c_void, leadership: *const ostrakon_leadership) -> u32,
+    /// Sets a watchdog. May be null.
+    pub guard: Option<unsafe extern "C" fn(context: *mut c_void, until_us: u64)>,
+    /// Receives an event.
+    pub tell: unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event),
+    /// Begins to fence a victim.
+    pub fence: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_fence_request) -> u32,
+    /// The buffer of the next disk request.
+    pub disk_buffer: unsafe extern "C" fn(context: *mut c_void) -> *mut u8,
+    /// Begins a disk request.
+    pub disk: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_disk_request),
+}
+
+/// The required functions.
+const REQUIRED: [usize; 6] = [
+    offset_of!(ostrakon_elector_platform, now),
+    offset_of!(ostrakon_elector_platform, follow),
+    offset_of!(ostrakon_elector_platform, tell),
+    offset_of!(ostrakon_elector_platform, fence),
+    offset_of!(ostrakon_elector_platform, disk_buffer),
+    offset_of!(ostrakon_elector_platform, disk),
+];
+
+const _: () = assert!(
+    size_of::<ostrakon_elector_platform>() == (REQUIRED.len() + 3) * size_of::<usize>(),
+    "every function is needed, but `wait` and `guard`"
+);
+
+impl ostrakon_elector_platform {
+    /// One turn. `Some` once the elector has ended.
+    ///
+    /// # Safety
+    /// `elector` as for `enter_body`; the functions take this context, and behave as documented.
+    unsafe fn turn(&self, elector: *mut ostrakon_elector, deadline: &mut u64) -> Outcome<Option<Unmounted>> {
+        // SAFETY: the caller guarantees the pointers.
+        unsafe {
+            enter_body(elector, |body| {
+                let ended = body.elector.turn(&mut Port {
+                    platform: self,
+                    transfer_bytes: body.transfer_bytes,
+                });
+                *deadline = body.elector.next_deadline().map_or(u64::MAX, |at| at.0);
+                ended
+            })
+        }
+    }
+}
+
+/// Adapts an `ostrakon_elector_platform` to core. Its calls are safe because they follow the
+/// contract of that structure.
+pub(crate) struct Port<'a> {
+    pub(crate) platform: &'a ostrakon_elector_platform,
+    pub(crate) transfer_bytes: usize,
+}
+
+impl ElectorPlatform for Port<'_> {
+    fn now(&self) -> Instant {
+        // SAFETY: see `Port`.
+        Instant(unsafe { (self.platform.now)(self.platform.context) })
+    }
+
+    /// Never called: `ostrakon_elector_run` waits between two turns, when C may call the elector.
+    fn wait(&mut self, _elector: &mut Elector, _deadline: Option<Instant>) {}
+
+    fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
+        let leadership = ostrakon_leadership::from(leadership);
+        // SAFETY: see `Port`.
+        let remains = unsafe { (self.platform.follow)(self.platform.context, &leadership) };
+        match remains {
+            nothing if nothing == ostrakon_remains::Nothing as u32 => Some(Remains::Nothing),
+            something if something == ostrakon_remains::Something as u32 => Some(Remains::Something),
+            _ => None,
+        }
+    }
+
+    fn guard(&mut self, until: Option<Instant>) {
+        if let Some(guard) = self.platform.guard {
+            // SAFETY: see `Port`.
+            unsafe { guard(self.platform.context, until.map_or(0, |until| until.0)) }
+        }
+    }
+
+    fn tell(&mut self, event: Event) {
+        // SAFETY: see `Port`.
+        unsafe { (self.platform.tell)(self.platform.context, &(&event).into()) }
+    }
+
+    fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
+        // SAFETY: see `Port`.
+        match unsafe { (self.platform.fence)(self.platform.context, &request.into()) } {
+            0 => None,
+            outcome => Some(fence_outcome(outcome).unwrap_or(FenceOutcome::Failed)),
+        }
+    }
+
+    fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+        // SAFETY: see `Port`. A buffer that is not null is this long, initialized, and used only by
+        // core until `disk`.
+        unsafe {
+            let buffer = (self.platform.disk_buffer)(self.platform.context);
+            (!buffer.is_null()).then(|| slice::from_raw_parts_mut(buffer, self.transfer_bytes))
+        }
+    }
+
+    fn disk(&mut self, request: DiskRequest) {
+        // SAFETY: see `Port`.
+        unsafe { (self.platform.disk)(self.platform.context, &request.into()) }
+    }
+}
+
+/// Like `ostrakon_run`. Call `ostrakon_elector_release` afterwards.
+///
+/// # Safety
+/// `elector` is null or comes from `ostrakon_elector_start`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_elector_run(
+    elector: *mut ostrakon_elector,
+    platform: *const ostrakon_elector_platform,
+    how: *mut ostrakon_detail,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers. No other call is under way while C waits.
+    let run = || unsafe {
+        let platform = read_functions(platform, &REQUIRED)?;
+        let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
+        let mut deadline = 0;
+        loop {
+            match platform.turn(elector, &mut deadline)? {
+                Some(ended) if !how.is_null() => return put(how, ended.into()),
+                Some(_) => return Ok(()),
+                None => wait(platform.context, elector, deadline),
+            }
+        }
+    };
+    run().err().unwrap_or(ostrakon_error::None)
+}
+
+/// Like `ostrakon_turn`.
+///
+/// # Safety
+/// `elector` is null or comes from `ostrakon_elector_start`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_elector_turn(
+    elector: *mut ostrakon_elector,
+    platform: *const ostrakon_elector_platform,
+    deadline_us: *mut u64,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    let turn = || unsafe {
+        let mut deadline = 0;
+        put(deadline_us, deadline)?;
+        let ended = read_functions(platform, &REQUIRED)?.turn(elector, &mut deadline)?;
+        put(deadline_us, deadline)?;
+        ended.map_or(Ok(()), |_| Err(ostrakon_error::Nothing))
+    };
+    turn().err().unwrap_or(ostrakon_error::None)
+}

@@ -1,0 +1,144 @@
+//! The checks before every call, and the head of the caller's memory that they use.
+
+use core::ptr;
+
+use crate::convert::Outcome;
+use crate::{OSTRAKON_MOUNT_ALIGN, OSTRAKON_MOUNT_CLIENT_BYTES, ostrakon_error};
+
+/// An opaque type of the interface: a mount or an elector.
+pub(crate) trait Opaque {
+    /// The part that is borrowed by one call at a time.
+    type Body;
+    /// 0 or 1. Tells the two types apart, because a cast in C can confuse them.
+    const KIND: u64;
+    /// Bytes of its memory, without the slots of clients.
+    const BASE_BYTES: usize;
+
+    fn has_ended(body: &Self::Body) -> bool;
+}
+
+/// "ostrakon" in ASCII. It is mixed with the address, so that moved memory is detected.
+const MAGIC: u64 = 0x6e6f_6b61_7274_736f;
+
+/// The beginning of the caller's memory.
+#[repr(C)]
+pub(crate) struct Inside<T: Opaque> {
+    magic: u64,
+    /// A call is under way.
+    entered: u32,
+    /// Number of clients that the memory was sized for.
+    clients: u32,
+    body: T::Body,
+}
+
+fn magic<T>(at: *const T) -> u64 {
+    MAGIC ^ (at.addr() as u64).rotate_left(32)
+}
+
+/// Checks that the pointer is aligned and not null.
+fn place<T: Opaque>(memory: *mut T) -> Outcome<*mut Inside<T>> {
+    const {
+        assert!(align_of::<Inside<T>>() <= OSTRAKON_MOUNT_ALIGN);
+        assert!(size_of::<Inside<T>>() <= T::BASE_BYTES);
+    }
+    if memory.is_null() {
+        return Err(ostrakon_error::NullPointer);
+    }
+    if !memory.addr().is_multiple_of(OSTRAKON_MOUNT_ALIGN) {
+        return Err(ostrakon_error::Misaligned);
+    }
+    Ok(memory.cast())
+}
+
+/// The [`Opaque::KIND`] that was started here and not released. Otherwise a number above 1.
+///
+/// # Safety
+/// `inside` is aligned and valid for reading its first eight bytes, whatever they are.
+unsafe fn kind<T: Opaque>(inside: *mut Inside<T>) -> u64 {
+    // Volatile: memory that C never wrote may hold anything, and is read as it is.
+    // SAFETY: `magic` is the first field, readable as the caller promises.
+    unsafe { ptr::read_volatile(inside.cast::<u64>()) ^ magic(inside) }
+}
+
+/// Checks the caller's memory, and lets `build` write the body.
+///
+/// # Safety
+/// `memory` is null or valid for reading and writing `bytes` bytes until it is released. `build`
+/// initializes the whole body, or returns an error.
+pub(crate) unsafe fn start<T: Opaque>(
+    memory: *mut T,
+    bytes: usize,
+    clients: u32,
+    build: impl FnOnce(*mut T::Body) -> Outcome,
+) -> Outcome {
+    let inside = place(memory)?;
+    let needed = (clients as usize)
+        .checked_mul(OSTRAKON_MOUNT_CLIENT_BYTES)
+        .and_then(|slots| slots.checked_add(T::BASE_BYTES));
+    if needed.is_none_or(|needed| bytes < needed) {
+        return Err(ostrakon_error::MemoryTooSmall);
+    }
+    // SAFETY: aligned, and large enough for an `Inside`. The magic is written last, so only a
+    // complete body is accepted.
+    unsafe {
+        if kind(inside) <= 1 {
+            return Err(ostrakon_error::AlreadyStarted);
+        }
+        build(&raw mut (*inside).body)?;
+        (&raw mut (*inside).entered).write(0);
+        (&raw mut (*inside).clients).write(clients);
+        (&raw mut (*inside).magic).write_volatile(magic(inside) ^ T::KIND);
+    }
+    Ok(())
+}
+
+/// Guards a call: hands the body to `act` if there is one here and no other call is under way.
+///
+/// # Safety
+/// `memory` is null, or valid for reading eight bytes. If something was started there, its memory
+/// is still the one that was given to it, and no other thread calls at the same time.
+pub(crate) unsafe fn enter_body<T: Opaque, R>(
+    memory: *mut T,
+    act: impl FnOnce(&mut T::Body) -> R,
+) -> Outcome<R> {
+    let inside = place(memory)?;
+    // SAFETY: the magic is checked before anything else is touched; then the fields are what
+    // `start` made. A callback that calls back finds `entered` set and touches nothing more, so the
+    // borrow of the body is exclusive.
+    unsafe {
+        if kind(inside) != T::KIND {
+            return Err(ostrakon_error::NotAMount);
+        }
+        let entered = &raw mut (*inside).entered;
+        if entered.read_volatile() != 0 {
+            return Err(ostrakon_error::Reentered);
+        }
+        entered.write_volatile(1);
+        let found = act(&mut (*inside).body);
+        entered.write_volatile(0);
+        Ok(found)
+    }
+}
+
+/// Wipes the memory of a body that has ended, and gives it back to the caller.
+///
+/// # Safety
+/// As for [`enter_body`].
+pub(crate) unsafe fn release<T: Opaque>(memory: *mut T) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    match unsafe { enter_body(memory, |body| T::has_ended(body)) } {
+        Ok(true) => {}
+        Ok(false) => return ostrakon_error::NotEnded,
+        Err(error) => return error,
+    }
+    // Destructors would miss the volume's key, and the copies that moves leave behind. A body owns
+    // nothing outside this memory. The magic is wiped first.
+    // SAFETY: `enter_body` found a body here, and `start` has checked that it has these bytes.
+    unsafe {
+        let clients = (*memory.cast::<Inside<T>>()).clients as usize;
+        for at in 0..T::BASE_BYTES + clients * OSTRAKON_MOUNT_CLIENT_BYTES {
+            memory.cast::<u8>().add(at).write_volatile(0);
+        }
+    }
+    ostrakon_error::None
+}

@@ -1,0 +1,183 @@
+//! Electors in C: two of them share a disk, and have no network.
+
+use std::mem::MaybeUninit;
+use std::ptr;
+
+use crate::board::{Board, Memory, share, voter};
+use ostrakon_c::*;
+use ostrakon_error as E;
+
+fn config(rid: u8) -> ostrakon_config {
+    let mut config = MaybeUninit::uninit();
+    // SAFETY: filled by the call, which is checked.
+    let config = unsafe {
+        assert_eq!(ostrakon_elector_config_default(config.as_mut_ptr()), E::None);
+        config.assume_init()
+    };
+    ostrakon_config {
+        rid: rid.into(),
+        seed: std::array::from_fn(|at| if at == 9 { rid } else { 0 }),
+        ..config
+    }
+}
+
+fn start(memory: &mut [u64], bytes: usize, config: &ostrakon_config) -> (E, *mut ostrakon_elector) {
+    let mut elector = ptr::null_mut();
+    // SAFETY: the memory is as large as `bytes` says or larger.
+    let error = unsafe { ostrakon_elector_start(memory.as_mut_ptr().cast(), bytes, 0, config, &mut elector) };
+    (error, elector)
+}
+
+/// An elector on its own board.
+struct Host {
+    elector: *mut ostrakon_elector,
+    board: Board,
+    memory: Vec<u64>,
+}
+
+impl Host {
+    fn new(rid: u8) -> Self {
+        let mut memory = vec![u64::MAX; OSTRAKON_ELECTOR_BYTES / 8];
+        let (error, elector) = start(&mut memory, OSTRAKON_ELECTOR_BYTES, &config(rid));
+        assert_eq!(error, E::None);
+        Self {
+            elector,
+            board: Board::for_clients(0),
+            memory,
+        }
+    }
+
+    fn status(&self) -> ostrakon_status {
+        let mut status = MaybeUninit::uninit();
+        // SAFETY: the elector lives, and the call fills the status.
+        unsafe {
+            let error = ostrakon_elector_read_status(self.elector, self.board.now, status.as_mut_ptr());
+            assert_eq!(error, E::None);
+            status.assume_init()
+        }
+    }
+
+    fn leads(&self) -> bool {
+        self.status().leadership.kind == ostrakon_leadership_kind::Lead
+    }
+}
+
+/// Runs the hosts on the device of the first one.
+fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
+    let electors = hosts.each_ref().map(|host| host.elector);
+    share(hosts.map(|host| &mut host.board), seconds, |index, board| {
+        let (now, elector) = (board.now, electors[index]);
+        // SAFETY: the elector lives, and the board is not touched during the turn.
+        unsafe {
+            board.carry_out(|id, bytes, length| {
+                ostrakon_elector_handle_disk(elector, now, id, 0, bytes, length)
+            });
+            ostrakon_elector_turn(elector, &board.elector_platform(), &mut 0);
+        }
+    });
+}
+
+/// A leader, and an elector that follows it.
+fn pair() -> (Host, Host) {
+    let (mut first, mut second) = (Host::new(1), Host::new(2));
+    run([&mut first], 10);
+    run([&mut first, &mut second], 5);
+    assert!(first.leads() && !second.leads());
+    assert_eq!(second.status().follows, first.status().leadership.ballot);
+    (first, second)
+}
+
+#[test]
+fn an_elector_leads_when_the_fence_of_a_silent_leader_is_confirmed() {
+    let (first, mut second) = pair();
+    let victim = first.status().leadership.ballot;
+    // SAFETY: the elector lives.
+    assert_eq!(unsafe { ostrakon_elector_force(first.elector) }, E::None);
+    assert_eq!((first.status().ended, first.status().writes_until_us), (1, 0));
+    run([&mut second], 10);
+    assert!(second.board.victims == [victim] && !second.leads());
+    let drained = ostrakon_fence_outcome::Drained as u32;
+    // SAFETY: the elector lives.
+    let error = unsafe { ostrakon_elector_handle_fence(second.elector, second.board.now, victim, drained) };
+    assert_eq!(error, E::None);
+    run([&mut second], 2);
+    assert!(second.leads());
+}
+
+#[test]
+fn a_leader_that_resigns_hands_over_only_to_a_willing_elector() {
+    for eagerness in [ostrakon_eagerness::Invited, ostrakon_eagerness::Unwilling] {
+        let (mut first, mut second) = pair();
+        // SAFETY: the electors live.
+        unsafe {
+            assert_eq!(
+                ostrakon_elector_set_eagerness(second.elector, eagerness as u32),
+                E::None
+            );
+            assert_eq!(ostrakon_elector_resign(first.elector, first.board.now), E::None);
+        }
+        run([&mut first, &mut second], 5);
+        assert_eq!(second.leads(), eagerness == ostrakon_eagerness::Invited);
+        assert_eq!(second.board.victims, []);
+    }
+}
+
+#[test]
+fn an_elector_runs_until_it_has_left_and_its_memory_is_wiped() {
+    let mut host = Host::new(1);
+    host.board.leaves = true;
+    let mut how = ostrakon_detail::None;
+    // SAFETY: the elector lives, and its memory is read only after the release.
+    unsafe {
+        assert_eq!(ostrakon_elector_release(host.elector), E::NotEnded);
+        assert_eq!(
+            ostrakon_elector_run(host.elector, &host.board.elector_platform(), &mut how),
+            E::None
+        );
+        assert_eq!(ostrakon_elector_release(host.elector), E::None);
+    }
+    assert_eq!((how, host.board.steps_down), (ostrakon_detail::Farewell, 1));
+    assert!(host.memory.iter().all(|&word| word == 0));
+}
+
+#[test]
+fn an_elector_and_a_mount_are_not_taken_for_each_other() {
+    let (host, mut memory) = (Host::new(1), Memory::new());
+    let (_, mount) = memory.start(&voter());
+    // SAFETY: both live; the wrong casts are what is tested.
+    unsafe {
+        assert_eq!(ostrakon_force(host.elector.cast()), E::NotAMount);
+        assert_eq!(ostrakon_elector_force(mount.cast()), E::NotAMount);
+    }
+    assert_eq!(
+        start(&mut memory.0, Memory::BYTES, &config(1)).0,
+        E::AlreadyStarted
+    );
+}
+
+#[test]
+fn an_elector_does_not_start_with_too_little_memory_or_without_a_fence() {
+    let (mut memory, mut config) = (Memory::new(), config(1));
+    assert_eq!(
+        start(&mut memory.0, OSTRAKON_ELECTOR_BYTES - 1, &config).0,
+        E::MemoryTooSmall
+    );
+    config.can_fence = 0;
+    assert_eq!(
+        start(&mut memory.0, OSTRAKON_ELECTOR_BYTES, &config).0,
+        E::ConfigFence
+    );
+}
+
+#[test]
+fn a_volume_of_the_other_kind_is_named_as_the_fault() {
+    let (mut host, mut memory) = (Host::new(1), Memory::new());
+    let (mut for_mounts, (_, mount)) = (Board::new(), memory.start(&voter()));
+    // SAFETY: both live, and the boards are touched again when they have ended.
+    unsafe {
+        ostrakon_elector_run(host.elector, &for_mounts.elector_platform(), ptr::null_mut());
+        ostrakon_run(mount, &host.board.platform(), ptr::null_mut());
+    }
+    assert_eq!(for_mounts.events[0].detail, ostrakon_detail::VolumeForMounts);
+    assert_eq!(host.board.events[0].detail, ostrakon_detail::VolumeForElectors);
+}
