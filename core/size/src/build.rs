@@ -16,8 +16,8 @@ pub(crate) const TARGETS: [&str; 5] = [
     "x86_64-unknown-none",
 ];
 
-/// The targets that `--check` measures. They are few because each build is slow.
-pub(crate) const CHECKED: [&str; 2] = ["thumbv7em-none-eabi", "riscv32imac-unknown-none-elf"];
+/// The target that has budgets. `--check` measures only this one, because each build is slow.
+pub(crate) const BUDGETED: &str = TARGETS[0];
 
 /// The program that is built.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,24 +28,41 @@ pub(crate) enum Variant {
     VoterFromC,
     /// A plain client.
     Client,
+    /// The election alone.
+    Elector,
+    /// The same, called from C.
+    ElectorFromC,
 }
 
 impl Variant {
-    pub(crate) const ALL: [Self; 3] = [Self::Voter, Self::VoterFromC, Self::Client];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Voter,
+        Self::VoterFromC,
+        Self::Client,
+        Self::Elector,
+        Self::ElectorFromC,
+    ];
+    /// The variants that `--check` measures. The third needs no further build of core.
+    pub(crate) const CHECKED: [Self; 3] = [Self::Elector, Self::Voter, Self::VoterFromC];
 
     /// The name in the table.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Voter => "voter, 8 clients",
-            Self::VoterFromC => "the same from C",
+            Self::VoterFromC => "voter from C",
             Self::Client => "plain client",
+            Self::Elector => "elector",
+            Self::ElectorFromC => "elector from C",
         }
     }
+
     const fn features(self) -> &'static str {
         match self {
             Self::Voter => "firmware,voter",
-            Self::VoterFromC => "firmware,c",
-            Self::Client => "firmware",
+            Self::VoterFromC => "firmware,voter,c",
+            Self::Client => "firmware,client",
+            Self::Elector => "firmware",
+            Self::ElectorFromC => "firmware,c",
         }
     }
 }

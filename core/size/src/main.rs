@@ -12,19 +12,19 @@ mod table;
 
 use std::process::ExitCode;
 
-use build::{CHECKED, TARGETS, Variant};
+use build::{BUDGETED, TARGETS, Variant};
 use ostrakon_harness::skipped;
 use table::Row;
 
 const HELP: &str = "\
 cargo xtask size [--write [TARGET...] | --check | --parts TARGET]
 
-Measures a whole mount, with and without its part in elections, on each bare target that this machine can build for.
+Measures a voter, a plain client and an elector on each bare target that is installed.
 
                      print the table
   --write [TARGET..] keep it in core/SIZE.md: of all targets, or of those named
-  --check            fail if a target of 32 bits has grown by more than 2 % over core/SIZE.md, or exceeds a budget that
-                     it kept there
+  --check            fail if the voter or the elector for thumbv7em has grown by more than 2 % over
+                     core/SIZE.md, or exceeds a budget that it kept there
   --parts TARGET     what takes most: functions, and the deepest chains of calls
 ";
 
@@ -37,10 +37,10 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let outcome = match words[..] {
-        [] => measure(&TARGETS).map(drop),
-        ["--write"] => measure(&TARGETS).and_then(|rows| table::write(&rows)),
-        ["--write", ref targets @ ..] => measure(targets).and_then(|rows| table::write(&rows)),
-        ["--check"] => measure(&CHECKED).and_then(|rows| table::check(&rows)),
+        [] => measure(&TARGETS, &Variant::ALL).map(drop),
+        ["--write"] => measure(&TARGETS, &Variant::ALL).and_then(|rows| table::write(&rows)),
+        ["--write", ref targets @ ..] => measure(targets, &Variant::ALL).and_then(|rows| table::write(&rows)),
+        ["--check"] => measure(&[BUDGETED], &Variant::CHECKED).and_then(|rows| table::check(&rows)),
         ["--parts", target] => parts(target),
         ["--help" | "-h"] => {
             print!("{HELP}");
@@ -73,15 +73,15 @@ fn parts(target: &str) -> Result<()> {
     Ok(())
 }
 
-/// Measures every variant on each installed target, and reports the targets that are missing.
-fn measure(targets: &[&str]) -> Result<Vec<Row>> {
+/// Measures the variants on each installed target, and reports the targets that are missing.
+fn measure(targets: &[&str], variants: &[Variant]) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for &target in targets {
         if let Some(reason) = skipped::without_target(target)? {
             println!("SKIPPED {reason}");
             continue;
         }
-        for variant in Variant::ALL {
+        for &variant in variants {
             let library = build::probe(target, variant)?;
             let size = program::measure(&std::fs::read(&library)?)
                 .map_err(|error| format!("{}: {error}", library.display()))?;

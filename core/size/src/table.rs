@@ -3,50 +3,21 @@
 use std::fmt::Write;
 
 use crate::Result;
-use crate::build::core_file;
+use crate::build::{BUDGETED, Variant, core_file};
 use crate::program::Size;
 
-/// Bytes of code and constants that a complete voting mount may take on a target of 32 bits,
-/// authenticated sessions included.
-const CODE_BUDGET: u64 = 100 * 1024;
-/// Bytes of RAM, all buffers counted.
-const RAM_BUDGET: u64 = 24 * 1024;
+/// Bytes of code and constants, and bytes of RAM with all buffers, on the target [`BUDGETED`].
+const BUDGETS: [(Variant, u64, u64); 2] = [
+    (Variant::Voter, 88 * 1024, 24 * 1024),
+    (Variant::Elector, 48 * 1024, 12 * 1024),
+];
 /// These columns depend on the source alone, and not on the compiler.
 const DATA: [&str; 2] = ["mount", "RAM"];
 /// How much a figure may exceed the table, in percent.
 const GROWTH_PERCENT: u64 = 2;
 
-const HEAD: &str = "\
-# Size of core on small targets
-
-All figures are bytes. `cargo xtask size` measures what a firmware links: a mount, its two buffers,
-and `Mount::run` on an invented board (`core/size/probe`). The disk buffer has 4 KiB and the message
-buffer 1 KiB. The mount has room for eight clients and four unauthenticated connections. Each
-further client takes 368 bytes, and each further connection 144.
-
-| column | meaning |
-|---|---|
-| code, constants | Instructions; tables and texts. The budget for both together is 102400 |
-| mount | The mount alone |
-| RAM | The mount and both buffers. The budget is 24576. The buffers of a TCP stack are not included |
-| stack | The deepest chain of calls of the loop. Core has no recursion. Interrupts need stack of their own |
-| start | The stack that `Mount::new` needs, once at the start |
-
-- The budgets apply to targets of 32 bits. Of the voters, only the one for thumbv7em meets the
-  budget for code. The same source takes 29 % more code on riscv32imac, and 15 % more on thumbv6m.
-  Linker relaxation, common prologues and repeated outlining did not help with the stable compiler.
-- The C interface exceeds the budget for code on every target. One structure holds the functions of
-  every kind of board, so a voter also links what it may not need.
-- A plain client is core without its default feature `voter`.
-- The code includes 4.5 KiB from the compiler, for 64-bit division and memory copies. Many firmwares
-  have these already.
-
-`cargo xtask size --parts TARGET` lists the largest functions. `cargo xtask size --write` updates
-this table. `cargo xtask size --check` is a step of CI. It fails when a figure has grown by more
-than 2 %. It also fails when a figure that is within its budget in this table now exceeds the
-budget. With another compiler it checks only the mount, the RAM and the budgets.
-
-";
+/// The first line of the table, which ends `core/SIZE.md`.
+const HEAD: &str = "| target | kind | code | constants | mount | RAM | stack | start | compiler |\n";
 
 /// One line.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,30 +44,26 @@ impl Row {
     fn name(&self) -> String {
         format!("{}, {}", self.target, self.variant)
     }
-    fn is_small(&self) -> bool {
-        self.target.starts_with("thumb") || self.target.starts_with("riscv32")
-    }
     /// The row in `kept` with the same target and variant.
     fn among<'a>(&self, kept: &'a [Row]) -> Option<&'a Row> {
         kept.iter()
             .find(|kept| (&kept.target, &kept.variant) == (&self.target, &self.variant))
     }
-    /// The columns that exceed their budget. Budgets are for targets of 32 bits.
+    /// The columns that exceed their budget.
     fn over_budget(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let budgets = BUDGETS
+            .iter()
+            .filter(|(variant, ..)| self.target == BUDGETED && self.variant == variant.name());
         let code = self.size.text + self.size.constants;
-        let totals = [("code", code, CODE_BUDGET), ("RAM", self.size.ram, RAM_BUDGET)];
-        let small = self.is_small();
-        let over = totals
-            .into_iter()
-            .filter(move |&(_, found, budget)| small && found > budget);
+        let totals = budgets.flat_map(move |of| [("code", code, of.1), ("RAM", self.size.ram, of.2)]);
+        let over = totals.filter(|&(_, found, budget)| found > budget);
         over.map(|(what, found, _)| (what, found))
     }
 }
 
 /// The table alone.
 pub(crate) fn text(rows: &[Row]) -> String {
-    let mut text =
-        String::from("| target | mount kind | code | constants | mount | RAM | stack | start | compiler |\n");
+    let mut text = String::from(HEAD);
     text.push_str("|---|---|--:|--:|--:|--:|--:|--:|---|\n");
     for row in rows {
         let _ = write!(text, "| {} | {} |", row.target, row.variant);
@@ -136,14 +103,15 @@ fn parse(text: &str) -> Vec<Row> {
     rows.collect()
 }
 
-/// Writes the table; rows of targets that were not measured here stay as they are.
+/// Writes the table. The text above it, and the rows of other targets, stay as they are.
 pub(crate) fn write(rows: &[Row]) -> Result<()> {
     let path = core_file("SIZE.md");
-    let kept = std::fs::read_to_string(&path).unwrap_or_default();
+    let kept = std::fs::read_to_string(&path)?;
+    let (prose, _) = kept.split_once(HEAD).ok_or("core/SIZE.md has no table")?;
     let mut all = rows.to_vec();
     let measured = |row: &Row| rows.iter().any(|new| new.target == row.target);
     all.extend(parse(&kept).into_iter().filter(|row| !measured(row)));
-    std::fs::write(&path, format!("{HEAD}{}", text(&all)))?;
+    std::fs::write(&path, format!("{prose}{}", text(&all)))?;
     Ok(())
 }
 
@@ -204,6 +172,9 @@ fn complaints(rows: &[Row], kept: &[Row]) -> Vec<String> {
 mod tests {
     use super::*;
 
+    const CODE_BUDGET: u64 = BUDGETS[0].1;
+    const RAM_BUDGET: u64 = BUDGETS[0].2;
+
     fn row(text: u64, ram: u64) -> Row {
         Row {
             target: "thumbv7em-none-eabi".to_owned(),
@@ -223,7 +194,7 @@ mod tests {
     #[test]
     fn a_table_is_read_as_it_was_written() {
         let rows = [row(1, 2), row(3, 4)];
-        assert_eq!(parse(&format!("{HEAD}{}", text(&rows))), rows);
+        assert_eq!(parse(&format!("| column | meaning |\n\n{}", text(&rows))), rows);
     }
 
     #[test]
@@ -235,6 +206,21 @@ mod tests {
         assert_eq!(complaints(&[row(10_000, RAM_BUDGET + 1)], &kept).len(), 2);
         assert_eq!(complaints(&[row(CODE_BUDGET - 99, 20_000)], &kept).len(), 2);
         assert_eq!(complaints(&[row(1, 1)], &[]).len(), 1);
+    }
+
+    #[test]
+    fn an_elector_has_its_own_budget_and_other_targets_have_none() {
+        let elector = Row {
+            variant: Variant::Elector.name().to_owned(),
+            ..row(50_000, 13_000)
+        };
+        assert_eq!(row(50_000, 13_000).over_budget().count(), 0);
+        assert_eq!(
+            Vec::from_iter(elector.over_budget()),
+            [("code", 50_100), ("RAM", 13_000)]
+        );
+        let target = "thumbv6m-none-eabi".to_owned();
+        assert_eq!(Row { target, ..elector }.over_budget().count(), 0);
     }
 
     #[test]

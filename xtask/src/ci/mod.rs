@@ -62,7 +62,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "size",
-        about: "core's size on 32-bit targets is within core/SIZE.md and its budget",
+        about: "core's size on thumbv7em is within core/SIZE.md and its budget",
         run: || check("size"),
     },
     Step {

@@ -4,10 +4,14 @@
 #![no_std]
 #![allow(unsafe_code, reason = "the entry points have names for the linker")]
 
-#[cfg(feature = "c")]
-pub mod c;
-#[cfg(not(feature = "c"))]
-pub mod rust;
+#[cfg(all(feature = "c", not(feature = "client")))]
+pub mod c_elector;
+#[cfg(all(feature = "c", feature = "client"))]
+pub mod c_mount;
+#[cfg(not(any(feature = "c", feature = "client")))]
+pub mod elector;
+#[cfg(all(not(feature = "c"), feature = "client"))]
+pub mod mount;
 
 #[cfg(feature = "firmware")]
 #[panic_handler]
