@@ -73,7 +73,9 @@ pub(super) struct Heartbeat {
 
 impl Heartbeat {
     pub(super) fn new(silence_max: Duration) -> Self {
-        let intervals = u32::try_from(silence_max.0 / BEAT_INTERVAL.0).unwrap_or(u32::MAX);
+        // Two short divisions, because a long one takes 1 KB of code on a small target.
+        const BEAT_MS: u16 = BEAT_INTERVAL.as_millis_ceil() as u16;
+        let intervals = u32::try_from(silence_max.divided(1_000).divided(BEAT_MS).0).unwrap_or(u32::MAX);
         Self {
             role: Role::Idle,
             step: Step::Pause(Instant(0)),

@@ -199,7 +199,12 @@ impl Peers {
         if self.peers.is_full()
             && let Some(at) = (0..self.peers.len()).min_by_key(|&at| self.peers[at].advanced())
         {
-            self.peers.swap_remove(at);
+            // Like `swap_remove`, which would link 1.6 KB of `memmove` on a small target.
+            let (others, last) = self.peers.split_at_mut(PEERS_MAX - 1);
+            if let Some(dropped) = others.get_mut(at) {
+                core::mem::swap(dropped, &mut last[0]);
+            }
+            self.peers.pop();
         }
         // Cannot fail: a full list has just lost an entry.
         let _ = self.peers.push(peer);
