@@ -108,23 +108,25 @@ struct Wires {
 /// The client tells [`Event::Connected`], [`Event::PlainClient`], [`Event::Disconnected`],
 /// [`Event::Evicted`], [`Event::Answered`] and [`Event::Fault`]. The mount tells that it begins to
 /// leave and that it has ended; [`ended`](Self::ended) says how.
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub struct Client {
+    ended: Option<Unmounted>,
+    /// The mount still has, or may yet begin, a write to the quorum region.
+    farewell_held: bool,
+    wires: Wires,
+    leaving: Option<Leaving>,
+    phase: Phase,
+    directory: Directory,
+    admission: Admission,
+    seek: Seek,
+    talk: Talk,
     config: Config,
     entropy: Entropy,
     /// Proves that this mount owns its rid. The key is drawn at the first connect, because firmware
     /// has little stack left while it builds a mount.
     identity: Option<KeyPair>,
-    directory: Directory,
-    admission: Admission,
-    phase: Phase,
-    wires: Wires,
-    seek: Seek,
-    talk: Talk,
     requests: Requests,
-    leaving: Option<Leaving>,
-    /// The mount still has, or may yet begin, a write to the quorum region.
-    farewell_held: bool,
-    ended: Option<Unmounted>,
     events: heapless::Deque<Event, EVENTS_MAX>,
 }
 

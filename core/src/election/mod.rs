@@ -84,12 +84,11 @@ pub enum Eagerness {
 /// Then call each `poll_*` method until it returns `None`. [`elected`](Self::elected) says whether
 /// the server should run.
 #[derive(Clone, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub struct Election {
-    voter: Voter,
-    stage: Stage,
     step: Step,
     ids: IoIds,
-    collect: Collect,
     cycle_began: Instant,
     io_began: Instant,
     /// When the newest write cannot land any more, if it has failed (R2). Otherwise zero.
@@ -99,6 +98,9 @@ pub struct Election {
     /// readings for the client renew it.
     #[cfg(feature = "rules-off")]
     last_read: Option<crate::superblock::SuperView>,
+    stage: Stage,
+    collect: Collect,
+    voter: Voter,
 }
 
 impl Election {

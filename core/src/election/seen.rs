@@ -20,6 +20,8 @@ pub(super) struct Volume {
 /// The first five fields come from the election's own readings and updates of the super block. A
 /// reading for the client does not change them, because the rules prescribe the order of readings.
 #[derive(Clone, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub(super) struct Seen {
     pub(super) volume: Option<Volume>,
     quorum_count: u16,
@@ -28,13 +30,13 @@ pub(super) struct Seen {
     server: Option<(Ballot, bool)>,
     /// The highest term in the super block.
     term: Term,
-    pub(super) log: Log,
-    pub(super) peers: Peers,
-    pub(super) seal: SealCheck,
     /// When the newest collect began.
     pub(super) collect_began: Instant,
     /// No region write rests on the newest collect yet. Each collect is good for one write (R2).
     pub(super) may_write: bool,
+    pub(super) seal: SealCheck,
+    pub(super) peers: Peers,
+    pub(super) log: Log,
 }
 
 impl Seen {

@@ -101,19 +101,17 @@ pub(super) struct OnlyVotes {
 
 /// A voter, apart from its stage.
 #[derive(Clone, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub(super) struct Voter {
-    pub(super) config: Basics,
-    pub(super) settings: VoterConfig,
-    rng: Xoshiro128PlusPlus,
+    pub(super) disk_failing: bool,
     pub(super) told: Told,
-    pub(super) seen: Seen,
-    pub(super) pace: Pace,
     pub(super) published: Published,
+    pub(super) config: Basics,
+    rng: Xoshiro128PlusPlus,
+    pub(super) pace: Pace,
     pub(super) yielded: Yielded,
     pub(super) only_votes: OnlyVotes,
-    /// The predecessors of this mount's ballot, and how far each is silenced. The stage `Silence`
-    /// fills this; the claim, and the server of this mount, read it.
-    pub(super) victims: Victims,
     /// The leader that was taken for dead when it did not answer, and when that was. The stage
     /// `Ask` sets this; `Silence` then fences that leader at once.
     pub(super) dead: Option<(Ballot, Instant)>,
@@ -123,7 +121,11 @@ pub(super) struct Voter {
     /// The time after which no write of a fenced predecessor can land (A4). It also covers the
     /// writes that this host made while its disk failed.
     pub(super) victims_quiet_at: Instant,
-    pub(super) disk_failing: bool,
+    pub(super) settings: VoterConfig,
+    pub(super) seen: Seen,
+    /// The predecessors of this mount's ballot, and how far each is silenced. The stage `Silence`
+    /// fills this; the claim, and the server of this mount, read it.
+    pub(super) victims: Victims,
     events: heapless::Deque<Event, EVENTS_MAX>,
 }
 

@@ -43,28 +43,30 @@ enum Life {
 /// A platform passes its input to the `handle_*` methods, and [`turn`](Self::turn) gives all output
 /// to the [`ElectorPlatform`]. A turn is due after any input, and at
 /// [`next_deadline`](Self::next_deadline).
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub struct Elector {
-    election: Election,
-    supers: SuperStore,
-    heartbeat: Heartbeat,
-    ids: IoIds,
-    life: Life,
     /// [`Event::Started`] was told.
     has_started: bool,
+    /// The last reading of the super block has failed, and that was reported.
+    super_fails: bool,
+    /// An input came during the turn, so the next turn is due at once.
+    has_input: bool,
+    /// Every disk buffer is in use. A request that is due waits for the end of another one.
+    lacks_buffer: bool,
+    ids: IoIds,
+    life: Life,
     office: Option<Office>,
     /// The heartbeat of the own ballot ends at this time, unless it has the right to act by then.
     beats_until: Option<Instant>,
     /// When this elector reads the super block next, if the election does not read it.
     reads_super_at: Option<Instant>,
-    /// The last reading of the super block has failed, and that was reported.
-    super_fails: bool,
     step_down_time: Duration,
     unmount_time_max: Option<Duration>,
     polled_at: Instant,
-    /// An input came during the turn, so the next turn is due at once.
-    has_input: bool,
-    /// Every disk buffer is in use. A request that is due waits for the end of another one.
-    lacks_buffer: bool,
+    heartbeat: Heartbeat,
+    supers: SuperStore,
+    election: Election,
 }
 
 impl Elector {

@@ -74,13 +74,9 @@ enum Life {
 /// A turn is due after any input (`handle_*`, [`unmount`](Self::unmount),
 /// [`submit`](Self::submit)), and at [`next_deadline`](Self::next_deadline). A needless turn does
 /// no harm. Pass all pending input before a turn, or the mount may find a false time-out.
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub struct Mount<M, S> {
-    /// The client also holds the configuration of the whole mount.
-    client: Client,
-    /// Voters only.
-    election: Option<Election>,
-    server: Server<M, S>,
-    supers: SuperStore,
     reader_ids: IoIds,
     server_ids: IoIds,
     life: Life,
@@ -98,6 +94,12 @@ pub struct Mount<M, S> {
     /// See [`set_useful_alone`](Self::set_useful_alone).
     useful_alone: bool,
     events: OwnEvents,
+    /// The client also holds the configuration of the whole mount.
+    client: Client,
+    supers: SuperStore,
+    server: Server<M, S>,
+    /// Voters only.
+    election: Option<Election>,
 }
 
 impl<M: Memory, S: Service> Mount<M, S> {

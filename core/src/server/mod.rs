@@ -58,18 +58,20 @@ use crate::superblock::SuperWriter;
 /// Spurious calls do nothing. `may_act` says whether the leader has the right to act. Without it,
 /// the server holds back all writes, answers and decisions.
 #[doc(hidden)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub struct Server<M, S> {
-    config: Basics,
-    memory: M,
-    service: S,
-    entropy: Entropy,
-    conns: Conns,
     state: State,
     listener: Listener,
-    run: Option<Run>,
     /// The volume has room for more clients than this server has memory for.
     too_small: bool,
+    conns: Conns,
+    config: Basics,
+    entropy: Entropy,
+    run: Option<Run>,
     events: Events,
+    service: S,
+    memory: M,
 }
 
 type Events = heapless::Deque<Event, EVENTS_MAX>;

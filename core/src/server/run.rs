@@ -80,24 +80,26 @@ pub(super) enum Completed {
 
 /// The state of a server under one ballot, apart from its clients and connections.
 #[derive(Clone, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub(super) struct Run {
-    pub(super) ballot: Ballot,
-    pub(super) publisher: Publisher,
-    pub(super) layout: Layout,
-    pub(super) table: Table,
-    /// Slots with a voter's place.
-    pub(super) places: heapless::Vec<u32, PLACES_MAX>,
-    /// No slot below this one is free.
-    pub(super) free_from: usize,
-    pub(super) refused: RefusedVoters,
-    pub(super) listen_tries: u32,
-    pub(super) recovery: Recovery,
-    pub(super) crowd: Crowd,
-    pub(super) farewells: Farewells,
     pub(super) remote_seen: bool,
     /// The unmount barrier has released all clients at least once.
     pub(super) released_all: bool,
+    /// No slot below this one is free.
+    pub(super) free_from: usize,
+    pub(super) listen_tries: u32,
     pub(super) timers: Timers,
+    pub(super) ballot: Ballot,
+    pub(super) layout: Layout,
+    pub(super) recovery: Recovery,
+    pub(super) crowd: Crowd,
+    pub(super) farewells: Farewells,
+    pub(super) table: Table,
+    pub(super) publisher: Publisher,
+    /// Slots with a voter's place.
+    pub(super) places: heapless::Vec<u32, PLACES_MAX>,
+    pub(super) refused: RefusedVoters,
 }
 
 impl Run {

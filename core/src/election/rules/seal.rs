@@ -118,8 +118,9 @@ impl Looks {
 
 /// Compares consecutive collects to find out whether a ballot, the *target*, is sealed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub struct SealCheck {
-    seen: Looks,
     target: Option<Ballot>,
     carried: Blocks,
     carries: Blocks,
@@ -131,6 +132,7 @@ pub struct SealCheck {
     completed: bool,
     /// The newest write of this mount: block, writer and write number.
     own: Option<(usize, Rid, WriteNr)>,
+    seen: Looks,
 }
 
 impl SealCheck {
