@@ -221,6 +221,7 @@ impl Election {
     }
 
     /// Takes the outcome of a disk request.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn handle_disk(&mut self, now: Instant, supers: &mut SuperStore, id: IoId, outcome: DiskOutcome<'_>) {
         let took = now.since(self.io_began);
         match self.step {

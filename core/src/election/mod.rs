@@ -325,6 +325,7 @@ impl Election {
     }
 
     /// Lets time pass: begins the next cycle when it is due.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll(&mut self, now: Instant) {
         self.step_poll(now);
         if let Stage::Lead(lead) = &mut self.stage {

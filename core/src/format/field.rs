@@ -205,6 +205,7 @@ impl AddrBytes {
     }
 
     /// The address, after [`read`](Self::read) has verified it.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn verified(&self) -> SocketAddr {
         if self.family == FAMILY_IPV6 {
             let ip = Ipv6Addr::from(self.ip);

@@ -115,6 +115,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     fn start_or_stop_server(&mut self, now: Instant) {
         let Some(election) = &mut self.election else {
             return;

@@ -332,6 +332,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// Acts on inputs and deadlines. Visits each client and connection at most a few times.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll(&mut self, now: Instant, may_act: bool) {
         let Some(mut parts) = self.parts() else { return };
         parts.run.timers.expire(Timer::Quiet, now);
@@ -403,6 +404,7 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// The next disk request, which gets this `id`. The bytes of a write are put into `buffer`.
     /// `writer` holds the claim. `voter` supplies the leader's log entry for the super block.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll_disk(
         &mut self,
         now: Instant,

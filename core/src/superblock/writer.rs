@@ -77,6 +77,7 @@ impl SuperWriter {
     ///
     /// # Panics
     /// If an update is under way: two at once would let the second overtake the first.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn start(&mut self, change: impl FnOnce(&mut SuperBlock)) {
         assert!(self.update.is_none(), "one super block update at a time");
         let seq = self.state.seq + 1;

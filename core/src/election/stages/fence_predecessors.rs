@@ -262,6 +262,7 @@ impl Stage {
 
 impl Voter {
     /// Checks whether a victim has become silent, or must be fenced now (R7).
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     fn advance_victim(
         &mut self,
         now: Instant,

@@ -152,6 +152,7 @@ impl Stage {
     }
 
     /// Decides on a complete and merged collect.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn decide(self, now: Instant, voter: &mut Voter) -> Turn {
         match self {
             Self::Off | Self::Abandoned(_) => (self, Next::AT_ONCE),
@@ -247,6 +248,7 @@ impl Stage {
 
     /// Decides on the super block that was read again: after the seal (R6), before the claim (R8),
     /// or as the end of a look.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn look_again(self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
         match self {
             Self::Seal(ballot) => {

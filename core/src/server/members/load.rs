@@ -240,6 +240,7 @@ impl Loader {
         &mut self.layout.head(clients, block).away_since.0
     }
 
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     fn note_seq(&mut self, found: Option<&TableBlock<'_>>) -> u64 {
         let Some(found) = found else { return INVALID };
         self.seq_max = self.seq_max.max(found.seq);

@@ -30,6 +30,7 @@ impl Layout {
     }
 
     /// The number of logical blocks in use.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(crate) const fn blocks(&self) -> u32 {
         self.geometry.clients_max.div_ceil(CLIENTS_PER_BLOCK as u32)
     }
