@@ -9,7 +9,7 @@
  * (OSTRAKON_ERROR_NONE) for success, OSTRAKON_ERROR_NOTHING if there is nothing to return. Only one
  * thread at a time may use a mount. The library allocates nothing and has no global state.
  *
- * A port without a network uses ostrakon_elector_platform and the calls ostrakon_elector_... instead.
+ * A port without a network uses ostrakon_elector_platform and the calls ostrakon_elector_...
  */
 
 #ifndef OSTRAKON_H

@@ -174,7 +174,7 @@ impl Board {
         true
     }
 
-    /// Carries the disk request out, or lets time pass until the deadline. Returns whether to leave.
+    /// Carries the disk request out, or waits until the deadline. Returns whether to leave.
     fn pass(&mut self, deadline: u64, answer: impl FnOnce(u32, *const u8, usize) -> E) -> bool {
         if self.carry_out(answer) {
             self.now += 100;

@@ -16,6 +16,5 @@ pub mod mount;
 #[cfg(feature = "firmware")]
 #[panic_handler]
 fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
-    #[expect(clippy::empty_loop, reason = "nothing here is ever run")]
     loop {}
 }
