@@ -275,6 +275,7 @@ impl Args {
             deposed: self.on_deposed.clone(),
             connected: self.on_connected.clone(),
             disks: self.disks(),
+            volume: self.device.clone(),
         }
     }
 

@@ -333,8 +333,8 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     if means
         .runtime
         .has_note(means.volume, victim.ballot.rid, Note::Duties)
-        && let Some(why) = disks
-            .write_out()
+        && let Some(why) = (means.disks.busy(&means.device))
+            .or_else(|| disks.write_out())
             .or_else(|| program::DiskSockets::of_this_host().unsent())
     {
         return Tried::failed(why);

@@ -27,6 +27,8 @@ pub struct HookCommands {
     pub connected: Option<String>,
     /// The disks that the first two commands may write to.
     pub disks: Disks,
+    /// The device of the volume.
+    pub volume: PathBuf,
 }
 
 /// An event that runs a hook.
@@ -109,11 +111,12 @@ impl Hooks {
             let (jobs, due) = mpsc::channel::<Job>();
             let (hooked, send, wake) = (hooked.clone(), send.clone(), Arc::clone(&wake));
             let disks = commands.disks.clone();
+            let volume = commands.volume.clone();
             let run_all = move || {
                 let mut added = Added::default();
                 for job in due {
                     let occasion = job.occasion;
-                    let mut error = run_noted(job, hooked.as_deref(), &mut added, &disks);
+                    let mut error = run_noted(job, hooked.as_deref(), &mut added, (&disks, &volume));
                     if let (Occasion::Deposed, None, Some(errors)) = (occasion, &error, &disk_errors) {
                         // `umount` succeeds even if its writes fail.
                         error = errors.outwait(clock::std_duration(write_time_max));
@@ -182,7 +185,12 @@ impl Hooks {
 }
 
 /// Runs a hook, and notes what a later mount of this host must undo if this process is killed.
-fn run_noted(job: Job, hooked: Option<&Path>, added: &mut Added, disks: &Disks) -> Option<String> {
+fn run_noted(
+    job: Job,
+    hooked: Option<&Path>,
+    added: &mut Added,
+    (disks, volume): (&Disks, &Path),
+) -> Option<String> {
     let command = |note, undoes| run(&job.command, job.environment, note, undoes);
     match job.occasion {
         Occasion::Connected => command(None, false),
@@ -192,7 +200,7 @@ fn run_noted(job: Job, hooked: Option<&Path>, added: &mut Added, disks: &Disks) 
         },
         Occasion::Deposed => program::unmount(hooked, added, || command(hooked, true)).or_else(|| {
             *added = Added::default();
-            disks.mounted().or_else(|| disks.write_out())
+            disks.busy(volume).or_else(|| disks.write_out())
         }),
     }
 }

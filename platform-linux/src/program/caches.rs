@@ -113,13 +113,16 @@ impl Disks {
         late.or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
     }
 
-    /// Describes a filesystem on a named disk that is still mounted, whoever has mounted it.
-    pub fn mounted(&self) -> Option<String> {
+    /// Describes a part of a named disk that the kernel still uses, whoever has mounted it. After
+    /// `umount --lazy` no mount table shows such a part. The `volume` may be on a named disk.
+    pub fn busy(&self, volume: &Path) -> Option<String> {
         let Self::Named(named) = self else { return None };
-        let named = Vec::from_iter(named.iter().filter_map(namespace::block_device).map(Disk::of));
-        let mut mounted = in_use();
-        mounted.retain(|&device| named.iter().any(|disk| disk.carries(&[device].into())));
-        held(&mounted)
+        let named = named.iter().filter_map(namespace::block_device);
+        let mut parts = BTreeSet::from_iter(named.flat_map(|device| Disk::of(device).uppermost()));
+        let is_busy = |node: PathBuf| open(&node, OFlags::EXCL).err() == Some(Errno::BUSY);
+        parts
+            .retain(|&part| Some(part) != namespace::block_device(volume) && name(part).is_some_and(is_busy));
+        held(&parts)
     }
 
     /// `None` means all disks. A link to a disk may vanish with its last path, while the kernel

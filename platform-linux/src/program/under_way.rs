@@ -124,12 +124,23 @@ impl Disk {
 
     /// Whether one of these devices is this disk, or is made from it.
     pub(super) fn carries(&self, devices: &BTreeSet<Device>) -> bool {
-        let partitions = Self::all_in(&self.0).filter(|part| part.0.join("partition").exists());
         self.device().is_some_and(|own| devices.contains(&own))
-            || self
-                .holders()
-                .chain(partitions)
-                .any(|above| above.carries(devices))
+            || self.above().any(|above| above.carries(devices))
+    }
+
+    /// The devices that are made from this disk, and carry no other. That may be the disk itself.
+    pub(super) fn uppermost(&self) -> Vec<Device> {
+        let above = Vec::from_iter(self.above().flat_map(|above| above.uppermost()));
+        if above.is_empty() {
+            Vec::from_iter(self.device())
+        } else {
+            above
+        }
+    }
+
+    fn above(&self) -> impl Iterator<Item = Self> + use<> {
+        let partitions = Self::all_in(&self.0).filter(|part| part.0.join("partition").exists());
+        self.holders().chain(partitions)
     }
 
     fn device(&self) -> Option<Device> {

@@ -37,6 +37,8 @@ unit leaky [Service] KillMode=process "$sleeps"
 unit wrapper [Unit] Wants=part.service [Service] Type=oneshot RemainAfterExit=yes ExecStart=/bin/true
 unit part [Unit] PartOf=wrapper.service [Service] "$sleeps"
 unit stuck [Service] "$sleeps" ExecStop=/bin/false
+unit crashes [Service] "$sleeps" ExecStopPost=/bin/false
+unit stubborn [Service] KillMode=mixed SendSIGKILL=no "ExecStart=/bin/sh -c 'sleep 999 & exec sleep 998'" TimeoutStopSec=1
 unit mounts [Service] "ExecStartPre=/bin/mount $0 $1" "$sleeps"
 ip link set lo up
 exec env -i container=other SYSTEMD_UNIT_PATH=/run/units \
@@ -95,7 +97,7 @@ impl Systemd {
         Some(nsenter)
     }
 
-    /// Runs a unit under ostrakon, until it is ready.
+    /// Runs a unit under ostrakon.
     fn run(&self, stage: &Stage, more: &[&str]) -> Mount {
         let options = "run IMAGE --json --server-addr=127.0.0.1:340 --fence=agent:false --io-timeout-ms=300 \
                        --check-interval-ms=50";
@@ -108,9 +110,7 @@ impl Systemd {
         outer.args(["bash", "-c", only_events, "bash"]);
         outer.arg(inner.get_program()).args(inner.get_args());
         outer.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        let mut host = Mount::start_run(outer);
-        host.wait("program_ready");
-        host
+        Mount::start_run(outer)
     }
 
     fn does(&self, line: &str) -> bool {
@@ -162,15 +162,40 @@ fn a_unit_whose_stop_does_not_end_its_writers_is_refused() {
     }
 }
 
-/// `systemctl stop` succeeds in both cases.
+/// `systemctl stop` succeeds in all cases.
 #[test]
-fn a_stop_command_that_fails_or_a_disk_that_stays_mounted_is_no_clean_stop() {
-    for unit in ["--unit=stuck", "--unit=mounts"] {
+fn a_stop_command_that_fails_or_a_process_that_remains_is_no_clean_stop() {
+    for (unit, end) in [
+        ("--unit=stuck", "pkill -o -x ostrakon"),
+        ("--unit=stubborn", "pkill -o -x ostrakon"),
+        ("--unit=crashes", "systemctl kill --signal=KILL crashes"),
+    ] {
         let Some((stage, systemd)) = booted() else { return };
-        let mut host = systemd.run(&stage, &[unit, "--disk", &stage.disks[0]]);
-        assert!(systemd.does("pkill -o -x ostrakon"));
+        let mut host = systemd.run(&stage, &[unit, "--on-exit=leave"]);
+        host.wait("program_ready");
+        assert!(systemd.does(end));
         assert_eq!(host.end().code(), Some(5), "{unit}");
     }
+}
+
+#[test]
+fn a_disk_that_a_unit_leaves_in_use_is_no_clean_stop_even_after_a_restart() {
+    let Some((stage, systemd)) = booted() else { return };
+    let (options, folder) = (
+        ["--unit=mounts", "--disk", &stage.disks[0]],
+        stage.path("folder0"),
+    );
+    let mut host = systemd.run(&stage, &options);
+    host.wait("program_ready");
+    // No mount table shows the filesystem any more.
+    assert!(systemd.does(&format!(
+        "cd {folder}; sleep 999 >/dev/null 2>&1 & cd /; umount --lazy {folder}"
+    )));
+    assert!(systemd.does("pkill -o -x ostrakon"));
+    assert_eq!(host.end().code(), Some(5));
+    let mut again = systemd.run(&stage, &options);
+    let report = again.wait("fence_report").to_string();
+    assert!(report.contains("is still in use"), "{report}");
 }
 
 #[test]
@@ -179,6 +204,7 @@ fn a_unit_does_not_go_on_without_its_filesystem() {
     let folder = stage.path("folder0");
     let filesystem = format!("--filesystem={}={folder}", stage.disks[0]);
     let mut host = systemd.run(&stage, &["--unit=part", &filesystem, "--on-exit=restart"]);
+    host.wait("program_ready");
     assert!(systemd.does(&format!("! umount {folder} && umount --lazy {folder}")));
     // The second failure is the next start. A check may also report that the unit is gone.
     for _ in 0..2 {
@@ -198,7 +224,8 @@ fn a_unit_runs_on_its_filesystem_and_ends_with_the_leadership_also_after_a_kill(
     let Some((stage, systemd)) = booted() else { return };
     let start = || {
         let filesystem = format!("--filesystem={}={}", stage.disks[0], stage.path("folder0"));
-        let host = systemd.run(&stage, &["--unit=demo", &filesystem]);
+        let mut host = systemd.run(&stage, &["--unit=demo", &filesystem]);
+        host.wait("program_ready");
         assert!(systemd.does("systemctl is-active demo"));
         host
     };

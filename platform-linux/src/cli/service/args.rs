@@ -296,9 +296,12 @@ pub(in crate::cli) fn unit_hooks(unit: &str, filesystems: &[Filesystem]) -> (Str
         format!("{{ ! mountpoint -q {directory} || umount {directory} 2>/dev/null || {by_force}; }}")
     });
     let all = |first: String, rest: Vec<String>| [vec![first], rest].concat().join(" && ");
-    let stop = shell_line(&["sh", "-c", STOP_UNIT, unit]);
     // A unit that was started by hand has the wrong files open.
-    (all(stop.clone(), mounts.collect()), all(stop, unmounts.collect()))
+    let elected = all(shell_line(&["systemctl", "stop", "--", unit]), mounts.collect());
+    (
+        elected,
+        all(shell_line(&["sh", "-c", STOP_UNIT, unit]), unmounts.collect()),
+    )
 }
 
 /// These words as one command line for the shell.

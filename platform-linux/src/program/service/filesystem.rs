@@ -7,6 +7,8 @@ use std::str::FromStr;
 use std::{fmt, thread};
 
 use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::fs::OFlags;
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::launch::quiet;
@@ -71,7 +73,9 @@ impl Filesystem {
     pub(super) fn hold(&self) -> Result<File, String> {
         let directory = &self.directory;
         let above = fs::metadata(Path::new(directory).join("..")).map(|above| above.dev());
-        if !self.is_mounted_here() || above.ok() == self.number_at_directory() {
+        // The mount table names only one disk of a btrfs.
+        let is_busy = remains::open(Path::new(&self.device), OFlags::EXCL).err() == Some(Errno::BUSY);
+        if !is_busy || above.ok() == self.number_at_directory() {
             return Err(self.lost());
         }
         File::open(directory).map_err(|error| format!("{directory}: {error}"))

@@ -11,17 +11,10 @@ use serde::{Deserialize, Serialize};
 const OCF_ROOT: &str = "/usr/lib/ocf";
 
 /// A script that stops the unit `$0`, and fails if something may be left. `systemctl stop` alone
-/// succeeds even if a stop command fails, or a process remains. A unit that had ended before is
-/// judged only by its processes. Its results may be old, and its stop commands often fail without a
-/// process to stop.
-pub const STOP_UNIT: &str = r#"left='^TasksCurrent=[1-9]'
-case $(systemctl show --value --property=SubState -- "$0") in
-    dead* | failed* | auto-restart*) ;;
-    *) left="$left|^Result=timeout|ignore_errors=no.*status=[1-9]" ;;
-esac
-systemctl stop --quiet -- "$0" || exit
-shown=$(systemctl show --property=TasksCurrent,Result,ExecStop,ExecStopPost -- "$0") || exit
-! printf '%s\n' "$shown" | grep -E "$left" >&2"#;
+/// succeeds even if a stop command has failed, or a process remains in the control group.
+pub const STOP_UNIT: &str = r#"systemctl stop --quiet -- "$0" || exit
+shown=$(systemctl show --property=ControlGroup,ExecStop,ExecStopPost -- "$0") || exit
+! printf '%s\n' "$shown" | grep -E '^ControlGroup=.|ignore_errors=no.*status=[1-9]' >&2"#;
 
 /// How the program of a service is started and stopped.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
