@@ -50,7 +50,7 @@ pub(super) fn play(story: &mut Story) -> Result<()> {
         let mut byte = [0];
         // Waits for a fifth of a second.
         let count = std::io::stdin().read(&mut byte).during("reading a key")?;
-        match keys.next((count > 0).then_some(byte[0])) {
+        match byte[..count].first().and_then(|&byte| keys.next(byte)) {
             Some(Key::Char('q' | '\x03')) => break,
             Some(key) => table.press(key),
             None => {}
@@ -158,8 +158,8 @@ impl Table<'_> {
                 None =>
                     "All hosts are off. The disk names no server: the last one has left cleanly.".to_owned(),
                 Some(server) => format!(
-                    "All hosts are off. The disk still names the server of term {}, which could not leave cleanly.\n\
-                 The next server would have it fenced first.",
+                    "All hosts are off. The disk still names the server of term {}.\n\
+                 That server could not leave cleanly, so the next one would fence it first.",
                     server.term
                 ),
             }
@@ -243,7 +243,7 @@ enum Key {
 }
 
 /// Finds the keys in the bytes of a terminal. Arrows are ESC `[` A or ESC `O` A, by the terminal's
-/// mode.
+/// mode. A slow connection may deliver these bytes with any pause between them.
 #[derive(Default)]
 struct Keys {
     /// Whether an escape sequence has begun, and its second byte has come.
@@ -251,17 +251,17 @@ struct Keys {
 }
 
 impl Keys {
-    /// Takes the next byte, or `None` if none came in time.
-    fn next(&mut self, byte: Option<u8>) -> Option<Key> {
-        match (self.sequence.take(), byte?) {
+    /// Takes the next byte. Returns a key if the byte completes one.
+    fn next(&mut self, byte: u8) -> Option<Key> {
+        match (self.sequence.take(), byte) {
             (_, 0x1b) => self.sequence = Some(false),
             (Some(false), b'[' | b'O') => self.sequence = Some(true),
             (Some(true), b'A') => return Some(Key::Up),
             (Some(true), b'B') => return Some(Key::Down),
             // Numbers of other keys come before the last byte.
             (Some(true), b'0'..=b'9' | b';') => self.sequence = Some(true),
-            (Some(_), _) => {}
-            (None, byte) => return Some(Key::Char(char::from(byte))),
+            (Some(true), b'@'..=b'~') => {}
+            (_, byte) => return Some(Key::Char(char::from(byte))),
         }
         None
     }
@@ -329,13 +329,10 @@ mod tests {
     #[test]
     fn arrows_are_understood_in_both_modes_of_a_terminal() {
         let mut keys = Keys::default();
-        let bytes = b"k\x1b[A\x1bOB\x1b[5~2\x1b";
-        let mut found: Vec<Key> = bytes.iter().filter_map(|&byte| keys.next(Some(byte))).collect();
-        // ESC alone means nothing, and does not swallow the next key.
-        found.extend([None, Some(b'q')].into_iter().filter_map(|byte| keys.next(byte)));
-        assert_eq!(
-            found,
-            [Key::Char('k'), Key::Up, Key::Down, Key::Char('2'), Key::Char('q')]
-        );
+        // Page Up and ESC alone mean nothing, and do not swallow the next key.
+        let bytes = b"k\x1b[A\x1bOB\x1b[1;5B\x1b[5~2\x1bq\x1b[\x03";
+        let found: Vec<Key> = bytes.iter().filter_map(|&byte| keys.next(byte)).collect();
+        let [k, two, q, ctrl_c] = ['k', '2', 'q', '\x03'].map(Key::Char);
+        assert_eq!(found, [k, Key::Up, Key::Down, Key::Down, two, q, ctrl_c]);
     }
 }
