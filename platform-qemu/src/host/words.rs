@@ -1,48 +1,90 @@
 //! Events in words: for people on the log, for programs on the control line.
 
+use core::fmt::{self, Display};
+
 use ostrakon_core::platform::event::Event;
 
 use crate::control::Control;
 use crate::log::{Debug, info, warning};
 
-/// Reports an event, on the log for people and on the control line for programs. There it is `event
-/// NAME` and the event's fields: mostly the term and the rid of a ballot, or an address.
+/// Shows each field after a blank.
+struct Fields<'a>(&'a [&'a dyn Display]);
+
+impl Display for Fields<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|field| write!(f, " {field}"))
+    }
+}
+
+/// Reports an event. The log gets a sentence. The control line gets `event NAME` and the event's
+/// fields: mostly the term and the rid of a ballot, or an address.
 pub(super) fn tell(event: &Event, control: &mut Control) {
     macro_rules! tell {
-        ($words:literal $(, $word:expr)*) => {{
-            control.say(format_args!(concat!("event ", $words) $(, $word)*));
-            info!($words $(, $word)*);
+        ($name:ident($($field:expr),*), $sentence:literal) => {{
+            let fields: &[&dyn Display] = &[$(&$field),*];
+            control.say(format_args!("event {}{}", stringify!($name), Fields(fields)));
+            info!($sentence $(, $field)*);
         }};
     }
     match event {
-        Event::Started => tell!("started"),
-        Event::Connected {
-            server,
-            addr: Some(addr),
-        } => tell!("connected {} {} {}", server.term, server.rid, addr),
-        Event::Connected { server, addr: None } => {
-            tell!("connected {} {} {}", server.term, server.rid, "itself")
+        Event::Started => tell!(started(), "mounts the disk"),
+        Event::Connected { server, addr } => {
+            let at: &dyn Display = addr.as_ref().map_or(&"itself", |addr| addr);
+            tell!(
+                connected(server.term, server.rid, at),
+                "is connected to server {}.{} ({})"
+            );
         }
-        Event::Disconnected { server } => tell!("disconnected {} {}", server.term, server.rid),
-        Event::PlainClient => tell!("plain_client"),
-        Event::Asking { votes, needed } => tell!("asking {} {}", votes, needed),
-        Event::Elected(ballot) => tell!("elected {}", ballot.term),
-        Event::Sealed(ballot) => tell!("sealed {}", ballot.term),
-        Event::GaveUp { ballot, why } => tell!("gave_up {} {}", ballot.term, Debug(why)),
-        Event::Fencing { victim, attempt } => tell!("fencing {} {} {}", victim.term, victim.rid, attempt),
-        Event::Silenced { victim, how } => tell!("silenced {} {} {}", victim.term, victim.rid, Debug(how)),
-        Event::FenceFailed { victim, attempt } => {
-            tell!("fence_failed {} {} {}", victim.term, victim.rid, attempt)
+        Event::Disconnected { server } => {
+            tell!(disconnected(server.term, server.rid), "has lost server {}.{}")
         }
-        Event::Serving { ballot, addr } => tell!("serving {} {}", ballot.term, addr),
-        Event::Recovered { clients } => tell!("recovered {}", clients),
-        Event::Superseded { ballot, by } => tell!("superseded {} {} {}", ballot.term, by.term, by.rid),
-        Event::StoppedServing { ballot, clean } => tell!("stopped_serving {} {}", ballot.term, clean),
-        Event::ClientEvicted(rid) => tell!("client_evicted {}", rid),
-        Event::Evicted => tell!("evicted"),
-        Event::Unmounting => tell!("unmounting"),
-        Event::WaitingForQuorum { votes, needed } => tell!("waiting_for_quorum {} {}", votes, needed),
-        Event::Unmounted(how) => tell!("unmounted {}", Debug(how)),
+        Event::PlainClient => tell!(plain_client(), "is a plain client: there are enough voters"),
+        Event::VoterAfterAll => tell!(voter(), "is a voter now: a place was free"),
+        Event::Asking { votes, needed } => tell!(
+            asking(votes, needed),
+            "reaches no server, and has {} of {} votes to replace it"
+        ),
+        Event::Elected(ballot) => tell!(elected(ballot.term), "has won the votes for term {}"),
+        Event::Sealed(ballot) => tell!(sealed(ballot.term), "is on the disk as the winner of term {}"),
+        Event::GaveUp { ballot, why } => tell!(
+            gave_up(ballot.term, Debug(why)),
+            "gives up its candidacy for term {}: {}"
+        ),
+        Event::Fencing { victim, attempt } => tell!(
+            fencing(victim.term, victim.rid, attempt),
+            "asks for the fence of {}.{}, attempt {}"
+        ),
+        Event::Silenced { victim, how } => tell!(
+            silenced(victim.term, victim.rid, Debug(how)),
+            "knows that {}.{} writes no more: {}"
+        ),
+        Event::FenceFailed { victim, attempt } => tell!(
+            fence_failed(victim.term, victim.rid, attempt),
+            "could not fence {}.{} in attempt {}"
+        ),
+        Event::Serving { ballot, addr } => tell!(
+            serving(ballot.term, addr),
+            "serves as the leader of term {} at {}"
+        ),
+        Event::Recovered { clients } => {
+            tell!(recovered(clients), "waits for no earlier client; {} are mounted")
+        }
+        Event::Superseded { ballot, by } => tell!(
+            superseded(ballot.term, by.term, by.rid),
+            "was the leader of term {}, and is replaced by {}.{}"
+        ),
+        Event::StoppedServing { ballot, clean } => tell!(
+            stopped_serving(ballot.term, clean),
+            "serves term {} no more; the stop is on the disk: {}"
+        ),
+        Event::ClientEvicted(rid) => tell!(client_evicted(rid), "evicts {}, which was fenced or is missing"),
+        Event::Evicted => tell!(evicted(), "was evicted while it did not answer"),
+        Event::Unmounting => tell!(unmounting(), "begins to leave"),
+        Event::WaitingForQuorum { votes, needed } => tell!(
+            waiting_for_quorum(votes, needed),
+            "needs a server to leave, and has {} of {} votes"
+        ),
+        Event::Unmounted(how) => tell!(unmounted(Debug(how)), "has left: {}"),
         Event::Fault(fault) => {
             warning!("fault: {}", Debug(fault));
             control.say(format_args!("event error {fault:?}"));
