@@ -4,6 +4,7 @@ use core::fmt;
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use heapless::String;
+use ostrakon_core::bounds::VOTERS_MAX;
 use ostrakon_core::format::ids::{BlockNo, HostId};
 use ostrakon_core::platform::time::Duration;
 use ostrakon_devices::Place;
@@ -55,6 +56,8 @@ pub(crate) struct Settings {
     /// `conformance=BLOCK`: runs core's test of a disk instead of a mount. The test overwrites the
     /// blocks of one request, from this block on. The same disk must be attached twice.
     pub(crate) conformance: Option<BlockNo>,
+    /// `format=VOTES`: overwrites the disk with a new volume instead of a mount.
+    pub(crate) format: Option<u16>,
 }
 
 /// A word that is not valid.
@@ -95,6 +98,7 @@ impl Default for Settings {
             fence_time_max: Duration::from_secs(30),
             watchdog: None,
             conformance: None,
+            format: None,
         }
     }
 }
@@ -153,6 +157,7 @@ impl Settings {
             "conformance" => {
                 self.conformance = Some(BlockNo(value.parse().map_err(|_| "the number of a block")?))
             }
+            "format" => self.format = Some(quorum_count(value)?),
             _ => return Err("a key that this image knows"),
         }
         Ok(())
@@ -163,6 +168,13 @@ fn ms(value: &str) -> Result<Duration, &'static str> {
     match value.parse() {
         Ok(ms @ 50..=86_400_000) => Ok(Duration::from_millis(ms)),
         _ => Err("milliseconds, from 50 to a day"),
+    }
+}
+
+fn quorum_count(value: &str) -> Result<u16, &'static str> {
+    match value.parse() {
+        Ok(votes @ 1..=VOTERS_MAX) => Ok(votes as u16),
+        _ => Err("the number of votes that elect a leader, from 1 to 16"),
     }
 }
 

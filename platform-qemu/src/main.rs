@@ -10,6 +10,7 @@
 //! - [`command_line`]: the settings.
 //! - [`host`]: core's trait `Platform`, and the loop around the mount.
 //! - [`conformance`]: core's test of the disk, in place of a mount.
+//! - [`format`]: a new volume, in place of a mount.
 //! - [`log`]: messages for people.
 //!
 //! Only code that touches the machine is `unsafe`, and each place gives its reason.
@@ -24,6 +25,7 @@ mod conformance;
 mod control;
 mod disk;
 mod fence;
+mod format;
 mod host;
 mod log;
 mod machine;
@@ -98,6 +100,9 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
     if let Some(first) = settings.conformance {
         let limit = settings.write_time_max;
         return conformance::run(clock, devices, first, drawn.net_seed, limit);
+    }
+    if let Some(quorum_count) = settings.format {
+        return format::run(devices.disk, quorum_count, drawn);
     }
     let disk = devices
         .disk

@@ -27,7 +27,7 @@ use crate::machine::interrupts;
 use crate::machine::watchdog::Watchdog;
 
 /// Largest number of clients. An appliance has few.
-const CLIENTS: usize = 64;
+pub(crate) const CLIENTS: usize = 64;
 /// Connections of the clients and of the node's own mount, and some that have not shown the key
 /// yet.
 const CONNS: usize = CLIENTS + ostrakon_core::bounds::UNAUTHENTICATED_MAX;

@@ -73,6 +73,9 @@ enum Fence {
     Lease,
 }
 
+/// Size of a disk that only images use.
+const DISK_BYTES: usize = 1 << 20;
+
 /// A program for a bare machine.
 struct Bare {
     name: &'static str,
@@ -156,15 +159,32 @@ fn show(options: Options) -> Result<()> {
     };
     let image = program(options.voters + options.clients, &IMAGE)?;
     let board = program(options.boards, &BOARD)?;
-    let mut cluster = Cluster::unformatted(&build("ostrakon", false)?, &target_folder(), "run-qemu")?;
+    let live = !options.script && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+    let only_images = options.linux + options.linux_clients + options.boards == 0;
+    // The program `ostrakon` takes longer to build than all the rest. A live table of images works
+    // without that program.
+    let ostrakon = (!live || !only_images)
+        .then(|| build("ostrakon", false))
+        .transpose()?;
+    let mut cluster = Cluster::unformatted(&ostrakon.unwrap_or_default(), &target_folder(), "run-qemu")?;
     if options.keep {
         println!("Everything is kept in {}", cluster.keep_folder().display());
     }
     let voters = options.voters + options.linux + options.boards;
     let quorum = if voters == 2 { 1 } else { voters / 2 + 1 };
-    // More clients than the machines have memory for would be refused.
-    let clients = if options.boards > 0 { 8 } else { 64 };
-    cluster.tool().format_for(quorum, "16M", clients)?;
+    if only_images {
+        std::fs::write(cluster.image(), vec![0; DISK_BYTES]).during("making a disk")?;
+        boot_alone(
+            &image,
+            &[cluster.image()],
+            &format!("format={quorum}"),
+            guest::EXIT_LEFT,
+        )?;
+    } else {
+        // More clients than the machines have memory for would be refused.
+        let clients = if options.boards > 0 { 8 } else { 64 };
+        cluster.tool().format_for(quorum, "16M", clients)?;
+    }
     let mut story = Story::new(cluster, &[]);
     for (name, count, machine, votes) in [
         ("n", options.voters, Machine::Image, true),
@@ -184,7 +204,7 @@ fn show(options: Options) -> Result<()> {
         lease: options.fence == Fence::Lease,
         switch,
     });
-    if !options.script && std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
+    if live {
         return table::play(&mut story);
     }
     let outcome = script(&mut story, options);
@@ -332,13 +352,14 @@ fn conformance(image: &Path) -> Result<()> {
     let folder = target_folder().join("qemu");
     let disks = ["one.img", "another.img"].map(|name| folder.join(name));
     for disk in &disks {
-        std::fs::write(disk, vec![0; 1 << 20]).during("making a disk")?;
+        std::fs::write(disk, vec![0; DISK_BYTES]).during("making a disk")?;
     }
     let [one, another] = disks.each_ref().map(PathBuf::as_path);
-    let runs: [(&[&Path], &str, i32); 7] = [
+    let runs: [(&[&Path], &str, i32); 8] = [
         (&[one, one], "conformance=64", guest::EXIT_LEFT),
         (&[one, another], "conformance=64", guest::EXIT_NOT_CONFORMING),
         (&[one], "bogus=1", guest::EXIT_COMMAND_LINE),
+        (&[one], "format=0", guest::EXIT_COMMAND_LINE),
         (&[one], "silence-ms=0", guest::EXIT_COMMAND_LINE),
         (&[one], "watchdog-ms=1000", guest::EXIT_COMMAND_LINE),
         (
@@ -349,21 +370,20 @@ fn conformance(image: &Path) -> Result<()> {
         (&[], "", guest::EXIT_NO_DEVICE),
     ];
     for (disks, words, expected) in runs {
-        let mut command = guest::image_machine(image, false);
-        guest::attach(&mut command, disks);
-        command.args([
-            "-device",
-            "virtio-rng-device",
-            "-append",
-            &format!("name=alone {words}"),
-        ]);
-        let status = command.status().during("running QEMU")?;
-        ensure(status.code() == Some(expected), || {
-            format!(
-                "{words:?} with {} disks: {status}, expected {expected}",
-                disks.len()
-            )
-        })?;
+        boot_alone(image, disks, words, expected)?;
     }
     Ok(())
+}
+
+/// Boots the image without a network and a control line. It must end with the `expected` status.
+fn boot_alone(image: &Path, disks: &[&Path], words: &str, expected: i32) -> Result<()> {
+    let mut command = guest::image_machine(image, false);
+    guest::attach(&mut command, disks);
+    command.args(["-device", "virtio-rng-device", "-append"]);
+    let status = command.arg(format!("name=alone {words}")).status();
+    let status = status.during("running QEMU")?;
+    ensure(status.code() == Some(expected), || {
+        let disks = disks.len();
+        format!("{words:?} with {disks} disks: {status}, expected {expected}")
+    })
 }

@@ -59,7 +59,8 @@ pub(super) fn play(story: &mut Story) -> Result<()> {
     table.message = "All hosts leave. The last voters go together.".to_owned();
     table.leave()?;
     drop(terminal);
-    table.summary()
+    println!("All hosts are off.");
+    Ok(())
 }
 
 impl Table<'_> {
@@ -146,24 +147,6 @@ impl Table<'_> {
             show(&self.lines(rows), columns)?;
             std::thread::sleep(Duration::from_millis(100));
         }
-        Ok(())
-    }
-
-    /// Says what the disk shows when all hosts are off.
-    fn summary(&self) -> Result<()> {
-        let status = self.story.cluster.status()?;
-        println!(
-            "{}",
-            match &status.server {
-                None =>
-                    "All hosts are off. The disk names no server: the last one has left cleanly.".to_owned(),
-                Some(server) => format!(
-                    "All hosts are off. The disk still names the server of term {}.\n\
-                 That server could not leave cleanly, so the next one would fence it first.",
-                    server.term
-                ),
-            }
-        );
         Ok(())
     }
 
