@@ -2,9 +2,11 @@
 
 use std::fmt::Display;
 use std::fs;
+use std::panic::resume_unwind;
 use std::process::Command;
+use std::thread;
 
-use rustix::process::Pid;
+use rustix::process::{Pid, setpriority_process};
 
 use crate::failure::{During, Result, ensure};
 
@@ -37,6 +39,19 @@ pub fn output(command: &mut Command) -> Result<String> {
 /// The [`output`] of a program with these arguments.
 pub fn run(program: &str, arguments: &[&str]) -> Result<String> {
     output(Command::new(program).args(arguments))
+}
+
+/// Runs `main` here, and `behind` in a thread that has the lowest priority. The programs that
+/// `behind` starts inherit this priority. Returns both results.
+pub fn beside<A, B: Send>(main: impl FnOnce() -> A, behind: impl FnOnce() -> B + Send) -> (A, B) {
+    thread::scope(|scope| {
+        let behind = scope.spawn(|| {
+            // On Linux this changes only the calling thread.
+            setpriority_process(None, 19).expect("every thread may lower its priority");
+            behind()
+        });
+        (main(), behind.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })
 }
 
 /// The children of all threads of a process.

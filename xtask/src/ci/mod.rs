@@ -4,12 +4,12 @@ mod sources;
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::thread;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use ostrakon_harness::cargo::{build, cargo};
 use ostrakon_harness::failure::{Failure, Result, ensure};
-use ostrakon_harness::processes::{is_there, output, succeed};
+use ostrakon_harness::processes::{beside, is_there, output, succeed};
 use ostrakon_harness::skipped::without_target;
 
 use crate::{program, test};
@@ -51,6 +51,16 @@ const STEPS: &[Step] = &[
         run: deny,
     },
     Step {
+        name: "rules-off",
+        about: "the simulator finds a violation for each safety rule that is left out of core",
+        run: rules_off,
+    },
+    Step {
+        name: "size",
+        about: "core's size on thumbv7em is within core/SIZE.md and its budget",
+        run: || check("size"),
+    },
+    Step {
         name: "no-std",
         about: "core without warnings for bare targets, as a plain client, and with its logs",
         run: bare_targets,
@@ -59,16 +69,6 @@ const STEPS: &[Step] = &[
         name: "big-endian",
         about: "core's tests of bytes pass on an emulated big-endian machine",
         run: big_endian,
-    },
-    Step {
-        name: "size",
-        about: "core's size on thumbv7em is within core/SIZE.md and its budget",
-        run: || check("size"),
-    },
-    Step {
-        name: "rules-off",
-        about: "the simulator finds a violation for each safety rule that is left out of core",
-        run: rules_off,
     },
     Step {
         name: "qemu",
@@ -92,6 +92,13 @@ const STEPS: &[Step] = &[
     },
 ];
 
+/// These steps only compute. They run at the lowest priority beside the steps of [`WAITING`].
+/// `size` comes first in [`STEPS`], because its builds do not lock the folder of the other builds.
+const COMPUTING: [&str; 3] = ["size", "no-std", "big-endian"];
+
+/// These steps mostly wait for emulated machines.
+const WAITING: [&str; 2] = ["qemu", "firmware"];
+
 /// Arguments of the simulator in CI. The seeds are fixed, so a failure never depends on luck.
 /// Longer runs are started by hand.
 const SIM_ARGUMENTS: [&str; 4] = ["--seed", "1", "--runs", "5000"];
@@ -108,8 +115,10 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 pub(crate) fn help() -> String {
     let mut text = String::from(
         "cargo xtask ci [--keep-going] [STEP …]\n\nRuns the named steps, or all of them, in this order. Stops at the \
-         first that fails, unless --keep-going is given.\n\n",
+         first that fails, unless --keep-going is given.\n",
     );
+    let (computing, waiting) = (COMPUTING.join(", "), WAITING.join(", "));
+    text.push_str(&format!("The steps {computing} run beside {waiting}.\n\n"));
     for step in STEPS {
         text.push_str(&format!("  {:10} {}\n", step.name, step.about));
     }
@@ -123,35 +132,44 @@ fn step(name: &str) -> Result<&'static Step> {
 
 /// Runs the steps. Then prints how each went, and what it could not check on this machine.
 fn run_steps(steps: &[&Step], keep_going: bool) -> Result<()> {
+    let failed = AtomicBool::new(false);
+    let run = |steps: &[&Step]| -> String {
+        let wanted = steps
+            .iter()
+            .take_while(|_| keep_going || !failed.load(Ordering::Relaxed));
+        wanted.map(|step| run_step(step, &failed)).collect()
+    };
+    let computes = |step: &&Step| COMPUTING.contains(&step.name);
+    let shares = |step: &&Step| computes(step) || WAITING.contains(&step.name);
     let mut report = String::new();
-    let mut failed = Vec::new();
-    for step in steps {
-        eprintln!("== {}: {}", step.name, step.about);
-        let started = Instant::now();
-        let outcome = (step.run)();
-        let word = if outcome.is_ok() { "ok" } else { "FAILED" };
-        report.push_str(&format!(
-            "  {:10} {word:6}  {:6.1} s\n",
-            step.name,
-            started.elapsed().as_secs_f32()
-        ));
-        match outcome {
-            Ok(unchecked) => {
-                unchecked
-                    .iter()
-                    .for_each(|reason| report.push_str(&format!("            skipped: {reason}\n")));
-            }
-            Err(failure) => {
-                eprintln!("error: {failure}");
-                failed.push(step.name);
-                if !keep_going {
-                    break;
-                }
-            }
+    for group in steps.chunk_by(|one, next| shares(one) && shares(next)) {
+        let (computing, others): (Vec<_>, Vec<_>) = group.iter().copied().partition(computes);
+        if others.is_empty() {
+            report += &run(&computing);
+        } else {
+            let (others, computing) = beside(|| run(&others), || run(&computing));
+            report += &(computing + &others);
         }
     }
     eprint!("== steps\n{report}");
-    ensure(failed.is_empty(), || format!("failed: {}", failed.join(", ")))
+    ensure(!failed.into_inner(), || {
+        "a step has FAILED: see the list above".to_owned()
+    })
+}
+
+/// Runs a step, and returns its lines of the report. Sets `failed` if the step fails.
+fn run_step(step: &Step, failed: &AtomicBool) -> String {
+    eprintln!("== {}: {}", step.name, step.about);
+    let started = Instant::now();
+    let outcome = (step.run)().inspect_err(|failure| eprintln!("error: {}: {failure}", step.name));
+    failed.fetch_or(outcome.is_err(), Ordering::Relaxed);
+    let seconds = started.elapsed().as_secs_f32();
+    let word = if outcome.is_ok() { "ok" } else { "FAILED" };
+    let mut lines = format!("  {:10} {word:6}  {seconds:6.1} s\n", step.name);
+    for reason in outcome.unwrap_or_default() {
+        lines.push_str(&format!("            skipped: {reason}\n"));
+    }
+    lines
 }
 
 /// Runs a command that checks everything on every machine.
@@ -175,16 +193,9 @@ fn tests_and_searches() -> Result<Vec<String>> {
         (build("sim", false)?, &SIM_ARGUMENTS[..]),
         (build("model", false)?, &[]),
     ];
-    let search = |(program, arguments): &(PathBuf, &[&str])| {
-        let mut command = Command::new("nice");
-        succeed(command.args(["-n", "19"]).arg(program).args(*arguments))
-    };
-    thread::scope(|scope| {
-        let searching = scope.spawn(|| searches.iter().try_for_each(search));
-        let tested = test::run(&[]);
-        let searched = searching.join().expect("the thread only waits for processes");
-        tested.and(searched).map(|()| Vec::new())
-    })
+    let search = |(program, arguments): &(PathBuf, &[&str])| succeed(Command::new(program).args(*arguments));
+    let (tested, searched) = beside(|| test::run(&[]), || searches.iter().try_for_each(search));
+    tested.and(searched).map(|()| Vec::new())
 }
 
 fn rules_off() -> Result<Vec<String>> {
