@@ -35,7 +35,7 @@ Measure:
   size      code, RAM and stack on small targets
 
 Try on other platforms:
-  firmware  a RISC-V board beside Linux mounts, under QEMU
+  firmware  a RISC-V board beside Linux mounts, and a pair without a network, under QEMU
   scsi      fences, leases and watchdogs, with two guests on one iSCSI target
 
 Ship:

@@ -5,7 +5,8 @@
 
 use core::panic::PanicInfo;
 
-use ostrakon_core::platform::time::Instant;
+use fdt::Fdt;
+use ostrakon_core::{Instant, Unmounted};
 use ostrakon_devices::{Exit, Plain};
 use virtio_drivers::transport::{DeviceType, Transport};
 
@@ -51,12 +52,12 @@ fn write<T>(register: usize, value: T) {
 }
 
 /// Time since power-on.
-pub(crate) fn now() -> Instant {
+pub fn now() -> Instant {
     Instant(riscv::register::time::read64() / COUNTS_PER_US)
 }
 
 /// Halts until a device interrupts, or until `deadline`.
-pub(crate) fn sleep_until(deadline: Option<Instant>) {
+pub fn sleep_until(deadline: Option<Instant>) {
     let counts = deadline.map_or(u64::MAX, |deadline| deadline.0.saturating_mul(COUNTS_PER_US));
     // This order keeps the timer from being too early between the two writes.
     write(TIMER + 4, u32::MAX);
@@ -71,19 +72,34 @@ pub(crate) fn sleep_until(deadline: Option<Instant>) {
     }
 }
 
+/// The command line, which QEMU puts into the device tree.
+///
+/// # Safety
+/// `at` must be the address of a device tree that nobody writes to.
+///
+/// # Errors
+/// If there is no device tree.
+pub unsafe fn command_line(at: usize) -> Result<&'static str, Exit> {
+    // SAFETY: promised by the caller.
+    let tree: Fdt<'static> = unsafe { Fdt::from_ptr(at as *const u8) }.map_err(|_| Exit::CommandLine)?;
+    let chosen = tree.find_node("/chosen").ok_or(Exit::CommandLine)?;
+    let line = chosen.property("bootargs").and_then(|line| line.as_str());
+    Ok(line.unwrap_or_default())
+}
+
 /// The devices of the board.
 #[derive(Default)]
-pub(crate) struct Devices {
+pub struct Devices {
     /// The shared disk.
-    pub(crate) disk: Option<Plain>,
+    pub disk: Option<Plain>,
     /// The network card.
-    pub(crate) net: Option<Plain>,
+    pub net: Option<Plain>,
     /// The source of entropy.
-    pub(crate) rng: Option<Plain>,
+    pub rng: Option<Plain>,
 }
 
 /// Searches all slots for devices, and enables their interrupts, so that these end a sleep.
-pub(crate) fn find_devices() -> Devices {
+pub fn find_devices() -> Devices {
     for source in SOURCES {
         write(INTERRUPTS + 4 * source, 1_u32);
     }
@@ -131,13 +147,18 @@ pub(crate) fn send_byte(byte: u8) {
 }
 
 /// Ends QEMU. Its status is twice the code plus one, as with the x86_64 image.
-pub(crate) fn end(how: Exit) -> ! {
+pub fn end(how: Exit) -> ! {
     finish(how.status() << 16 | FINISHER_FAIL)
 }
 
-/// Resets the board, as after power-on.
-pub(crate) fn reset() -> ! {
-    finish(FINISHER_RESET)
+/// Ends QEMU or resets the board, after a mount or an elector has ended in this way.
+pub fn end_as(how: Unmounted) -> ! {
+    match how {
+        Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted => end(Exit::Left),
+        // Others went on without this board. It resets, and takes part again with a new rid.
+        Unmounted::Evicted | Unmounted::Superseded => finish(FINISHER_RESET),
+        Unmounted::LeftRecord | Unmounted::Forced | Unmounted::NotSteppedDown => end(Exit::NotClean),
+    }
 }
 
 fn finish(word: u32) -> ! {

@@ -40,7 +40,7 @@ struct Transfer {
 }
 
 /// The shared disk.
-pub(crate) struct Disk {
+pub struct Disk {
     device: VirtIOBlk<IdentityMapped, Plain>,
     memory: &'static mut Memory,
     under_way: Option<UnderWay>,
@@ -51,7 +51,7 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// Starts the device. `None` if it does not work, or refuses writes.
-    pub(crate) fn start(transport: Plain, patience: Duration) -> Option<Self> {
+    pub fn start(transport: Plain, patience: Duration) -> Option<Self> {
         let mut device = VirtIOBlk::new(transport).ok()?;
         if device.readonly() {
             return None;
@@ -72,17 +72,17 @@ impl Disk {
     }
 
     /// Acknowledges an interrupt, so that the device can send the next one.
-    pub(crate) fn acknowledge(&mut self) {
+    pub fn acknowledge(&mut self) {
         self.device.ack_interrupt();
     }
 
     /// The buffer for the next request. `None` while it is in use.
-    pub(crate) fn buffer(&mut self) -> Option<&mut [u8]> {
+    pub fn buffer(&mut self) -> Option<&mut [u8]> {
         self.under_way.is_none().then(|| &mut self.memory.block[..])
     }
 
     /// Passes a request to the device. The buffer holds the bytes of a write.
-    pub(crate) fn submit(&mut self, request: DiskRequest) {
+    pub fn submit(&mut self, request: DiskRequest) {
         let id = request.id();
         self.under_way = Some(match request {
             // Every write is durable when it completes. See `Plain`.
@@ -128,7 +128,7 @@ impl Disk {
     }
 
     /// Reports a completion or a time-out.
-    pub(crate) fn turn(&mut self, tell: impl FnOnce(IoId, DiskOutcome<'_>)) {
+    pub fn turn(&mut self, tell: impl FnOnce(IoId, DiskOutcome<'_>)) {
         match self.under_way {
             None => {}
             Some(UnderWay::Answered(id, result)) => {
@@ -181,7 +181,7 @@ impl Disk {
 
     /// When the next [`turn`](Self::turn) or check for a [lost](Self::is_lost) disk is due if no
     /// interrupt comes.
-    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+    pub fn next_deadline(&self) -> Option<Instant> {
         Some(match self.under_way? {
             UnderWay::Answered(..) => Instant(0),
             UnderWay::InDevice(transfer) if transfer.given_up => transfer.deadline + self.patience,
@@ -190,7 +190,7 @@ impl Disk {
     }
 
     /// Whether the device will never answer.
-    pub(crate) fn is_lost(&self, now: Instant) -> bool {
+    pub fn is_lost(&self, now: Instant) -> bool {
         match self.under_way {
             Some(UnderWay::InDevice(transfer)) => {
                 transfer.given_up && now >= transfer.deadline + self.patience

@@ -19,7 +19,7 @@ const LINE_BYTES: usize = 80;
 const FENCES: usize = 4;
 
 /// A message from the other end.
-pub(crate) enum Order {
+pub enum Order {
     /// Result of a requested fence. It has failed if no answer came in time.
     Fenced(Ballot, FenceOutcome),
     /// Leave cleanly.
@@ -29,7 +29,7 @@ pub(crate) enum Order {
 }
 
 /// The serial line.
-pub(crate) struct Line {
+pub struct Line {
     bytes: [u8; LINE_BYTES],
     /// Length of the incoming line so far. It can exceed the buffer if the line is too long.
     length: usize,
@@ -54,7 +54,7 @@ pub(crate) fn last_words(info: &PanicInfo<'_>) {
 
 impl Line {
     /// Starts the serial port. A fence without an answer for `fence_time_max` has failed.
-    pub(crate) fn start(fence_time_max: Duration) -> Self {
+    pub fn start(fence_time_max: Duration) -> Self {
         start_serial();
         Self {
             bytes: [0; LINE_BYTES],
@@ -65,12 +65,12 @@ impl Line {
     }
 
     /// Writes a line.
-    pub(crate) fn say(&mut self, words: fmt::Arguments<'_>) {
+    pub fn say(&mut self, words: fmt::Arguments<'_>) {
         let _ = writeln!(Serial, "{words}");
     }
 
     /// Reports an event: its name, then its fields.
-    pub(crate) fn tell(&mut self, event: &Event) {
+    pub fn tell(&mut self, event: &Event) {
         match event {
             Event::Connected {
                 server,
@@ -112,7 +112,7 @@ impl Line {
     }
 
     /// Requests a fence. `false` if too many others wait for their answer.
-    pub(crate) fn ask_for_fence(&mut self, request: &FenceRequest) -> bool {
+    pub fn ask_for_fence(&mut self, request: &FenceRequest) -> bool {
         let (victim, addr) = (request.victim.ballot, request.victim.addr);
         let same = self
             .fences
@@ -129,12 +129,12 @@ impl Line {
     }
 
     /// When the next fence times out.
-    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+    pub fn next_deadline(&self) -> Option<Instant> {
         earliest(&self.fences.map(|fence| fence.map(|(_, deadline)| deadline)))
     }
 
     /// The next valid message, or a fence that has timed out.
-    pub(crate) fn next_order(&mut self) -> Option<Order> {
+    pub fn next_order(&mut self) -> Option<Order> {
         while let Some(byte) = receive_byte() {
             if byte != b'\n' {
                 if let Some(place) = self.bytes.get_mut(self.length) {

@@ -8,9 +8,7 @@
 //! `core/PORTING.md` says what a platform needs. In this example it is here:
 //!
 //! - this file: core's trait `Platform`, and the loop around the mount.
-//! - [`disk`]: core's disk requests as virtio requests, one at a time.
-//! - [`board`]: clock, sleep, serial port and exit.
-//! - [`line`]: the messages on the serial line, and fencing with them.
+//! - the library of this package: the board, its disk and its serial line.
 //! - [`settings`]: the words of the command line.
 //! - `ostrakon-devices`, shared with the other bare image: the network card, and core's connections
 //!   over smoltcp.
@@ -20,9 +18,6 @@
 #![warn(missing_docs, unreachable_pub, rust_2018_idioms)]
 #![warn(clippy::undocumented_unsafe_blocks, clippy::missing_safety_doc)]
 
-mod board;
-mod disk;
-mod line;
 mod settings;
 
 use core::net::SocketAddr;
@@ -31,19 +26,14 @@ use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::platform::time::earliest;
 use ostrakon_core::{
     Closed, ConnId, DiskRequest, Event, FenceOutcome, FenceRequest, FixedMemory, Instant, Leadership, Memory,
-    Mount, NetRequest, NoService, Platform, Remains, Service, Unmounted,
+    Mount, NetRequest, NoService, Platform, Remains, Service,
 };
 use ostrakon_devices::{Card, Exit, Net, Room, TakeOnce, fill_random};
+use ostrakon_firmware::board::{self, now};
+use ostrakon_firmware::disk::Disk;
+use ostrakon_firmware::line::{Line, Order};
 
-use board::now;
-use disk::Disk;
-use line::{Line, Order};
 use settings::Settings;
-
-const _: () = assert!(
-    !ostrakon_core::safety::FOR_TESTS_ONLY,
-    "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): no real device may meet it"
-);
 
 /// Room for eight clients, and for four connections that have not shown the key yet.
 type Node = Mount<FixedMemory<8, 12>, NoService>;
@@ -62,18 +52,17 @@ struct Board {
     line: Line,
     /// Where this board serves.
     server_addr: Option<SocketAddr>,
-    ended: Option<Unmounted>,
 }
 
 #[riscv_rt::entry]
 fn main(_hart: usize, device_tree: usize) -> ! {
     // SAFETY: QEMU passes the address of its device tree on, which lies above this program and is
     // never written.
-    let exit = match unsafe { Settings::of_device_tree(device_tree) }.and_then(start) {
+    let words = unsafe { board::command_line(device_tree) };
+    match words.and_then(Settings::parse).and_then(start) {
         Ok((node, mut board)) => run(node, &mut board),
-        Err(exit) => exit,
-    };
-    board::end(exit)
+        Err(exit) => board::end(exit),
+    }
 }
 
 /// Takes the devices, and begins to mount.
@@ -110,31 +99,26 @@ fn start(settings: Settings) -> Result<(&'static mut Node, Board), Exit> {
         message: [0; MESSAGE_BYTES_MAX],
         line,
         server_addr: config.voter.as_ref().map(|voter| voter.server_addr),
-        ended: None,
     };
     let node = NODE.fill(|| Mount::new(now(), config, seed, FixedMemory::default(), NoService));
     Ok((node, board))
 }
 
 /// Drives the mount until it has ended, or until a device is lost.
-fn run(node: &mut Node, board: &mut Board) -> Exit {
+fn run(node: &mut Node, board: &mut Board) -> ! {
     let mut deadline = Some(now());
-    while !node.has_ended() {
+    loop {
         board.wait(node, deadline);
-        node.turn(board);
+        if let Some(how) = node.turn(board) {
+            board::end_as(how);
+        }
         if board.disk.is_lost(now()) {
-            return Exit::DiskLost;
+            board::end(Exit::DiskLost);
         }
         if board.net.is_lost(now()) {
-            return Exit::NetworkLost;
+            board::end(Exit::NetworkLost);
         }
         deadline = node.next_deadline();
-    }
-    match board.ended {
-        Some(Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted) => Exit::Left,
-        // Others went on without this mount. The board resets, and takes part again as a new mount.
-        Some(Unmounted::Evicted | Unmounted::Superseded) => board::reset(),
-        _ => Exit::NotClean,
     }
 }
 
@@ -173,9 +157,6 @@ impl Platform for Board {
     }
 
     fn tell(&mut self, event: Event) {
-        if let Event::Unmounted(how) = event {
-            self.ended = Some(how);
-        }
         self.line.tell(&event);
     }
 

@@ -3,7 +3,6 @@
 
 use core::net::{Ipv4Addr, SocketAddr};
 
-use fdt::Fdt;
 use ostrakon_core::format::FenceParam;
 use ostrakon_core::format::ids::{BootId, Rid};
 use ostrakon_core::platform::checksum;
@@ -29,18 +28,11 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Reads the command line from the device tree.
-    ///
-    /// # Safety
-    /// `at` must be the address of a device tree that nobody writes to.
+    /// Reads the words of the command line.
     ///
     /// # Errors
-    /// If there is no device tree, or a word is wrong.
-    pub(crate) unsafe fn of_device_tree(at: usize) -> Result<Self, Exit> {
-        // SAFETY: promised by the caller.
-        let tree: Fdt<'static> = unsafe { Fdt::from_ptr(at as *const u8) }.map_err(|_| Exit::CommandLine)?;
-        let chosen = tree.find_node("/chosen").ok_or(Exit::CommandLine)?;
-        let line = chosen.property("bootargs").and_then(|line| line.as_str());
+    /// If a word is wrong.
+    pub(crate) fn parse(words: &'static str) -> Result<Self, Exit> {
         let mut settings = Self {
             name: "",
             server: None,
@@ -55,7 +47,7 @@ impl Settings {
                 cut_max: Duration::from_secs(20),
             },
         };
-        for word in line.unwrap_or_default().split_ascii_whitespace() {
+        for word in words.split_ascii_whitespace() {
             settings.take(word).ok_or(Exit::CommandLine)?;
         }
         Ok(settings)

@@ -31,6 +31,8 @@ pub(crate) enum Machine {
     Image,
     /// The RISC-V board under QEMU.
     Board,
+    /// The RISC-V board as an elector, without a network card.
+    Elector,
 }
 
 /// A host of the story.
@@ -66,7 +68,7 @@ pub(crate) enum Fault {
 
 impl Fault {
     /// The title of the act, and what the leader is afterwards.
-    const fn words(self) -> [&'static str; 2] {
+    pub(crate) const fn words(self) -> [&'static str; 2] {
         match self {
             Self::Kill => ["The leader is killed (SIGKILL)", "is killed"],
             Self::Freeze => [
@@ -85,7 +87,7 @@ impl Fault {
 pub(crate) struct Lost {
     pub(crate) host: usize,
     pub(crate) mount: MountId,
-    ballot: Ballot,
+    pub(crate) ballot: Ballot,
 }
 
 /// The cluster and the state of the story.
@@ -144,7 +146,7 @@ impl Story {
         format!("   {at:7.3} s  {sentence}")
     }
 
-    fn verified(&self, sentence: &str) {
+    pub(crate) fn verified(&self, sentence: &str) {
         println!("      ok on the device: {sentence}");
     }
 
@@ -474,7 +476,7 @@ impl Story {
     }
 
     /// Waits until a host that was told to leave has ended cleanly.
-    fn gone(&mut self, number: usize) -> Result<MountId> {
+    pub(crate) fn gone(&mut self, number: usize) -> Result<MountId> {
         let Host {
             name, machine, mount, ..
         } = &mut self.hosts[number];

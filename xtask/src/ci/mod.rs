@@ -77,7 +77,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "firmware",
-        about: "the example firmware of a RISC-V board works beside Linux mounts under QEMU",
+        about: "the example firmware of a RISC-V board works beside Linux mounts, and as a pair without a network",
         run: || check("firmware"),
     },
     Step {

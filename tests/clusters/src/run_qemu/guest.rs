@@ -46,7 +46,7 @@ const LINUX_TIMES: [&str; 6] = [
 
 /// What the machines of a cluster share.
 pub(crate) struct Qemu {
-    /// The x86_64 image, and the firmware of the RISC-V board.
+    /// The x86_64 image, and the program of the RISC-V boards.
     pub(super) image: PathBuf,
     pub(super) board: PathBuf,
     /// Whether voters have a lease and a watchdog, instead of the power switch.
@@ -112,14 +112,17 @@ impl Qemu {
 
     /// The QEMU command of a machine: its board, its program and its devices.
     fn command(&self, cluster: &Cluster, number: usize, host: &Host, name: &str) -> Command {
-        let mut network = "user,id=net0".to_owned();
-        let mut words = format!("name={} {TIMES}", host.name);
+        let times = if host.machine == Machine::Elector {
+            super::pair::TIMES
+        } else {
+            TIMES
+        };
+        let mut words = format!("name={} {times}", host.name);
         if let Some(addr) = host.addr {
             words += &format!(" server={addr}");
-            network += &format!(",hostfwd=tcp:{addr}-:{}", addr.port());
         }
         let watchdog = self.lease && host.addr.is_some();
-        let mut command = if host.machine == Machine::Board {
+        let mut command = if host.machine != Machine::Image {
             board_machine(&self.board)
         } else {
             // The identity of this machine stays the same at each start.
@@ -139,19 +142,29 @@ impl Qemu {
         };
         command
             .args(["-append", &words, "-chardev", "stdio,id=control,signal=off"])
-            .args(["-device", "virtio-rng-device", "-netdev", &network, "-device"])
-            .arg(format!(
-                "virtio-net-device,netdev=net0,mac=52:54:00:6f:73:{:02x}",
-                number & 0xff
-            ))
-            .arg("-monitor")
+            .args(["-device", "virtio-rng-device", "-monitor"])
             .arg(format!(
                 "unix:{}/{name}.monitor,server=on,wait=off",
                 cluster.folder().display()
             ));
+        if host.machine != Machine::Elector {
+            add_network_card(&mut command, number, host);
+        }
         attach(&mut command, &[cluster.image()]);
         command
     }
+}
+
+fn add_network_card(command: &mut Command, number: usize, host: &Host) {
+    let mut network = "user,id=net0".to_owned();
+    if let Some(addr) = host.addr {
+        network += &format!(",hostfwd=tcp:{addr}-:{}", addr.port());
+    }
+    let card = format!(
+        "virtio-net-device,netdev=net0,mac=52:54:00:6f:73:{:02x}",
+        number & 0xff
+    );
+    command.args(["-netdev", &network, "-device", &card]);
 }
 
 /// Adds disks, of which several machines may have the same.
@@ -247,13 +260,13 @@ fn event(rid: &str, name: &str, words: &[&str]) -> Result<Event> {
     let (fields, words): (&[&str], &[&str]) = match name {
         "error" => (&["message"], &[&message]),
         "connected" => (&["term", "server_rid", "server_addr"], words),
-        "disconnected" => (&["term", "server_rid"], words),
+        "disconnected" | "following" => (&["term", "server_rid"], words),
         "serving" => (&["term", "server_addr"], words),
         "fencing" | "silenced" | "fence_failed" => (&["victim_term", "victim_rid", "how"], words),
         "superseded" => (&["term", "by_term", "by_rid"], words),
         "client_evicted" => (&["client"], words),
         "asking" | "waiting_for_quorum" => (&["votes", "needed"], words),
-        "elected" | "sealed" | "gave_up" | "stopped_serving" => (&["term"], words),
+        "elected" | "sealed" | "gave_up" | "leading" | "stopped_serving" => (&["term"], words),
         _ => (&[], words),
     };
     let name = if words.get(2) == Some(&"Fenced") {

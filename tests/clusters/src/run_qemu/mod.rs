@@ -1,6 +1,7 @@
 //! `cargo xtask run-qemu` and `cargo xtask firmware`: clusters of bare machines on one disk.
 
 pub(crate) mod guest;
+mod pair;
 mod switch;
 mod table;
 
@@ -48,6 +49,9 @@ pub(crate) struct Options {
     /// RISC-V boards, which vote
     #[arg(long = "firmware", default_value_t = 0)]
     boards: usize,
+    /// In place of all these: two RISC-V boards that have no network card
+    #[arg(long, conflicts_with_all = ["voters", "clients", "linux", "linux_clients", "boards", "fence"])]
+    pair: bool,
     /// How voters silence earlier leaders
     #[arg(long, default_value = "line")]
     fence: Fence,
@@ -79,6 +83,8 @@ const DISK_BYTES: usize = 1 << 20;
 /// A program for a bare machine.
 struct Bare {
     name: &'static str,
+    /// The arguments of cargo that select its package and features.
+    selection: &'static str,
     target: &'static str,
     qemu: &'static str,
     /// Its Debian package.
@@ -87,6 +93,7 @@ struct Bare {
 
 const IMAGE: Bare = Bare {
     name: "ostrakon-qemu",
+    selection: "-p ostrakon-qemu",
     target: "x86_64-unknown-none",
     qemu: "qemu-system-x86_64",
     package: "qemu-system-x86",
@@ -94,16 +101,28 @@ const IMAGE: Bare = Bare {
 
 const BOARD: Bare = Bare {
     name: "ostrakon-firmware",
+    selection: "-p ostrakon-firmware",
     target: "riscv32imac-unknown-none-elf",
     qemu: "qemu-system-riscv32",
     package: "qemu-system-misc",
 };
 
+const PAIR: Bare = Bare {
+    name: "pair",
+    selection: "-p ostrakon-firmware --no-default-features",
+    ..BOARD
+};
+
 impl Bare {
     fn cargo(&self, verb: &str) -> Command {
+        let Self {
+            name,
+            selection,
+            target,
+            ..
+        } = self;
         let mut command = cargo(&format!(
-            "{verb} --release -p {} --target {}",
-            self.name, self.target
+            "{verb} --release {selection} --bin {name} --target {target}"
         ));
         command
             .current_dir(workspace().join("platform-qemu"))
@@ -149,50 +168,37 @@ pub(crate) fn run(options: Options) -> Result<()> {
     show(options)
 }
 
-fn show(options: Options) -> Result<()> {
-    let program = |count: usize, bare: &Bare| {
-        if count > 0 {
-            bare.build()
-        } else {
-            Ok(PathBuf::new())
+impl Options {
+    /// Whether to show the live table in place of the script.
+    fn is_live(self) -> bool {
+        !self.script && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+    }
+
+    /// The hosts: the start of their names, their number, their kind, and whether they serve.
+    fn hosts(self) -> Vec<(&'static str, usize, Machine, bool)> {
+        if self.pair {
+            return vec![("p", 2, Machine::Elector, false)];
         }
-    };
-    let image = program(options.voters + options.clients, &IMAGE)?;
-    let board = program(options.boards, &BOARD)?;
-    let live = !options.script && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    let only_images = options.linux + options.linux_clients + options.boards == 0;
-    // The program `ostrakon` takes longer to build than all the rest. A live table of images works
-    // without that program.
-    let ostrakon = (!live || !only_images)
-        .then(|| build("ostrakon", false))
-        .transpose()?;
-    let mut cluster = Cluster::unformatted(&ostrakon.unwrap_or_default(), &target_folder(), "run-qemu")?;
-    if options.keep {
-        println!("Everything is kept in {}", cluster.keep_folder().display());
+        vec![
+            ("n", self.voters, Machine::Image, true),
+            ("fw", self.boards, Machine::Board, true),
+            ("lx", self.linux, Machine::Linux, true),
+            ("c", self.clients, Machine::Image, false),
+            ("lc", self.linux_clients, Machine::Linux, false),
+        ]
     }
-    let voters = options.voters + options.linux + options.boards;
-    let quorum = if voters == 2 { 1 } else { voters / 2 + 1 };
-    if only_images {
-        std::fs::write(cluster.image(), vec![0; DISK_BYTES]).during("making a disk")?;
-        boot_alone(
-            &image,
-            &[cluster.image()],
-            &format!("format={quorum}"),
-            guest::EXIT_LEFT,
-        )?;
+}
+
+fn show(options: Options) -> Result<()> {
+    let program = |needed: bool, bare: &Bare| if needed { bare.build() } else { Ok(PathBuf::new()) };
+    let image = program(!options.pair && options.voters + options.clients > 0, &IMAGE)?;
+    let board = if options.pair {
+        PAIR.build()?
     } else {
-        // More clients than the machines have memory for would be refused.
-        let clients = if options.boards > 0 { 8 } else { 64 };
-        cluster.tool().format_for(quorum, "16M", clients)?;
-    }
-    let mut story = Story::new(cluster, &[]);
-    for (name, count, machine, votes) in [
-        ("n", options.voters, Machine::Image, true),
-        ("fw", options.boards, Machine::Board, true),
-        ("lx", options.linux, Machine::Linux, true),
-        ("c", options.clients, Machine::Image, false),
-        ("lc", options.linux_clients, Machine::Linux, false),
-    ] {
+        program(options.boards > 0, &BOARD)?
+    };
+    let mut story = Story::new(new_volume(options, &image)?, &[]);
+    for (name, count, machine, votes) in options.hosts() {
         for number in 1..=count {
             story.add(&format!("{name}{number}"), machine, votes)?;
         }
@@ -204,11 +210,46 @@ fn show(options: Options) -> Result<()> {
         lease: options.fence == Fence::Lease,
         switch,
     });
-    if live {
+    if options.is_live() {
         return table::play(&mut story);
     }
-    let outcome = script(&mut story, options);
+    let outcome = if options.pair {
+        pair::script(&mut story, options.only_election)
+    } else {
+        script(&mut story, options)
+    };
     story.end(outcome)
+}
+
+/// Makes a cluster with a formatted disk.
+fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
+    let only_images = !options.pair && options.linux + options.linux_clients + options.boards == 0;
+    // The program `ostrakon` takes as long to build as all the rest. A live table of images works
+    // without that program.
+    let ostrakon = (!options.is_live() || !only_images).then(|| build("ostrakon", false));
+    let ostrakon = ostrakon.transpose()?.unwrap_or_default();
+    let mut cluster = Cluster::unformatted(&ostrakon, &target_folder(), "run-qemu")?;
+    if options.keep {
+        println!("Everything is kept in {}", cluster.keep_folder().display());
+    }
+    let voters = options.voters + options.linux + options.boards;
+    let quorum = if voters == 2 { 1 } else { voters / 2 + 1 };
+    if options.pair {
+        cluster.tool().format_for(1, "16M", 0)?;
+    } else if only_images {
+        std::fs::write(cluster.image(), vec![0; DISK_BYTES]).during("making a disk")?;
+        boot_alone(
+            image,
+            &[cluster.image()],
+            &format!("format={quorum}"),
+            guest::EXIT_LEFT,
+        )?;
+    } else {
+        // More clients than the machines have memory for would be refused.
+        let clients = if options.boards > 0 { 8 } else { 64 };
+        cluster.tool().format_for(quorum, "16M", clients)?;
+    }
+    Ok(cluster)
 }
 
 fn script(story: &mut Story, options: Options) -> Result<()> {
@@ -328,11 +369,12 @@ fn check() -> Result<()> {
 }
 
 pub(crate) fn firmware(check: bool) -> Result<()> {
-    if check && !lint(&BOARD, &["clippy"])? {
+    if check && !(lint(&BOARD, &["clippy"])? && lint(&PAIR, &["clippy"])?) {
         return Ok(());
     }
     // One board and one Linux voter, so that after each step the other kind serves.
-    play("--voters 0 --clients 0 --firmware 1 --linux 1 --linux-clients 1")
+    play("--voters 0 --clients 0 --firmware 1 --linux 1 --linux-clients 1")?;
+    play("--pair")
 }
 
 /// Lints a program. Returns whether it can run here. If not, prints what is missing.

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
-use ostrakon_harness::cluster::event::Kind;
+use ostrakon_harness::cluster::event::{Event, Kind};
 use ostrakon_harness::cluster::log::{Log, Mark};
 use ostrakon_harness::cluster::{Cluster, MountId};
 use ostrakon_harness::failure::{During, Failure, Result};
@@ -119,6 +119,8 @@ impl Switch {
             let _ = pidfd_send_signal(process, Signal::KILL);
             let end = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             while matches!(waitid(WaitId::PidFd(process.as_fd()), end), Err(Errno::INTR)) {}
+            let event = Event::parse(r#"{"event":"switched_off"}"#).expect("an event");
+            self.log.add(mount, event);
             true
         })
     }

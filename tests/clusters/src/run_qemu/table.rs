@@ -56,7 +56,7 @@ pub(super) fn play(story: &mut Story) -> Result<()> {
             None => {}
         }
     }
-    table.message = "All hosts leave. The last voters go together.".to_owned();
+    table.message = "All hosts leave.".to_owned();
     table.leave()?;
     drop(terminal);
     println!("All hosts are off.");
@@ -155,7 +155,7 @@ impl Table<'_> {
         let records = self.story.cluster.log().since(Mark::START);
         let mut lines = vec![format!(
             "     {:6} {:14} {:>4}   {}",
-            "host", "is", "term", "its server"
+            "host", "is", "term", "its leader"
         )];
         for (number, host) in self.story.hosts.iter().enumerate() {
             let cursor = if number == self.chosen { '>' } else { ' ' };
@@ -200,7 +200,7 @@ impl Table<'_> {
         let is = if self.frozen[number] { "frozen" } else { role };
         let term = said.iter().rev().find_map(|record| record.event.term);
         let server = match role {
-            "voter" | "client" | "serves" => said
+            "voter" | "client" | "serves" | "follows" => said
                 .iter()
                 .rev()
                 .find_map(|record| record.event.text("server_rid")),

@@ -1,0 +1,21 @@
+//! The RISC-V board of the example firmware: QEMU's `virt` with one 32-bit core (riscv32imac).
+//!
+//! Two programs use this board. `main.rs` is a voter with a network, and `bin/pair.rs` is an
+//! elector without one.
+//!
+//! - [`board`]: clock, sleep, command line, serial port and exit.
+//! - [`disk`]: core's disk requests as virtio requests, one at a time.
+//! - [`line`](mod@line): the messages on the serial line, and fencing with them.
+
+#![no_std]
+#![warn(missing_docs, unreachable_pub, rust_2018_idioms)]
+#![warn(clippy::undocumented_unsafe_blocks, clippy::missing_safety_doc)]
+
+pub mod board;
+pub mod disk;
+pub mod line;
+
+const _: () = assert!(
+    !ostrakon_core::safety::FOR_TESTS_ONLY,
+    "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): no real device may meet it"
+);
