@@ -1,5 +1,5 @@
 /* QEMU's `virt`: memory begins at 2 GiB, and that is where it starts to run. The device tree lies far above. What program and
-   buffers leave, some 80 KiB, is the stack. */
+   buffers leave, 60 KiB or more, is the stack. */
 MEMORY
 {
   RAM : ORIGIN = 0x80000000, LENGTH = 608K
