@@ -58,6 +58,8 @@ enum Verdict {
 pub(super) struct Heartbeat {
     role: Role,
     step: Step,
+    /// When the last write began.
+    wrote_at: Instant,
     /// Whether the next request is for the second doorbell.
     bell: bool,
     watch: Watch,
@@ -79,6 +81,7 @@ impl Heartbeat {
         Self {
             role: Role::Idle,
             step: Step::Pause(Instant(0)),
+            wrote_at: Instant(0),
             bell: false,
             watch: Watch::default(),
             written: 0,
@@ -157,7 +160,7 @@ impl Heartbeat {
                 });
             }
         };
-        self.written += 1;
+        (self.written, self.wrote_at) = (self.written + 1, now);
         let bell = Doorbell {
             rid: Some(config.rid),
             ring: self.written,
@@ -198,6 +201,13 @@ impl Heartbeat {
             (Role::Watches(_), _) if write => {
                 let was_due = core::mem::take(&mut self.watch.is_ring_due);
                 self.watch.rung[bell] = was_due && error.is_none();
+                // The ring may have erased a beat. The next one takes as long as the ring took.
+                let more = now
+                    .since(self.wrote_at)
+                    .times(2)
+                    .min(config.write_time_max)
+                    .times(error.is_none().into());
+                self.step = Step::Pause(now + BEAT_INTERVAL + more);
             }
             (Role::Watches(leader), DiskOutcome::Read(bytes)) => {
                 let found = Doorbell::decode(bytes, first, volume.volume, config.checksum);

@@ -94,6 +94,25 @@ fn writes_that_stall_for_both_hosts_make_no_leader_seem_dead() {
     )));
 }
 
+/// The follower's rings then land just after the leader's beats, and erase them.
+#[test]
+fn slow_writes_that_end_a_stall_together_make_no_leader_seem_dead() {
+    for phase in 0..4 {
+        let stall = Instant(0) + SECOND + MS.times(phase * 55)..Instant(0) + SECOND.times(4);
+        let write = |now, _| {
+            (
+                if stall.contains(&now) {
+                    stall.end
+                } else {
+                    now + MS.times(20)
+                },
+                false,
+            )
+        };
+        assert!(!is_ever_taken_for_dead(write), "phase {phase}");
+    }
+}
+
 #[test]
 fn a_write_of_the_leader_alone_that_stalls_makes_it_seem_dead() {
     let first = core::cell::Cell::new(true);
