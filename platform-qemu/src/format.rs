@@ -11,21 +11,33 @@ use crate::{Drawn, host, missing};
 
 const SECTORS: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 
-/// Overwrites the disk with a volume on which `quorum_count` votes elect a leader.
+/// Lays a volume out on which `quorum_count` votes elect a leader.
 ///
 /// # Errors
-/// If the disk is missing or too small, or if a write fails.
+/// If the disk is missing, too small or not empty, or if a write fails.
 pub(crate) fn run(slot: Option<Plain>, quorum_count: u16, drawn: Drawn) -> Result<Exit, Exit> {
     let disk = slot.and_then(|slot| VirtIOBlk::<IdentityMapped, _>::new(slot).ok());
     let mut disk = disk.ok_or_else(|| missing("disk"))?;
     disk.disable_interrupts();
     let geometry = Geometry::plan(disk.capacity() / SECTORS, host::CLIENTS as u32);
     let geometry = geometry.map_err(|_| missing("disk with room for a volume"))?;
+    // A volume may be in use. Its leader would go on beside the leader of the new one.
+    let mut block = [0; BLOCK_BYTES];
+    for at in 0..geometry.region.0 {
+        let read = disk.read_blocks((at * SECTORS) as usize, &mut block);
+        if read.is_err() || block.iter().any(|&byte| byte != 0) {
+            error!(
+                "block {} of the disk is not empty or not readable; expected zeros. Use a new disk",
+                at
+            );
+            return Err(Exit::NoDevice);
+        }
+    }
     // No mount follows in this boot, so its random bytes serve as the volume's id and key.
     let (id, key) = (VolumeId(drawn.boot.0), VolumeKey(drawn.seed));
     let state = SuperBlock::of_new_volume(id, key, quorum_count, geometry);
     // Every write is durable when it completes. See `Plain`.
-    let written = NewVolume { state }.lay_out(checksum::portable, &mut [0; BLOCK_BYTES], |at, block| {
+    let written = NewVolume { state }.lay_out(checksum::portable, &mut block, |at, block| {
         disk.write_blocks((at.0 * SECTORS) as usize, block)
     });
     if let Err(why) = written {

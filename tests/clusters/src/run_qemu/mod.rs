@@ -397,11 +397,13 @@ fn conformance(image: &Path) -> Result<()> {
         std::fs::write(disk, vec![0; DISK_BYTES]).during("making a disk")?;
     }
     let [one, another] = disks.each_ref().map(PathBuf::as_path);
-    let runs: [(&[&Path], &str, i32); 8] = [
+    let runs: [(&[&Path], &str, i32); 10] = [
         (&[one, one], "conformance=64", guest::EXIT_LEFT),
         (&[one, another], "conformance=64", guest::EXIT_NOT_CONFORMING),
         (&[one], "bogus=1", guest::EXIT_COMMAND_LINE),
         (&[one], "format=0", guest::EXIT_COMMAND_LINE),
+        (&[another], "format=1", guest::EXIT_LEFT),
+        (&[another], "format=1", guest::EXIT_NO_DEVICE),
         (&[one], "silence-ms=0", guest::EXIT_COMMAND_LINE),
         (&[one], "watchdog-ms=1000", guest::EXIT_COMMAND_LINE),
         (
