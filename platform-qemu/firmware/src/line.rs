@@ -124,7 +124,16 @@ impl Line {
         };
         *place = Some((victim, now() + self.fence_time_max));
         let (term, rid, attempt) = (victim.term, victim.rid, request.attempt);
-        self.say(format_args!("fence {term} {rid} {addr} {attempt}"));
+        let mut words = request
+            .victim
+            .fence_param
+            .0
+            .split(|byte| !byte.is_ascii_graphic());
+        let plug = words
+            .next()
+            .and_then(|word| core::str::from_utf8(word).ok())
+            .unwrap_or_default();
+        self.say(format_args!("fence {term} {rid} {addr} {attempt} {plug}"));
         true
     }
 
@@ -164,7 +173,8 @@ impl Line {
         let outcome = match words.next()? {
             "unmount" => return Some(Order::Unmount),
             "force" => return Some(Order::Force),
-            // The victim's process has ended, and with it all its writes.
+            // The victim's QEMU has ended, and with it all its writes. With a real power switch the
+            // storage may still hold a write. Then this must be `FenceOutcome::Done`.
             "done" => FenceOutcome::Drained,
             "failed" => FenceOutcome::Failed,
             _ => return None,

@@ -33,6 +33,8 @@ struct Controller {
     plug: FenceParam,
     leads: bool,
     follows: Option<Ballot>,
+    /// The last leader whose heartbeat this boot has heard.
+    heard: Option<Rid>,
 }
 
 #[riscv_rt::entry]
@@ -68,6 +70,7 @@ fn start(words: &str) -> Result<(&'static mut Elector, Controller), Exit> {
         plug,
         leads: false,
         follows: None,
+        heard: None,
     };
     controller.line.say(format_args!("hello {rid} {name}"));
     Ok((ELECTOR.fill(|| Elector::new(now(), config, seed)), controller))
@@ -87,7 +90,7 @@ fn settings(words: &str, rid: Rid) -> Option<(&str, FenceParam, Config)> {
     };
     for word in words.split_ascii_whitespace() {
         match word.split_once('=')? {
-            ("name", name) if !name.is_empty() => {}
+            ("name", again) if !name.is_empty() && again == name => {}
             ("silence-ms", ms) => config.silence_max = Duration::from_millis(ms.parse().ok()?),
             ("io-timeout-ms", ms) => config.write_time_max = Duration::from_millis(ms.parse().ok()?),
             _ => return None,
@@ -99,6 +102,7 @@ fn settings(words: &str, rid: Rid) -> Option<(&str, FenceParam, Config)> {
 impl Controller {
     /// Reports whose heartbeat this controller hears, if that has changed.
     fn report_leader(&mut self, leader: Option<Ballot>) {
+        self.heard = leader.map(|leader| leader.rid).or(self.heard);
         if core::mem::replace(&mut self.follows, leader) == leader {
             return;
         }
@@ -137,6 +141,7 @@ impl ElectorPlatform for Controller {
     }
 
     /// An appliance starts and stops its work here. This example only reports both moments.
+    /// Return `None` for as long as work or a cached write is left.
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
         match leadership {
             Leadership::Lead { ballot, .. } if !self.leads => {
@@ -152,15 +157,21 @@ impl ElectorPlatform for Controller {
         Some(Remains::Nothing)
     }
 
+    /// QEMU's serial port never waits. A real one needs a queue, or the heartbeat comes late.
     fn tell(&mut self, event: Event) {
         self.line.tell(&event);
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         if request.victim.fence_param == self.plug {
-            // The victim is an earlier boot of this controller. QEMU completes all disk requests
-            // before a reset.
-            return Some(FenceOutcome::Drained);
+            // The victim is an earlier boot of this controller, whose last write may still land.
+            // But if this boot has heard its heartbeat, both controllers have the same name.
+            let is_twin = self.heard == Some(request.victim.ballot.rid);
+            return Some(if is_twin {
+                FenceOutcome::Failed
+            } else {
+                FenceOutcome::Done
+            });
         }
         let asked = self.line.ask_for_fence(request);
         (!asked).then_some(FenceOutcome::Failed)
