@@ -199,8 +199,8 @@ enum ostrakon_leadership_kind
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // This machine does not lead. Unless the mount was forced, nothing of an earlier leadership is
-    // left.
+    // This machine does not lead. Something of an earlier leadership may be left only if the mount
+    // has ended as FORCED or NOT_STEPPED_DOWN. Then reset the machine.
     OSTRAKON_LEADERSHIP_KIND_NONE = 0,
     // Act as leader under `ballot`.
     OSTRAKON_LEADERSHIP_KIND_LEAD = 1,
@@ -795,7 +795,7 @@ typedef struct ostrakon_elector_platform {
     void (*wait)(void *context, struct ostrakon_elector *elector, uint64_t deadline_us);
     // Starts or stops acting as leader.
     uint32_t (*follow)(void *context, const struct ostrakon_leadership *leadership);
-    // Sets a watchdog. May be null.
+    // Sets a watchdog, as `guard` of `ostrakon_platform` does. May be null.
     void (*guard)(void *context, uint64_t until_us);
     // Receives an event.
     void (*tell)(void *context, const struct ostrakon_event *event);
@@ -832,8 +832,8 @@ typedef struct ostrakon_platform {
     // the leadership. Called in each turn.
     uint32_t (*follow)(void *context, const struct ostrakon_leadership *leadership);
     // Receives the time until which this mount may write as leader: 0 while it may not,
-    // `UINT64_MAX` without a lease. Use it for a watchdog that resets a frozen machine. May be
-    // null.
+    // `UINT64_MAX` without a lease. Use it for a watchdog that resets a frozen machine. After
+    // 0, keep the last time for as long as anything of the leadership still runs. May be null.
     void (*guard)(void *context, uint64_t until_us);
     // Receives an event. UNMOUNTED is the last one.
     void (*tell)(void *context, const struct ostrakon_event *event);
@@ -898,7 +898,8 @@ ostrakon_error ostrakon_elector_config_default(struct ostrakon_config *config);
 // Starts an elector in `bytes` bytes of `memory`, and sets `*elector` to the same address. The
 // memory must not move until `ostrakon_elector_release`.
 //
-// An elector ignores `voter`, `server_addr`, `recovery_time_us` and `service` of `config`.
+// An elector ignores `voter`, `server_addr` and `service` of `config`. It does not use
+// `recovery_time_us`, which must not be 0 all the same.
 //
 // `memory` is null or points to `bytes` bytes; `config` and `elector` are null or valid pointers.
 ostrakon_error ostrakon_elector_start(void *memory,

@@ -10,8 +10,8 @@ use crate::{ostrakon_ballot, ostrakon_error, ostrakon_mount};
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_leadership_kind {
-    /// This machine does not lead. Unless the mount was forced, nothing of an earlier leadership is
-    /// left.
+    /// This machine does not lead. Something of an earlier leadership may be left only if the mount
+    /// has ended as FORCED or NOT_STEPPED_DOWN. Then reset the machine.
     None = 0,
     /// Act as leader under `ballot`.
     Lead = 1,

@@ -39,8 +39,8 @@ pub struct ostrakon_platform {
     /// the leadership. Called in each turn.
     pub follow: unsafe extern "C" fn(context: *mut c_void, leadership: *const ostrakon_leadership) -> u32,
     /// Receives the time until which this mount may write as leader: 0 while it may not,
-    /// `UINT64_MAX` without a lease. Use it for a watchdog that resets a frozen machine. May be
-    /// null.
+    /// `UINT64_MAX` without a lease. Use it for a watchdog that resets a frozen machine. After
+    /// 0, keep the last time for as long as anything of the leadership still runs. May be null.
     pub guard: Option<unsafe extern "C" fn(context: *mut c_void, until_us: u64)>,
     /// Receives an event. UNMOUNTED is the last one.
     pub tell: unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event),

@@ -31,7 +31,7 @@ pub struct ostrakon_elector_platform {
         Option<unsafe extern "C" fn(context: *mut c_void, elector: *mut ostrakon_elector, deadline_us: u64)>,
     /// Starts or stops acting as leader.
     pub follow: unsafe extern "C" fn(context: *mut c_void, leadership: *const ostrakon_leadership) -> u32,
-    /// Sets a watchdog. May be null.
+    /// Sets a watchdog, as `guard` of `ostrakon_platform` does. May be null.
     pub guard: Option<unsafe extern "C" fn(context: *mut c_void, until_us: u64)>,
     /// Receives an event.
     pub tell: unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event),
