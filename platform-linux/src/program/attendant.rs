@@ -233,8 +233,9 @@ impl Attendant {
         {
             return under_way(unsent);
         }
-        if failed {
-            // A write may have failed, and the disk may still carry it out.
+        if failed || self.options.disks.has_failed() {
+            // A write of the program or of the unmount may have failed, and the disk may still carry
+            // it out.
             std::thread::sleep(write_time_max.saturating_sub(ended.elapsed()));
         }
         Ok(match code {

@@ -113,6 +113,11 @@ impl Disks {
         late.or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
     }
 
+    /// Whether a named disk has vanished, or cannot be read. Its last writes may have failed too.
+    pub fn has_failed(&self) -> bool {
+        matches!(self, Self::Named(named) if named.iter().any(|disk| under_way::fails(disk)))
+    }
+
     /// Describes a part of a named disk that the kernel still uses, whoever has mounted it. After
     /// `umount --lazy` no mount table shows such a part. The `volume` may be on a named disk.
     pub fn busy(&self, volume: &Path) -> Option<String> {

@@ -50,6 +50,16 @@ pub(super) fn await_reads(node: &Path) {
     wait_while(|waited| disk.number("inflight", READS) > 0 && !is_steady(waited));
 }
 
+/// Whether a read of this disk fails. A disk that is hidden from this process does not count.
+pub(super) fn fails(node: &Path) -> bool {
+    read_first_block(node).is_err_and(|errno| ![Errno::ACCESS, Errno::PERM].contains(&errno))
+}
+
+fn read_first_block(node: &Path) -> Result<usize, Errno> {
+    let (file, mut block) = (open(node, OFlags::DIRECT)?, AlignedBuffer::blocks(1));
+    rustix::io::retry_on_intr(|| rustix::io::pread(&file, block.bytes_mut(), 0))
+}
+
 /// Describes a disk whose requests the kernel does not count. Nobody can wait for these requests.
 pub(super) fn uncounted(node: &Path) -> Option<String> {
     let disk = Disk::of(numbers(fs::metadata(node).ok()?.rdev()));
@@ -89,15 +99,11 @@ impl Disk {
     /// that it starts.
     fn ask(node: &Path) -> Option<Self> {
         let disk = Self::of(numbers(fs::metadata(node).ok()?.rdev()));
-        match open(node, OFlags::DIRECT) {
-            Ok(file) if disk.takes_reads() => {
-                let mut block = AlignedBuffer::blocks(1);
-                let _ = rustix::io::retry_on_intr(|| rustix::io::pread(&file, block.bytes_mut(), 0));
-            }
-            Err(Errno::ACCESS | Errno::PERM) => return None,
-            Ok(_) | Err(_) => {}
-        }
-        Some(disk)
+        let answer = match disk.takes_reads() {
+            true => read_first_block(node).map(drop),
+            false => open(node, OFlags::DIRECT).map(drop),
+        };
+        (!matches!(answer, Err(Errno::ACCESS | Errno::PERM))).then_some(disk)
     }
 
     /// A drive for removable media may need long for a read. A read of one path of a multipath

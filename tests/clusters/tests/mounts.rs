@@ -1,4 +1,5 @@
-//! A program must write to the shared disk, and not to the folder that lies below its mount.
+//! A program must write to the shared disk, and not to the folder that lies below its mount. Its
+//! last write must be over when the next host begins.
 
 mod common;
 
@@ -57,4 +58,22 @@ fn a_service_mounts_two_subvolumes_of_one_btrfs() {
     stage.wait_for("runs");
     host.signal(Signal::TERM);
     assert_eq!(host.end().code(), Some(0));
+}
+
+/// The writes of the unmount may have failed, and may still land. Only SCSI disks count errors.
+#[test]
+fn a_host_whose_disk_is_lost_at_the_stop_waits_for_the_last_write() {
+    let Some(stage) = Stage::new("a disk that is lost at the stop") else {
+        return;
+    };
+    let link = stage.path("link");
+    std::os::unix::fs::symlink(&stage.disks[0], &link).unwrap();
+    let options = [AGENT, &["--io-timeout-ms=3000", "--disk", &link]].concat();
+    let mut host = stage.host(0, &options, "echo runs >>$W; exec sleep 300");
+    stage.wait_for("runs");
+    fs::remove_file(&link).unwrap();
+    host.signal(Signal::TERM);
+    let [ended, gone] =
+        ["program_ended", "program_gone"].map(|event| host.wait(event)["at_ms"].as_u64().unwrap());
+    assert!(gone - ended >= 2_900, "{} ms", gone - ended);
 }
