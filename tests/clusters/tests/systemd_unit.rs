@@ -36,6 +36,7 @@ sleeps='ExecStart=/bin/sleep 999'
 unit leaky [Service] KillMode=process "$sleeps"
 unit wrapper [Unit] Wants=part.service [Service] Type=oneshot RemainAfterExit=yes ExecStart=/bin/true
 unit part [Unit] PartOf=wrapper.service [Service] "$sleeps"
+unit compose [Service] Type=oneshot RemainAfterExit=yes ExecStart=/bin/true ExecStop=/bin/true
 unit stuck [Service] "$sleeps" ExecStop=/bin/false
 unit crashes [Service] "$sleeps" ExecStopPost=/bin/false
 unit stubborn [Service] KillMode=mixed SendSIGKILL=no "ExecStart=/bin/sh -c 'sleep 999 & exec sleep 998'" TimeoutStopSec=1
@@ -44,6 +45,10 @@ ip link set lo up
 exec env -i container=other SYSTEMD_UNIT_PATH=/run/units \
     setpriv --bounding-set -sys_time,-sys_module,-sys_boot /lib/systemd/systemd --system --unit=multi-user.target
 "#;
+
+/// The reload erases the result of the unit's stop command before ostrakon looks.
+const CRASH_AND_RELOAD: &str = "systemctl kill --signal=KILL crashes; \
+    until systemctl is-failed crashes; do sleep 0.02; done; systemctl daemon-reload && pkill -o -x ostrakon";
 
 struct Systemd {
     unshare: Child,
@@ -99,8 +104,7 @@ impl Systemd {
 
     /// Runs a unit under ostrakon.
     fn run(&self, stage: &Stage, more: &[&str]) -> Mount {
-        let options = "run IMAGE --json --server-addr=127.0.0.1:340 --fence=agent:false --io-timeout-ms=300 \
-                       --check-interval-ms=50";
+        let options = "run IMAGE --json --server-addr=127.0.0.1:340 --fence=agent:false --io-timeout-ms=300";
         let inner = stage
             .bench
             .command(&[&Vec::from_iter(options.split(' ')), more].concat());
@@ -153,6 +157,7 @@ fn a_unit_whose_stop_does_not_end_its_writers_is_refused() {
         ("basic.target", "expected a service"),
         ("wrapper", "part.service"),
         ("leaky", "KillMode=process"),
+        ("compose", "skips its ExecStop"),
     ] {
         let check = format!(
             "{} check IMAGE --server-addr=127.0.0.1:340 --fence=agent:false --unit={unit}",
@@ -168,10 +173,14 @@ fn a_stop_command_that_fails_or_a_process_that_remains_is_no_clean_stop() {
     for (unit, end) in [
         ("--unit=stuck", "pkill -o -x ostrakon"),
         ("--unit=stubborn", "pkill -o -x ostrakon"),
-        ("--unit=crashes", "systemctl kill --signal=KILL crashes"),
+        (
+            "--unit=crashes",
+            "systemctl kill --signal=KILL crashes && pkill -o -x ostrakon",
+        ),
+        ("--unit=crashes", CRASH_AND_RELOAD),
     ] {
         let Some((stage, systemd)) = booted() else { return };
-        let mut host = systemd.run(&stage, &[unit, "--on-exit=leave"]);
+        let mut host = systemd.run(&stage, &[unit]);
         host.wait("program_ready");
         assert!(systemd.does(end));
         assert_eq!(host.end().code(), Some(5), "{unit}");
@@ -224,7 +233,7 @@ fn a_unit_runs_on_its_filesystem_and_ends_with_the_leadership_also_after_a_kill(
     let Some((stage, systemd)) = booted() else { return };
     let start = || {
         let filesystem = format!("--filesystem={}={}", stage.disks[0], stage.path("folder0"));
-        let mut host = systemd.run(&stage, &["--unit=demo", &filesystem]);
+        let mut host = systemd.run(&stage, &["--unit=demo", "--check-interval-ms=50", &filesystem]);
         host.wait("program_ready");
         assert!(systemd.does("systemctl is-active demo"));
         host

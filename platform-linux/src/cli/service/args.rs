@@ -242,7 +242,8 @@ fn has_own_mounts() -> bool {
 
 /// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
 fn check_unit(unit: &str) -> Result<(), String> {
-    let properties = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo";
+    let properties = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,\
+                      Type,ExecStop,ExecStopPost";
     let shown = Command::new("systemctl")
         .args(["show", properties, "--", unit])
         .output();
@@ -276,6 +277,10 @@ fn check_unit(unit: &str) -> Result<(), String> {
             "with KillMode={}, processes outlive the stop, and could run on two hosts. Expected control-group or mixed",
             of("KillMode")
         )
+    } else if of("Type") == "oneshot" && !of("ExecStop").is_empty() && of("ExecStopPost").is_empty() {
+        "systemd skips its ExecStop if the start fails or is interrupted, so its work could run on two hosts. Make that \
+         command an ExecStopPost"
+            .to_owned()
     } else if of("CollectMode") == "inactive-or-failed" {
         "with CollectMode=inactive-or-failed, systemd forgets that a stop has failed. Remove it".to_owned()
     } else {

@@ -12,9 +12,12 @@ const OCF_ROOT: &str = "/usr/lib/ocf";
 
 /// A script that stops the unit `$0`, and fails if something may be left. `systemctl stop` alone
 /// succeeds even if a stop command has failed, or a process remains in the control group.
+/// `systemctl daemon-reload` erases the results, so a failed unit must show that its last step ran.
 pub const STOP_UNIT: &str = r#"systemctl stop --quiet -- "$0" || exit
+left='^ControlGroup=.|ignore_errors=no.*status=[1-9]'
+! systemctl is-failed --quiet -- "$0" || left="$left|^ExecStopPost=.*ignore_errors=no.*code=.null"
 shown=$(systemctl show --property=ControlGroup,ExecStop,ExecStopPost -- "$0") || exit
-! printf '%s\n' "$shown" | grep -E '^ControlGroup=.|ignore_errors=no.*status=[1-9]' >&2"#;
+! printf '%s\n' "$shown" | grep -E "$left" >&2"#;
 
 /// How the program of a service is started and stopped.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
