@@ -182,7 +182,7 @@ fn format_checks_its_arguments() {
             "--size",
             "8M",
             "--clients-max",
-            "0",
+            "2000000",
         ],
     );
     let (_, error) = bench.expect(2, &["format", "IMAGE", "--quorum-count", "1"]);
@@ -202,6 +202,25 @@ fn format_checks_its_arguments() {
     fs::create_dir(&folder).unwrap();
     let (_, error) = bench.expect(1, &["format", "IMAGE", "--quorum-count", "1"]);
     assert!(error.contains("expected a block device"), "{error}");
+}
+
+#[test]
+fn a_volume_for_electors_can_be_read_but_not_mounted() {
+    let bench = Bench::empty();
+    bench.expect(
+        0,
+        &[
+            "format",
+            "IMAGE",
+            "--quorum-count=1",
+            "--size=8M",
+            "--clients-max=0",
+        ],
+    );
+    bench.expect(0, &["dump", "IMAGE"]);
+    assert_eq!(bench.json(&["status", "IMAGE", "--json"])["clients_max"], 0);
+    let (_, error) = bench.expect(3, &["mount", "IMAGE"]);
+    assert!(error.contains("without a network"), "{error}");
 }
 
 #[test]
