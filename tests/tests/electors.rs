@@ -76,6 +76,47 @@ fn a_successor_takes_over_within_the_time_that_the_guide_states() {
     }
 }
 
+/// The simulated fence answers `Done`, so a write of the victim may land until W has passed.
+#[test]
+fn a_successor_starts_its_program_only_when_no_write_of_the_victim_can_land() {
+    electors(2).play(|world| {
+        let leader = settled(world);
+        world.power_off(leader);
+        let successor = world.expect_another_server_than(leader);
+        world.expect("a program", |world| world.hosts[successor].program.is_some());
+        let waited = world.now - world.check.fenced_at;
+        assert!(waited >= world.options.write_time_max_ms * 999, "{waited} us");
+    });
+}
+
+#[test]
+fn a_leader_whose_program_leaves_something_behind_is_fenced() {
+    let scenario = electors(2).with(|options| options.program.remains_ppm = 1_000_000);
+    scenario.play(|world| {
+        let leader = settled(world);
+        world.unmount(leader);
+        assert_eq!(world.expect_left(leader), Unmounted::NotSteppedDown);
+        world.expect_another_server_than(leader);
+        assert_eq!(world.check.counts.fences, 1);
+    });
+}
+
+/// Here the election ends the leadership, and the platform learns of it afterwards (R9).
+#[test]
+fn a_leader_whose_disk_has_failed_writes_its_clean_stop_only_after_its_program() {
+    let scenario = electors(1).with(|options| options.program.stop = Span(2_500_000, 2_500_000));
+    scenario.play(|world| {
+        settled(world);
+        world.lose_disk(0, false);
+        // Three reads have failed by then.
+        world.run_for(1_000);
+        world.find_disk(0);
+        let stopped = |event: &Event| matches!(event, Event::StoppedServing { clean: true, .. });
+        world.expect("the clean stop", |world| world.told(0, stopped) > 0);
+        assert!(world.hosts[0].program.is_none());
+    });
+}
+
 #[test]
 fn a_frozen_leader_is_fenced_or_its_lease_is_waited_out() {
     for scenario in [electors(2), electors(2).lease(1_000), electors(3).quorum(2)] {
