@@ -898,8 +898,8 @@ ostrakon_error ostrakon_elector_config_default(struct ostrakon_config *config);
 // Starts an elector in `bytes` bytes of `memory`, and sets `*elector` to the same address. The
 // memory must not move until `ostrakon_elector_release`.
 //
-// An elector ignores `voter`, `server_addr` and `service` of `config`. It does not use
-// `recovery_time_us`, which must not be 0 all the same.
+// An elector ignores `voter`, `server_addr` and `service` of `config`. Leave
+// `recovery_time_us` at its default, because 0 is refused.
 //
 // `memory` is null or points to `bytes` bytes; `config` and `elector` are null or valid pointers.
 ostrakon_error ostrakon_elector_start(void *memory,

@@ -1,10 +1,10 @@
-//! What a platform is told to do as leader, and what it answers. See "Leadership is handed out and
-//! given back" in `core/DESIGN.md`.
+//! The orders to a platform that leads, and its answers. See "Leadership is handed out and given
+//! back" in `core/DESIGN.md`.
 
 use crate::format::ids::Ballot;
 use crate::platform::time::Instant;
 
-/// What this host has to do as leader. This is a state, not an event: read it after each poll.
+/// The duty of this host as leader. This is a state, not an event: read it after each poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Leadership {
     /// This host does not lead, and has nothing to stop.
@@ -30,7 +30,7 @@ pub enum Leadership {
     },
 }
 
-/// What is left on this host of a leadership that ends.
+/// The things that still run on this host when its leadership ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Remains {
     /// No process, no mounted filesystem, no address, and no write that is still to reach the
@@ -40,7 +40,7 @@ pub enum Remains {
     Something,
 }
 
-/// What the platform was told under one ballot. Mounts and electors share these rules.
+/// The platform's last order under one ballot. Mounts and electors share these rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Duty {
     /// The platform was not told to lead yet, or has stepped down.
@@ -97,7 +97,7 @@ impl Duty {
         }
     }
 
-    /// What the platform has to do, if the right to act ends at `until`. Once a successor has
+    /// The order to the platform, if the right to act ends at `until`. Once a successor has
     /// `replaced` the ballot, the platform must stop writing at once.
     pub(crate) fn leadership(
         self,

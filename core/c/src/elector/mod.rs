@@ -71,8 +71,8 @@ pub unsafe extern "C" fn ostrakon_elector_config_default(config: *mut ostrakon_c
 /// Starts an elector in `bytes` bytes of `memory`, and sets `*elector` to the same address. The
 /// memory must not move until `ostrakon_elector_release`.
 ///
-/// An elector ignores `voter`, `server_addr` and `service` of `config`. It does not use
-/// `recovery_time_us`, which must not be 0 all the same.
+/// An elector ignores `voter`, `server_addr` and `service` of `config`. Leave
+/// `recovery_time_us` at its default, because 0 is refused.
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; `config` and `elector` are null or valid pointers.
