@@ -12,7 +12,7 @@ use rustix::fs::{Advice, OFlags};
 use rustix::io::Errno;
 
 use super::namespace::{self, Device};
-use super::remains::{held, name, numbers, open};
+use super::remains::{held, is_busy, name, numbers, open};
 use super::under_way::{self, Disk};
 use crate::kernel;
 
@@ -124,9 +124,9 @@ impl Disks {
         let Self::Named(named) = self else { return None };
         let named = named.iter().filter_map(namespace::block_device);
         let mut parts = BTreeSet::from_iter(named.flat_map(|device| Disk::of(device).uppermost()));
-        let is_busy = |node: PathBuf| open(&node, OFlags::EXCL).err() == Some(Errno::BUSY);
-        parts
-            .retain(|&part| Some(part) != namespace::block_device(volume) && name(part).is_some_and(is_busy));
+        parts.retain(|&part| {
+            Some(part) != namespace::block_device(volume) && name(part).is_some_and(|node| is_busy(&node))
+        });
         held(&parts)
     }
 

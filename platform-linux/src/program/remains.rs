@@ -125,6 +125,11 @@ pub fn unmount(
     })
 }
 
+/// Whether a filesystem or another user in the kernel has claimed this device.
+pub(super) fn is_busy(node: &Path) -> bool {
+    open(node, OFlags::EXCL).err() == Some(Errno::BUSY)
+}
+
 pub(super) fn open(path: &Path, more: OFlags) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | more;
     rustix::fs::open(path, flags, Mode::empty())

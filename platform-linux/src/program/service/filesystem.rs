@@ -7,8 +7,6 @@ use std::str::FromStr;
 use std::{fmt, thread};
 
 use rustix::event::{PollFd, PollFlags, Timespec};
-use rustix::fs::OFlags;
-use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::launch::quiet;
@@ -74,8 +72,7 @@ impl Filesystem {
         let directory = &self.directory;
         let above = fs::metadata(Path::new(directory).join("..")).map(|above| above.dev());
         // The mount table names only one disk of a btrfs.
-        let is_busy = remains::open(Path::new(&self.device), OFlags::EXCL).err() == Some(Errno::BUSY);
-        if !is_busy || above.ok() == self.number_at_directory() {
+        if !remains::is_busy(Path::new(&self.device)) || above.ok() == self.number_at_directory() {
             return Err(self.lost());
         }
         File::open(directory).map_err(|error| format!("{directory}: {error}"))
