@@ -145,6 +145,7 @@ impl Args {
             namespaces: self.has_namespaces(&service).map_err(failed)?,
             block_devices: !self.mount.is_lease_alone(),
             disks: self.mount.disks(),
+            has_deposed_hook: self.mount.hooks().deposed.is_some(),
             service,
         })
     }

@@ -200,6 +200,11 @@ impl Attendant {
         {
             return left(what);
         }
+        if !self.options.has_deposed_hook
+            && let Some(writer) = self.options.disks.writer(&self.options.device)
+        {
+            return left(writer);
+        }
         if code == Some(supervisor::UNSEEN) {
             return left("its mounts could not all be checked in time".to_owned());
         }

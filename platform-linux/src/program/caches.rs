@@ -14,6 +14,7 @@ use rustix::io::Errno;
 use super::namespace::{self, Device};
 use super::remains::{held, is_busy, name, numbers, open};
 use super::under_way::{self, Disk};
+use super::writers;
 use crate::kernel;
 
 /// How long writes may take after the program has ended. Less than the mount waits for its platform
@@ -118,16 +119,29 @@ impl Disks {
         matches!(self, Self::Named(named) if named.iter().any(|disk| under_way::fails(disk)))
     }
 
-    /// Describes a part of a named disk that the kernel still uses, whoever has mounted it. After
-    /// `umount --lazy` no mount table shows such a part. The `volume` may be on a named disk.
+    /// Describes a part of a named disk that the kernel still uses, whoever has mounted it, or that
+    /// has a [writer](Self::writer). After `umount --lazy` no mount table shows such a part.
     pub fn busy(&self, volume: &Path) -> Option<String> {
-        let Self::Named(named) = self else { return None };
+        let mut parts = self.parts(volume, Disk::uppermost);
+        parts.retain(|&part| name(part).is_some_and(|node| is_busy(&node)));
+        held(&parts).or_else(|| self.writer(volume))
+    }
+
+    /// Describes another process of this host that has a named disk open for writing. The kernel
+    /// does not count such a disk as busy.
+    pub(super) fn writer(&self, volume: &Path) -> Option<String> {
+        writers::of(&self.parts(volume, Disk::with_all_above))
+    }
+
+    /// The chosen parts of each named disk. The `volume` may be among them, and is left out.
+    fn parts(&self, volume: &Path, choose: fn(&Disk) -> Vec<Device>) -> BTreeSet<Device> {
+        let Self::Named(named) = self else {
+            return BTreeSet::new();
+        };
         let named = named.iter().filter_map(namespace::block_device);
-        let mut parts = BTreeSet::from_iter(named.flat_map(|device| Disk::of(device).uppermost()));
-        parts.retain(|&part| {
-            Some(part) != namespace::block_device(volume) && name(part).is_some_and(|node| is_busy(&node))
-        });
-        held(&parts)
+        let parts = named.flat_map(|device| choose(&Disk::of(device)));
+        let volume = namespace::block_device(volume);
+        parts.filter(|&part| Some(part) != volume).collect()
     }
 
     /// `None` means all disks. A link to a disk may vanish with its last path, while the kernel

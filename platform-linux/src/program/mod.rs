@@ -47,6 +47,7 @@ pub mod service;
 mod supervisor;
 mod under_way;
 mod wire;
+mod writers;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -130,6 +131,8 @@ pub struct ProgramOptions {
     pub block_devices: bool,
     /// The disks that the program may write to.
     pub disks: Disks,
+    /// Whether --on-deposed runs after the program. It may end a writer that the program has left.
+    pub has_deposed_hook: bool,
 }
 
 impl ProgramOptions {

@@ -20,7 +20,7 @@ use crate::netlink::{self, Link, number};
 
 /// How long a device may stay busy after the last process of the program and its mount table are
 /// gone.
-const BUSY_TIME: Duration = Duration::from_secs(1);
+pub(super) const BUSY_TIME: Duration = Duration::from_secs(1);
 
 /// How often a busy device is tried again.
 const BUSY_INTERVAL: Duration = Duration::from_millis(5);

@@ -417,6 +417,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let lock = RuntimeDir::at(folder.path()).lock(VolumeId([1; 16]), Rid::new(1).unwrap());
         let options = ProgramOptions {
+            has_deposed_hook: false,
             command: vec!["true".into()],
             service: Service {
                 filesystems: Vec::new(),

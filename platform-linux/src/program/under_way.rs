@@ -144,6 +144,12 @@ impl Disk {
         }
     }
 
+    /// This disk, and the devices that are made from it.
+    pub(super) fn with_all_above(&self) -> Vec<Device> {
+        let above = self.above().flat_map(|above| above.with_all_above());
+        above.chain(self.device()).collect()
+    }
+
     fn above(&self) -> impl Iterator<Item = Self> + use<> {
         let partitions = Self::all_in(&self.0).filter(|part| part.0.join("partition").exists());
         self.holders().chain(partitions)

@@ -77,3 +77,25 @@ fn a_host_whose_disk_is_lost_at_the_stop_waits_for_the_last_write() {
         ["program_ended", "program_gone"].map(|event| host.wait(event)["at_ms"].as_u64().unwrap());
     assert!(gone - ended >= 2_900, "{} ms", gone - ended);
 }
+
+/// A virtual machine or a container opens a raw disk without claiming it. It stays if the command
+/// that should stop it reports a false success.
+#[test]
+fn a_process_of_the_host_that_can_still_write_to_a_named_disk_is_no_clean_stop() {
+    let hook = ["--on-deposed", "true"];
+    for (more, writes, code) in [(&[][..], true, 5), (&hook, true, 5), (&hook, false, 0)] {
+        let Some(stage) = Stage::new("a writer outside the service") else {
+            return;
+        };
+        let options = [AGENT, &["--disk", &stage.disks[0]], more].concat();
+        let mut host = stage.host(0, &options, "echo runs >>$W; exec sleep 300");
+        stage.wait_for("runs");
+        let _open = fs::File::options()
+            .read(true)
+            .write(writes)
+            .open(&stage.disks[0])
+            .unwrap();
+        host.signal(Signal::TERM);
+        assert_eq!(host.end().code(), Some(code), "{more:?}, writes: {writes}");
+    }
+}

@@ -1,0 +1,68 @@
+//! Finds processes of this host that have a disk open for writing.
+//!
+//! A virtual machine or a database opens a raw disk without claiming it. So an exclusive open of the
+//! disk succeeds beside such a process.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
+
+use super::namespace::Device;
+use super::remains::BUSY_TIME;
+
+/// Pause between two looks at all processes.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The mode of a link in `/proc/PID/fd` has this bit if the file is open for writing.
+const WRITABLE: u32 = 0o200;
+
+/// Describes another process that keeps one of these devices open for writing.
+pub(super) fn of(devices: &BTreeSet<Device>) -> Option<String> {
+    if devices.is_empty() {
+        return None;
+    }
+    let deadline = Instant::now() + BUSY_TIME;
+    loop {
+        let writer = find(devices)?;
+        if Instant::now() >= deadline {
+            return Some(writer);
+        }
+        thread::sleep(LOOK_INTERVAL);
+    }
+}
+
+fn find(devices: &BTreeSet<Device>) -> Option<String> {
+    // This process opens the disks to register its keys.
+    let own = fs::read_link("/proc/self").ok();
+    fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
+        let pid: u32 = process.file_name().to_str()?.parse().ok()?;
+        if own.as_deref() == Some(Path::new(&process.file_name())) {
+            return None;
+        }
+        let mut files = fs::read_dir(process.path().join("fd")).ok()?.flatten();
+        let node = files.find_map(|file| written_node(&file.path(), devices))?;
+        let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
+        Some(format!(
+            "process {pid} ({}) has {} open for writing",
+            name.trim_end().escape_debug(),
+            node.display()
+        ))
+    })
+}
+
+/// The path of this open file, if it is one of the devices and is open for writing.
+fn written_node(link: &Path, devices: &BTreeSet<Device>) -> Option<PathBuf> {
+    if fs::symlink_metadata(link).ok()?.mode() & WRITABLE == 0 {
+        return None;
+    }
+    // The file may be on a share that hangs. With this flag the kernel answers from its cache.
+    let found = statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE).ok()?;
+    let is_block = FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice;
+    let is_named = is_block && devices.contains(&(found.stx_rdev_major, found.stx_rdev_minor));
+    is_named.then(|| fs::read_link(link).unwrap_or_default())
+}
