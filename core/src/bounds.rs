@@ -40,6 +40,38 @@ pub const QUIET_MS_MAX: u32 = (1 << 31) - 1;
 /// Writers of the region that a voter remembers: P active ones, and P that are gone.
 pub const PEERS_MAX: usize = 2 * VOTERS_MAX;
 
+/// Electors of one volume for which [`Limits::ELECTOR`] promises progress. Safety holds for P.
+pub const ELECTORS_MAX: usize = 8;
+
+/// How much a voter remembers of the region. See "The limits of an elector" in `core/DESIGN.md`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Limits {
+    /// Entries of the merged log.
+    pub log_entries: usize,
+    /// Writers of the region.
+    pub peers: usize,
+}
+
+impl Limits {
+    /// The limits of an elector, in every build. With them it fits in 12 KiB of RAM.
+    pub const ELECTOR: Self = Self {
+        log_entries: 22,
+        peers: 2 * ELECTORS_MAX,
+    };
+
+    /// The lengths of a voter's arrays. They are also the limits of a mount that votes. A build
+    /// without such mounts needs only the room for an elector.
+    pub(crate) const ROOM: Self = if cfg!(feature = "voter") {
+        Self {
+            log_entries: LOG_ENTRIES_MAX,
+            peers: PEERS_MAX,
+        }
+    } else {
+        Self::ELECTOR
+    };
+}
+
 /// Sequence numbers and barriers above this are invalid: no volume gets so many updates.
 pub const COUNTER_MAX: u64 = 1 << 62;
 
@@ -346,6 +378,17 @@ const _: () = assert!(SEAL_BLOCKS > VOTERS_MAX, "R4: N covers all blind writes a
 const _: () = assert!(
     LOG_ENTRIES_MAX >= 2 * VOTERS_MAX,
     "a new candidate leaves room for P entries"
+);
+const _: () = assert!(
+    Limits::ELECTOR.log_entries >= 2 * ELECTORS_MAX,
+    "a new candidate leaves room for an entry of each elector"
+);
+const _: () = assert!(
+    Limits::ELECTOR.peers >= VOTERS_MAX,
+    "A5: an elector can see that P others are active"
+);
+const _: () = assert!(
+    Limits::ELECTOR.log_entries <= Limits::ROOM.log_entries && Limits::ELECTOR.peers <= Limits::ROOM.peers
 );
 const _: () = assert!(
     ANSWER_KEPT_BYTES <= REQUEST_KEPT_BYTES,

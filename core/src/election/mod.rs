@@ -26,6 +26,7 @@ mod voter;
 #[cfg(test)]
 mod tests;
 
+use crate::bounds::Limits;
 use crate::format::ids::{Ballot, Rid};
 use crate::platform::config::{Basics, Config, VoterConfig};
 use crate::platform::event::Event;
@@ -108,8 +109,14 @@ impl Election {
     // Inlined to build the value in place: a firmware stack has no room for a second copy.
     #[inline(always)]
     pub fn new(config: &Config, voter: VoterConfig, seed: u64) -> Self {
+        Self::within(config, voter, seed, Limits::ROOM)
+    }
+
+    /// Like [`new`](Self::new), for a voter that keeps to these limits.
+    #[inline(always)]
+    pub(crate) fn within(config: &Config, voter: VoterConfig, seed: u64, limits: Limits) -> Self {
         Self {
-            voter: Voter::new(config.into(), voter, seed),
+            voter: Voter::new(config.into(), voter, seed, limits),
             stage: Stage::Off,
             step: Step::Pause(Instant::NEVER),
             ids: IoIds::new(Owner::Election),

@@ -4,6 +4,7 @@
 use super::rules::log::{Log, LogFull};
 use super::rules::seal::SealCheck;
 use super::rules::votes::{Peer, Peers};
+use crate::bounds::Limits;
 use crate::format::ids::{Ballot, BlockNo, Mark, Rid, Term, VolumeId};
 use crate::format::{LogEntry, PackedEntry, VoteKind};
 use crate::platform::time::Instant;
@@ -42,15 +43,15 @@ pub(super) struct Seen {
 impl Seen {
     // Inlined to build the value in place, like `Voter::new`.
     #[inline(always)]
-    pub(super) const fn new() -> Self {
+    pub(super) const fn new(limits: Limits) -> Self {
         Self {
             volume: None,
             quorum_count: u16::MAX,
             silent_up_to: Mark::NONE,
             server: None,
             term: Term(0),
-            log: Log::new(),
-            peers: Peers::new(),
+            log: Log::within(limits),
+            peers: Peers::within(limits),
             seal: SealCheck::new(),
             collect_began: Instant(0),
             may_write: false,

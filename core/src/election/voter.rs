@@ -13,7 +13,7 @@ use super::stages::fence_predecessors::Victims;
 use super::stages::follow::{Timer, TimerKind};
 use super::{Eagerness, LeaderFacts, Lost};
 use crate::bounds::{
-    ASKING_TIME, DOUBLINGS_MAX, ONLY_VOTES_MAX, ONLY_VOTES_MIN, STALLED_MIN, UNREACHABLE_FORGOTTEN,
+    ASKING_TIME, DOUBLINGS_MAX, Limits, ONLY_VOTES_MAX, ONLY_VOTES_MIN, STALLED_MIN, UNREACHABLE_FORGOTTEN,
     UNREACHABLE_TIME, VOID_WRITES_MAX,
 };
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
@@ -132,7 +132,7 @@ pub(super) struct Voter {
 impl Voter {
     // Inlined to build the value in place: a firmware stack has no room for a second copy.
     #[inline(always)]
-    pub(super) fn new(config: Basics, settings: VoterConfig, seed: u64) -> Self {
+    pub(super) fn new(config: Basics, settings: VoterConfig, seed: u64, limits: Limits) -> Self {
         let mut rng = Xoshiro128PlusPlus::seed_from_u64(seed);
         let round = rng.next_u32();
         Self {
@@ -149,7 +149,7 @@ impl Voter {
                 facts: LeaderFacts::default(),
                 server_off: true,
             },
-            seen: Seen::new(),
+            seen: Seen::new(limits),
             pace: Pace::new(config.write_time_max),
             published: Published {
                 term: Term(0),

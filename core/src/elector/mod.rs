@@ -13,7 +13,7 @@ mod tests;
 
 use core::mem::MaybeUninit;
 
-use crate::bounds::{BEAT_INTERVAL, BLOCK_BYTES, VOTERS_MAX};
+use crate::bounds::{BEAT_INTERVAL, BLOCK_BYTES, Limits, VOTERS_MAX};
 use crate::election::{Eagerness, Election, LeaderFacts, Lost};
 use crate::format::ids::{Ballot, Rid};
 use crate::platform::config::Config;
@@ -82,7 +82,7 @@ impl Elector {
             panic!("the configuration of a voter that works");
         };
         Self {
-            election: Election::new(&config, voter, seed),
+            election: Election::within(&config, voter, seed, Limits::ELECTOR),
             supers: SuperStore::empty(),
             heartbeat: Heartbeat::new(config.silence_max),
             ids: IoIds::new(Owner::Client),

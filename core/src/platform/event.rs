@@ -212,10 +212,10 @@ pub enum Fault {
     DamagedBlock(BlockNo),
     /// A log entry in this block has an impossibly high term, and is ignored.
     AbsurdTerm(BlockNo),
-    /// The merged log has more entries than a block has room for: nobody can be elected.
+    /// The merged log has more entries than this voter has room for: nobody can be elected.
     LogFull,
     /// The log has no room for another candidacy. Without fences, this happens when some 34 leaders
-    /// in a row die before they serve.
+    /// in a row die before they serve. For electors, some 20 are enough.
     LogAlmostFull,
     /// More voters are active than the volume admits: this one abstains.
     TooManyVoters {

@@ -1,11 +1,10 @@
 //! The merged election log (rule R1).
 
-use crate::bounds::{LOG_ENTRIES_MAX, VOTERS_MAX};
+use crate::bounds::{Limits, VOTERS_MAX};
 use crate::format::ids::{Ballot, Mark, Rid, Term};
 use crate::format::{LogEntry, PackedEntry};
 
-/// The merged log had more live entries than a block has room for. Nothing was dropped to make them
-/// fit.
+/// The merged log had more live entries than its limit. Nothing was dropped to make them fit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct LogFull;
 
@@ -17,18 +16,36 @@ pub type Voids<'a> = &'a dyn Fn(Rid) -> Term;
 ///
 /// Each collect merges into the log of the collect before it. So a voter's log loses an entry only
 /// to `silent_up_to` or a void. Rule R1 asks for the union of one collect only; more is safe.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub struct Log {
-    // Packed as in a block, which saves memory and conversions.
-    entries: heapless::Vec<PackedEntry, LOG_ENTRIES_MAX>,
+    /// The most entries that this log takes.
+    limit: u8,
     overflowed: bool,
+    // Packed as in a block, which saves memory and conversions.
+    entries: heapless::Vec<PackedEntry, { Limits::ROOM.log_entries }>,
+}
+
+impl Default for Log {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl Log {
     /// A log without entries.
     pub const fn new() -> Self {
+        Self::within(Limits::ROOM)
+    }
+
+    /// An empty log that keeps to these limits.
+    // Inlined to build the value in place, like `Voter::new`.
+    #[inline(always)]
+    pub(crate) const fn within(limits: Limits) -> Self {
         Self {
             entries: heapless::Vec::new(),
+            limit: limits.log_entries as u8,
             overflowed: false,
         }
     }
@@ -49,11 +66,6 @@ impl Log {
         self.entries.iter().map(PackedEntry::ballot)
     }
 
-    /// The entry of exactly this ballot.
-    pub fn find(&self, ballot: Ballot) -> Option<LogEntry> {
-        self.of_rid(ballot.rid).filter(|entry| entry.ballot == ballot)
-    }
-
     /// The entry of this rid.
     pub fn of_rid(&self, rid: Rid) -> Option<LogEntry> {
         self.place(rid).ok().map(|at| self.entries[at].unpack())
@@ -67,7 +79,8 @@ impl Log {
 
     /// Whether the fence of exactly this ballot was confirmed.
     pub fn fence_confirmed(&self, ballot: Ballot) -> bool {
-        self.find(ballot).is_some_and(|entry| entry.fence_confirmed)
+        let confirms = |entry: &PackedEntry| entry.fence_confirmed() && entry.ballot() == ballot;
+        self.entries.iter().any(confirms)
     }
 
     /// Records that the fence of this ballot was confirmed.
@@ -85,13 +98,13 @@ impl Log {
     /// If P free entries were always required, some twenty failed elections would lock out even a
     /// lone voter that could fence them all.
     pub fn has_room_for(&self, rid: Rid, active: usize) -> bool {
-        self.entries.len() + active.clamp(1, VOTERS_MAX) <= LOG_ENTRIES_MAX || self.place(rid).is_ok()
+        self.entries.len() + active.clamp(1, VOTERS_MAX) <= self.limit.into() || self.place(rid).is_ok()
     }
 
     /// Whether the log is so full that a winner fences its predecessors before it adds its own
     /// entry.
     pub fn is_crowded(&self) -> bool {
-        self.entries.len() >= LOG_ENTRIES_MAX / 4
+        self.entries.len() >= usize::from(self.limit / 4)
     }
 
     /// Adds an entry unless `silent_up_to` covers it or its rid declared it void. The higher ballot
@@ -112,10 +125,10 @@ impl Log {
             }
             Ok(_) => {}
             Err(_) => {
-                if self.entries.is_full() {
+                if self.is_full() {
                     self.drop_gone(silent_up_to, void_term);
                 }
-                self.overflowed |= self.entries.push(*entry).is_err();
+                self.overflowed |= self.is_full() || self.entries.push(*entry).is_err();
                 // Sort the entry in by swaps, which takes less code than an insertion.
                 let mut at = self.entries.len().saturating_sub(1);
                 while at > 0 && self.entries[at - 1].ballot().rid > self.entries[at].ballot().rid {
@@ -149,6 +162,10 @@ impl Log {
         Ok(())
     }
 
+    fn is_full(&self) -> bool {
+        self.entries.len() >= self.limit.into()
+    }
+
     fn place(&self, rid: Rid) -> Result<usize, usize> {
         self.entries
             .binary_search_by_key(&rid, |entry| entry.ballot().rid)
@@ -168,6 +185,7 @@ fn is_live(ballot: Ballot, silent_up_to: Mark, void_term: Voids<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bounds::LOG_ENTRIES_MAX;
     use crate::format::FenceParam;
     use crate::format::ids::{BootId, HostId};
 

@@ -1,6 +1,6 @@
 //! Tracks what the other voters write in the region, and counts their votes and pre-votes.
 
-use crate::bounds::PEERS_MAX;
+use crate::bounds::Limits;
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
 use crate::format::{Answer, QuorumHead, VoteKind};
 use crate::platform::time::{Duration, Instant};
@@ -157,16 +157,34 @@ impl Peer {
 }
 
 /// The writers of the region.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub struct Peers {
-    peers: heapless::Vec<Peer, PEERS_MAX>,
+    /// The most writers that this list takes.
+    limit: usize,
+    peers: heapless::Vec<Peer, { Limits::ROOM.peers }>,
+}
+
+impl Default for Peers {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl Peers {
     /// An empty list.
     pub const fn new() -> Self {
+        Self::within(Limits::ROOM)
+    }
+
+    /// An empty list that keeps to these limits.
+    // Inlined to build the value in place, like `Voter::new`.
+    #[inline(always)]
+    pub(crate) const fn within(limits: Limits) -> Self {
         Self {
             peers: heapless::Vec::new(),
+            limit: limits.peers,
         }
     }
 
@@ -196,13 +214,14 @@ impl Peers {
     }
 
     fn meet(&mut self, peer: Peer) {
-        if self.peers.is_full()
+        if self.peers.len() >= self.limit
             && let Some(at) = (0..self.peers.len()).min_by_key(|&at| self.peers[at].advanced())
         {
             // Like `swap_remove`, which would link 1.6 KB of `memmove` on a small target.
-            let (others, last) = self.peers.split_at_mut(PEERS_MAX - 1);
-            if let Some(dropped) = others.get_mut(at) {
-                core::mem::swap(dropped, &mut last[0]);
+            if let [others @ .., last] = &mut *self.peers
+                && let Some(dropped) = others.get_mut(at)
+            {
+                core::mem::swap(dropped, last);
             }
             self.peers.pop();
         }
@@ -442,12 +461,14 @@ mod tests {
 
     #[test]
     fn where_there_is_no_room_those_never_seen_to_write_make_room() {
-        let mut peers = Peers::new();
-        peers.note(Instant(0), &head(1, 1, 1, VoteKind::Vote, 0));
-        peers.settle();
-        peers.note(Instant(1), &head(1, 2, 1, VoteKind::Vote, 0));
-        (2..200).for_each(|writer| peers.note(Instant(1), &head(writer, 1, 1, VoteKind::Vote, 0)));
-        assert!(peers.find(rid(1)).is_some());
-        assert_eq!(peers.iter().count(), PEERS_MAX);
+        for limits in [Limits::ROOM, Limits::ELECTOR] {
+            let mut peers = Peers::within(limits);
+            peers.note(Instant(0), &head(1, 1, 1, VoteKind::Vote, 0));
+            peers.settle();
+            peers.note(Instant(1), &head(1, 2, 1, VoteKind::Vote, 0));
+            (2..200).for_each(|writer| peers.note(Instant(1), &head(writer, 1, 1, VoteKind::Vote, 0)));
+            assert!(peers.find(rid(1)).is_some());
+            assert_eq!(peers.iter().count(), limits.peers);
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::claim::Claim;
 use super::{Next, Stage, Turn};
-use crate::bounds::{ASK_TIME, FENCE_RETRY_PAUSE, FENCE_TRIES, LOG_ENTRIES_MAX, RING_PAUSE};
+use crate::bounds::{ASK_TIME, FENCE_RETRY_PAUSE, FENCE_TRIES, Limits, RING_PAUSE};
 use crate::election::rules::succession;
 use crate::election::voter::Voter;
 use crate::format::LogEntry;
@@ -46,7 +46,7 @@ pub(in crate::election) struct Victim {
 }
 
 /// The predecessors of this mount's ballot. They are kept until the next `Silence` begins.
-pub(in crate::election) type Victims = heapless::Vec<Victim, LOG_ENTRIES_MAX>;
+pub(in crate::election) type Victims = heapless::Vec<Victim, { Limits::ROOM.log_entries }>;
 
 /// How far a predecessor is silenced.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

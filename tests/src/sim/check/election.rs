@@ -1,6 +1,6 @@
 //! Checks of the election: the region, seals and fences.
 
-use ostrakon_core::bounds::{LEFT_OUT_MAX, LOG_ENTRIES_MAX, SEAL_BLOCKS, VOTERS_MAX};
+use ostrakon_core::bounds::{ELECTORS_MAX, LEFT_OUT_MAX, LOG_ENTRIES_MAX, Limits, SEAL_BLOCKS, VOTERS_MAX};
 use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
 use ostrakon_core::format::{QuorumHead, RegionBlock};
 
@@ -182,6 +182,11 @@ impl World {
         let left = all
             .filter(|(ballot, carriers)| stands(**ballot, **carriers))
             .count();
+        if self.is_of_electors() {
+            // A few runs have more electors than the limits are made for.
+            let electors = self.options.voters.max(ELECTORS_MAX);
+            return left + electors < Limits::ELECTOR.log_entries - ELECTORS_MAX / 2;
+        }
         left + VOTERS_MAX < LOG_ENTRIES_MAX - VOTERS_MAX / 2
     }
 

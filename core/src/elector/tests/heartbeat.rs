@@ -1,7 +1,7 @@
 //! A leader and a follower on two doorbells whose writes may take long.
 
-use super::heartbeat::{Heartbeat, Role};
 use crate::bounds::BLOCK_BYTES;
+use crate::elector::heartbeat::{Heartbeat, Role};
 use crate::format::ids::Term;
 use crate::platform::config::Basics;
 use crate::testing::{Disk, SECOND, VOLUME, rid};
