@@ -38,9 +38,11 @@ impl Options {
         }
     }
 
-    /// The same for a random run. Half of these runs have the default time-out.
-    pub(super) fn draw_for_electors(&mut self, dice: &mut Dice) {
+    /// The same for a random run. Half of these runs have the default time-out. Those with an odd
+    /// seed have one disk buffer.
+    pub(super) fn draw_for_electors(&mut self, seed: u64, dice: &mut Dice) {
         self.for_electors();
+        self.one_buffer = seed % 2 == 1;
         if dice.one_in(2) {
             self.silence_max_ms = 600;
         }

@@ -300,6 +300,8 @@ pub struct Options {
     pub parted: Vec<(usize, usize)>,
     /// A voter with a lasting fault, from the beginning to the end.
     pub weak: Option<(usize, Handicap)>,
+    /// Whether a process has one disk buffer, so that each request waits for the one before.
+    pub one_buffer: bool,
 }
 
 impl Options {
@@ -378,6 +380,7 @@ impl Options {
             program: ProgramProfile::PROMPT,
             parted: Vec::new(),
             weak: None,
+            one_buffer: false,
         }
     }
 

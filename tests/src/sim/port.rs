@@ -14,7 +14,7 @@ use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 use ostrakon_core::{Elector, ElectorPlatform};
 
-use super::disk::Area;
+use super::disk::{Area, Flight};
 use super::host::{ProcId, SPIN_MAX};
 use super::net::ConnKey;
 use super::world::World;
@@ -133,7 +133,9 @@ impl Platform for Port<'_> {
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
         let stands_still = self.end.crashes || self.end.held.is_some() || self.world.supply.is_out();
-        (!stands_still).then_some(&mut self.world.scratch)
+        let holds_it = |flight: &Flight| flight.proc == self.proc && !flight.answered;
+        let is_in_use = self.world.options.one_buffer && self.world.flights.iter().any(holds_it);
+        (!stands_still && !is_in_use).then_some(&mut self.world.scratch)
     }
 
     fn disk(&mut self, request: DiskRequest) {

@@ -118,7 +118,7 @@ fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
     };
     options.draw_extras(seed);
     if rules == Rules::Electors {
-        options.draw_for_electors(&mut dice);
+        options.draw_for_electors(seed, &mut dice);
     }
     (options, dice)
 }

@@ -82,6 +82,7 @@ pub fn voters(voters: usize) -> Scenario {
             program: ProgramProfile::PROMPT,
             parted: Vec::new(),
             weak: None,
+            one_buffer: false,
         },
         seeds: SEEDS,
         started: true,
@@ -137,9 +138,11 @@ impl Scenario {
         self
     }
 
-    /// The world in which the scenario is played.
+    /// The world in which the scenario is played. With an odd seed, electors have one disk buffer.
     pub(crate) fn world(&self, seed: u64, listen: Listen) -> World {
-        let mut world = World::new(self.options.clone(), Dice::new(seed), listen);
+        let mut options = self.options.clone();
+        options.one_buffer |= options.rules == Rules::Electors && seed % 2 == 1;
+        let mut world = World::new(options, Dice::new(seed), listen);
         if self.started {
             for host in 0..world.hosts.len() {
                 let at = world.dice.between(0, world.options.start_within_ms * 1_000);

@@ -196,6 +196,9 @@ impl Display for Options {
                 "hosts {voter} and {other} do not reach each other after the faults"
             )?;
         }
+        if self.one_buffer {
+            writeln!(f, "each host has one disk buffer")?;
+        }
         if let Some((host, what)) = self.weak {
             writeln!(f, "voter {host} is {what}")?;
         }
