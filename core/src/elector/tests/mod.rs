@@ -3,6 +3,7 @@
 extern crate std;
 
 mod heartbeat;
+mod leadership;
 mod limits;
 
 use std::vec::Vec;
@@ -26,10 +27,12 @@ struct Board {
     orders: Orders,
 }
 
-/// The last orders to the platform.
+/// The last orders to the platform, and its answers.
 struct Orders {
     leadership: Leadership,
     guard: Option<Instant>,
+    /// A test sets this. The platform then answers each fence request at once.
+    fence_outcome: Option<FenceOutcome>,
 }
 
 struct Port<'a>(&'a mut Host, &'a mut Orders);
@@ -58,7 +61,7 @@ impl ElectorPlatform for Port<'_> {
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        self.0.fence(request)
+        self.1.fence_outcome.or_else(|| self.0.fence(request))
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
@@ -112,6 +115,7 @@ impl World {
                 orders: Orders {
                     leadership: Leadership::None,
                     guard: None,
+                    fence_outcome: None,
                 },
             });
         }
