@@ -12,11 +12,21 @@ pub fn portable(bytes: &[u8]) -> u32 {
     CRC.checksum(bytes)
 }
 
-/// Like [`portable`], with a table of 1 KiB instead of 16 KiB. It suits small firmware, and is four
-/// to eight times slower.
+/// Like [`portable`], with a table of 64 bytes instead of 16 KiB. It suits small firmware, and is
+/// eight to sixteen times slower.
 pub fn compact(bytes: &[u8]) -> u32 {
-    const CRC: crc::Crc<u32, crc::Table<1>> = crc::Crc::<u32, crc::Table<1>>::new(&crc::CRC_32_ISCSI);
-    CRC.checksum(bytes)
+    /// The remainder of each value of four bits.
+    const TABLE: [u32; 16] = {
+        let (mut table, mut bits) = ([0; 16], 0);
+        while bits < 16 {
+            table[bits as usize] = times_x(times_x(times_x(times_x(bits))));
+            bits += 1;
+        }
+        table
+    };
+    let shift = |sum: u32| (sum >> 4) ^ TABLE[sum as usize & 15];
+    let add = |sum, &byte| shift(shift(sum ^ u32::from(byte)));
+    bytes.iter().fold(ONES, add) ^ ONES
 }
 
 /// The polynomial in reflected form: the highest power is in the lowest bit.
@@ -82,6 +92,29 @@ impl Zeros {
             return checksum;
         }
         product(checksum ^ ONES, self.power) ^ ONES
+    }
+}
+
+/// A table of `N` runs of zeros: an empty one, and each further one longer by `STEP` bytes.
+pub(crate) struct ZeroRuns<const STEP: usize, const N: usize>([u32; N]);
+
+impl<const STEP: usize, const N: usize> ZeroRuns<STEP, N> {
+    pub(crate) const fn new() -> Self {
+        let (mut powers, mut zeros, mut steps) = ([0; N], Zeros::NONE, 0);
+        while steps < N {
+            powers[steps] = zeros.power;
+            zeros = zeros.and(STEP);
+            steps += 1;
+        }
+        Self(powers)
+    }
+
+    /// The run of `steps` times `STEP` bytes.
+    pub(crate) const fn get(&self, steps: usize) -> Zeros {
+        Zeros {
+            bytes: steps * STEP,
+            power: self.0[steps],
+        }
     }
 }
 
