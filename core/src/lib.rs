@@ -187,3 +187,14 @@ pub use {
 #[cfg(doctest)]
 #[doc = include_str!("../PORTING.md")]
 struct PortingGuide;
+
+/// The first item with the least key. [`Iterator::min_by_key`] takes more code.
+fn least<T, K: Ord>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Option<T> {
+    let mut least = None;
+    for item in items {
+        if least.as_ref().is_none_or(|least| key(&item) < key(least)) {
+            least = Some(item);
+        }
+    }
+    least
+}

@@ -84,14 +84,15 @@ pub(crate) struct Basics {
 
 impl From<&Config> for Basics {
     fn from(config: &Config) -> Self {
+        // A client needs that long to notice the silence of its server, and to return.
+        let recovery_time = config.recovery_time.max(config.silence_max + RECONNECT_WAIT_MAX);
         Self {
             rid: config.rid,
             host: config.host,
             boot: config.boot,
             write_time_max: config.write_time_max,
             silence_max: config.silence_max,
-            // A client needs that long to notice the silence of its server, and to return.
-            recovery_time: config.recovery_time.max(config.silence_max + RECONNECT_WAIT_MAX),
+            recovery_time,
             transfer_blocks: config.transfer_blocks,
             checksum: config.checksum,
             padded: config.padded,
@@ -156,17 +157,17 @@ impl Config {
         if !(1..=crate::bounds::TRANSFER_BLOCKS_MAX).contains(&self.transfer_blocks) {
             return Err(ConfigError::TransferBlocks(self.transfer_blocks));
         }
-        let lease = self.voter.and_then(|voter| voter.lease);
-        let times = [
-            ("write_time_max", Some(self.write_time_max)),
-            ("silence_max", Some(self.silence_max)),
-            ("recovery_time", Some(self.recovery_time)),
-            ("lease", lease),
-        ];
-        if let Some((name, _)) = times.iter().find(|(_, time)| *time == Some(Duration::ZERO)) {
-            return Err(ConfigError::ZeroTime(name));
-        }
-        let linger = self.voter.map_or(Duration::ZERO, |voter| voter.linger);
+        let voter = self.voter.as_ref();
+        let lease = voter.and_then(|voter| voter.lease);
+        let positive = |name, time| match time {
+            Duration::ZERO => Err(ConfigError::ZeroTime(name)),
+            _ => Ok(()),
+        };
+        positive("write_time_max", self.write_time_max)?;
+        positive("silence_max", self.silence_max)?;
+        positive("recovery_time", self.recovery_time)?;
+        lease.map_or(Ok(()), |lease| positive("lease", lease))?;
+        let linger = voter.map_or(Duration::ZERO, |voter| voter.linger);
         let quiet = lease.unwrap_or(Duration::ZERO) + linger + self.write_time_max;
         if quiet.as_millis_ceil() > u64::from(QUIET_MS_MAX) {
             return Err(ConfigError::QuietTime);

@@ -57,18 +57,25 @@ impl Duration {
             divided_by_digits(self.0, parts)
         })
     }
+
+    /// Like [`Ord::clamp`], with less code.
+    pub(crate) fn clamp(self, least: Self, most: Self) -> Self {
+        debug_assert!(least <= most);
+        self.max(least).min(most)
+    }
 }
 
 /// Divides in 16-bit digits. A general 64-bit division takes a kilobyte of code on small targets.
-const fn divided_by_digits(value: u64, parts: u16) -> u64 {
-    let (mut quotient, mut rest, mut shift) = (0, 0, 64);
-    while shift > 0 {
-        shift -= 16;
-        rest = (rest << 16) | (value >> shift) as u32 & 0xffff;
-        quotient = (quotient << 16) | (rest / parts as u32) as u64;
+const fn divided_by_digits(mut value: u64, parts: u16) -> u64 {
+    // Each round shifts a digit of the dividend out of `value`, and a digit of the quotient in.
+    let (mut rest, mut digits) = (0, 4);
+    while digits > 0 {
+        digits -= 1;
+        rest = (rest << 16) | (value >> 48) as u32;
+        value = (value << 16) | (rest / parts as u32) as u64;
         rest %= parts as u32;
     }
-    quotient
+    value
 }
 
 impl Instant {
@@ -85,6 +92,12 @@ impl Instant {
     pub const fn since(self, earlier: Self) -> Duration {
         Duration(self.0.saturating_sub(earlier.0))
     }
+
+    /// The moment `span` earlier, but not before the start of the clock.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
+    pub(crate) const fn back(self, span: Duration) -> Self {
+        Self(self.0.saturating_sub(span.0))
+    }
 }
 
 /// The earliest of these moments, if there is any.
@@ -92,6 +105,34 @@ impl Instant {
 pub fn earliest(moments: &[Option<Instant>]) -> Option<Instant> {
     moments.iter().copied().flatten().min()
 }
+
+/// Sets `deadline` to `moment`, if that is earlier or if there is no deadline.
+#[cfg(feature = "client")]
+#[cfg_attr(not(target_pointer_width = "64"), inline(never))]
+pub(crate) fn lower(deadline: &mut Option<Instant>, moment: Option<Instant>) {
+    if moment.is_some_and(|moment| deadline.is_none_or(|deadline| moment < deadline)) {
+        *deadline = moment;
+    }
+}
+
+/// Shadows [`Ord::min`] and [`Ord::max`] within core. On 32-bit targets a call is shorter.
+macro_rules! min_and_max {
+    ($($name:ty),*) => {$(
+        impl $name {
+            #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
+            pub(crate) fn min(self, other: Self) -> Self {
+                Ord::min(self, other)
+            }
+
+            #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
+            pub(crate) fn max(self, other: Self) -> Self {
+                Ord::max(self, other)
+            }
+        }
+    )*};
+}
+
+min_and_max!(Instant, Duration);
 
 impl Add<Duration> for Instant {
     type Output = Self;
@@ -118,6 +159,7 @@ impl Add for Duration {
 
 impl Sub for Duration {
     type Output = Self;
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     fn sub(self, other: Self) -> Self {
         Self(self.0.saturating_sub(other.0))
     }
