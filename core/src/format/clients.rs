@@ -9,7 +9,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmut
 use super::field::{self, AddrBytes, BadField, zero};
 use super::header::{self, HEADER_BYTES, Header};
 use super::ids::{BlockNo, BootId, Fingerprint, HostId, Rid, VolumeId};
-use super::{BlockError, Kind};
+use super::{BlockError, Field, Kind};
 use crate::bounds::BLOCK_BYTES;
 use crate::platform::checksum::Checksum;
 
@@ -108,25 +108,29 @@ impl From<&ClientRecord> for RecordBytes {
 }
 
 impl RecordBytes {
-    fn read(&self) -> Result<Option<ClientRecord>, BadField> {
-        let Some(rid) = Rid::new(self.rid.get()) else {
+    fn judge(&self) -> Result<(), BadField> {
+        if self.rid.get() == 0 {
             // The place of a deleted record is written as zeros.
-            zero("record", self.as_bytes())?;
-            return Ok(None);
-        };
-        zero("record.reserved_84", &self.reserved_84)?;
+            return zero(Field::Record, self.as_bytes());
+        }
+        zero(Field::RecordReserved84, &self.reserved_84)?;
+        field::flags(Field::RecordFlags, self.flags.get().into(), FLAGS_KNOWN.into())?;
+        self.addr.judge()
+    }
+
+    /// The record, after [`judge`](Self::judge) has verified it.
+    fn get(&self) -> Option<ClientRecord> {
         let flags = self.flags.get();
-        field::flags("record.flags", u64::from(flags), u64::from(FLAGS_KNOWN))?;
-        Ok(Some(ClientRecord {
-            rid,
+        Some(ClientRecord {
+            rid: Rid::new(self.rid.get())?,
             barrier: self.barrier.get(),
             voter: flags & FLAG_VOTER != 0,
             evicted: flags & FLAG_EVICTED != 0,
             host: HostId(self.host.get()),
             boot: BootId(self.boot),
-            addr: self.addr.read()?,
+            addr: self.addr.get(),
             fingerprint: Fingerprint(self.fingerprint),
-        }))
+        })
     }
 }
 
@@ -150,11 +154,11 @@ impl<'a> TableBlock<'a> {
         volume: VolumeId,
         checksum: Checksum,
     ) -> Result<Self, BlockError> {
-        let block = header::verify(bytes, at, Kind::Clients, Some(volume), checksum)?;
+        let block = header::verify(bytes, at, Kind::Clients, Some(&volume), checksum)?;
         let bytes: &TableBytes = transmute_ref!(block);
-        zero("reserved_72", &bytes.reserved_72)?;
+        zero(Field::Reserved72, &bytes.reserved_72)?;
         for record in &bytes.records {
-            record.read()?;
+            record.judge()?;
         }
         Ok(Self {
             seq: bytes.seq.get(),
@@ -164,8 +168,7 @@ impl<'a> TableBlock<'a> {
 
     /// The record at `index` (below [`CLIENTS_PER_BLOCK`]); `None` where the place is free.
     pub fn record(&self, index: usize) -> Option<ClientRecord> {
-        // `decode` has read every record once without an error, so nothing is hidden here.
-        self.records.get(index)?.read().ok().flatten()
+        self.records.get(index)?.get()
     }
 }
 

@@ -8,7 +8,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmut
 use super::field::{self, check, zero};
 use super::header::{self, Header};
 use super::ids::{BlockNo, Rid, Term, VolumeId};
-use super::{BlockError, Kind};
+use super::{BlockError, Field, Kind};
 use crate::bounds::BLOCK_BYTES;
 use crate::platform::checksum::Checksum;
 
@@ -74,17 +74,17 @@ impl Doorbell {
         volume: VolumeId,
         checksum: Checksum,
     ) -> Result<Self, BlockError> {
-        let block = header::verify(bytes, at, Kind::Doorbell, Some(volume), checksum)?;
+        let block = header::verify(bytes, at, Kind::Doorbell, Some(&volume), checksum)?;
         let bytes: &DoorbellBytes = transmute_ref!(block);
-        zero("reserved_88", &bytes.reserved_88)?;
+        zero(Field::Reserved88, &bytes.reserved_88)?;
         let bell = Self {
             rid: Rid::new(bytes.rid.get()),
             ring: bytes.ring.get(),
-            term: field::term("term", bytes.term)?,
+            term: field::term(Field::Term, bytes.term)?,
         };
         if bell.rid.is_none() {
-            check(bell.ring == 0, "ring", bell.ring)?;
-            check(bell.term == Term(0), "term", bell.term.0)?;
+            check(bell.ring == 0, Field::Ring, bell.ring)?;
+            check(bell.term == Term(0), Field::Term, bell.term.0)?;
         }
         Ok(bell)
     }

@@ -53,8 +53,8 @@ pub enum BlockError {
     },
     /// A field with a value that no writer writes.
     Field {
-        /// Name of the field, as in `core/FORMAT.md`.
-        name: &'static str,
+        /// Which field it is.
+        name: Field,
         /// The value of the field, cut to 64 bits.
         found: u64,
     },
@@ -85,3 +85,90 @@ impl fmt::Display for BlockError {
 }
 
 impl core::error::Error for BlockError {}
+
+macro_rules! fields {
+    ($($field:ident $name:literal,)*) => {
+        /// A field of a block or a message. A firmware links the names only if it prints them.
+        #[cfg_attr(feature = "defmt", derive(defmt::Format))]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
+        pub enum Field {
+            $(#[doc = concat!("`", $name, "`")] $field,)*
+        }
+
+        impl Field {
+            /// The name of the field, as in `core/FORMAT.md`.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$field => $name,)*
+                }
+            }
+        }
+    };
+}
+
+fields! {
+    AddrFamily "addr.family",
+    AddrIp "addr.ip",
+    AddrPort "addr.port",
+    AddrReserved "addr.reserved",
+    AddrScope "addr.scope",
+    AnswerIntervalUs "answer_interval_us",
+    AnswerVoters "answer_voters",
+    Clients "clients",
+    ClientsBlocks "clients_blocks",
+    ClientsMax "clients_max",
+    Doorbell "doorbell",
+    Doublings "doublings",
+    Flags "flags",
+    Head "head",
+    Kind "kind",
+    Leader "leader",
+    Log "log",
+    LogCount "log_count",
+    LogRid "log.rid",
+    LogTerm "log.term",
+    OwnTerm "own_term",
+    PingMs "ping_ms",
+    QuorumCount "quorum_count",
+    Record "record",
+    RecordFlags "record.flags",
+    RecordReserved84 "record.reserved_84",
+    Region "region",
+    Reserved "reserved",
+    Reserved12 "reserved_12",
+    Reserved139 "reserved_139",
+    Reserved163 "reserved_163",
+    Reserved176 "reserved_176",
+    Reserved20 "reserved_20",
+    Reserved28 "reserved_28",
+    Reserved356 "reserved_356",
+    Reserved40 "reserved_40",
+    Reserved72 "reserved_72",
+    Reserved88 "reserved_88",
+    ReservedBlocks "reserved_blocks",
+    Rid "rid",
+    Ring "ring",
+    Seq "seq",
+    Server "server",
+    ServerAddr "server_addr",
+    ServerFingerprint "server_fingerprint",
+    SilentRid "silent_rid",
+    SilentTerm "silent_term",
+    Status "status",
+    Term "term",
+    UnmountBarrier "unmount_barrier",
+    VoidTerm "void_term",
+}
+
+impl fmt::Display for Field {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl fmt::Debug for Field {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.name(), f)
+    }
+}

@@ -5,16 +5,16 @@ use core::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::BlockError;
 use super::ids::{Ballot, Rid, Term};
 use super::wire::WireError;
+use super::{BlockError, Field};
 use crate::bounds::TERM_MAX;
 use crate::platform::checksum::all_zero;
 
 /// A field with an invalid value. It converts to the error of its block or message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct BadField {
-    pub(super) name: &'static str,
+    pub(super) name: Field,
     pub(super) found: u64,
 }
 
@@ -31,7 +31,7 @@ impl From<BadField> for WireError {
 }
 
 /// Refuses `found` unless `possible`.
-pub(super) fn check(possible: bool, name: &'static str, found: u64) -> Result<(), BadField> {
+pub(super) fn check(possible: bool, name: Field, found: u64) -> Result<(), BadField> {
     if possible {
         Ok(())
     } else {
@@ -40,19 +40,21 @@ pub(super) fn check(possible: bool, name: &'static str, found: u64) -> Result<()
 }
 
 /// Refuses bytes that are not all zero. The error shows the first non-zero byte.
-pub(super) fn zero(name: &'static str, bytes: &[u8]) -> Result<(), BadField> {
+pub(super) fn zero(name: Field, bytes: &[u8]) -> Result<(), BadField> {
+    let found = first_nonzero(bytes);
+    check(found == 0, name, found.into())
+}
+
+/// The first byte that is not zero; 0 if there is none.
+fn first_nonzero(bytes: &[u8]) -> u8 {
     if all_zero(bytes) {
-        return Ok(());
+        return 0;
     }
-    let found = bytes.iter().copied().find(|&byte| byte != 0).unwrap_or(0);
-    Err(BadField {
-        name,
-        found: u64::from(found),
-    })
+    bytes.iter().copied().find(|&byte| byte != 0).unwrap_or(0)
 }
 
 /// Like [`zero`], for a short array. A 64-bit processor compares it without a loop.
-pub(super) fn zero_array<const N: usize>(name: &'static str, bytes: &[u8; N]) -> Result<(), BadField> {
+pub(super) fn zero_array<const N: usize>(name: Field, bytes: &[u8; N]) -> Result<(), BadField> {
     if cfg!(target_pointer_width = "64") && *bytes == [0; N] {
         return Ok(());
     }
@@ -60,12 +62,12 @@ pub(super) fn zero_array<const N: usize>(name: &'static str, bytes: &[u8; N]) ->
 }
 
 /// Refuses flags that this version does not know.
-pub(super) fn flags(name: &'static str, found: u64, known: u64) -> Result<(), BadField> {
+pub(super) fn flags(name: Field, found: u64, known: u64) -> Result<(), BadField> {
     check(found & !known == 0, name, found)
 }
 
 /// Reads a term, and refuses one above [`TERM_MAX`].
-pub(super) fn term(name: &'static str, stored: U64) -> Result<Term, BadField> {
+pub(super) fn term(name: Field, stored: U64) -> Result<Term, BadField> {
     check(stored.get() <= TERM_MAX, name, stored.get())?;
     Ok(Term(stored.get()))
 }
@@ -76,7 +78,7 @@ pub(super) fn is_absurd(stored: U64) -> bool {
 }
 
 /// Reads a rid, and refuses 0.
-pub(super) fn rid(name: &'static str, stored: U64) -> Result<Rid, BadField> {
+pub(super) fn rid(name: Field, stored: U64) -> Result<Rid, BadField> {
     Rid::new(stored.get()).ok_or(BadField { name, found: 0 })
 }
 
@@ -85,19 +87,10 @@ pub(super) fn verified_rid(stored: U64) -> Rid {
     Rid::new(stored.get()).unwrap_or_else(|| unreachable!("it was verified"))
 }
 
-/// Reads an optional ballot. If there is none, term and rid must both be zero.
-pub(super) fn ballot(name: &'static str, stored: &BallotBytes) -> Result<Option<Ballot>, BadField> {
+/// Verifies an optional ballot. Term and rid are both zero, or neither is.
+pub(super) fn ballot(name: Field, stored: &BallotBytes) -> Result<(), BadField> {
     let term = term(name, stored.term)?;
-    match Rid::new(stored.rid.get()) {
-        Some(rid) => {
-            check(term > Term(0), name, 0)?;
-            Ok(Some(Ballot { term, rid }))
-        }
-        None => {
-            check(term == Term(0), name, term.0)?;
-            Ok(None)
-        }
-    }
+    check((term == Term(0)) == (stored.rid.get() == 0), name, term.0)
 }
 
 /// A ballot on the device or the wire; all zero where there is none.
@@ -109,6 +102,14 @@ pub(super) struct BallotBytes {
 }
 
 const _: () = assert!(size_of::<BallotBytes>() == 16);
+
+impl BallotBytes {
+    /// The ballot, after [`ballot`] has verified it.
+    pub(super) fn get(&self) -> Option<Ballot> {
+        let term = Term(self.term.get());
+        Rid::new(self.rid.get()).map(|rid| Ballot { term, rid })
+    }
+}
 
 impl From<Option<Ballot>> for BallotBytes {
     fn from(ballot: Option<Ballot>) -> Self {
@@ -181,30 +182,31 @@ impl From<Option<SocketAddr>> for AddrBytes {
 }
 
 impl AddrBytes {
-    /// The address, if there is one.
-    pub(super) fn read(&self) -> Result<Option<SocketAddr>, BadField> {
-        zero("addr.reserved", &[self.reserved])?;
-        match self.family {
+    /// Verifies the address. There may be none.
+    pub(super) fn judge(&self) -> Result<(), BadField> {
+        zero(Field::AddrReserved, self.reserved.as_bytes())?;
+        let used = match self.family {
             FAMILY_NONE => {
-                zero("addr.port", self.port.as_bytes())?;
-                zero("addr.scope", self.scope.as_bytes())?;
-                zero("addr.ip", &self.ip)?;
-                Ok(None)
+                zero(Field::AddrPort, self.port.as_bytes())?;
+                0
             }
-            FAMILY_IPV4 => {
-                zero("addr.scope", self.scope.as_bytes())?;
-                zero("addr.ip", &self.ip[4..])?;
-                Ok(Some(self.verified()))
-            }
-            FAMILY_IPV6 => Ok(Some(self.verified())),
-            found => Err(BadField {
-                name: "addr.family",
-                found: u64::from(found),
-            }),
-        }
+            FAMILY_IPV4 => 4,
+            found => return check(found == FAMILY_IPV6, Field::AddrFamily, found.into()),
+        };
+        zero(Field::AddrScope, self.scope.as_bytes())?;
+        zero(Field::AddrIp, &self.ip[used..])
     }
 
-    /// The address, after [`read`](Self::read) has verified it.
+    pub(super) const fn is_some(&self) -> bool {
+        self.family != FAMILY_NONE
+    }
+
+    /// The address, after [`judge`](Self::judge) has verified it.
+    pub(super) fn get(&self) -> Option<SocketAddr> {
+        self.is_some().then(|| self.verified())
+    }
+
+    /// The address, after [`judge_some`](Self::judge_some) has verified it.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn verified(&self) -> SocketAddr {
         if self.family == FAMILY_IPV6 {
@@ -215,11 +217,9 @@ impl AddrBytes {
         SocketAddrV4::new(Ipv4Addr::new(a, b, c, d), self.port.get()).into()
     }
 
-    /// The address, which must be there.
-    pub(super) fn read_some(&self) -> Result<SocketAddr, BadField> {
-        self.read()?.ok_or(BadField {
-            name: "addr.family",
-            found: u64::from(FAMILY_NONE),
-        })
+    /// Verifies the address, which must be there.
+    pub(super) fn judge_some(&self) -> Result<(), BadField> {
+        self.judge()?;
+        check(self.is_some(), Field::AddrFamily, FAMILY_NONE.into())
     }
 }

@@ -5,8 +5,8 @@ use core::mem::offset_of;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::CLIENTS_PER_BLOCK;
 use super::field::{BadField, check, zero};
+use super::{CLIENTS_PER_BLOCK, Field};
 use crate::bounds::{CLIENTS_LIMIT, DEVICE_BLOCKS_LIMIT, REGION_BLOCKS};
 use crate::format::ids::BlockNo;
 
@@ -137,53 +137,57 @@ impl From<&Geometry> for GeometryBytes {
 }
 
 impl GeometryBytes {
-    /// The geometry, if its parts follow one another in the order of the fields and fit on a
-    /// device.
-    pub(super) fn read(&self) -> Result<Geometry, BadField> {
+    /// Verifies that the parts follow one another in the order of the fields, and fit on a device.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
+    pub(super) fn judge(&self) -> Result<(), BadField> {
         let clients_max = self.clients_max.get();
         check(
             clients_max <= CLIENTS_LIMIT,
-            "clients_max",
+            Field::ClientsMax,
             u64::from(clients_max),
         )?;
         let clients_blocks = self.clients_blocks.get();
         check(
             (table_blocks(clients_max)..=table_blocks(CLIENTS_LIMIT)).contains(&clients_blocks),
-            "clients_blocks",
+            Field::ClientsBlocks,
             u64::from(clients_blocks),
         )?;
         let after_supers = SUPER_COPIES[1].0 + 1;
-        let after_region = follows("region", after_supers, self.region, REGION_BLOCKS as u64)?;
+        let after_region = follows(Field::Region, after_supers, self.region, REGION_BLOCKS as u64)?;
         let after_doorbell = follows(
-            "doorbell",
+            Field::Doorbell,
             after_region,
             self.doorbell,
             doorbell_blocks(clients_max),
         )?;
         let table = 2 * u64::from(clients_blocks);
-        let after_clients = follows("clients", after_doorbell, self.clients, table)?;
-        zero("reserved_176", &self.reserved_176)?;
-        follows("reserved", after_clients, self.reserved, 0)?;
+        let after_clients = follows(Field::Clients, after_doorbell, self.clients, table)?;
+        zero(Field::Reserved176, &self.reserved_176)?;
+        follows(Field::Reserved, after_clients, self.reserved, 0)?;
         let room = DEVICE_BLOCKS_LIMIT - self.reserved.get();
         check(
             self.reserved_blocks.get() <= room,
-            "reserved_blocks",
+            Field::ReservedBlocks,
             self.reserved_blocks.get(),
-        )?;
-        Ok(Geometry {
+        )
+    }
+
+    /// The geometry, after [`judge`](Self::judge) has verified it.
+    pub(super) fn get(&self) -> Geometry {
+        Geometry {
             region: BlockNo(self.region.get()),
             doorbell: BlockNo(self.doorbell.get()),
             clients: BlockNo(self.clients.get()),
-            clients_blocks,
-            clients_max,
+            clients_blocks: self.clients_blocks.get(),
+            clients_max: self.clients_max.get(),
             reserved: BlockNo(self.reserved.get()),
             reserved_blocks: self.reserved_blocks.get(),
-        })
+        }
     }
 }
 
 /// Checks that a part lies between `earliest` and the size limit. Returns the first block after it.
-fn follows(name: &'static str, earliest: u64, first: U64, blocks: u64) -> Result<u64, BadField> {
+fn follows(name: Field, earliest: u64, first: U64, blocks: u64) -> Result<u64, BadField> {
     let first = first.get();
     // Checked against the limit before adding, so that the sum cannot overflow.
     check(first >= earliest && first <= DEVICE_BLOCKS_LIMIT, name, first)?;

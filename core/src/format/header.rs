@@ -5,9 +5,9 @@ use core::mem::offset_of;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
 
-use super::BlockError;
 use super::field::zero_array;
 use super::ids::{BlockNo, VolumeId};
+use super::{BlockError, Field};
 use crate::bounds::BLOCK_BYTES;
 use crate::platform::checksum::{Checksum, Zeros};
 
@@ -82,7 +82,7 @@ pub(super) fn verify<'a>(
     bytes: &'a [u8],
     at: BlockNo,
     kind: Kind,
-    volume: Option<VolumeId>,
+    volume: Option<&VolumeId>,
     checksum: Checksum,
 ) -> Result<VerifiedBytes<'a>, BlockError> {
     verify_summed(bytes, at, kind, volume, checksum, None)
@@ -93,7 +93,7 @@ pub(super) fn verify_summed<'a>(
     bytes: &'a [u8],
     at: BlockNo,
     kind: Kind,
-    volume: Option<VolumeId>,
+    volume: Option<&VolumeId>,
     checksum: Checksum,
     known: Option<u32>,
 ) -> Result<VerifiedBytes<'a>, BlockError> {
@@ -135,8 +135,8 @@ pub(super) fn verify_summed<'a>(
             expected: at,
         });
     }
-    zero_array("reserved_12", &header.reserved_12)?;
-    zero_array("reserved_40", &header.reserved_40)?;
+    zero_array(Field::Reserved12, &header.reserved_12)?;
+    zero_array(Field::Reserved40, &header.reserved_40)?;
     Ok(block)
 }
 

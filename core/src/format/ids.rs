@@ -1,5 +1,6 @@
 //! Identities and their order. Each has its own type, so that they cannot be mixed up.
 
+use core::cmp::Ordering;
 use core::fmt;
 
 /// Random identity of a volume, drawn when it is formatted.
@@ -48,7 +49,7 @@ impl Term {
 }
 
 /// One candidacy: ordered by term, then rid, and used once (rule R3).
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Ballot {
     /// Term the candidate raised.
     pub term: Term,
@@ -59,17 +60,43 @@ pub struct Ballot {
 impl Ballot {
     /// The highest of these ballots. [`Iterator::max`] takes twice the code.
     pub(crate) fn highest(ballots: impl Iterator<Item = Self>) -> Option<Self> {
-        ballots.map(Some).fold(None, Option::max)
+        let rank = ballots.fold(0, |highest, ballot| Mark::at(ballot).rank().max(highest));
+        let term = Term((rank >> 64) as u64);
+        Rid::new(rank as u64).map(|rid| Self { term, rid })
+    }
+}
+
+impl Ord for Ballot {
+    fn cmp(&self, other: &Self) -> Ordering {
+        Mark::at(*self).cmp(&Mark::at(*other))
+    }
+}
+
+impl PartialOrd for Ballot {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
 /// An upper bound of ballots, used for `silent_up_to`. A mark need not be a valid [`Ballot`].
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Mark {
     /// Term of the highest ballot covered.
     pub term: Term,
     /// Highest rid covered in that term; 0 covers none of them.
     pub rid: u64,
+}
+
+impl Ord for Mark {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.rank().cmp(&other.rank())
+    }
+}
+
+impl PartialOrd for Mark {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl Mark {
@@ -82,7 +109,17 @@ impl Mark {
     /// Whether `ballot` is at or below this mark.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub const fn covers(self, ballot: Ballot) -> bool {
-        ballot.term.0 < self.term.0 || (ballot.term.0 == self.term.0 && ballot.rid.value() <= self.rid)
+        Self::at(ballot).rank() <= self.rank()
+    }
+
+    /// Term and rid as one number. Comparing it takes less code than two comparisons.
+    const fn rank(self) -> u128 {
+        (self.term.0 as u128) << 64 | self.rid as u128
+    }
+
+    /// Like [`at`](Self::at). These marks are ordered as the optional ballots are, with less code.
+    pub(crate) fn of(ballot: Option<Ballot>) -> Self {
+        ballot.map_or(Self::NONE, Self::at)
     }
 
     /// The mark that covers `ballot` and everything below it.
@@ -156,4 +193,42 @@ show! {
     Mark: |this, f| write!(f, "{}.{:016x}", this.term, this.rid);
     BlockNo: |this, f| write!(f, "{}", this.0);
     WriteNr: |this, f| write!(f, "{}", this.0);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ballots_and_marks_are_ordered_by_term_and_then_by_rid() {
+        let numbers = [0, 1, 2, u32::MAX.into(), 1 << 32, 1 << 63, u64::MAX];
+        let pairs = || {
+            numbers
+                .into_iter()
+                .flat_map(|term| numbers.map(|rid| (term, rid)))
+        };
+        let mark = |(term, rid)| Mark {
+            term: Term(term),
+            rid,
+        };
+        let ballot = |(term, rid)| {
+            Rid::new(rid).map(|rid| Ballot {
+                term: Term(term),
+                rid,
+            })
+        };
+        for (one, other) in pairs().flat_map(|one| pairs().map(move |other| (one, other))) {
+            assert_eq!(mark(one).cmp(&mark(other)), one.cmp(&other));
+            let (first, second) = (ballot(one), ballot(other));
+            assert_eq!(Mark::of(first).cmp(&Mark::of(second)), first.cmp(&second));
+            assert_eq!(
+                Ballot::highest(first.into_iter().chain(second)),
+                first.max(second)
+            );
+            if let Some(second) = second {
+                assert_eq!(mark(one).covers(second), other <= one);
+                assert!(first.is_none_or(|first| first.cmp(&second) == one.cmp(&other)));
+            }
+        }
+    }
 }

@@ -22,7 +22,7 @@ pub mod wire;
 
 pub use clients::{CLIENTS_PER_BLOCK, ClientRecord, TableBlock, encode_table_block};
 pub use doorbell::Doorbell;
-pub use error::BlockError;
+pub use error::{BlockError, Field};
 pub use geometry::{Geometry, SUPER_COPIES};
 pub use header::{Kind, VERSION, identify};
 pub use layout::NewVolume;

@@ -9,9 +9,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmut
 use super::field::{self, AddrBytes, BadField, check, zero, zero_array};
 use super::header::{self, Header};
 use super::ids::{Ballot, BlockNo, BootId, HostId, Rid, Term, VolumeId, WriteNr};
-use super::{BlockError, Kind};
+use super::{BlockError, Field, Kind};
 use crate::bounds::{BLOCK_BYTES, DOUBLINGS_MAX, FENCE_PARAM_BYTES, LOG_ENTRIES_MAX, QUIET_MS_MAX};
-use crate::platform::checksum::{Checksum, PaddedChecksum, Zeros, padded};
+use crate::platform::checksum::{Checksum, PaddedChecksum, ZeroRuns, padded};
 use crate::platform::time::Duration;
 
 /// A voter publishes this for the host that may have to fence it. The text is UTF-8 by convention,
@@ -262,13 +262,13 @@ impl<'a> RegionBlock<'a> {
     ) -> Result<Self, BlockError> {
         // The sum is known if only zeros follow the log.
         let sum = sum_of_padded(bytes, checksum, padded);
-        let block = header::verify_summed(bytes, at, Kind::Quorum, Some(volume), checksum, sum)?;
+        let block = header::verify_summed(bytes, at, Kind::Quorum, Some(&volume), checksum, sum)?;
         let bytes: &QuorumBytes = transmute_ref!(block);
         let Some(writer) = Rid::new(bytes.head.writer.get()) else {
-            zero("head", bytes.head.as_bytes())?;
+            zero(Field::Head, bytes.head.as_bytes())?;
             // The block has an empty log, so the zeros begin where the log would.
             if sum.is_none() {
-                zero("log", bytes.log.as_bytes())?;
+                zero(Field::Log, bytes.log.as_bytes())?;
             }
             return Ok(Self::Empty);
         };
@@ -293,43 +293,35 @@ fn sum_of_padded(bytes: &[u8], checksum: Checksum, padded: PaddedChecksum) -> Op
     let block: &[u8; BLOCK_BYTES] = bytes.try_into().ok()?;
     let QuorumBytes { head, log, .. } = transmute_ref!(block);
     let unused = log.len().checked_sub(usize::from(head.log_count.get()))?;
-    padded(header::covered(block), UNUSED[unused], checksum)
+    padded(header::covered(block), UNUSED.get(unused), checksum)
 }
 
-/// `UNUSED[n]` stands for the zeros of `n` unused log entries.
-const UNUSED: [Zeros; LOG_ENTRIES_MAX + 1] = {
-    let mut unused = [Zeros::NONE; LOG_ENTRIES_MAX + 1];
-    let mut entries = 1;
-    while entries <= LOG_ENTRIES_MAX {
-        unused[entries] = unused[entries - 1].and(size_of::<PackedEntry>());
-        entries += 1;
-    }
-    unused
-};
+/// `UNUSED.get(n)` stands for the zeros of `n` unused log entries.
+const UNUSED: ZeroRuns<{ size_of::<PackedEntry>() }, { LOG_ENTRIES_MAX + 1 }> = ZeroRuns::new();
 
 impl HeadBytes {
     fn read(&self, writer: Rid) -> Result<QuorumHead, BadField> {
-        zero_array("reserved_163", &self.reserved_163)?;
+        zero_array(Field::Reserved163, &self.reserved_163)?;
         check(
             self.doublings <= DOUBLINGS_MAX,
-            "doublings",
+            Field::Doublings,
             self.doublings.into(),
         )?;
-        field::flags("flags", u64::from(self.flags), u64::from(FLAGS_KNOWN))?;
-        let own_term = field::term("own_term", self.own_term)?;
+        field::flags(Field::Flags, u64::from(self.flags), u64::from(FLAGS_KNOWN))?;
+        let own_term = field::term(Field::OwnTerm, self.own_term)?;
         Ok(QuorumHead {
             writer,
             host: HostId(self.host.get()),
             boot: BootId(self.boot),
             write_nr: WriteNr(self.write_nr.get()),
-            term: field::term("term", self.term)?,
+            term: field::term(Field::Term, self.term)?,
             kind: self.vote_kind()?,
             vote_for: Rid::new(self.vote_for.get()),
             own: (own_term > Term(0)).then_some(Ballot {
                 term: own_term,
                 rid: writer,
             }),
-            void_term: field::term("void_term", self.void_term)?,
+            void_term: field::term(Field::VoidTerm, self.void_term)?,
             won: self.flags & FLAG_WON != 0,
             sealed: self.flags & FLAG_SEALED != 0,
             unreachable: self.flags & FLAG_UNREACHABLE != 0,
@@ -343,22 +335,23 @@ impl HeadBytes {
     fn vote_kind(&self) -> Result<VoteKind, BadField> {
         const KINDS: [VoteKind; 4] = [VoteKind::Vote, VoteKind::Ask, VoteKind::Yes, VoteKind::Leader];
         KINDS
-            .into_iter()
+            .iter()
+            .copied()
             .find(|&kind| kind as u8 == self.kind)
             .ok_or(BadField {
-                name: "kind",
+                name: Field::Kind,
                 found: u64::from(self.kind),
             })
     }
 
     fn answer(&self) -> Result<Option<Answer>, BadField> {
         if self.flags & FLAG_ANSWER == 0 {
-            zero("answer_voters", self.answer_voters.as_bytes())?;
-            zero("answer_interval_us", self.answer_interval_us.as_bytes())?;
+            zero(Field::AnswerVoters, self.answer_voters.as_bytes())?;
+            zero(Field::AnswerIntervalUs, self.answer_interval_us.as_bytes())?;
             return Ok(None);
         }
         // The leader counts itself.
-        check(self.answer_voters.get() > 0, "answer_voters", 0)?;
+        check(self.answer_voters.get() > 0, Field::AnswerVoters, 0)?;
         Ok(Some(Answer {
             voters: self.answer_voters.get(),
             interval: Duration(self.answer_interval_us.get()),
@@ -368,17 +361,11 @@ impl HeadBytes {
 
 impl From<&QuorumHead> for HeadBytes {
     fn from(head: &QuorumHead) -> Self {
-        let mut flags = 0;
-        for (set, flag) in [
-            (head.won, FLAG_WON),
-            (head.sealed, FLAG_SEALED),
-            (head.unreachable, FLAG_UNREACHABLE),
-            (head.answer.is_some(), FLAG_ANSWER),
-        ] {
-            if set {
-                flags |= flag;
-            }
-        }
+        let flag = |set, flag| if set { flag } else { 0 };
+        let flags = flag(head.won, FLAG_WON)
+            | flag(head.sealed, FLAG_SEALED)
+            | flag(head.unreachable, FLAG_UNREACHABLE)
+            | flag(head.answer.is_some(), FLAG_ANSWER);
         Self {
             writer: head.writer.value().into(),
             host: head.host.0.into(),
@@ -410,19 +397,19 @@ fn read_log(
 ) -> Result<RegionEntries<'_>, BadField> {
     let Some((entries, unused)) = log.split_at_checked(usize::from(count)) else {
         return Err(BadField {
-            name: "log_count",
+            name: Field::LogCount,
             found: u64::from(count),
         });
     };
     if !nothing_behind {
-        zero("log", unused.as_bytes())?;
+        zero(Field::Log, unused.as_bytes())?;
     }
     let mut absurd = 0;
     let mut last_rid = 0;
     for bytes in entries {
         bytes.judge()?;
         let rid = bytes.rid.get();
-        check(rid > last_rid, "log.rid", rid)?;
+        check(rid > last_rid, Field::LogRid, rid)?;
         last_rid = rid;
         absurd += usize::from(field::is_absurd(bytes.term));
     }
@@ -473,10 +460,9 @@ impl PackedEntry {
 
     /// Checks an entry of a block whose checksum is right; its term may be absurd.
     pub(super) fn judge(&self) -> Result<(), BadField> {
-        check(self.term.get() > 0, "log.term", 0)?;
-        field::rid("log.rid", self.rid)?;
-        self.addr.read_some()?;
-        Ok(())
+        check(self.term.get() > 0, Field::LogTerm, 0)?;
+        field::rid(Field::LogRid, self.rid)?;
+        self.addr.judge_some()
     }
 }
 
@@ -581,6 +567,6 @@ pub fn encode_quorum<E>(
 
 /// Adds the header and the checksum to a block with this many log entries.
 fn finish(block: &mut [u8; BLOCK_BYTES], entries: usize, at: BlockNo, volume: VolumeId, checksum: Checksum) {
-    let zeros = UNUSED[LOG_ENTRIES_MAX - entries];
+    let zeros = UNUSED.get(LOG_ENTRIES_MAX - entries);
     header::finish_padded(block, Kind::Quorum, at, volume, checksum, zeros);
 }

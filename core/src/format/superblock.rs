@@ -6,11 +6,11 @@ use core::net::SocketAddr;
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
 
-use super::field::{self, AddrBytes, BallotBytes, check, zero};
+use super::field::{self, AddrBytes, BadField, BallotBytes, check, zero};
 use super::geometry::GeometryBytes;
 use super::header::{self, Header};
-use super::ids::{Ballot, BlockNo, Fingerprint, Mark, VolumeId, VolumeKey};
-use super::{BlockError, Geometry, Kind, PackedEntry};
+use super::ids::{Ballot, BlockNo, Fingerprint, Mark, Term, VolumeId, VolumeKey};
+use super::{BlockError, Field, Geometry, Kind, PackedEntry};
 use crate::bounds::BLOCK_BYTES;
 use crate::bounds::COUNTER_MAX;
 use crate::platform::checksum::{Checksum, all_zero};
@@ -107,6 +107,51 @@ const _: () = assert!(offset_of!(SuperBytes, leader) == 232);
 const _: () = assert!(offset_of!(SuperBytes, server_fingerprint) == 340);
 const _: () = assert!(offset_of!(SuperBytes, reserved_356) == RESERVED_FROM);
 
+impl SuperBytes {
+    const fn silent_up_to(&self) -> Mark {
+        Mark {
+            term: Term(self.silent_term.get()),
+            rid: self.silent_rid.get(),
+        }
+    }
+
+    /// Verifies everything behind the header.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
+    fn judge(&self) -> Result<(), BadField> {
+        field::flags(Field::Flags, u64::from(self.flags), u64::from(FLAG_ALONE))?;
+        zero(Field::Reserved139, &self.reserved_139)?;
+        zero(Field::Reserved356, &self.reserved_356)?;
+        let (term, rid) = (
+            field::term(Field::SilentTerm, self.silent_term)?,
+            self.silent_rid.get(),
+        );
+        check(term.0 > 0 || rid == 0, Field::SilentRid, rid)?;
+        field::ballot(Field::Server, &self.server)?;
+        self.server_addr.judge()?;
+        if self.server_addr.is_some() {
+            check(self.server.get().is_some(), Field::ServerAddr, 0)?;
+        } else {
+            zero(Field::ServerFingerprint, &self.server_fingerprint)?;
+        }
+        check(self.quorum_count.get() > 0, Field::QuorumCount, 0)?;
+        let (seq, barrier) = (self.seq.get(), self.unmount_barrier.get());
+        check(seq <= COUNTER_MAX, Field::Seq, seq)?;
+        check(barrier <= COUNTER_MAX, Field::UnmountBarrier, barrier)?;
+        self.geometry.judge()?;
+        if all_zero(self.leader.as_bytes()) {
+            return Ok(());
+        }
+        self.leader.judge()?;
+        let leader = self.leader.ballot();
+        let is_live = !self.silent_up_to().covers(leader) && !self.leader.fence_confirmed();
+        check(
+            self.server.get() == Some(leader) && is_live,
+            Field::Leader,
+            leader.term.0,
+        )
+    }
+}
+
 impl SuperBlock {
     /// Writes the copy that belongs at block `at` into `block` (one whole block), for a volume that
     /// nobody leads.
@@ -154,58 +199,29 @@ impl SuperBlock {
     ///
     /// # Errors
     /// The first fault found in the block.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn decode(
         bytes: &[u8],
         at: BlockNo,
         volume: Option<VolumeId>,
         checksum: Checksum,
     ) -> Result<Self, BlockError> {
-        let block = header::verify(bytes, at, Kind::Super, volume, checksum)?;
+        let block = header::verify(bytes, at, Kind::Super, volume.as_ref(), checksum)?;
         let bytes: &SuperBytes = transmute_ref!(block);
-        field::flags("flags", u64::from(bytes.flags), u64::from(FLAG_ALONE))?;
-        zero("reserved_139", &bytes.reserved_139)?;
-        zero("reserved_356", &bytes.reserved_356)?;
-
-        let silent_up_to = Mark {
-            term: field::term("silent_term", bytes.silent_term)?,
-            rid: bytes.silent_rid.get(),
-        };
-        check(
-            silent_up_to.term.0 > 0 || silent_up_to.rid == 0,
-            "silent_rid",
-            silent_up_to.rid,
-        )?;
-        let server = field::ballot("server", &bytes.server)?;
-        let server_addr = bytes.server_addr.read()?;
-        check(server.is_some() || server_addr.is_none(), "server_addr", 0)?;
-        if server_addr.is_none() {
-            zero("server_fingerprint", &bytes.server_fingerprint)?;
-        }
-        let quorum_count = bytes.quorum_count.get();
-        check(quorum_count > 0, "quorum_count", 0)?;
-        let (seq, barrier) = (bytes.seq.get(), bytes.unmount_barrier.get());
-        check(seq <= COUNTER_MAX, "seq", seq)?;
-        check(barrier <= COUNTER_MAX, "unmount_barrier", barrier)?;
-
-        let state = Self {
+        bytes.judge()?;
+        Ok(Self {
             volume: header::volume_of(block),
-            seq,
-            quorum_count,
+            seq: bytes.seq.get(),
+            quorum_count: bytes.quorum_count.get(),
             alone: bytes.flags & FLAG_ALONE != 0,
-            silent_up_to,
-            server,
-            server_addr,
-            unmount_barrier: barrier,
-            geometry: bytes.geometry.read()?,
+            silent_up_to: bytes.silent_up_to(),
+            server: bytes.server.get(),
+            server_addr: bytes.server_addr.get(),
+            unmount_barrier: bytes.unmount_barrier.get(),
+            geometry: bytes.geometry.get(),
             key: VolumeKey(bytes.key),
             server_fingerprint: Fingerprint(bytes.server_fingerprint),
-        };
-        if let Some(leader) = Self::leader(block) {
-            leader.judge()?;
-            let is_of_server = state.live_server() == Some(leader.ballot()) && !leader.fence_confirmed();
-            check(is_of_server, "leader", leader.ballot().term.0)?;
-        }
-        Ok(state)
+        })
     }
 
     /// The log entry of the server, in a verified copy. A server that has stopped has none.

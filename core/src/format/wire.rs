@@ -11,6 +11,7 @@ use core::net::SocketAddr;
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute, transmute_ref};
 
+use super::Field;
 use super::field::{self, AddrBytes, BadField, BallotBytes, check, zero};
 use super::hello::HANDSHAKE;
 use super::ids::{Ballot, BootId, HostId, Rid, VolumeId};
@@ -116,7 +117,7 @@ pub enum WireError {
     /// body has the wrong length.
     Length(u32),
     /// A field with an impossible value.
-    Field(&'static str),
+    Field(Field),
 }
 
 impl fmt::Display for WireError {
@@ -176,10 +177,11 @@ impl Status {
 
     fn read(stored: U16) -> Result<Self, BadField> {
         Self::ALL
-            .into_iter()
+            .iter()
+            .copied()
             .find(|&status| status as u16 == stored.get())
             .ok_or(BadField {
-                name: "status",
+                name: Field::Status,
                 found: u64::from(stored.get()),
             })
     }
@@ -219,10 +221,10 @@ impl<'a> Message<'a> {
         if body.len() > BODY_BYTES_MAX {
             return Err(WireError::Length(frame.len() as u32));
         }
-        field::flags("flags", u64::from(head.flags.get()), u64::from(FLAG_ANSWER))?;
+        field::flags(Field::Flags, u64::from(head.flags.get()), u64::from(FLAG_ANSWER))?;
         let answer = head.flags.get() & FLAG_ANSWER != 0;
         let status = Status::read(head.status)?;
-        check(answer || status == Status::Ok, "status", status as u64)?;
+        check(answer || status == Status::Ok, Field::Status, status as u64)?;
         Ok(Self {
             command: Command(head.command.get()),
             answer,
@@ -387,19 +389,22 @@ impl Greeting {
     /// A body of another length, or a field with an impossible value.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let bytes: &GreetingBytes = transmute_ref!(whole_body::<{ Self::BYTES }>(body)?);
-        zero("reserved_20", &bytes.reserved_20)?;
+        zero(Field::Reserved20, &bytes.reserved_20)?;
         let flags = bytes.flags.get();
-        field::flags("flags", u64::from(flags), u64::from(GREETING_KNOWN))?;
+        field::flags(Field::Flags, u64::from(flags), u64::from(GREETING_KNOWN))?;
+        let rid = field::rid(Field::Rid, bytes.rid)?;
+        field::ballot(Field::Server, &bytes.server)?;
+        bytes.addr.judge()?;
         Ok(Self {
             volume: VolumeId(bytes.volume),
             format: bytes.format.get(),
-            rid: field::rid("rid", bytes.rid)?,
+            rid,
             voter: flags & GREETING_VOTER != 0,
             farewell: flags & GREETING_FAREWELL != 0,
-            server: field::ballot("server", &bytes.server)?,
+            server: bytes.server.get(),
             host: HostId(bytes.host.get()),
             boot: BootId(bytes.boot),
-            addr: bytes.addr.read()?,
+            addr: bytes.addr.get(),
         })
     }
 }
@@ -432,11 +437,12 @@ impl Welcome {
     /// A body of another length, or a field with an impossible value.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let bytes: &WelcomeBytes = transmute_ref!(whole_body::<{ Self::BYTES }>(body)?);
-        zero("reserved_28", &bytes.reserved_28)?;
+        zero(Field::Reserved28, &bytes.reserved_28)?;
         let flags = bytes.flags.get();
-        field::flags("flags", u64::from(flags), u64::from(WELCOME_KNOWN))?;
+        field::flags(Field::Flags, u64::from(flags), u64::from(WELCOME_KNOWN))?;
+        field::ballot(Field::Server, &bytes.server)?;
         Ok(Self {
-            server: field::ballot("server", &bytes.server)?.ok_or(WireError::Field("server"))?,
+            server: bytes.server.get().ok_or(WireError::Field(Field::Server))?,
             barrier: bytes.barrier.get(),
             voter: flags & WELCOME_VOTER != 0,
             known: flags & WELCOME_REMEMBERED != 0,
@@ -462,5 +468,5 @@ pub fn decode_pong(body: &[u8]) -> Result<u16, WireError> {
     let ping_ms = u16::from_le_bytes(*whole_body(body)?);
     (ping_ms != 0)
         .then_some(ping_ms)
-        .ok_or(WireError::Field("ping_ms"))
+        .ok_or(WireError::Field(Field::PingMs))
 }

@@ -69,7 +69,7 @@ fn headers_are_judged_in_the_stated_order() {
         let mut bytes = sample.bytes.clone();
         bytes[12] = 1;
         correct_checksum(&mut bytes);
-        let name = "reserved_12";
+        let name = Field::Reserved12;
         assert_eq!(judge(&bytes), Err(BlockError::Field { name, found: 1 }));
 
         bytes[32..40].copy_from_slice(&7777_u64.to_le_bytes());
@@ -165,7 +165,12 @@ fn each_is_refused(sample: &Sample, table: &[Impossible<'_>]) {
         let Err(BlockError::Field { name, found }) = verdict else {
             panic!("{} with {replacement:02x?} at {offset}: {verdict:?}", sample.name);
         };
-        assert_eq!((name, found), (field, value), "{} at {offset}", sample.name);
+        assert_eq!(
+            (name.name(), found),
+            (field, value),
+            "{} at {offset}",
+            sample.name
+        );
     }
 }
 
@@ -208,7 +213,7 @@ fn impossible_super_blocks() {
     assert_eq!(
         super_sample().tampered(72, &TERM_MAX.to_le_bytes()),
         Err(BlockError::Field {
-            name: "leader",
+            name: Field::Leader,
             found: 7
         })
     );
@@ -471,7 +476,7 @@ fn errors_say_what_was_found_and_what_was_expected() {
         ),
         (
             BlockError::Field {
-                name: "kind",
+                name: Field::Kind,
                 found: 9,
             },
             "field kind has the impossible value 9",

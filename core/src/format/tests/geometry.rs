@@ -52,7 +52,7 @@ fn a_volume_for_no_clients_has_two_doorbells_and_no_table() {
         clients: BlockNo(129),
         ..geometry
     };
-    let (name, found) = ("clients", 129);
+    let (name, found) = (Field::Clients, 129);
     assert_eq!(judge(overlaps), Err(BlockError::Field { name, found }));
 }
 
@@ -73,36 +73,36 @@ fn judge(geometry: Geometry) -> Result<Geometry, BlockError> {
 }
 
 /// A part of the geometry, the value it gets, and how it gets it.
-type Impossible<'a> = (&'a str, u64, fn(&mut Geometry, u64));
+type Impossible = (Field, u64, fn(&mut Geometry, u64));
 
 #[test]
 fn geometries_that_no_volume_has_are_refused() {
     let good = sample_super().geometry;
     let limit = DEVICE_BLOCKS_LIMIT;
-    let table: &[Impossible<'_>] = &[
-        ("region", 0, |g, v| g.region.0 = v),
-        ("region", 16, |g, v| g.region.0 = v),
-        ("region", 32, |g, v| g.region.0 = v),
-        ("region", limit - 1, |g, v| g.region.0 = v),
-        ("region", u64::MAX, |g, v| g.region.0 = v),
-        ("doorbell", 127, |g, v| g.doorbell.0 = v),
-        ("doorbell", limit, |g, v| g.doorbell.0 = v),
-        ("doorbell", u64::MAX, |g, v| g.doorbell.0 = v),
-        ("clients", 128, |g, v| g.clients.0 = v),
-        ("clients", 64, |g, v| g.clients.0 = v),
-        ("clients", u64::MAX, |g, v| g.clients.0 = v),
-        ("clients_blocks", 2, |g, v| g.clients_blocks = v as u32),
-        ("clients_blocks", 0, |g, v| g.clients_blocks = v as u32),
-        ("clients_blocks", u32::MAX as u64, |g, v| {
+    let table: &[Impossible] = &[
+        (Field::Region, 0, |g, v| g.region.0 = v),
+        (Field::Region, 16, |g, v| g.region.0 = v),
+        (Field::Region, 32, |g, v| g.region.0 = v),
+        (Field::Region, limit - 1, |g, v| g.region.0 = v),
+        (Field::Region, u64::MAX, |g, v| g.region.0 = v),
+        (Field::Doorbell, 127, |g, v| g.doorbell.0 = v),
+        (Field::Doorbell, limit, |g, v| g.doorbell.0 = v),
+        (Field::Doorbell, u64::MAX, |g, v| g.doorbell.0 = v),
+        (Field::Clients, 128, |g, v| g.clients.0 = v),
+        (Field::Clients, 64, |g, v| g.clients.0 = v),
+        (Field::Clients, u64::MAX, |g, v| g.clients.0 = v),
+        (Field::ClientsBlocks, 2, |g, v| g.clients_blocks = v as u32),
+        (Field::ClientsBlocks, 0, |g, v| g.clients_blocks = v as u32),
+        (Field::ClientsBlocks, u32::MAX as u64, |g, v| {
             g.clients_blocks = v as u32
         }),
-        ("clients_max", CLIENTS_LIMIT as u64 + 1, |g, v| {
+        (Field::ClientsMax, CLIENTS_LIMIT as u64 + 1, |g, v| {
             g.clients_max = v as u32;
         }),
-        ("reserved", 134, |g, v| g.reserved.0 = v),
-        ("reserved", u64::MAX, |g, v| g.reserved.0 = v),
-        ("reserved_blocks", limit - 134, |g, v| g.reserved_blocks = v),
-        ("reserved_blocks", u64::MAX, |g, v| g.reserved_blocks = v),
+        (Field::Reserved, 134, |g, v| g.reserved.0 = v),
+        (Field::Reserved, u64::MAX, |g, v| g.reserved.0 = v),
+        (Field::ReservedBlocks, limit - 134, |g, v| g.reserved_blocks = v),
+        (Field::ReservedBlocks, u64::MAX, |g, v| g.reserved_blocks = v),
     ];
     for &(name, found, set) in table {
         let mut bad = good;
@@ -120,7 +120,7 @@ fn a_table_that_overlaps_what_follows_is_refused_at_the_follower() {
     let mut bad = sample_super().geometry;
     bad.clients_blocks += 1;
     let found = bad.reserved.0;
-    let name = "reserved";
+    let name = Field::Reserved;
     assert_eq!(judge(bad), Err(BlockError::Field { name, found }));
 }
 

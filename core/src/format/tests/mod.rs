@@ -17,8 +17,9 @@ use super::ids::{
     Ballot, BlockNo, BootId, Fingerprint, HostId, Mark, Rid, Term, VolumeId, VolumeKey, WriteNr,
 };
 use super::{
-    Answer, BlockError, ClientRecord, Doorbell, FenceParam, Geometry, LogEntry, PackedEntry, QuorumHead,
-    RegionBlock, SuperBlock, TableBlock, VoteKind, encode_empty, encode_quorum, encode_table_block,
+    Answer, BlockError, ClientRecord, Doorbell, FenceParam, Field, Geometry, LogEntry, PackedEntry,
+    QuorumHead, RegionBlock, SuperBlock, TableBlock, VoteKind, encode_empty, encode_quorum,
+    encode_table_block,
 };
 use crate::bounds::BLOCK_BYTES;
 use crate::platform::time::Duration;

@@ -131,11 +131,11 @@ fn what_cannot_be_a_hello_is_refused_as_soon_as_it_shows() {
 #[test]
 fn impossible_frame_fields() {
     for (offset, replacement, error) in [
-        (4, &[10, 0][..], WireError::Field("status")),
-        (4, &[0xff, 0xff], WireError::Field("status")),
-        (6, &[0, 0], WireError::Field("status")),
-        (6, &[2, 0], WireError::Field("flags")),
-        (6, &[1, 0x80], WireError::Field("flags")),
+        (4, &[10, 0][..], WireError::Field(Field::Status)),
+        (4, &[0xff, 0xff], WireError::Field(Field::Status)),
+        (6, &[0, 0], WireError::Field(Field::Status)),
+        (6, &[2, 0], WireError::Field(Field::Flags)),
+        (6, &[1, 0x80], WireError::Field(Field::Flags)),
     ] {
         assert_eq!(tampered(offset, replacement), Err(error));
     }
@@ -204,14 +204,14 @@ fn impossible_greetings() {
     let mut good = [0; Greeting::BYTES];
     sample_greeting().encode(&mut good);
     for (offset, replacement, name) in [
-        (18, &[4][..], "flags"),
-        (20, &[1], "reserved_20"),
-        (24, &[0; 8], "rid"),
-        (32, &[0; 8], "server"),
-        (40, &[0; 8], "server"),
-        (32, &[0xff; 8], "server"),
-        (72, &[7], "addr.family"),
-        (76, &[1], "addr.scope"),
+        (18, &[4][..], Field::Flags),
+        (20, &[1], Field::Reserved20),
+        (24, &[0; 8], Field::Rid),
+        (32, &[0; 8], Field::Server),
+        (40, &[0; 8], Field::Server),
+        (32, &[0xff; 8], Field::Server),
+        (72, &[7], Field::AddrFamily),
+        (76, &[1], Field::AddrScope),
     ] {
         let mut bytes = good;
         bytes[offset..offset + replacement.len()].copy_from_slice(replacement);
@@ -239,13 +239,13 @@ fn impossible_welcomes() {
     let mut good = [0; Welcome::BYTES];
     sample_welcome().encode(&mut good);
     for (offset, replacement, name) in [
-        (0, &[0; 16][..], "server"),
-        (0, &[0; 8], "server"),
-        (8, &[0; 8], "server"),
-        (24, &[4], "flags"),
-        (26, &[0, 0], "ping_ms"),
-        (28, &[1], "reserved_28"),
-        (31, &[1], "reserved_28"),
+        (0, &[0; 16][..], Field::Server),
+        (0, &[0; 8], Field::Server),
+        (8, &[0; 8], Field::Server),
+        (24, &[4], Field::Flags),
+        (26, &[0, 0], Field::PingMs),
+        (28, &[1], Field::Reserved28),
+        (31, &[1], Field::Reserved28),
     ] {
         let mut bytes = good;
         bytes[offset..offset + replacement.len()].copy_from_slice(replacement);
@@ -265,7 +265,10 @@ fn wire_errors_say_what_was_found_and_what_was_expected() {
             WireError::Handshake(HANDSHAKE + 1),
             "handshake 2, this build speaks 1",
         ),
-        (WireError::Field("status"), "field status has an impossible value"),
+        (
+            WireError::Field(Field::Status),
+            "field status has an impossible value",
+        ),
     ] {
         assert_eq!(error.to_string(), text);
     }
