@@ -1,7 +1,7 @@
 //! Reading the super block in passes over its copies (rule R10).
 
 use super::{Copies, Reading, SuperView};
-use crate::format::ids::{Ballot, VolumeId};
+use crate::format::ids::{Mark, VolumeId};
 use crate::format::{BlockError, PackedEntry, SUPER_COPIES, SuperBlock};
 use crate::platform::checksum::Checksum;
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
@@ -26,11 +26,14 @@ pub enum SuperError {
     Unsettled,
 }
 
-/// Why a copy cannot be used.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Flaw {
-    Invalid(BlockError),
-    Medium,
+/// What the read of one copy found; `None` if the medium is bad there.
+type Found = Option<Result<SuperBlock, BlockError>>;
+
+const fn valid(found: &Found) -> Option<&SuperBlock> {
+    match found {
+        Some(Ok(state)) => Some(state),
+        _ => None,
+    }
 }
 
 /// How far the read of one copy is in this pass.
@@ -44,9 +47,9 @@ enum Read {
 /// The order of two states: a later leader has a higher ballot, and the updates of one leader are
 /// numbered. A late write of a fenced leader may have the number of its successor's claim, and is
 /// still the older state.
-fn order(state: &SuperBlock) -> (Option<Ballot>, u64) {
+fn order(state: &SuperBlock) -> (Mark, u64) {
     let server = state.server.filter(|_| safety::holds(Rule::BallotBeforeNumber));
-    (server, state.seq)
+    (Mark::of(server), state.seq)
 }
 
 /// Judges a pass over both copies (rule R10); `None` stands for an invalid copy. The pass is
@@ -81,7 +84,7 @@ pub struct SuperReader {
     passes: u32,
     reads: [Read; 2],
     /// The content of each copy when it was read last.
-    found: [Result<SuperBlock, Flaw>; 2],
+    found: [Found; 2],
     /// This pass has found the same as the pass before, so far.
     repeats: bool,
 }
@@ -95,8 +98,8 @@ impl SuperReader {
             volume,
             running: false,
             passes: 0,
-            reads: [Read::Due; 2],
-            found: [Err(Flaw::Medium), Err(Flaw::Medium)],
+            reads: [Read::Due, Read::Due],
+            found: [None, None],
             repeats: false,
         }
     }
@@ -104,12 +107,12 @@ impl SuperReader {
     /// Begins a reading; forgets an earlier one, whose completions are ignored from now on.
     pub const fn start(&mut self) {
         (self.running, self.passes) = (true, 0);
-        (self.reads, self.repeats) = ([Read::Due; 2], false);
+        (self.reads, self.repeats) = ([Read::Due, Read::Due], false);
     }
 
     /// Drops the reading that is under way.
     pub(super) const fn stop(&mut self) {
-        (self.running, self.reads) = (false, [Read::Due; 2]);
+        (self.running, self.reads) = (false, [Read::Due, Read::Due]);
     }
 
     /// Whether a reading is under way.
@@ -154,18 +157,20 @@ impl SuperReader {
         let copy = self.reads.iter().position(|&read| read == Read::Issued(id))?;
         self.reads[copy] = Read::Done;
         let found = match outcome {
-            DiskOutcome::Read(bytes) => {
-                let state = SuperBlock::decode(bytes, SUPER_COPIES[copy], self.volume, checksum);
-                if state.is_ok() {
-                    SuperBlock::leader(bytes).into_iter().for_each(merge);
-                }
-                state.map_err(Flaw::Invalid)
-            }
-            DiskOutcome::Failed(DiskError::Medium) => Err(Flaw::Medium),
+            DiskOutcome::Read(bytes) => Some(SuperBlock::decode(
+                bytes,
+                SUPER_COPIES[copy],
+                self.volume,
+                checksum,
+            )),
+            DiskOutcome::Failed(DiskError::Medium) => None,
             DiskOutcome::Failed(error) => return self.fail(SuperError::Io(error)),
             DiskOutcome::Done => return self.fail(SuperError::Io(DiskError::Failed)),
         };
-        self.repeats &= self.found[copy].as_ref().ok() == found.as_ref().ok();
+        if let (Some(_), DiskOutcome::Read(bytes)) = (valid(&found), outcome) {
+            SuperBlock::leader(bytes).into_iter().for_each(merge);
+        }
+        self.repeats &= valid(&self.found[copy]) == valid(&found);
         self.found[copy] = found;
         if self.reads[1 - copy] != Read::Done {
             return None;
@@ -181,18 +186,18 @@ impl SuperReader {
     /// Judges a completed pass, and begins the next one if that is needed.
     fn judge(&mut self) -> Option<Result<Reading, SuperError>> {
         let [a, b] = &self.found;
-        if let Some(view) = belief([a.as_ref().ok(), b.as_ref().ok()], self.repeats) {
+        if let Some(view) = belief([valid(a), valid(b)], self.repeats) {
             (self.running, self.volume) = (false, Some(view.state.volume));
             return Some(Ok(Reading::new(view)));
         }
         self.passes += 1;
         if self.passes < PASSES_MAX {
-            (self.reads, self.repeats) = ([Read::Due; 2], true);
+            (self.reads, self.repeats) = ([Read::Due, Read::Due], true);
             return None;
         }
         self.fail(match (a, b) {
-            (&Err(Flaw::Invalid(a)), &Err(Flaw::Invalid(b))) => SuperError::Invalid([a, b]),
-            (Err(_), Err(_)) => SuperError::Medium,
+            (&Some(Err(a)), &Some(Err(b))) => SuperError::Invalid([a, b]),
+            _ if valid(a).or(valid(b)).is_none() => SuperError::Medium,
             _ => SuperError::Unsettled,
         })
     }

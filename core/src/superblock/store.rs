@@ -1,6 +1,7 @@
 //! The super block of one mount: its only reader, its only writer, and the copy that it keeps.
 
 use super::{Reading, Refused, SuperError, SuperReader, SuperView, SuperWriter};
+use crate::format::ids::Mark;
 use crate::format::{PackedEntry, SuperBlock};
 use crate::platform::checksum::Checksum;
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
@@ -50,7 +51,8 @@ impl SuperStore {
     }
 
     pub(crate) fn keep(&mut self, view: &SuperView) {
-        if view.state.server >= self.view().and_then(|kept| kept.state.server) {
+        let rank = |view: &SuperView| Mark::of(view.state.server);
+        if self.view().is_none_or(|kept| rank(view) >= rank(kept)) {
             (self.view, self.news) = (Some(*view), true);
         }
     }

@@ -50,6 +50,12 @@ impl SuperView {
         self.state.live_server()
     }
 
+    /// Whether `ballot` is named as server.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
+    pub(crate) fn names(&self, ballot: Ballot) -> bool {
+        self.state.server == Some(ballot)
+    }
+
     /// The copy that an update goes to first: never the one that holds the newest valid state (rule
     /// R8).
     pub fn first_to_write(&self) -> usize {

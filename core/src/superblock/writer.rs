@@ -77,11 +77,15 @@ impl SuperWriter {
     ///
     /// # Panics
     /// If an update is under way: two at once would let the second overtake the first.
-    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn start(&mut self, change: impl FnOnce(&mut SuperBlock)) {
-        assert!(self.update.is_none(), "one super block update at a time");
         let seq = self.state.seq + 1;
         change(&mut self.state);
+        self.begin(seq);
+    }
+
+    /// The part of [`start`](Self::start) that is not generic.
+    fn begin(&mut self, seq: u64) {
+        assert!(self.update.is_none(), "one super block update at a time");
         self.state.seq = seq;
         self.state.alone |= self.refused;
         self.second_due = !self.state.alone;
