@@ -146,7 +146,7 @@ impl Election {
             seen.log.clear();
         }
         let void = self.voter.published.void_spreads.map(|(ballot, _)| ballot);
-        let target = self.stage.ballot_in_log().or(void).or(seen.log.highest());
+        let target = self.stage.ballot_in_log().or(void).or_else(|| seen.log.highest());
         seen.seal.begin(target);
         self.step = Step::Collect;
     }
@@ -392,7 +392,7 @@ impl Election {
     }
 
     fn bell_read(&mut self, now: Instant, outcome: DiskOutcome<'_>) {
-        let Some(volume) = self.voter.seen.volume else {
+        let Some(volume) = &self.voter.seen.volume else {
             return;
         };
         let (at, volume) = (volume.doorbell, volume.id);
@@ -454,9 +454,10 @@ impl Voter {
     /// The cycle time of a much slower voter that is sealing its ballot. A seal needs blocks that
     /// stay the same between two collects, so frequent writes would prevent it.
     fn slow_sealer(&self, now: Instant) -> Option<Duration> {
-        let lately = Instant(now.0.saturating_sub(ASKING_TIME.0));
+        let lately = now.back(ASKING_TIME);
         let seals = |peer: &&Peer| peer.takes_part(lately) && peer.taking_over().is_some() && !peer.sealed();
-        let slowest = self.seen.peers.iter().filter(seals).map(Peer::cycle).max()?;
+        let cycles = self.seen.peers.iter().filter(seals).map(Peer::cycle);
+        let slowest = cycles.fold(Duration::ZERO, Duration::max);
         (slowest > self.pace.cycle().times(MUCH_SLOWER)).then_some(slowest)
     }
 

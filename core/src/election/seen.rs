@@ -18,7 +18,7 @@ pub(super) struct Volume {
     pub(super) doorbell: BlockNo,
 }
 
-/// The first five fields come from the election's own readings and updates of the super block. A
+/// The first six fields come from the election's own readings and updates of the super block. A
 /// reading for the client does not change them, because the rules prescribe the order of readings.
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
@@ -27,8 +27,10 @@ pub(super) struct Seen {
     pub(super) volume: Option<Volume>,
     quorum_count: u16,
     silent_up_to: Mark,
-    /// The ballot that is named as server, and whether it is live.
-    server: Option<(Ballot, bool)>,
+    /// The ballot that is named as server.
+    server: Option<Ballot>,
+    /// The same ballot if it is live.
+    live_server: Option<Ballot>,
     /// The highest term in the super block.
     term: Term,
     /// When the newest collect began.
@@ -49,6 +51,7 @@ impl Seen {
             quorum_count: u16::MAX,
             silent_up_to: Mark::NONE,
             server: None,
+            live_server: None,
             term: Term(0),
             log: Log::within(limits),
             peers: Peers::within(limits),
@@ -76,7 +79,8 @@ impl Seen {
         });
         self.quorum_count = state.quorum_count;
         self.silent_up_to = view.silent_up_to();
-        self.server = state.server.map(|server| (server, view.live_server().is_some()));
+        self.server = state.server;
+        self.live_server = view.live_server();
         let term = state.server.map_or(Term(0), |server| server.term);
         self.term = term.max(state.silent_up_to.term);
     }
@@ -87,13 +91,13 @@ impl Seen {
     }
 
     /// The ballot that the super block names as server.
-    pub(super) fn server(&self) -> Option<Ballot> {
-        self.server.map(|(server, _)| server)
+    pub(super) const fn server(&self) -> Option<Ballot> {
+        self.server
     }
 
     /// See [`SuperView::live_server`].
-    pub(super) fn live_server(&self) -> Option<Ballot> {
-        self.server.and_then(|(server, live)| live.then_some(server))
+    pub(super) const fn live_server(&self) -> Option<Ballot> {
+        self.live_server
     }
 
     /// Block `index` of the region.
@@ -129,9 +133,7 @@ impl Seen {
 
     /// Whether the owner of this ballot says that it is sealed.
     pub(super) fn is_sealed_elsewhere(&self, ballot: Ballot) -> bool {
-        self.peers
-            .find(ballot.rid)
-            .is_some_and(|peer| peer.own() == Some(ballot) && peer.sealed())
+        self.peers.owner(ballot).is_some_and(Peer::sealed)
     }
 
     /// The highest ballot of a voter that is taking over, and was seen to write in this collect.
@@ -153,23 +155,24 @@ impl Seen {
     /// An asker that was seen to write in this collect comes first. Otherwise a slow asker keeps
     /// the support, because it needs more time to see it.
     pub(super) fn asker_to_support(&self, term: Term) -> Option<(Rid, u32)> {
-        let mut asker = None;
+        let mut asker: Option<(bool, &Peer)> = None;
         for peer in self.peers.taking_part(self.collect_began) {
             let active = peer.is_active(self.collect_began);
             if active && peer.is_candidate() && peer.term == term {
                 return None;
             }
-            if peer.kind == VoteKind::Ask {
-                asker = asker.max(Some((active, peer.rid, peer.round)));
+            let is_better = asker.is_none_or(|best| (active, peer.rid) > (best.0, best.1.rid));
+            if peer.kind == VoteKind::Ask && is_better {
+                asker = Some((active, peer));
             }
         }
-        asker.map(|(_, rid, round)| (rid, round))
+        asker.map(|(_, peer)| (peer.rid, peer.round))
     }
 
     /// The highest term in blocks, entries and super block.
     pub(super) fn highest_term(&self) -> Term {
-        let entries = Ballot::highest(self.log.ballots()).map_or(Term(0), |ballot| ballot.term);
-        self.peers.highest_term().max(entries).max(self.term)
+        let entries = self.log.ballots().map(|ballot| ballot.term);
+        entries.fold(self.term, Term::max).max(self.peers.highest_term())
     }
 }
 

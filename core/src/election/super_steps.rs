@@ -56,13 +56,14 @@ impl Election {
                 voter.merge(entry);
             }
         };
-        let Some(result) = supers.handle_read(id, outcome, checksum, &mut merge) else {
-            return;
-        };
-        self.voter.pace.io_took(now, now.since(self.io_began));
+        let result = supers.handle_read(id, outcome, checksum, &mut merge);
+        if result.is_some() {
+            self.voter.pace.io_took(now, now.since(self.io_began));
+        }
         match result {
-            Ok(reading) => self.super_read(now, supers, reading, after),
-            Err(error) => self.super_failed(now, error),
+            Some(Ok(reading)) => self.super_read(now, supers, reading, after),
+            Some(Err(error)) => self.super_failed(now, error),
+            None => {}
         }
     }
 
@@ -135,13 +136,13 @@ impl Election {
         id: IoId,
         outcome: DiskOutcome<'_>,
     ) {
-        let Some(result) = supers.handle_update(id, outcome) else {
+        let Some(result) = &supers.handle_update(id, outcome) else {
             return;
         };
         self.voter.pace.io_took(now, now.since(self.io_began));
         // The cycle goes on after a failure too, or the others elect a new leader.
         self.pause(now, Duration::ZERO);
-        match &result {
+        match result {
             Ok(view) => self.see(view),
             &Err(refused) => return self.super_write_failed(now, refused),
         }

@@ -232,7 +232,7 @@ impl Voter {
     /// The earliest time that counts as recent.
     pub(super) fn recently(&self, now: Instant) -> Instant {
         let recent = ASKING_TIME.max(self.pace.cycle().times(8));
-        Instant(now.0.saturating_sub(recent.0))
+        now.back(recent)
     }
 
     /// Whether another voter takes part.
@@ -241,6 +241,7 @@ impl Voter {
     }
 
     /// A timer of this kind that begins now.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn timer(&mut self, now: Instant, kind: TimerKind) -> Timer {
         let random = self.random();
         Timer {

@@ -15,7 +15,7 @@ pub fn choose(carriers: Blocks, damaged: Blocks, refused: Blocks, random: u32) -
         Blocks::ALL,
     ];
     let set = candidates
-        .into_iter()
+        .iter()
         .map(|set| set.and(refused.complement()))
         .find(|set| set.count() > 0)
         .unwrap_or(Blocks::ALL);

@@ -68,7 +68,7 @@ impl Log {
 
     /// The entry of this rid.
     pub fn of_rid(&self, rid: Rid) -> Option<LogEntry> {
-        self.place(rid).ok().map(|at| self.entries[at].unpack())
+        self.place(rid).map(|at| self.entries[at].unpack())
     }
 
     /// The highest ballot that is live: its fence was not confirmed.
@@ -85,10 +85,8 @@ impl Log {
 
     /// Records that the fence of this ballot was confirmed.
     pub fn confirm_fence(&mut self, ballot: Ballot) {
-        if let Ok(at) = self.place(ballot.rid)
-            && self.entries[at].ballot() == ballot
-        {
-            self.entries[at].confirm_fence();
+        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.ballot() == ballot) {
+            entry.confirm_fence();
         }
     }
 
@@ -98,7 +96,7 @@ impl Log {
     /// If P free entries were always required, some twenty failed elections would lock out even a
     /// lone voter that could fence them all.
     pub fn has_room_for(&self, rid: Rid, active: usize) -> bool {
-        self.entries.len() + active.clamp(1, VOTERS_MAX) <= self.limit.into() || self.place(rid).is_ok()
+        self.entries.len() + active.clamp(1, VOTERS_MAX) <= self.limit.into() || self.place(rid).is_some()
     }
 
     /// Whether the log is so full that a winner fences its predecessors before it adds its own
@@ -119,12 +117,12 @@ impl Log {
             return;
         }
         match self.place(ballot.rid) {
-            Ok(at) if self.entries[at].ballot() < ballot => self.entries[at] = *entry,
-            Ok(at) if self.entries[at].ballot() == ballot && entry.fence_confirmed() => {
+            Some(at) if self.entries[at].ballot() < ballot => self.entries[at] = *entry,
+            Some(at) if self.entries[at].ballot() == ballot && entry.fence_confirmed() => {
                 self.entries[at].confirm_fence()
             }
-            Ok(_) => {}
-            Err(_) => {
+            Some(_) => {}
+            None => {
                 if self.is_full() {
                     self.drop_gone(silent_up_to, void_term);
                 }
@@ -166,9 +164,8 @@ impl Log {
         self.entries.len() >= self.limit.into()
     }
 
-    fn place(&self, rid: Rid) -> Result<usize, usize> {
-        self.entries
-            .binary_search_by_key(&rid, |entry| entry.ballot().rid)
+    fn place(&self, rid: Rid) -> Option<usize> {
+        self.entries.iter().position(|entry| entry.ballot().rid == rid)
     }
 
     fn drop_gone(&mut self, silent_up_to: Mark, void_term: Voids<'_>) {

@@ -116,7 +116,7 @@ pub enum Stopping {
 
 /// R9: decides the next step of a leader that stops.
 pub fn stopping(view: &SuperView, own: Ballot) -> Stopping {
-    let named = view.state.server == Some(own);
+    let named = view.names(own);
     if is_overtaken(view, own) && (!named || view.is_complete()) {
         Stopping::Over { clean: named }
     } else if named {

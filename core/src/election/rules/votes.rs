@@ -3,6 +3,7 @@
 use crate::bounds::Limits;
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
 use crate::format::{Answer, QuorumHead, VoteKind};
+use crate::least;
 use crate::platform::time::{Duration, Instant};
 
 /// The newest block of one voter, by write number. The layout is compact, because a `Peer` is kept
@@ -57,6 +58,7 @@ fn short(span: Duration) -> u32 {
 
 impl Peer {
     fn new(head: &QuorumHead) -> Self {
+        let flag = |set, flag| if set { flag } else { 0 };
         Self {
             rid: head.writer,
             write_nr: head.write_nr,
@@ -70,15 +72,10 @@ impl Peer {
             answer_interval_us: head.answer.map_or(0, |answer| short(answer.interval)),
             answer_voters: head.answer.map_or(0, |answer| answer.voters),
             kind: head.kind,
-            flags: [
-                (head.won, WON),
-                (head.sealed, SEALED),
-                (head.unreachable, UNREACHABLE),
-            ]
-            .iter()
-            .fold(head.doublings << DOUBLINGS_SHIFT, |flags, &(set, flag)| {
-                if set { flags | flag } else { flags }
-            }),
+            flags: head.doublings << DOUBLINGS_SHIFT
+                | flag(head.won, WON)
+                | flag(head.sealed, SEALED)
+                | flag(head.unreachable, UNREACHABLE),
         }
     }
 
@@ -135,7 +132,7 @@ impl Peer {
 
     /// Whether the voter was seen to write at `since` or later.
     pub fn is_active(&self, since: Instant) -> bool {
-        self.advanced().is_some_and(|advanced| advanced >= since)
+        self.is(SEEN_WRITING) && self.advanced >= since
     }
 
     /// Like [`is_active`](Self::is_active), but allows the voter two of its cycles for the next
@@ -215,14 +212,11 @@ impl Peers {
 
     fn meet(&mut self, peer: Peer) {
         if self.peers.len() >= self.limit
-            && let Some(at) = (0..self.peers.len()).min_by_key(|&at| self.peers[at].advanced())
+            && let Some(&last) = self.peers.last()
+            && let Some(dropped) = least(self.peers.iter_mut(), |peer| peer.advanced())
         {
             // Like `swap_remove`, which would link 1.6 KB of `memmove` on a small target.
-            if let [others @ .., last] = &mut *self.peers
-                && let Some(dropped) = others.get_mut(at)
-            {
-                core::mem::swap(dropped, last);
-            }
+            *dropped = last;
             self.peers.pop();
         }
         // Cannot fail: a full list has just lost an entry.
@@ -244,6 +238,11 @@ impl Peers {
     /// Finds the newest block of one rid.
     pub fn find(&self, rid: Rid) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.rid == rid)
+    }
+
+    /// The voter whose own ballot this is.
+    pub fn owner(&self, ballot: Ballot) -> Option<&Peer> {
+        self.find(ballot.rid).filter(|peer| peer.own() == Some(ballot))
     }
 
     /// The term up to which this rid has declared its ballots void.

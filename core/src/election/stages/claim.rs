@@ -36,7 +36,7 @@ impl Claim {
             // Two writes failed. The second one may still land over what the server writes.
             None => voter.failed_writes.may_outdate_reading(),
         };
-        if reading.state.server == Some(ballot) && reading.is_complete() && !waits {
+        if reading.names(ballot) && reading.is_complete() && !waits {
             return (Lead::begin(now, ballot, voter), Next::Claimed);
         }
         let silenced = voter.victims.iter().map(|victim| victim.ballot);

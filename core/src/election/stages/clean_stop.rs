@@ -37,6 +37,7 @@ impl Stop {
     /// Reads the super block once the server is off and no write of a fenced predecessor can land.
     /// The wait is needed because the next leader takes a clean stop for the end of all earlier
     /// writes.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(in crate::election) fn next_try(mut self, now: Instant, voter: &mut Voter) -> Turn {
         if safety::left_out(Rule::OneBallot) && voter.disk_failing {
             return (voter.stopped(now, self, false), Next::AT_ONCE);
@@ -71,8 +72,7 @@ impl Stop {
         let ballot = self.ballot;
         // A look renews the right while the super block names this ballot. This holds even if one
         // copy has the clean stop already, because the second write needs the right too.
-        let leads =
-            reading.state.server == Some(ballot) && succession::aborts_for(&voter.seen.log, ballot).is_none();
+        let leads = reading.names(ballot) && succession::aborts_for(&voter.seen.log, ballot).is_none();
         voter.extend_right(after && leads);
         // The clean stop must be the last write (R9), so its reading must begin after all earlier
         // writes are over. That includes a failed write of the stop itself: if it lands late, the

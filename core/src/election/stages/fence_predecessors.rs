@@ -5,8 +5,7 @@ use super::{Next, Stage, Turn};
 use crate::bounds::{ASK_TIME, FENCE_RETRY_PAUSE, FENCE_TRIES, Limits, RING_PAUSE};
 use crate::election::rules::succession;
 use crate::election::voter::Voter;
-use crate::format::LogEntry;
-use crate::format::ids::{Ballot, Mark};
+use crate::format::ids::Ballot;
 use crate::platform::event::{Event, GaveUp, Silenced};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::time::{Duration, Instant};
@@ -121,12 +120,11 @@ impl Silence {
 
     /// Brings every victim one step further; claims the super block when all are silent.
     pub(in crate::election) fn go_on(self, now: Instant, voter: &mut Voter) -> Turn {
-        let silent_up_to = voter.seen.silent_up_to();
         let in_company = voter.is_in_company(now);
         let mut refused = None;
         for at in 0..voter.victims.len() {
             let mut victim = voter.victims[at];
-            if let Err(why) = voter.advance_victim(now, self.since, silent_up_to, &mut victim) {
+            if let Err(why) = voter.advance_victim(now, self.since, &mut victim) {
                 refused = Some(why);
             } else if !victim.is_silent()
                 && victim.quiet_ms == 0
@@ -191,31 +189,29 @@ impl Stage {
         // while this mount was frozen or had no disk, and the victim's host may be in use again.
         let (began, completed) = (voter.seen.collect_began, voter.seen.seal.has_completed());
         let log = &mut voter.seen.log;
-        let (victim, entry, attempt) = voter.victims.iter_mut().find_map(|victim| match victim.state {
-            VictimState::FenceDue { attempt }
-                if victim.due <= now && (attempt == 1 || completed && victim.due <= began) =>
-            {
+        for victim in &mut voter.victims {
+            if let VictimState::FenceDue { attempt } = victim.state
+                && victim.due <= now
+                && (attempt == 1 || completed && victim.due <= began)
                 // The log keeps the highest ballot of a rid, and a fence of the rid covers all its
                 // ballots. A victim that has left the log is void or stopped. The next look finds
                 // that.
-                let entry = log.of_rid(victim.ballot.rid)?;
+                && let Some(entry) = &mut log.of_rid(victim.ballot.rid)
+            {
                 victim.state = VictimState::Fencing { attempt };
-                Some((victim.ballot, entry, attempt))
+                let (victim, attempt) = (victim.ballot, attempt.into());
+                if safety::left_out(Rule::FenceConfirmed) {
+                    log.confirm_fence(victim);
+                }
+                voter.tell(Event::Fencing { victim, attempt });
+                entry.ballot = victim;
+                return Some(FenceRequest {
+                    victim: *entry,
+                    attempt,
+                });
             }
-            _ => None,
-        })?;
-        if safety::left_out(Rule::FenceConfirmed) {
-            log.confirm_fence(victim);
         }
-        let attempt = u32::from(attempt);
-        voter.tell(Event::Fencing { victim, attempt });
-        Some(FenceRequest {
-            victim: LogEntry {
-                ballot: victim,
-                ..entry
-            },
-            attempt,
-        })
+        None
     }
 
     /// Takes the answer to a fence request.
@@ -267,7 +263,6 @@ impl Voter {
         &mut self,
         now: Instant,
         sealed_at: Instant,
-        silent_up_to: Mark,
         victim: &mut Victim,
     ) -> Result<(), GaveUp> {
         if !self.can_tell_more() {
@@ -283,7 +278,7 @@ impl Voter {
             victim.quiet_ms,
             self.seen.log.fence_confirmed(ballot),
             self.seen.peers.void_term(ballot.rid),
-            silent_up_to,
+            self.seen.silent_up_to(),
             now.since(sealed_at),
             self.settings.clock_error_ppm,
         );
@@ -329,8 +324,7 @@ impl Voter {
 
     /// Whether this leader was taken for dead, and has not been seen to write since.
     fn is_dead(&self, ballot: Ballot) -> bool {
-        let peer = self.seen.peers.find(ballot.rid);
-        let peer = peer.filter(|peer| peer.own() == Some(ballot));
+        let peer = self.seen.peers.owner(ballot);
         let writes = |since| peer.is_some_and(|peer| peer.is_active(since));
         self.dead
             .is_some_and(|(dead, since)| dead == ballot && !writes(since))
@@ -351,11 +345,10 @@ impl Voter {
             (self.recently(now), ASK_TIME + quiet)
         } else {
             let mute = self.config.write_time_max + self.ask_time(ballot);
-            let since = Instant(now.0.saturating_sub(mute.0));
+            let since = now.back(mute);
             (since, mute.max(Duration(self.settings.fence_time_max.0 / 2)))
         };
-        let owner = self.seen.peers.find(ballot.rid);
-        let owner = owner.filter(|peer| peer.own() == Some(ballot));
+        let owner = self.seen.peers.owner(ballot);
         owner.is_some_and(|peer| peer.is_active(since))
             && !self.is_dead(ballot)
             && now.since(sealed_at) < patience

@@ -8,7 +8,7 @@ use crate::bounds::{
 use crate::election::Eagerness;
 use crate::election::rules::votes::Peer;
 use crate::election::voter::Voter;
-use crate::format::ids::{Ballot, Term};
+use crate::format::ids::{Ballot, Rid, Term};
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::Instant;
 
@@ -159,11 +159,10 @@ impl Voter {
     /// for a lease or a slow fence, and its successor would begin again. So it gets as long as a
     /// leader without a heartbeat.
     fn awaits_sealed(&self, now: Instant) -> bool {
-        let (seen, lately) = (
-            &self.seen,
-            Instant(now.0.saturating_sub(self.config.silence_max.0)),
-        );
-        let is_above = |ballot| !seen.silent_up_to().covers(ballot) && Some(ballot) > seen.server();
+        let (seen, lately) = (&self.seen, now.back(self.config.silence_max));
+        let is_above = |ballot| {
+            !seen.silent_up_to().covers(ballot) && seen.server().is_none_or(|server| ballot > server)
+        };
         let waits = |peer: &Peer| peer.sealed() && peer.taking_over().is_some_and(is_above);
         self.told.has_heartbeat && seen.peers.active(lately).any(waits)
     }
@@ -226,7 +225,7 @@ impl Voter {
         let candidates = peers
             .active(self.seen.collect_began)
             .filter(|peer| peer.is_candidate() && peer.term == term);
-        published.voted = candidates.map(|peer| peer.rid).max();
+        published.voted = Rid::new(candidates.map(|peer| peer.rid.value()).fold(0, u64::max));
         published.voted.is_some()
     }
 }

@@ -38,6 +38,7 @@ use crate::superblock::Reading;
 
 /// The stage of a voter. From `Candidate` on it has a ballot of its own.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[repr(u32)]
 pub(super) enum Stage {
     /// Takes no part and does no I/O.
     Off,
@@ -69,6 +70,7 @@ pub(super) enum Stage {
 
 /// The next step of the cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u32)]
 pub(super) enum Next {
     /// Pauses, then begins anew.
     Pause(Duration),

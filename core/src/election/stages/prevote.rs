@@ -143,7 +143,7 @@ impl Ask {
             return LeaderSeen::Dead;
         }
         let (answer, patience) = voter.patience(leader);
-        let lately = self.since.max(Instant(now.0.saturating_sub(patience.0)));
+        let lately = self.since.max(now.back(patience));
         if let (Some(answer), true) = (answer, voter.seen.wrote_since(leader.rid, lately)) {
             voter.dead = None;
             // The network may only be slow, or gone for a moment. So a living leader gets
@@ -234,8 +234,7 @@ impl Voter {
     /// The newest answer of a leader, and how long it may leave the bell unanswered.
     #[inline(never)]
     fn patience(&self, leader: Ballot) -> (Option<Answer>, Duration) {
-        let peer = self.seen.peers.find(leader.rid);
-        let peer = peer.filter(|peer| peer.own() == Some(leader));
+        let peer = self.seen.peers.owner(leader);
         let answer = peer.and_then(Peer::answer);
         let writes = peer.is_some_and(|peer| peer.advanced().is_some());
         let interval = answer.map(|answer| answer.interval);
