@@ -39,7 +39,7 @@ use crate::platform::config::{Basics, Config, VoterConfig};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault};
 use crate::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
-use crate::platform::time::{Instant, earliest};
+use crate::platform::time::{Instant, lower};
 use crate::server::service::Service;
 use crate::session::Violation;
 use crate::session::handshake::{Entropy, KeyPair};
@@ -131,7 +131,11 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     fn serving_parts(&mut self) -> Option<Parts<'_, S>> {
-        self.parts().filter(|parts| parts.state == State::Serving)
+        if self.state == State::Serving {
+            self.parts()
+        } else {
+            None
+        }
     }
 
     fn tell(&mut self, event: Event) {
@@ -215,6 +219,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// Takes a completion. Ignores it if the request was not the server's.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn handle_disk(
         &mut self,
         now: Instant,
@@ -222,7 +227,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         id: IoId,
         outcome: DiskOutcome<'_>,
     ) {
-        let Some(mut parts) = self.parts() else { return };
+        let Some(parts) = &mut self.parts() else { return };
         let completed = parts.handle_disk(now, writer, id, outcome);
         if matches!(completed, Completed::WriteFailed(_) | Completed::Refused) {
             let quiet_at = now + parts.config.write_time_max;
@@ -231,7 +236,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if let Completed::ReadFailed(fault) | Completed::WriteFailed(fault) = completed
             && !matches!(self.state, State::Off | State::Failed)
         {
-            self.fail(fault);
+            self.fail(fault.into());
         }
     }
 
@@ -291,25 +296,21 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// A connection has closed. Its id is free again.
     pub fn handle_closed(&mut self, now: Instant, conn: ConnId) {
-        if self.run.is_none() {
-            return;
-        }
-        let (_, slots) = self.memory.slots();
-        let Some(slot) = slots::slot(conn, slots.len()) else {
-            return;
-        };
-        if let Some(mut parts) = self.parts() {
+        if let Some(parts) = &mut self.parts()
+            && let Some(slot) = slots::slot(conn, parts.slots.len())
+        {
             parts.part_from_client(now, slot);
+            parts.conns.closed(parts.slots, slot);
         }
-        let (_, slots) = self.memory.slots();
-        self.conns.closed(slots, slot);
     }
 
     /// Takes received bytes, starting at the first unconsumed one, and returns how many it
     /// consumed. It consumes only whole messages, and decrypts them in place.
     pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
-        let running = matches!(self.state, State::Starting | State::Serving);
-        let Some(mut parts) = self.parts().filter(|_| running) else {
+        if !matches!(self.state, State::Starting | State::Serving) {
+            return bytes.len();
+        }
+        let Some(parts) = &mut self.parts() else {
             return bytes.len();
         };
         let Some(slot) = slots::slot(conn, parts.slots.len()) else {
@@ -334,7 +335,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// Acts on inputs and deadlines. Visits each client and connection at most a few times.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll(&mut self, now: Instant, may_act: bool) {
-        let Some(mut parts) = self.parts() else { return };
+        let Some(parts) = &mut self.parts() else { return };
         parts.run.timers.expire(Timer::Quiet, now);
         match parts.state {
             State::Off | State::Failed => {}
@@ -358,13 +359,12 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     fn poll_start(&mut self, now: Instant, may_act: bool) {
-        let Some(mut parts) = self.parts() else { return };
+        let Some(parts) = &mut self.parts() else { return };
         parts.close_unauthenticated(now);
         if !matches!(parts.run.table, Table::Ready(_)) {
             return;
         }
         let published = parts.run.publisher.is_published;
-        let addr = parts.run.publisher.addr;
         match self.listener {
             Listener::Closed => {
                 let run = self.run.as_mut();
@@ -376,7 +376,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             // A server that was frozen since it wrote its address may have lost its right. It looks
             // again first.
             Listener::Open if published && !may_act => {}
-            Listener::Open if published => self.begin_service(now, addr),
+            Listener::Open if published => self.begin_service(now),
             Listener::Open => {
                 if let Some(run) = &mut self.run {
                     run.publisher.begin(Update::Publish);
@@ -386,11 +386,11 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    fn begin_service(&mut self, now: Instant, addr: SocketAddr) {
+    fn begin_service(&mut self, now: Instant) {
         self.state = State::Serving;
-        let Some(mut parts) = self.parts() else { return };
-        let ballot = parts.run.ballot;
+        let Some(parts) = &mut self.parts() else { return };
         parts.begin_to_serve(now);
+        let (ballot, addr) = (parts.run.ballot, parts.run.publisher.addr);
         self.service.started(ballot);
         self.tell(Event::Serving { ballot, addr });
     }
@@ -417,7 +417,9 @@ impl<M: Memory, S: Service> Server<M, S> {
         if matches!(self.state, State::Off | State::Failed) {
             return None;
         }
-        self.parts()?.poll_disk(now, may_act, writer, id, voter, buffer)
+        self.parts()
+            .as_mut()?
+            .poll_disk(now, may_act, writer, id, voter, buffer)
     }
 
     /// The next network request.
@@ -452,7 +454,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if !may_act || !running {
             return None;
         }
-        self.parts()?.transmit(now, buffer)
+        self.parts().as_mut()?.transmit(now, buffer)
     }
 
     /// Uses up the keys of the connection, as four billion frames would.
@@ -471,16 +473,16 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens.
     pub fn next_deadline(&mut self) -> Option<Instant> {
         let run = self.run.as_ref()?;
-        let load = match &run.table {
-            Table::Loading(loader) if self.state == State::Starting => loader.deadline(),
-            _ => None,
-        };
-        let oldest = match self.state {
-            State::Starting | State::Serving => self.conns.oldest_unauthenticated(self.memory.slots().1),
-            State::Off | State::Stopping | State::Failed => None,
-        };
-        let handshake = oldest.map(|(since, _)| since + GREETING_TIMEOUT);
-        earliest(&[run.timers.next_deadline(self.state), load, handshake])
+        let mut next = run.timers.next_deadline(self.state);
+        if let (State::Starting, Table::Loading(loader)) = (self.state, &run.table) {
+            lower(&mut next, loader.deadline());
+        }
+        if matches!(self.state, State::Starting | State::Serving)
+            && let Some((since, _)) = self.conns.oldest_unauthenticated(self.memory.slots().1)
+        {
+            lower(&mut next, Some(since + GREETING_TIMEOUT));
+        }
+        next
     }
 
     /// The state of the server.

@@ -17,7 +17,7 @@ use crate::bounds::{BLOCK_BYTES, LISTEN_RETRY_WAIT, LISTEN_TRIES_MAX, PLACES_MAX
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::{PackedEntry, SUPER_COPIES, SuperBlock};
 use crate::platform::config::{Basics, VoterConfig};
-use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
+use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::Instant;
 use crate::server::service::Service;
@@ -62,9 +62,24 @@ impl Listener {
 
 /// The client table, while it is read and afterwards.
 #[derive(Clone, Debug)]
+#[repr(u8)]
 pub(super) enum Table {
     Loading(Loader),
     Ready(Committer),
+}
+
+/// The fields of [`Fault::Disk`]. A whole [`Fault`] is three times as large to pass around.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct DiskFault {
+    pub(crate) first: BlockNo,
+    pub(crate) write: bool,
+    pub(crate) error: DiskError,
+}
+
+impl From<DiskFault> for Fault {
+    fn from(DiskFault { first, write, error }: DiskFault) -> Self {
+        Self::Disk { first, write, error }
+    }
 }
 
 /// The meaning of a completion.
@@ -72,8 +87,8 @@ pub(super) enum Table {
 pub(super) enum Completed {
     NotMine,
     Fine,
-    ReadFailed(Fault),
-    WriteFailed(Fault),
+    ReadFailed(DiskFault),
+    WriteFailed(DiskFault),
     /// A write to one copy of a table block failed. The block relies on the other copy.
     Refused,
 }
@@ -190,7 +205,7 @@ impl<S: Service> Parts<'_, S> {
                 self.updated(now);
                 Completed::Fine
             }
-            Some(Err(Refused { copy, error })) => Completed::WriteFailed(Fault::Disk {
+            Some(Err(Refused { copy, error })) => Completed::WriteFailed(DiskFault {
                 first: SUPER_COPIES[copy],
                 write: true,
                 error,
@@ -224,7 +239,7 @@ impl<S: Service> Parts<'_, S> {
                     let (timers, quiet_at) = (&mut self.run.timers, now + self.config.write_time_max);
                     timers.set(Timer::TableQuiet, quiet_at);
                     timers.set_at_latest(Timer::TableRenewal, quiet_at + RENEW_WAIT);
-                    self.tell_if_there_is_room(Event::Fault(fault));
+                    self.tell_if_there_is_room(Event::Fault(fault.into()));
                     Completed::Refused
                 }
                 Some(Committing::Failed(fault)) => Completed::WriteFailed(fault),

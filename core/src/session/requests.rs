@@ -3,6 +3,7 @@
 use super::place;
 use crate::bounds::{REQUEST_KEPT_BYTES, REQUESTS_IN_FLIGHT_MAX};
 use crate::format::wire::{Command, RequestId};
+use crate::least;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum State {
@@ -91,7 +92,7 @@ impl Requests {
     /// The lowest request that is not answered: all below it are released.
     pub(crate) fn released(&self) -> RequestId {
         let open = self.kept.iter().filter(|kept| kept.is_open());
-        open.map(|kept| kept.id).min().unwrap_or(self.next)
+        open.map(|kept| kept.id).fold(self.next, RequestId::min)
     }
 
     /// Whether every request was answered.
@@ -108,13 +109,10 @@ impl Requests {
 
     /// The unsent request with the lowest number. With `farewell_held`, a farewell is skipped.
     pub(crate) fn next_to_send(&mut self, farewell_held: bool) -> Option<(RequestId, Command, &[u8])> {
-        let unsent = self
-            .kept
-            .iter_mut()
-            .filter(|kept| {
-                kept.state == State::Unsent && !(farewell_held && kept.command == Command::FAREWELL)
-            })
-            .min_by_key(|kept| kept.id)?;
+        let unsent = self.kept.iter_mut().filter(|kept| {
+            kept.state == State::Unsent && !(farewell_held && kept.command == Command::FAREWELL)
+        });
+        let unsent = least(unsent, |kept| kept.id)?;
         unsent.state = State::Sent;
         Some((unsent.id, unsent.command, unsent.body()))
     }

@@ -89,19 +89,20 @@ impl Window {
     /// back.
     pub(crate) fn release(&mut self, released: RequestId) {
         let news = released.0.saturating_sub(self.released.0);
-        for skip in 0..news.min(REQUESTS_IN_FLIGHT_MAX as u64) {
-            self.exchanges[place(RequestId(self.released.0 + skip))] = Exchange::EMPTY;
+        for skip in 0..news.min(REQUESTS_IN_FLIGHT_MAX as u64) as u32 {
+            self.exchanges[place(RequestId(self.released.0 + u64::from(skip)))] = Exchange::EMPTY;
         }
         self.released = self.released.max(released);
     }
 
     /// The kept requests of the window, the lowest first.
     fn kept(&self) -> impl Iterator<Item = (RequestId, &Exchange)> {
-        let numbers = (0..REQUESTS_IN_FLIGHT_MAX as u64).map(|skip| self.released.0.saturating_add(skip));
+        let numbers = (0..REQUESTS_IN_FLIGHT_MAX).map(|skip| self.released.0.saturating_add(skip as u64));
         numbers.map(|number| (RequestId(number), &self.exchanges[place(RequestId(number))]))
     }
 
     /// Whether a number lies in the window; `Ok(false)` for one that the client has released.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(crate) fn admits(&self, id: RequestId) -> Result<bool, Beyond> {
         if id.0 >= self.released.0.saturating_add(REQUESTS_IN_FLIGHT_MAX as u64) {
             return Err(Beyond);

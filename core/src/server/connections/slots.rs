@@ -2,6 +2,7 @@
 
 use crate::bounds::{UNAUTHENTICATED_GRACE, UNAUTHENTICATED_GRACE_MAX, UNAUTHENTICATED_MAX};
 use crate::format::ids::Fingerprint;
+use crate::least;
 use crate::platform::net::ConnId;
 use crate::platform::time::{Duration, Instant};
 use crate::server::memory::{ConnSlot, Due, NONE, Queue, Role};
@@ -91,7 +92,7 @@ impl Conns {
             ..Self::NONE
         };
         assert!(u32::try_from(slots.len()).is_ok_and(|slots| slots < NONE));
-        slots.fill(ConnSlot::default());
+        slots.fill_with(ConnSlot::default);
         for slot in 0..slots.len().saturating_sub(1) {
             conns.push(slots, slot as u32, Queue::Free);
         }
@@ -170,7 +171,7 @@ impl Conns {
             // A peer that waits for its keys cannot say anything.
             matches!(conn.role, Role::Authenticated | Role::Departing) && !conn.due.reply
         });
-        if let Some((_, slot)) = idle.min_by_key(|(conn, _)| conn.heard) {
+        if let Some((_, slot)) = least(idle, |(conn, _)| conn.heard) {
             self.close(slots, slot);
         }
     }
@@ -298,7 +299,7 @@ impl Conns {
     }
 
     /// Marks a message as due, and queues the connection for sending.
-    pub(crate) fn mark(&mut self, slots: &mut [ConnSlot], slot: u32, change: impl FnOnce(&mut Due)) {
+    pub(crate) fn mark(&mut self, slots: &mut [ConnSlot], slot: u32, change: fn(&mut Due)) {
         let conn = &mut slots[slot as usize];
         if matches!(conn.role, Role::Free | Role::Closing) {
             return;

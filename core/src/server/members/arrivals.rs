@@ -32,8 +32,8 @@ impl<S: Service> Parts<'_, S> {
             Arrived::Nothing => {}
             Arrived::Hello => self.take_in(now, slot),
             Arrived::Frame(frame) => {
-                let message = Message::decode(frame).map_err(|_| Violation)?;
-                self.take(now, slot, &message)?;
+                let message = Message::decode(frame);
+                self.take(now, slot, message.as_ref().map_err(|_| Violation)?)?;
             }
         }
         Ok(length)
@@ -64,7 +64,9 @@ impl<S: Service> Parts<'_, S> {
     }
 
     fn greet(&mut self, now: Instant, slot: u32, body: &[u8]) -> Result<(), Violation> {
-        let greeting = Greeting::decode(body).map_err(|_| Violation)?;
+        let Ok(greeting) = &Greeting::decode(body) else {
+            return Err(Violation);
+        };
         let refusal = if greeting.volume != self.run.layout.volume {
             Some(Status::WrongVolume)
         } else if greeting.format != VERSION {
@@ -79,7 +81,7 @@ impl<S: Service> Parts<'_, S> {
             return Ok(());
         }
         let client = self.find(greeting.rid);
-        let Some(fingerprint) = self.slots[slot as usize].line.peer() else {
+        let Some(&fingerprint) = self.slots[slot as usize].line.peer() else {
             return Err(Violation);
         };
         if !self.is_its_own(slot, greeting.rid, client, fingerprint) {
@@ -99,7 +101,7 @@ impl<S: Service> Parts<'_, S> {
         let verdict = greeting::decide(standing, met, self.run.ballot, greeting.farewell);
         match (verdict, client) {
             (Verdict::Admit, _) if self.leaves_nobody_behind(slot) => self.refuse(slot, Status::Stopping),
-            (Verdict::Admit, _) => self.admit(now, slot, &greeting, fingerprint),
+            (Verdict::Admit, _) => self.admit(now, slot, greeting, fingerprint),
             (Verdict::Resume, Some(client)) => self.welcome_back(now, slot, client),
             (Verdict::Renew, Some(client)) => {
                 self.clients[client as usize].window = Window::default();
@@ -132,7 +134,7 @@ impl<S: Service> Parts<'_, S> {
     /// belongs to the mount that made the record. Without one, it belongs to the first peer that
     /// greets. The server's own mount uses only the local connection.
     fn is_its_own(&self, slot: u32, rid: Rid, client: Option<u32>, fingerprint: Fingerprint) -> bool {
-        let record = client.and_then(|client| self.clients[client as usize].record);
+        let record = client.and_then(|client| self.clients[client as usize].record.as_ref());
         let local = slots::name(slot, self.slots.len()) == ConnId::LOCAL;
         record.map_or(local || rid != self.config.rid, |record| {
             record.fingerprint == fingerprint
@@ -270,7 +272,9 @@ impl<S: Service> Parts<'_, S> {
 
     /// Answers a repeated greeting. It must come from the same client.
     fn greet_again(&mut self, slot: u32, client: u32, body: &[u8]) -> Result<(), Violation> {
-        let greeting = Greeting::decode(body).map_err(|_| Violation)?;
+        let Ok(greeting) = &Greeting::decode(body) else {
+            return Err(Violation);
+        };
         let client = &self.clients[client as usize];
         if client.record.is_none_or(|record| record.rid != greeting.rid) {
             return Err(Violation);

@@ -16,22 +16,23 @@ use crate::bounds::BLOCK_BYTES;
 use crate::format::encode_table_block;
 use crate::format::ids::BlockNo;
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
-use crate::platform::event::Fault;
 use crate::platform::time::Duration;
 use crate::server::memory::ClientSlot;
+use crate::server::run::DiskFault;
 
 /// The write that is due or under way. A pass writes one copy of every block of the group: pass 0
 /// the older copies, pass 1 the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
 enum Step {
     Idle,
     /// Blocks from `next` on are not written yet in this pass.
     Writing {
-        pass: u64,
+        pass: u8,
         next: u32,
     },
     Flushing {
-        pass: u64,
+        pass: u8,
     },
 }
 
@@ -51,9 +52,9 @@ pub(crate) enum Committing {
     /// Every change of the group is durable.
     Done,
     /// The write to one copy failed. Nothing is lost.
-    Refused(Fault),
+    Refused(DiskFault),
     /// A change may be missing from both copies.
-    Failed(Fault),
+    Failed(DiskFault),
 }
 
 /// Writes changes of the table in groups.
@@ -146,8 +147,9 @@ impl Committer {
         let mut any = false;
         if core::mem::take(&mut self.waiting) {
             for block in 0..self.layout.blocks() {
-                let changes = self.changes(clients, block, |client| client.in_next_group);
-                let marks = &mut self.layout.head(clients, block).block;
+                let slots = self.layout.slots(clients, block);
+                let changes = slots.iter().any(|client| client.in_next_group);
+                let marks = &mut slots[0].block;
                 if !marks.in_next_group {
                     continue;
                 }
@@ -158,7 +160,7 @@ impl Committer {
                 }
                 (marks.in_next_group, marks.in_this_group) = (false, true);
                 any = true;
-                for client in &mut clients[self.layout.slots(block)] {
+                for client in slots {
                     client.in_this_group = core::mem::take(&mut client.in_next_group);
                 }
             }
@@ -170,15 +172,10 @@ impl Committer {
         any
     }
 
-    /// Whether a client of this block has changed, in one of the groups.
-    fn changes(&self, clients: &[ClientSlot], block: u32, in_group: impl Fn(&ClientSlot) -> bool) -> bool {
-        clients[self.layout.slots(block)].iter().any(in_group)
-    }
-
     /// The next adjacent blocks to write in this pass: first block, count and copy.
     fn next_run(
         &self,
-        pass: u64,
+        pass: u8,
         next: u32,
         count_max: usize,
         clients: &mut [ClientSlot],
@@ -201,12 +198,12 @@ impl Committer {
         id: IoId,
         limit: Duration,
         (block, count, copy): (u32, u32, usize),
-        clients: &[ClientSlot],
+        clients: &mut [ClientSlot],
         buffer: &mut [u8],
     ) -> DiskRequest {
-        let layout = self.layout;
+        let layout = &self.layout;
         for (block, bytes) in (block..block + count).zip(buffer.chunks_exact_mut(BLOCK_BYTES)) {
-            let records = clients[layout.slots(block)].iter().map(ClientSlot::durable);
+            let records = layout.slots(clients, block).iter().map(ClientSlot::durable);
             let at = layout.at(block, copy);
             encode_table_block(self.seq, records, at, layout.volume, layout.checksum, bytes);
         }
@@ -256,7 +253,7 @@ impl Committer {
     /// Handles a failed write. The write may still land, so its copy is written first next time. A
     /// failed flush fails the group, because any block may be affected.
     fn refused(&mut self, issued: &Issued, error: DiskError, clients: &mut [ClientSlot]) -> Committing {
-        let fault = Fault::Disk {
+        let fault = DiskFault {
             first: issued.at,
             write: true,
             error,
@@ -269,9 +266,10 @@ impl Committer {
             self.single_before = next;
         }
         for block in issued.blocks.clone() {
-            let changes = self.changes(clients, block, |client| client.in_this_group);
-            let marks = &mut self.layout.head(clients, block).block;
-            let copy = usize::from(marks.second_first) ^ pass as usize;
+            let slots = self.layout.slots(clients, block);
+            let changes = slots.iter().any(|client| client.in_this_group);
+            let marks = &mut slots[0].block;
+            let copy = usize::from(marks.second_first) ^ usize::from(pass);
             marks.second_first ^= pass == 1;
             // A block must not rely on a copy on which a failed write may still land.
             let other_too = core::mem::replace(&mut marks.refused, true) || marks.late[1 - copy];

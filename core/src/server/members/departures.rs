@@ -191,10 +191,9 @@ impl<S: Service> Parts<'_, S> {
     /// Closes the other connections of the client that leaves on `conn`. A delayed greeting on one
     /// of them would make a new record.
     pub(crate) fn close_abandoned(&mut self, conn: u32) {
-        let owner = self.slots[conn as usize].line.peer();
         for slot in 0..self.slots.len() {
-            let other = &self.slots[slot];
-            if other.role == Role::Authenticated && other.line.peer() == owner {
+            let (own, other) = (&self.slots[conn as usize], &self.slots[slot]);
+            if other.role == Role::Authenticated && other.line.peer() == own.line.peer() {
                 self.conns.close(self.slots, slot as u32);
             }
         }

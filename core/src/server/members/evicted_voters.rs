@@ -67,12 +67,12 @@ impl<M: Memory, S: Service> Server<M, S> {
         let Some(since) = now.0.checked_sub(silent.0).map(Instant) else {
             return;
         };
-        let Some(mut parts) = self
-            .serving_parts()
-            .filter(|parts| parts.run.recovery.absence_counts_from <= since)
-        else {
+        let Some(parts) = &mut self.serving_parts() else {
             return;
         };
+        if parts.run.recovery.absence_counts_from > since {
+            return;
+        }
         let silent = parts.run.places.iter().copied().find(|&slot| {
             let client = &parts.clients[slot as usize];
             let rid = client.record.map(|record| record.rid);
@@ -88,7 +88,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// Deletes the record of a predecessor whose fence was confirmed, and frees its voter's place.
     /// Call this while the server is [`State::Serving`](crate::server::State::Serving).
     pub fn remove_fenced(&mut self, rid: Rid) {
-        let Some(mut parts) = self.serving_parts() else {
+        let Some(parts) = &mut self.serving_parts() else {
             return;
         };
         // If the event queue is full, a later sweep evicts the predecessor like any absent client.

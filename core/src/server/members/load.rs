@@ -5,9 +5,9 @@ use crate::bounds::{BLOCK_BYTES, LOAD_RETRY_WAIT, LOAD_TRIES_MAX};
 use crate::format::ids::BlockNo;
 use crate::format::{ClientRecord, TableBlock};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
-use crate::platform::event::Fault;
 use crate::platform::time::{Duration, Instant};
 use crate::server::memory::{BlockMarks, ClientSlot, Standing};
+use crate::server::run::DiskFault;
 
 /// The rank of an invalid copy. The rank of a valid copy is its sequence number plus 1.
 const INVALID: u64 = 0;
@@ -27,7 +27,7 @@ pub(crate) enum Loading {
         lost: Option<BlockNo>,
     },
     /// The table cannot be read.
-    Failed(Fault),
+    Failed(DiskFault),
 }
 
 /// The progress of reading one copy of a part.
@@ -66,7 +66,7 @@ impl Loader {
             barrier,
             first: 0,
             count: 0,
-            copies: [Part::Due; 2],
+            copies: [Part::Due, Part::Due],
             tries: 0,
             wait_until: None,
             single_before: 0,
@@ -80,7 +80,7 @@ impl Loader {
 
     /// Begins the part at `first`, and chooses its length. Outstanding reads are ignored.
     fn measure(&mut self, transfer_blocks: u32) {
-        self.copies = [Part::Due; 2];
+        self.copies = [Part::Due, Part::Due];
         let left = self.layout.blocks() - self.first;
         let most = if self.first < self.single_before {
             1
@@ -144,7 +144,7 @@ impl Loader {
         self.copies[copy] = Part::Due;
         self.tries += 1;
         if self.tries == LOAD_TRIES_MAX {
-            return Loading::Failed(Fault::Disk {
+            return Loading::Failed(DiskFault {
                 first: self.layout.at(self.first, copy),
                 write: false,
                 error,
@@ -194,8 +194,7 @@ impl Loader {
     /// Takes the copy of a block that was read first.
     fn take_earlier(&mut self, copy: usize, index: u32, bytes: &[u8], clients: &mut [ClientSlot]) {
         let block = self.first + index;
-        let layout = self.layout;
-        let found = TableBlock::decode(bytes, layout.at(block, copy), layout.volume, layout.checksum).ok();
+        let found = self.layout.decode(bytes, block, copy);
         self.fill(block, found.as_ref(), clients);
         *self.earlier_seq(block, clients) = self.note_seq(found.as_ref());
     }
@@ -204,27 +203,26 @@ impl Loader {
     /// have the same sequence number and different records.
     fn take_later(&mut self, copy: usize, index: u32, bytes: &[u8], clients: &mut [ClientSlot]) {
         let block = self.first + index;
-        let layout = self.layout;
-        let found = TableBlock::decode(bytes, layout.at(block, copy), layout.volume, layout.checksum).ok();
+        let found = self.layout.decode(bytes, block, copy);
         let earlier = core::mem::take(self.earlier_seq(block, clients));
         let later = self.note_seq(found.as_ref());
         let agree = earlier != INVALID
             && found.is_some_and(|found| {
-                let mut clients = clients[layout.slots(block)].iter().enumerate();
+                let mut clients = self.layout.slots(clients, block).iter().enumerate();
                 clients.all(|(index, client)| client.record == self.record(&found, index))
             });
         if later > earlier {
             self.fill(block, found.as_ref(), clients);
         } else if later == earlier && !agree {
             self.fill(block, None, clients);
-            self.lost.get_or_insert(layout.at(block, 0));
+            self.lost.get_or_insert(self.layout.at(block, 0));
         }
         let first_is_newer = if copy == 1 {
             earlier > later
         } else {
             later > earlier
         };
-        layout.head(clients, block).block = BlockMarks {
+        self.layout.head(clients, block).block = BlockMarks {
             second_first: first_is_newer,
             // Only one copy has this state, so it may be unacknowledged or acknowledged. The server
             // writes the other copy before it acknowledges anything that rests on it.
@@ -249,13 +247,13 @@ impl Loader {
 
     /// A record that the barrier has not deleted.
     fn record(&self, found: &TableBlock<'_>, index: usize) -> Option<ClientRecord> {
-        found
-            .record(index)
-            .filter(|record| record.barrier >= self.barrier)
+        let mut record = found.record(index);
+        record.take_if(|record| record.barrier < self.barrier);
+        record
     }
 
     fn fill(&self, block: u32, found: Option<&TableBlock<'_>>, clients: &mut [ClientSlot]) {
-        for (index, client) in clients[self.layout.slots(block)].iter_mut().enumerate() {
+        for (index, client) in self.layout.slots(clients, block).iter_mut().enumerate() {
             let record = found.and_then(|found| self.record(found, index));
             let standing = match record {
                 None => Standing::Free,

@@ -1,9 +1,7 @@
 //! The layout of the client table. Slot `i` of the server's memory is record `i` of the table.
 
-use core::ops::Range;
-
 use crate::format::ids::{BlockNo, VolumeId};
-use crate::format::{CLIENTS_PER_BLOCK, Geometry, SuperBlock};
+use crate::format::{CLIENTS_PER_BLOCK, Geometry, SuperBlock, TableBlock};
 use crate::platform::checksum::Checksum;
 use crate::server::memory::ClientSlot;
 
@@ -46,9 +44,10 @@ impl Layout {
     }
 
     /// The slots of a logical block.
-    pub(crate) fn slots(&self, block: u32) -> Range<usize> {
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
+    pub(crate) fn slots<'a>(&self, clients: &'a mut [ClientSlot], block: u32) -> &'a mut [ClientSlot] {
         let first = block as usize * CLIENTS_PER_BLOCK;
-        first..(first + CLIENTS_PER_BLOCK).min(self.geometry.clients_max as usize)
+        &mut clients[first..(first + CLIENTS_PER_BLOCK).min(self.geometry.clients_max as usize)]
     }
 
     /// The logical block of a slot.
@@ -59,5 +58,10 @@ impl Layout {
     /// The slot that keeps the marks of a logical block.
     pub(crate) fn head<'a>(&self, clients: &'a mut [ClientSlot], block: u32) -> &'a mut ClientSlot {
         &mut clients[block as usize * CLIENTS_PER_BLOCK]
+    }
+
+    /// Verifies a copy of a block; `None` if it is invalid.
+    pub(crate) fn decode<'a>(&self, bytes: &'a [u8], block: u32, copy: usize) -> Option<TableBlock<'a>> {
+        TableBlock::decode(bytes, self.at(block, copy), self.volume, self.checksum).ok()
     }
 }

@@ -154,9 +154,9 @@ impl Responder {
 
     /// The fingerprint that the peer claims. Trust it only after the first frame, which proves that
     /// the peer has the secret key.
-    pub(crate) const fn peer(&self) -> Option<Fingerprint> {
+    pub(crate) const fn peer(&self) -> Option<&Fingerprint> {
         match self {
-            Self::Plain(peer) | Self::Open(_, peer) => Some(*peer),
+            Self::Plain(peer) | Self::Open(_, peer) => Some(peer),
             Self::Silent | Self::Challenged(_) | Self::Proven(_) | Self::Strange => None,
         }
     }

@@ -58,7 +58,7 @@ impl KeyPair {
 
     /// The fingerprint of the public key.
     pub fn fingerprint(&self) -> Fingerprint {
-        fingerprint(&half(&self.0[32..]))
+        fingerprint(&self.0[32..])
     }
 }
 
@@ -75,7 +75,7 @@ impl core::fmt::Debug for KeyPair {
 }
 
 /// The beginning of the public key's hash.
-pub(super) fn fingerprint(public: &Public) -> Fingerprint {
+pub(super) fn fingerprint(public: &[u8]) -> Fingerprint {
     let mut fingerprint = Fingerprint::default();
     let length = fingerprint.0.len();
     fingerprint
@@ -110,7 +110,10 @@ pub(super) fn handshake(initiates: bool, prologue: &[u8], psk: &[u8; 32], keys: 
     let hello: &[_] = &[Token::PSK, Token::E, Token::S];
     let reply: &[_] = &[Token::E, Token::EE, Token::SE, Token::S, Token::ES];
     let pattern = HandshakePattern::new(&[], &[], &[hello, reply], "IXpsk0");
-    let [identity, ephemeral] = [keys.identity, keys.ephemeral].map(|keys| keys.map(|pair| pair.0));
+    let (identity, ephemeral) = (
+        keys.identity.map(|pair| pair.0),
+        keys.ephemeral.map(|pair| pair.0),
+    );
     let mut handshake = HandshakeState::new(pattern, initiates, prologue, identity, ephemeral, None, None);
     handshake.push_psk(psk);
     handshake
