@@ -24,7 +24,11 @@ impl Faults {
 
     /// The super block could not be read. Returns the fault if it is new.
     pub(super) fn unreadable(&mut self, error: SuperError) -> Option<Fault> {
-        (self.error.replace(error) != Some(error)).then_some(Fault::Super(error))
+        if self.error.as_ref() == Some(&error) {
+            return None;
+        }
+        self.error = Some(error);
+        Some(Fault::Super(error))
     }
 
     /// The super block was read, so the next error is new.

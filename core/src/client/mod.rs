@@ -66,6 +66,7 @@ pub enum Link {
 
 /// The state of the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[repr(u8)]
 enum Phase {
     /// No connection.
     Seeking,
@@ -330,8 +331,8 @@ impl Client {
     }
 
     /// The target of the connection that is open or requested.
-    const fn to(&self) -> Option<Target> {
-        match self.phase {
+    const fn to(&self) -> Option<&Target> {
+        match &self.phase {
             Phase::Seeking => None,
             Phase::Connecting { to, .. } | Phase::Greeting { to, .. } | Phase::Connected { to } => Some(to),
         }
@@ -351,11 +352,13 @@ impl Client {
 
     /// Asks the platform to close the connection, or cancels a connect that it has not taken yet.
     fn hang_up(&mut self) {
-        let Some(to) = self.to() else { return };
+        let Some(&Target { conn, .. }) = self.to() else {
+            return;
+        };
         if core::mem::take(&mut self.wires.connect) {
             return;
         }
-        match to.conn {
+        match conn {
             ConnId::LOCAL => self.wires.close_local = true,
             _ => self.wires.close_remote = true,
         }
@@ -375,14 +378,15 @@ impl Client {
 
     /// Looks for a server again, after a connection has closed or could not be made.
     fn lose(&mut self, now: Instant, parting: Parting) {
-        let Some(to) = self.to() else { return };
+        let Some(&Target { server, addr, .. }) = self.to() else {
+            return;
+        };
         self.doubt(false);
         let was_connected = matches!(self.phase, Phase::Connected { .. });
         self.part();
         if was_connected {
-            let server = self.admission.welcome.map_or(to.server, |welcome| welcome.server);
             self.seek
-                .lost(now, to.addr.map(|_| server), parting, self.talk.heard);
+                .lost(now, addr.map(|_| server), parting, self.talk.heard);
             self.tell(Event::Disconnected { server });
         } else {
             self.seek.failed(now);
@@ -390,6 +394,7 @@ impl Client {
     }
 
     /// Acts on the deadlines that have passed.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll(&mut self, now: Instant, view: Option<&SuperView>) {
         if self.ended.is_some() {
             return;
@@ -415,6 +420,7 @@ impl Client {
     }
 
     /// The next network request.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll_net(&mut self) -> Option<NetRequest> {
         if core::mem::take(&mut self.wires.close_remote) {
             return Some(NetRequest::Close(ConnId::CLIENT));
@@ -422,13 +428,15 @@ impl Client {
         if core::mem::take(&mut self.wires.close_local) {
             return Some(NetRequest::Close(ConnId::LOCAL));
         }
-        let to = self.to()?;
-        let own = self.config.voter.as_ref().map(|voter| voter.server_addr);
-        let addr = to.addr.or(own)?;
-        core::mem::take(&mut self.wires.connect).then_some(NetRequest::Connect(to.conn, addr))
+        let to = self.to().filter(|_| self.wires.connect)?;
+        let own = self.config.voter.as_ref().map(|voter| &voter.server_addr);
+        let request = NetRequest::Connect(to.conn, *to.addr.as_ref().or(own)?);
+        self.wires.connect = false;
+        Some(request)
     }
 
     /// The next message to send: its connection, and its length in `buffer`.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll_transmit(
         &mut self,
         now: Instant,
@@ -448,11 +456,10 @@ impl Client {
 
     /// The next event.
     pub fn poll_event(&mut self) -> Option<Event> {
-        let event = self.events.pop_front()?;
-        if let Event::Answered { id, .. } = event {
+        if let Some(&Event::Answered { id, .. }) = self.events.front() {
             self.requests.told(id);
         }
-        Some(event)
+        self.events.pop_front()
     }
 
     /// The state of the connection.
@@ -482,8 +489,9 @@ impl Client {
 
     /// The ballot and address of the connected server. This mount's own server has no address.
     pub fn connected_to(&self) -> Option<(Ballot, Option<SocketAddr>)> {
-        match (self.phase, self.admission.welcome) {
-            (Phase::Connected { to }, Some(welcome)) => Some((welcome.server, to.addr)),
+        // A welcome is accepted only from the server of the target.
+        match &self.phase {
+            Phase::Connected { to } => Some((to.server, to.addr)),
             _ => None,
         }
     }

@@ -107,8 +107,8 @@ impl Seek {
 
     /// Whether `to` is the lost server, and a try to reach it has just failed. The client then
     /// looks for a successor first.
-    pub(super) fn has_just_failed(&self, now: Instant, to: Target) -> bool {
-        self.lost == Some(to.server) && now < self.retry_lost_at
+    pub(super) fn has_just_failed(&self, now: Instant, server: Ballot) -> bool {
+        self.lost == Some(server) && now < self.retry_lost_at
     }
 
     // Not inlined: it has many callers, and 64-bit arithmetic is long code on 32-bit processors.
@@ -227,14 +227,14 @@ impl Client {
         if !self.seek.has_read() {
             self.seek.begin(now);
         }
-        let target = self.directory.target(view, self.config.rid);
-        self.seek.tried = target;
-        let Some(to) = target.filter(|&to| !self.seek.has_just_failed(now, to)) else {
+        self.seek.tried = self.directory.target(view, self.config.rid);
+        let target = self.seek.tried.as_ref();
+        let Some(to) = target.filter(|to| !self.seek.has_just_failed(now, to.server)) else {
             self.seek.found_nobody(now);
             return;
         };
         self.wires.connect = true;
         let until = now + CONNECT_TIMEOUT;
-        self.phase = Phase::Connecting { to, until };
+        self.phase = Phase::Connecting { to: *to, until };
     }
 }

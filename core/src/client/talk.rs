@@ -126,7 +126,7 @@ impl Client {
     }
 
     fn take(&mut self, now: Instant, view: &SuperView, message: &Message<'_>) -> Result<(), Violation> {
-        match (self.phase, message.command, message.answer) {
+        match (&self.phase, message.command, message.answer) {
             (Phase::Greeting { .. }, Command::GREETING, true) => self.take_welcome(now, view, message)?,
             (Phase::Connected { .. }, Command::GREETING, true) => self.take_welcome_again(message)?,
             (_, Command::PING, true) => {
@@ -179,10 +179,12 @@ impl Client {
                 return Ok(());
             }
         }
-        let welcome = Welcome::decode(message.body).map_err(|_| Violation)?;
+        let Ok(welcome) = &Welcome::decode(message.body) else {
+            return Err(Violation);
+        };
         // A peer that knows the key can claim any ballot, so the super block decides who serves.
         // The client also rejects a server that has a successor and does not know it yet.
-        if welcome.server != to.server || Some(welcome.server) < view.state.server {
+        if welcome.server != to.server || view.state.server.is_some_and(|named| named > welcome.server) {
             return Err(Violation);
         }
         self.admission.greeting_open = false;
@@ -198,7 +200,7 @@ impl Client {
             addr: to.addr,
         });
         let wants_place = self.config.voter.is_some() && self.leaving.is_none();
-        if let Some(event) = self.admission.welcomed(welcome, wants_place) {
+        if let Some(event) = self.admission.welcomed(*welcome, wants_place) {
             self.tell(event);
         }
         Ok(())
