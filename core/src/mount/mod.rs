@@ -52,6 +52,7 @@ use timers::Timer;
 
 /// The state of a mount.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[repr(u8)]
 enum Life {
     /// Mounted or mounting.
     Mounted,
@@ -166,6 +167,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// A disk request ended.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         match Owner::of(id) {
             Some(Owner::Election) => {
@@ -330,26 +332,26 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// The next network request.
     pub(crate) fn poll_net(&mut self, now: Instant) -> Option<NetRequest> {
-        while let Some(request) = self.server.poll_net() {
+        while let request @ Some(_) = self.server.poll_net() {
             // The last close turns a stopping server off. That is an input for the other machines.
             self.has_input |= !matches!(self.server.state(), State::Starting | State::Serving);
-            if request != NetRequest::Close(ConnId::LOCAL) {
-                return Some(request);
+            if !matches!(request, Some(NetRequest::Close(ConnId::LOCAL))) {
+                return request;
             }
             self.has_input = true;
             self.client.handle_closed(now, ConnId::LOCAL);
         }
         loop {
-            match self.client.poll_net()? {
-                NetRequest::Close(ConnId::LOCAL) => self.handle_closed(now, ConnId::LOCAL),
-                NetRequest::Connect(ConnId::LOCAL, _) => {
+            match self.client.poll_net() {
+                Some(NetRequest::Close(ConnId::LOCAL)) => self.handle_closed(now, ConnId::LOCAL),
+                Some(NetRequest::Connect(ConnId::LOCAL, _)) => {
                     self.has_input = true;
                     match self.server.handle_accept_local(now, self.client.fingerprint()) {
                         Some(conn) => self.client.handle_connected(now, conn),
                         None => self.client.handle_closed(now, ConnId::LOCAL),
                     }
                 }
-                request => return Some(request),
+                request => return request,
             }
         }
     }
@@ -396,27 +398,22 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     fn next_event(&mut self) -> Option<Event> {
-        if let Some(event) = self.events.next(self.supers.view().is_some()) {
-            return Some(event);
+        let mut event = self.events.next(self.supers.view().is_some());
+        if let (None, Some(election)) = (&event, &mut self.election) {
+            event = election.poll_event();
         }
-        let election = self.election.as_mut().and_then(|election| election.poll_event());
-        let event = election
-            .or_else(|| self.server.poll_event())
-            .or_else(|| self.client_event());
-        if event.is_some() {
-            return event;
+        if event.is_none() {
+            event = self.server.poll_event();
         }
-        match self.life {
-            Life::Ended(how) => self.events.last(how),
-            _ => None,
+        if event.is_none() {
+            event = self.client.poll_event();
+            // The farewell waits for this input: that the platform has taken the last answer.
+            self.has_input |= event.is_some() && self.client.is_leaving();
         }
-    }
-
-    fn client_event(&mut self) -> Option<Event> {
-        let event = self.client.poll_event()?;
-        // The farewell waits for this input: that the platform has taken the last answer.
-        self.has_input |= self.client.is_leaving();
-        Some(event)
+        if let (None, Life::Ended(how)) = (&event, self.life) {
+            event = self.events.last(how);
+        }
+        event
     }
 
     /// Whether the mount has ended, and makes no more requests. Reads may still be outstanding.

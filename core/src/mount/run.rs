@@ -91,11 +91,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
         while let Some(event) = self.poll_event() {
             platform.tell(event);
         }
-        while let Some(request) = self.poll_net(platform.now()) {
-            let begun = platform.net(request);
+        while let Some(request) = &self.poll_net(platform.now()) {
+            let begun = platform.net(*request);
             match (request, begun) {
                 (NetRequest::Listen(_), listens) => self.handle_listening(platform.now(), listens),
-                (NetRequest::Connect(conn, _), Err(Closed)) => self.handle_closed(platform.now(), conn),
+                (&NetRequest::Connect(conn, _), Err(Closed)) => self.handle_closed(platform.now(), conn),
                 _ => {}
             }
         }
@@ -103,8 +103,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         while let Some((conn, proof)) = self.poll_proof_of_death() {
             platform.entrust(conn, &proof);
         }
-        while let Some(request) = self.poll_fence(platform.now()) {
-            if let Some(outcome) = platform.fence(&request) {
+        while let Some(request) = &self.poll_fence(platform.now()) {
+            if let Some(outcome) = platform.fence(request) {
                 self.handle_fence(platform.now(), request.victim.ballot, outcome);
             }
         }

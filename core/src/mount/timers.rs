@@ -4,7 +4,7 @@
 use super::{Life, Mount};
 use crate::bounds::STEP_DOWN_LATE_MAX;
 use crate::client::Link;
-use crate::platform::time::{Duration, Instant, earliest};
+use crate::platform::time::{Duration, Instant, lower};
 use crate::server::Memory;
 use crate::server::service::Service;
 
@@ -61,18 +61,21 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if self.has_ended() {
             return None;
         }
-        // These two timers stay due after a poll has acted on them.
-        let once = |timer| self.due_at(timer).filter(|_| !self.is_due(timer));
-        self.due_at(Timer::Input).or(earliest(&[
-            once(Timer::Seeking),
-            once(Timer::Settled),
-            self.due_at(Timer::StepDown),
-            self.due_at(Timer::WindUp),
-            self.election
-                .as_ref()
-                .and_then(|election| election.next_deadline()),
-            self.client.next_deadline(self.supers.view()),
-            self.server.next_deadline(),
-        ]))
+        if let Some(at) = self.due_at(Timer::Input) {
+            return Some(at);
+        }
+        let mut next = self.server.next_deadline();
+        lower(&mut next, self.client.next_deadline(self.supers.view()));
+        if let Some(election) = &self.election {
+            lower(&mut next, election.next_deadline());
+        }
+        for &timer in &[Timer::Seeking, Timer::Settled, Timer::StepDown, Timer::WindUp] {
+            // These two timers stay due after a poll has acted on them.
+            let wakes_once = matches!(timer, Timer::Seeking | Timer::Settled);
+            if !(wakes_once && self.is_due(timer)) {
+                lower(&mut next, self.due_at(timer));
+            }
+        }
+        next
     }
 }
