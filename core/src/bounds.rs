@@ -385,7 +385,7 @@ const _: () = assert!(
 );
 const _: () = assert!(
     Limits::ELECTOR.peers >= VOTERS_MAX,
-    "A5: an elector can see that P others are active"
+    "the entry wait can count P - 1 others"
 );
 const _: () = assert!(
     Limits::ELECTOR.log_entries <= Limits::ROOM.log_entries && Limits::ELECTOR.peers <= Limits::ROOM.peers

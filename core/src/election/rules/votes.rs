@@ -185,6 +185,12 @@ impl Peers {
         }
     }
 
+    /// The active writers that this list can show, however many there are. Further ones take turns
+    /// in its last two places, and are never seen to write.
+    pub const fn countable(&self) -> usize {
+        self.limit - 2
+    }
+
     /// Forgets everybody.
     pub fn clear(&mut self) {
         self.peers.clear();

@@ -191,11 +191,11 @@ impl Voter {
             .is_some_and(|lost| lost.died && lost.server == leader)
     }
 
-    /// Votes, unless P voters with lower rids are active.
+    /// Votes, unless P voters with lower rids are active, or as many as this voter can count.
     pub(super) fn vote_as_follower(&mut self, now: Instant) -> Next {
         let active = self.seen.peers.active(self.recently(now));
         let before = active.filter(|peer| peer.rid < self.config.rid).count();
-        if before >= VOTERS_MAX {
+        if before >= self.seen.peers.countable().min(VOTERS_MAX) {
             self.tell(Event::Fault(Fault::TooManyVoters {
                 active: before as u16,
             }));
@@ -225,6 +225,7 @@ impl Voter {
         let candidates = peers
             .active(self.seen.collect_began)
             .filter(|peer| peer.is_candidate() && peer.term == term);
+        // No rid is 0, so that stands for no candidate.
         published.voted = Rid::new(candidates.map(|peer| peer.rid.value()).fold(0, u64::max));
         published.voted.is_some()
     }

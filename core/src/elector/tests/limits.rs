@@ -68,3 +68,18 @@ fn an_elector_that_comes_to_a_crowd_keeps_the_entry_wait_and_writes_no_vote() {
     let votes = |request| matches!(request, DiskRequest::Write { first, .. } if first < doorbell);
     assert!(!world.hosts[0].asked.iter().any(|&(_, request)| votes(request)));
 }
+
+/// A5. The notes overflow, so the elector never counts P active writers.
+#[test]
+fn an_elector_pauses_when_more_than_p_others_with_lower_rids_join_the_election() {
+    let mut world = World::electors(2, 1, |config| config.rid = rid(999));
+    world.pass(SECOND);
+    for write_nr in 1..400 {
+        (0..VOTERS_MAX + 4).for_each(|index| world.write_region(index, write_nr, &[]));
+        world.pass(Duration::from_millis(10));
+    }
+    assert!(world.saw(0, |event| matches!(
+        event,
+        Event::Fault(Fault::TooManyVoters { .. })
+    )));
+}
