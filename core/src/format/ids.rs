@@ -60,6 +60,7 @@ pub struct Ballot {
 impl Ballot {
     /// The highest of these ballots. [`Iterator::max`] takes twice the code.
     pub(crate) fn highest(ballots: impl Iterator<Item = Self>) -> Option<Self> {
+        // No rid is 0, so rank 0 stands for no ballot.
         let rank = ballots.fold(0, |highest, ballot| Mark::at(ballot).rank().max(highest));
         let term = Term((rank >> 64) as u64);
         Rid::new(rank as u64).map(|rid| Self { term, rid })

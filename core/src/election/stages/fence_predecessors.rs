@@ -5,6 +5,7 @@ use super::{Next, Stage, Turn};
 use crate::bounds::{ASK_TIME, FENCE_RETRY_PAUSE, FENCE_TRIES, Limits, RING_PAUSE};
 use crate::election::rules::succession;
 use crate::election::voter::Voter;
+use crate::format::LogEntry;
 use crate::format::ids::Ballot;
 use crate::platform::event::{Event, GaveUp, Silenced};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
@@ -196,7 +197,7 @@ impl Stage {
                 // The log keeps the highest ballot of a rid, and a fence of the rid covers all its
                 // ballots. A victim that has left the log is void or stopped. The next look finds
                 // that.
-                && let Some(entry) = &mut log.of_rid(victim.ballot.rid)
+                && let Some(entry) = &log.of_rid(victim.ballot.rid)
             {
                 victim.state = VictimState::Fencing { attempt };
                 let (victim, attempt) = (victim.ballot, attempt.into());
@@ -204,9 +205,11 @@ impl Stage {
                     log.confirm_fence(victim);
                 }
                 voter.tell(Event::Fencing { victim, attempt });
-                entry.ballot = victim;
                 return Some(FenceRequest {
-                    victim: *entry,
+                    victim: LogEntry {
+                        ballot: victim,
+                        ..*entry
+                    },
                     attempt,
                 });
             }

@@ -248,6 +248,7 @@ impl Loader {
     /// A record that the barrier has not deleted.
     fn record(&self, found: &TableBlock<'_>, index: usize) -> Option<ClientRecord> {
         let mut record = found.record(index);
+        // This takes less code than a filter.
         record.take_if(|record| record.barrier < self.barrier);
         record
     }

@@ -58,7 +58,7 @@ impl KeyPair {
 
     /// The fingerprint of the public key.
     pub fn fingerprint(&self) -> Fingerprint {
-        fingerprint(&self.0[32..])
+        fingerprint(&self.0.as_chunks().0[1])
     }
 }
 
@@ -75,7 +75,7 @@ impl core::fmt::Debug for KeyPair {
 }
 
 /// The beginning of the public key's hash.
-pub(super) fn fingerprint(public: &[u8]) -> Fingerprint {
+pub(super) fn fingerprint(public: &Public) -> Fingerprint {
     let mut fingerprint = Fingerprint::default();
     let length = fingerprint.0.len();
     fingerprint
