@@ -251,7 +251,7 @@ impl RuntimeDir {
         paths.filter(move |path| path.extension().is_some_and(|found| found == extension))
     }
 
-    /// A file that exists while effects of a mount's --on-elected command may be left on this host.
+    /// A file that exists while the --on-deposed command of a mount is due on this host.
     pub fn hooked(&self, volume: VolumeId, rid: Rid) -> PathBuf {
         self.volume_dir(volume).join(format!("{rid}.hooked"))
     }
@@ -284,7 +284,7 @@ impl RuntimeDir {
         is_due && fs::remove_file(hooked.with_extension(Note::Agent.extension())).is_ok()
     }
 
-    /// Whether effects of an --on-elected command may be left on this host, for any volume.
+    /// Whether an --on-deposed command is due on this host, for any volume.
     pub(crate) fn has_hooked(&self) -> bool {
         let mut files = entries(&self.0.join("ostrakon")).flat_map(|volume| entries(&volume));
         files.any(|file| file.extension().is_some_and(|extension| extension == "hooked"))

@@ -209,7 +209,9 @@ fn a_share_delays_the_successor_of_a_dead_process_only_if_that_had_duties() {
         first.wait("serving");
         first.signal(Signal::KILL);
         first.end();
-        let report = Mount::start(host.command(&share, "mount")).wait("fence_report");
+        let mut second = host.command(&share, "mount");
+        second.args(hooks);
+        let report = Mount::start(second).wait("fence_report");
         let delays = report["failures"].to_string().contains("share is not written");
         assert_eq!(delays, !hooks.is_empty(), "{report}");
     }

@@ -187,6 +187,33 @@ fn what_the_hook_for_the_elected_began_is_undone_after_a_crash_before_the_host_c
     assert!(!mounted.exists());
 }
 
+/// The program may have asked a daemon for something that only --on-deposed ends.
+#[test]
+fn on_deposed_runs_after_a_crash_also_without_on_elected() {
+    let bench = Bench::formatted("1");
+    let undone = bench.image().with_file_name("undone");
+    let deposed = format!("touch {}", undone.display());
+    let start = || {
+        let mut command = bench.command(&["run", "IMAGE", "--json", "--server-addr", &free_addr()]);
+        command.args([
+            "--fence",
+            "agent:false",
+            "--io-timeout-ms",
+            "500",
+            "--disk",
+            "none",
+        ]);
+        command.args(["--on-deposed", &deposed, "--", "sleep", "300"]);
+        Mount::start_run(command)
+    };
+    let mut first = start();
+    first.wait("program_started");
+    assert!(first.so_far().iter().all(|event| event["event"] != "hook"));
+    drop(first);
+    start().wait("fenced");
+    assert!(undone.exists());
+}
+
 #[test]
 fn a_hook_that_outlives_its_mount_has_ended_before_it_is_undone() {
     let bench = Bench::formatted("1");

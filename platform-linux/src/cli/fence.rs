@@ -111,8 +111,7 @@ pub(super) fn run(args: &Args) -> Exit {
     }
     if runtime.hooked(id, rid).exists() {
         complain(format_args!(
-            "--on-deposed will not run for mount {rid}. Undo now by hand what --on-elected has done on this host, or two \
-             hosts may write"
+            "--on-deposed will not run for mount {rid}. Do its work on this host by hand now, or two hosts may write"
         ));
     }
     print_line(&format!(

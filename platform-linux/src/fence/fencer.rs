@@ -43,7 +43,7 @@ pub struct Means {
     /// Folder of the locks of this host's mounts.
     pub runtime: RuntimeDir,
     /// The command of --on-deposed. If a mount of this host was killed, this undoes what its
-    /// --on-elected command did.
+    /// --on-elected command and its program did.
     pub on_deposed: Option<String>,
     /// The disks that a killed mount of this host may have written to.
     pub disks: program::Disks,

@@ -159,8 +159,8 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
     };
     if let Some(error) = error {
         return Err(format!(
-            "the victim died on this host, and --on-deposed failed: {error}. Undo by hand what --on-elected has done, \
-             then run `ostrakon fence DEVICE {rid} --confirmed`"
+            "the victim died on this host, and --on-deposed failed: {error}. Do its work by hand, then run \
+             `ostrakon fence DEVICE {rid} --confirmed`"
         ));
     }
     Ok(())

@@ -13,7 +13,7 @@ use crate::program::{End, Ending, OnExit, Runner, RunnerEvent};
 enum Stage {
     /// Nothing runs.
     Idle,
-    /// The --on-elected command runs.
+    /// The --on-elected command runs, or the note for --on-deposed is written.
     Elected(Ballot),
     /// The program runs, if there is one.
     Leads(Ballot),
@@ -74,7 +74,9 @@ impl Duties {
     pub(super) fn step(&mut self, now: Instant, leadership: Leadership) -> Told {
         let mut told = Told::default();
         while let Some(report) = self.hooks.next_report() {
-            told.notices.push(Notice::Hook(report.clone()));
+            if report.error.is_some() || self.hooks.command(report.occasion).is_some() {
+                told.notices.push(Notice::Hook(report.clone()));
+            }
             self.hook_ended(&report, &mut told);
         }
         let is_left_alone = self.course == Course::Keep;

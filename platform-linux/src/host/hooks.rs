@@ -76,7 +76,9 @@ pub(super) fn environment(config: &Config, means: &Option<Means>) -> Vec<(&'stat
 
 struct Job {
     occasion: Occasion,
-    command: String,
+    /// `None` for an election with only a deposed hook. The job then only notes that this hook is
+    /// due.
+    command: Option<String>,
     environment: Vec<(&'static str, String)>,
 }
 
@@ -93,8 +95,8 @@ pub struct Hooks {
 
 impl Hooks {
     /// Starts the threads. `environment` is for the commands. `wake` is called when one has ended.
-    /// The file `hooked` exists from the start of the elected hook until the deposed hook has
-    /// succeeded. That hook is reported no sooner than `write_time_max` after a SCSI error. It
+    /// The file `hooked` exists from before the elected hook and the program until the deposed hook
+    /// has succeeded. That hook is reported no sooner than `write_time_max` after a SCSI error. It
     /// counts as failed if a failed connection to a disk may still deliver a write.
     ///
     /// # Errors
@@ -156,11 +158,14 @@ impl Hooks {
         }
     }
 
-    /// Queues the hook for this event. `false` if there is none.
+    /// Queues the hook for this event, and returns whether a report will follow. With a deposed
+    /// hook, an election has a report even without a command.
     pub fn begin(&mut self, occasion: Occasion, ballot: Ballot) -> bool {
-        let Some(command) = self.command(occasion).cloned() else {
+        let command = self.command(occasion).cloned();
+        let needs_note = occasion == Occasion::Elected && self.commands.deposed.is_some();
+        if command.is_none() && !needs_note {
             return false;
-        };
+        }
         let mut environment = self.environment.clone();
         environment.push(("OSTRAKON_HOOK", occasion.name().to_owned()));
         environment.push(("OSTRAKON_TERM", ballot.term.0.to_string()));
@@ -191,7 +196,11 @@ fn run_noted(
     added: &mut Added,
     (disks, volume): (&Disks, &Path),
 ) -> Option<String> {
-    let command = |note, undoes| run(&job.command, job.environment, note, undoes);
+    let Some(command) = &job.command else {
+        let error = std::fs::write(hooked?, "").err()?;
+        return Some(format!("cannot note that --on-deposed is due: {error}"));
+    };
+    let command = |note, undoes| run(command, job.environment, note, undoes);
     match job.occasion {
         Occasion::Connected => command(None, false),
         Occasion::Elected => match disks.refresh() {
