@@ -57,6 +57,11 @@ impl Host {
         shell
     }
 
+    fn await_file(&self, name: &str) {
+        let script = format!("timeout 20 sh -c 'until test -e {name}; do sleep 0.01; done'");
+        assert!(self.shell(&script).status().unwrap().success(), "no file {name}");
+    }
+
     fn voter(&self, before: &str, elected: &str, deposed: &str) -> Mount {
         let mut voter = self.command(before, "mount");
         voter.args(["--on-elected", elected, "--on-deposed", deposed]);
@@ -97,6 +102,40 @@ fn a_filesystem_that_is_still_mounted_is_no_clean_stop() {
 fn an_address_that_is_still_there_is_no_clean_stop() {
     let [add, del] = ["add", "del"].map(|verb| format!("ip address {verb} 10.9.8.7/32 dev lo"));
     must_be_undone(&add, &del, "10.9.8.7");
+}
+
+/// Neither process shows the disk in `/proc/PID/fd`.
+#[test]
+fn a_writer_with_only_a_mapping_or_without_its_first_thread_is_no_clean_stop() {
+    let maps = "libc.mmap(None, 4096, 3, 1, disk, ctypes.c_long(0)); os.close(disk)";
+    let ends = "libc.pthread_exit(None)";
+    for hides in [maps, ends] {
+        if Command::new("python3").arg("-V").output().is_err() {
+            return skipped::note("a hidden writer", "no python3");
+        }
+        let Some(host) = Host::new("a hidden writer") else {
+            return;
+        };
+        let mut voter = host.command("", "mount");
+        voter.args(["--disk", "disk", "--on-elected", "true", "--on-deposed", "true"]);
+        let mut voter = Mount::start(voter);
+        voter.wait("hook");
+        let script = format!(
+            "import ctypes, os, threading, time; libc = ctypes.CDLL(None); disk = os.open('disk', os.O_RDWR); \
+             threading.Timer(0.2, lambda: (open('hidden', 'w'), time.sleep(60))).start(); {hides}"
+        );
+        let mut writer = host.shell("exec python3 -c \"$1\"").arg(script).spawn().unwrap();
+        host.await_file("hidden");
+        voter.signal(Signal::TERM);
+        let (hook, code) = (voter.wait("hook"), voter.end().code());
+        writer.kill().unwrap();
+        writer.wait().unwrap();
+        assert!(
+            hook["error"].to_string().contains("for writing"),
+            "{hides}: {hook}"
+        );
+        assert_eq!(code, Some(5));
+    }
 }
 
 #[test]

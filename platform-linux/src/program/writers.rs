@@ -14,11 +14,12 @@ use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 
 use super::namespace::Device;
 use super::remains::BUSY_TIME;
+use crate::disk::stack::entries;
 
 /// Pause between two looks at all processes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The mode of a link in `/proc/PID/fd` has this bit if the file is open for writing.
+/// The mode of a link in `fd` or `map_files` has this bit if the file is open for writing.
 const WRITABLE: u32 = 0o200;
 
 /// Describes another process that keeps one of these devices open for writing.
@@ -44,8 +45,9 @@ fn find(devices: &BTreeSet<Device>) -> Option<String> {
         if own.as_deref() == Some(Path::new(&process.file_name())) {
             return None;
         }
-        let mut files = fs::read_dir(process.path().join("fd")).ok()?.flatten();
-        let node = files.find_map(|file| written_node(&file.path(), devices))?;
+        let thread = living_thread(&process.path())?;
+        let mut files = entries(&thread.join("fd")).chain(shared_mappings(&thread));
+        let node = files.find_map(|file| written_node(&file, devices))?;
         let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
         Some(format!(
             "process {pid} ({}) has {} open for writing",
@@ -53,6 +55,27 @@ fn find(devices: &BTreeSet<Device>) -> Option<String> {
             node.display()
         ))
     })
+}
+
+/// The folder of a thread that has not ended. The folder of a process shows no files once its first
+/// thread has ended. `/proc` does not list the other threads, but has a folder for each.
+fn living_thread(process: &Path) -> Option<PathBuf> {
+    let mut threads = entries(&process.join("task"));
+    let thread = threads.find(|thread| fs::read_link(thread.join("exe")).is_ok())?;
+    Some(process.with_file_name(thread.file_name()?))
+}
+
+/// Links to the files that a thread has mapped as shared. It may have closed these files since.
+fn shared_mappings(thread: &Path) -> Vec<PathBuf> {
+    let link = |line: &str| {
+        let (range, rest) = line.split_once(' ')?;
+        let (start, end) = range.split_once('-').filter(|_| rest.get(3..4) == Some("s"))?;
+        // The name of the link has no leading zeros.
+        let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).ok());
+        Some(thread.join(format!("map_files/{:x}-{:x}", start?, end?)))
+    };
+    let maps = fs::read(thread.join("maps")).unwrap_or_default();
+    String::from_utf8_lossy(&maps).lines().filter_map(link).collect()
 }
 
 /// The path of this open file, if it is one of the devices and is open for writing.
