@@ -22,6 +22,19 @@ pub struct Directives {
     pub cleaned: Version,
 }
 
+/// Whether a host has its directives on its disk. It obeys them in any case.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Saving {
+    /// The directives outlast a restart.
+    #[default]
+    Done,
+    /// The write is under way.
+    Pending,
+    /// The write has failed, and is tried again.
+    Failed,
+}
+
 /// Why a host may not run the service.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -85,6 +98,9 @@ pub struct HostReport {
     pub last_failure: Option<String>,
     /// This host's copy of the directives.
     pub directives: Directives,
+    /// Whether that copy is on the host's disk.
+    #[serde(default)]
+    pub saving: Saving,
 }
 
 /// A message to the server.

@@ -129,7 +129,8 @@ impl Member {
     }
 
     fn follow_directives(&mut self, notices: &mut Vec<Notice>) {
-        let new = self.surroundings.directives();
+        let (new, saving) = self.surroundings.directives();
+        self.own.saving = saving;
         let old = std::mem::replace(&mut self.own.directives, new);
         notices.extend((new.maintenance != old.maintenance).then_some(Notice::Maintenance(new.maintenance)));
         if new.cleaned != old.cleaned {

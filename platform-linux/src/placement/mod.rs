@@ -21,7 +21,7 @@ mod surroundings;
 mod visitor;
 
 pub use board::Board;
-pub use bulletin::{Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Version};
+pub use bulletin::{Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Saving, Version};
 pub use member::{Member, Policy};
 pub use state::StateDir;
 pub use visitor::{Progress, Visitor};

@@ -32,7 +32,9 @@ impl StateDir {
     pub fn set_standby(&self, on: bool) -> io::Result<()> {
         match (on, self.is_on_standby()) {
             (true, _) => self.write("standby", b""),
-            (false, true) => fs::remove_file(self.0.join("standby")).map_err(|error| named(&self.0, &error)),
+            (false, true) => fs::remove_file(self.0.join("standby"))
+                .and_then(|()| fs::File::open(&self.0)?.sync_all())
+                .map_err(|error| named(&self.0, &error)),
             (false, false) => Ok(()),
         }
     }

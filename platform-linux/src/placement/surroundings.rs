@@ -9,7 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fd::OwnedFd;
 use rustix::net::RecvFlags;
 
-use super::{Directives, Obstacle, StateDir};
+use super::{Directives, Obstacle, Saving, StateDir};
 use crate::complain::complain;
 use crate::host::Orders;
 use crate::netlink::Link;
@@ -25,6 +25,7 @@ const LOOK_INTERVAL: Timespec = Timespec {
 struct Shared {
     sight: Sight,
     directives: Directives,
+    saving: Saving,
 }
 
 /// The state of this host, from the last check.
@@ -71,10 +72,11 @@ impl Surroundings {
         let shared = Arc::new(Mutex::new(Shared {
             sight: watch.sight(),
             directives,
+            saving: Saving::Done,
         }));
         let watched = Arc::downgrade(&shared);
         let thread = thread::Builder::new().name("ostrakon-links".to_owned());
-        thread.spawn(move || watch.run(&watched, directives, &orders))?;
+        thread.spawn(move || watch.run(&watched, &orders))?;
         Ok(Self(shared))
     }
 
@@ -82,12 +84,14 @@ impl Surroundings {
         locked(&self.0).sight.clone()
     }
 
-    pub(super) fn directives(&self) -> Directives {
-        locked(&self.0).directives
+    pub(super) fn directives(&self) -> (Directives, Saving) {
+        let shared = locked(&self.0);
+        (shared.directives, shared.saving)
     }
 
     pub(super) fn set_directives(&self, directives: Directives) {
-        locked(&self.0).directives = directives;
+        let mut shared = locked(&self.0);
+        (shared.directives, shared.saving) = (directives, Saving::Pending);
     }
 }
 
@@ -96,21 +100,38 @@ fn locked(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 }
 
 impl Watch {
-    fn run(mut self, shared: &Weak<Mutex<Shared>>, mut kept: Directives, orders: &Orders) {
+    fn run(mut self, shared: &Weak<Mutex<Shared>>, orders: &Orders) {
         while let Some(shared) = shared.upgrade() {
             let sight = self.sight();
             if std::mem::replace(&mut locked(&shared).sight, sight.clone()) != sight {
                 orders.wake_up();
             }
-            let directives = locked(&shared).directives;
-            if std::mem::replace(&mut kept, directives) != directives
-                && let Err(error) = self.state.keep(&directives)
-            {
-                complain(format_args!(
-                    "this host forgets maintenance when it restarts: {error}"
-                ));
-            }
+            self.save_directives(&shared, orders);
             self.wait();
+        }
+    }
+
+    fn save_directives(&self, shared: &Mutex<Shared>, orders: &Orders) {
+        let Shared {
+            directives,
+            saving: before,
+            ..
+        } = *locked(shared);
+        if before == Saving::Done {
+            return;
+        }
+        let saved = self.state.keep(&directives);
+        if let (Saving::Pending, Err(error)) = (before, &saved) {
+            complain(format_args!(
+                "this host forgets maintenance when it restarts: {error}"
+            ));
+        }
+        let after = saved.map_or(Saving::Failed, |()| Saving::Done);
+        let mut shared = locked(shared);
+        // Newer directives may have come during the write.
+        if shared.directives == directives && after != before {
+            shared.saving = after;
+            orders.wake_up();
         }
     }
 

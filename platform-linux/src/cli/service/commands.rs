@@ -10,7 +10,7 @@ use super::status;
 use crate::cli::{Exit, show};
 use crate::disk::Access;
 use crate::placement::{
-    Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, StateDir,
+    Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, Saving, StateDir,
 };
 use crate::untrusted::printable;
 
@@ -149,20 +149,16 @@ fn follow(
     }
 }
 
-/// Sends a directive, and waits until every host has it. A server that dies may lose the directive,
-/// so each new server gets it unless it `has_arrived`.
+/// Sends a directive, and waits until every host has it on its disk. A server that dies may lose
+/// the directive, so each new server gets it unless it `has_arrived`.
 fn direct(
     message: Message,
     mut has_arrived: impl FnMut(&Directives) -> bool,
 ) -> impl FnMut(&Bulletin) -> Step {
     let mut sent_to = None;
     move |bulletin| {
-        let mut hosts = bulletin.hosts.values();
         match (has_arrived(&bulletin.directives), sent_to) {
-            (true, Some(_)) if hosts.all(|host| host.directives == bulletin.directives) => {
-                Progress::Done(Ok(()))
-            }
-            (true, Some(_)) => Progress::Wait,
+            (true, Some(_)) => await_saving(bulletin),
             (false, Some(server)) if server == bulletin.leader => Progress::Done(Err((
                 Exit::Failed,
                 "another command has replaced this order".to_owned(),
@@ -174,6 +170,23 @@ fn direct(
             }
         }
     }
+}
+
+fn await_saving(bulletin: &Bulletin) -> Step {
+    let mut hosts = bulletin.hosts.values();
+    let is_behind =
+        |host: &HostReport| host.directives != bulletin.directives || host.saving == Saving::Pending;
+    if hosts.clone().any(is_behind) {
+        return Progress::Wait;
+    }
+    let Some(host) = hosts.find(|host| host.saving == Saving::Failed) else {
+        return Progress::Done(Ok(()));
+    };
+    let why = format!(
+        "the order is in force, but {} cannot save it, and forgets it at a restart. The log of that host says why",
+        host.node
+    );
+    Progress::Done(Err((Exit::Failed, printable(why))))
 }
 
 /// `order` is the old leader and the target, once the order was sent.
