@@ -62,16 +62,19 @@ pub(crate) enum Note {
     Writes,
     /// An OCF agent was started, and has not confirmed its stop.
     Agent,
+    /// The program may add addresses. The note lists those that this host had before.
+    Addresses,
 }
 
 impl Note {
-    const ALL: [Self; 3] = [Self::Duties, Self::Writes, Self::Agent];
+    const ALL: [Self; 4] = [Self::Duties, Self::Writes, Self::Agent, Self::Addresses];
 
     const fn extension(self) -> &'static str {
         match self {
             Self::Duties => "duties",
             Self::Writes => "writes",
             Self::Agent => "agent",
+            Self::Addresses => "addresses",
         }
     }
 }
@@ -267,13 +270,15 @@ impl RuntimeDir {
         fs::read_to_string(self.volume_dir(volume).join(format!("{rid}.mounted"))).ok()
     }
 
+    /// The file of a mount's note.
+    pub(crate) fn note(&self, volume: VolumeId, rid: Rid, note: Note) -> PathBuf {
+        let name = format!("{rid}.{}", note.extension());
+        self.volume_dir(volume).join(name)
+    }
+
     /// Whether this mount has left this note.
     pub(crate) fn has_note(&self, volume: VolumeId, rid: Rid, note: Note) -> bool {
-        fs::exists(
-            self.volume_dir(volume)
-                .join(format!("{rid}.{}", note.extension())),
-        )
-        .unwrap_or(true)
+        fs::exists(self.note(volume, rid, note)).unwrap_or(true)
     }
 
     /// Takes back [`Note::Agent`] of a dead mount whose --on-deposed command is still due. Returns
@@ -350,6 +355,11 @@ impl MountLock {
     /// this host reads the note.
     pub fn note_mounted(&self, devices: &str) {
         self.note("mounted", devices);
+    }
+
+    /// Leaves [`Note::Addresses`] with this text.
+    pub(crate) fn note_addresses(&self, addresses: &str) {
+        self.note(Note::Addresses.extension(), addresses);
     }
 
     /// Leaves a note for the next mount of this host, or takes it back.

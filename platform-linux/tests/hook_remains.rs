@@ -104,6 +104,37 @@ fn an_address_that_is_still_there_is_no_clean_stop() {
     must_be_undone(&add, &del, "10.9.8.7");
 }
 
+/// The host would otherwise keep the address through its next clean stop.
+#[test]
+fn an_address_of_a_killed_program_keeps_its_host_from_serving() {
+    let Some(host) = Host::new("an address of a killed program") else {
+        return;
+    };
+    let start = |program| {
+        let mut run = host.command("", "run");
+        run.args([
+            "--io-timeout-ms",
+            "500",
+            "--disk",
+            "none",
+            "--",
+            "sh",
+            "-c",
+            program,
+        ]);
+        Mount::start_run(run)
+    };
+    let first = start("ip address add 10.9.8.7/32 dev lo; touch added; exec sleep 300");
+    host.await_file("added");
+    drop(first);
+    let mut again = start("exec sleep 300");
+    let report = again.wait("fence_report");
+    assert!(report["failures"].to_string().contains("10.9.8.7"), "{report}");
+    let removed = host.shell("ip address del 10.9.8.7/32 dev lo").status();
+    assert!(removed.unwrap().success());
+    again.wait("program_started");
+}
+
 /// Neither process shows the disk in `/proc/PID/fd`.
 #[test]
 fn a_writer_with_only_a_mapping_or_without_its_first_thread_is_no_clean_stop() {

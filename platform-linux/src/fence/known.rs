@@ -106,7 +106,8 @@ pub(super) fn await_silence(means: &Means, victim: &LogEntry) -> Result<(), Stri
 ///
 /// # Errors
 /// If a device that the victim's program mounted is still in use, or if its OCF agent has not
-/// stopped. Also if there is no --on-deposed command now, or if it fails.
+/// stopped. Also if there is no --on-deposed command now, if it fails, or if an address of the
+/// program is left after it.
 pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
     if means.agents.iter().any(FenceAgent::is_kill) {
         return Ok(());
@@ -128,6 +129,22 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
             victim.ballot.rid
         ));
     }
+    run_on_deposed(means, victim)?;
+    let rid = victim.ballot.rid;
+    match program::added_since_note(&means.runtime.note(means.volume, rid, Note::Addresses)) {
+        Ok(None) => Ok(()),
+        Ok(Some(address)) => Err(format!(
+            "the victim died on this host, and address {address} was added while its program ran. Remove the address. \
+             If it is not the program's, run `ostrakon fence DEVICE {rid} --confirmed`"
+        )),
+        Err(error) => Err(format!(
+            "the victim died on this host, and an address may be left: {error}"
+        )),
+    }
+}
+
+/// Runs --on-deposed if it is due, after the victim's last hook has ended.
+fn run_on_deposed(means: &Means, victim: &LogEntry) -> Result<(), String> {
     let hooked = means.runtime.hooked(means.volume, victim.ballot.rid);
     if !hooked.exists() {
         return Ok(());

@@ -93,6 +93,9 @@ impl Attendant {
         self.lock
             .set_note(Note::Agent, self.options.service.launch.is_open_agent());
         self.note_mounted(&BTreeSet::new());
+        if self.may_add_addresses() {
+            self.lock.note_addresses(&before.to_note());
+        }
         (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
         order(&self.orders, Order::Start);
         Ok((supervisor, before))
@@ -107,6 +110,11 @@ impl Attendant {
         if !all.is_empty() {
             self.lock.note_mounted(&Report::Mounted(all).to_string());
         }
+    }
+
+    /// If the program cannot add an address, a new one is an administrator's.
+    fn may_add_addresses(&self) -> bool {
+        self.options.service.user.as_ref().is_none_or(User::is_root)
     }
 
     /// Only namespaces can keep the program from block devices.
@@ -213,11 +221,12 @@ impl Attendant {
                 "the process that watches the program was killed, so nobody knows what is still mounted";
             return Ok(End::Left(what.to_owned()));
         }
-        // If the program cannot add an address, an administrator has done it.
-        let is_root = self.options.service.user.as_ref().is_none_or(User::is_root);
-        if is_root && let Some(address) = Addresses::now()?.added_since(before).first() {
+        if self.may_add_addresses()
+            && let Some(address) = Addresses::now()?.added_since(before).first()
+        {
             return left(format!("address {address}"));
         }
+        self.lock.set_note(Note::Addresses, false);
         // A later mount of this host can check these writes again, so the lock file stays.
         let under_way = |what: String| {
             self.lock.set_note(Note::Writes, true);

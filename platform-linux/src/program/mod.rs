@@ -63,7 +63,7 @@ pub use caches::Disks;
 pub(crate) use disk_errors::DiskErrors;
 pub(crate) use disk_sockets::DiskSockets;
 pub use remains::unmount;
-pub(crate) use remains::{held, name as device_path};
+pub(crate) use remains::{added_since_note, held, name as device_path};
 pub use runner::{End, Limit, Runner, RunnerEvent};
 pub use wire::{Condition, Ending};
 

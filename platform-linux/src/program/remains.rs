@@ -59,6 +59,12 @@ impl Addresses {
         counting.filter(added).map(|&(_, address)| address).collect()
     }
 
+    /// The text from which [`added_since_note`] learns of this moment.
+    pub(super) fn to_note(&self) -> String {
+        let noted = (&self.interfaces, Vec::from_iter(&self.addresses));
+        serde_json::to_string(&noted).expect("a note has only text and numbers")
+    }
+
     pub(super) fn is_permanent(&self, address: IpAddr) -> bool {
         self.addresses
             .iter()
@@ -68,6 +74,26 @@ impl Addresses {
     pub(super) fn contains(&self, address: IpAddr) -> bool {
         self.addresses.keys().any(|&(_, found)| found == address)
     }
+}
+
+/// An address that was added since a dead mount wrote this note, before it started its program.
+///
+/// # Errors
+/// An error of the system, if the note or the addresses cannot be read.
+pub(crate) fn added_since_note(note: &Path) -> io::Result<Option<IpAddr>> {
+    let text = match fs::read(note) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        text => text?,
+    };
+    // A mount that died while it wrote the note has not started its program.
+    let Ok((interfaces, addresses)) = serde_json::from_slice::<(_, Vec<_>)>(&text) else {
+        return Ok(None);
+    };
+    let before = Addresses {
+        interfaces,
+        addresses: BTreeMap::from_iter(addresses),
+    };
+    Ok(Addresses::now()?.added_since(&before).pop())
 }
 
 /// Describes one of these devices that is still in use. If there is none, the kernel has no more
