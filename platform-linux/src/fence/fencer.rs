@@ -9,12 +9,14 @@ use std::time::{Duration, Instant};
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Ballot, VolumeId};
 use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
+use rustix::io::Errno;
 
 use super::FenceAgent;
 use super::known::{self, Known};
 use super::map::{FenceMap, Told, line_to_add};
 use super::params::{Claim, published};
 use super::reservation::{Barred, Reservation};
+use crate::disk::IoError;
 use crate::program;
 use crate::runtime::{Note, RuntimeDir};
 
@@ -275,6 +277,13 @@ impl Fencer {
     /// Why this mount has to register again, if it has.
     pub fn lost_registration(&self) -> Option<&str> {
         self.means.reservation.as_ref()?.lost()
+    }
+
+    /// Takes note of a failed request to the volume. It may show that a registration is lost.
+    pub fn note_disk_error(&self, error: IoError) {
+        if let (IoError::Os(Errno::BADE), Some(reservation)) = (error, &self.means.reservation) {
+            reservation.note_conflict();
+        }
     }
 
     /// The next finished request.

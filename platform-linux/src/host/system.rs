@@ -150,6 +150,9 @@ impl System {
             let words = match completed.outcome {
                 Outcome::Done => None,
                 Outcome::Failed(error) => {
+                    self.fencer
+                        .iter()
+                        .for_each(|fencer| fencer.note_disk_error(error));
                     self.device_is_gone |= self.device.device.size().is_ok_and(|size| size == 0);
                     Some(error.to_string())
                 }

@@ -29,6 +29,26 @@ pub(crate) struct State {
     pub(crate) down: BTreeSet<u8>,
     /// Paths on which all commands hang.
     pub(crate) silent: BTreeSet<u8>,
+    /// Whether the disk acts as Linux's LIO does. That has one flag for all paths of a host. A new
+    /// registration sets it, and the removal of any registration clears it.
+    pub(crate) is_lio: bool,
+    /// The hosts whose flag is clear. A host has the paths with the same tens digit.
+    pub(crate) cleared: BTreeSet<u8>,
+    /// How often the reservation has ended.
+    pub(crate) releases: usize,
+}
+
+impl State {
+    fn lets_write(&self, path: u8) -> bool {
+        let is_cleared = self.is_lio && self.cleared.contains(&(path / 10));
+        self.holder.is_none_or(|holder| holder == path) || self.keys.contains_key(&path) && !is_cleared
+    }
+
+    fn remove(&mut self, key: u64) {
+        let removed = self.keys.iter().filter(|&(_, &found)| found == key);
+        self.cleared.extend(removed.map(|(path, _)| path / 10));
+        self.keys.retain(|_, found| *found != key);
+    }
 }
 
 impl Disk {
@@ -43,8 +63,11 @@ impl Disk {
     /// The paths among these through which the disk accepts a write.
     pub(super) fn writers(&self, paths: &[u8]) -> Vec<u8> {
         let state = self.state();
-        let may_write = |path: &u8| state.holder.is_none() || state.keys.contains_key(path);
-        paths.iter().copied().filter(may_write).collect()
+        paths
+            .iter()
+            .copied()
+            .filter(|&path| state.lets_write(path))
+            .collect()
     }
 
     pub(super) fn paths(&self, paths: &[u8]) -> Vec<Arc<dyn UnitPath>> {
@@ -131,15 +154,18 @@ impl UnitPath for FakePath {
         match tell {
             _ if state.fails => return Err(Refusal::Other("no answer".to_owned())),
             Tell::RegisterIgnoringExisting { key, keep } => {
-                state.keys.insert(path, key);
-                state.keys.retain(|_, key| *key != 0);
-                state.holder = state.holder.filter(|holder| state.keys.contains_key(holder));
+                if state.keys.insert(path, key).is_none() {
+                    state.cleared.remove(&(path / 10));
+                }
+                state.remove(0);
+                let released = state.holder.take_if(|holder| !state.keys.contains_key(holder));
+                state.releases += usize::from(released.is_some());
                 state.persists = keep;
             }
             Tell::Confirm { key, keep } if own == Some(key) => state.persists = keep,
             Tell::Reserve { key } if own == Some(key) && state.holder.is_none() => state.holder = Some(path),
-            Tell::PreemptAndAbort { key, victim } if own == Some(key) => {
-                state.keys.retain(|_, key| *key != victim);
+            Tell::PreemptAndAbort { key, victim } if own == Some(key) && state.lets_write(path) => {
+                state.remove(victim);
                 let is_left = |holder| state.keys.contains_key(&holder);
                 state.holder = state
                     .holder

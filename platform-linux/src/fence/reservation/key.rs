@@ -16,6 +16,11 @@ impl Key {
         Self(1 << 63 | host << 32 | mount.ballot.rid.value() & u64::from(u32::MAX))
     }
 
+    /// Another key of the same host.
+    pub(super) const fn sibling(self) -> Self {
+        Self(self.0 ^ 1)
+    }
+
     pub(super) const fn is_of_same_host(self, other: Self) -> bool {
         self.0 >> 32 == other.0 >> 32
     }

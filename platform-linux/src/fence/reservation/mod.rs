@@ -33,6 +33,7 @@ mod nvme;
 mod path;
 mod unit;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -70,6 +71,7 @@ pub struct Reservation {
     units: Vec<Unit>,
     key: Key,
     limit: Duration,
+    has_conflict: AtomicBool,
     lost: OnceLock<String>,
 }
 
@@ -100,6 +102,7 @@ impl Reservation {
             units,
             key,
             limit,
+            has_conflict: AtomicBool::new(false),
             lost: OnceLock::new(),
         })
     }
@@ -166,8 +169,15 @@ impl Reservation {
         self.lost.get().map(String::as_str)
     }
 
+    /// Tells that the volume has refused a write. A disk may do so although it shows the keys.
+    pub(super) fn note_conflict(&self) {
+        self.has_conflict.store(true, Ordering::Relaxed);
+    }
+
     fn loss(&self) -> Option<String> {
-        self.units.iter().find_map(Unit::loss)
+        let refused = || "the volume has refused a write of this host".to_owned();
+        let found = self.units.iter().find_map(Unit::loss);
+        found.or_else(|| self.has_conflict.load(Ordering::Relaxed).then(refused))
     }
 
     /// Takes note of paths that have come or gone. Describes a change of the units themselves.

@@ -84,6 +84,35 @@ fn a_path_that_was_down_at_the_registration_keeps_no_earlier_key() {
     assert!(san.is_barred(0));
 }
 
+/// The host has logged in anew twice, so each of two earlier keys is on a path that is gone.
+#[test]
+fn a_host_can_write_to_lio_after_it_has_removed_its_earlier_keys() {
+    for (holder, was_cleared) in [(0, false), (1, false), (0, true), (1, true)] {
+        let san = San::new();
+        san.mount(holder);
+        san.mount(1);
+        let mut state = san.data().state();
+        state.is_lio = true;
+        state
+            .keys
+            .extend([22, 23].map(|path| (path, Key::of(&entry(1)).0)));
+        state.cleared.extend(was_cleared.then_some(2));
+        drop(state);
+        let (mount, _) = san.mount(1);
+        assert_eq!(san.data().writers(&[20, 21, 22, 23]), PATHS[1]);
+        let state = san.data().state();
+        assert_eq!(PATHS[1].map(|path| state.keys[&path]), [Key::of(&mount).0; 2]);
+        assert_eq!(state.releases, 0, "a barred host could write");
+    }
+}
+
+#[test]
+fn a_refused_write_counts_as_a_lost_registration() {
+    let (_, reservation) = San::new().mount(0);
+    reservation.note_conflict();
+    assert!(reservation.loss().unwrap().contains("refused a write"));
+}
+
 #[test]
 fn a_new_path_is_reported_and_not_registered() {
     let san = San::new();

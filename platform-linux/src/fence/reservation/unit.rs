@@ -70,7 +70,7 @@ impl Unit {
         let able = able
             .and_then(|()| self.reserve(first))
             .and_then(|()| self.try_out(first))
-            .and_then(|()| self.remove_earlier_keys(first));
+            .and_then(|()| self.remove_earlier_keys(&paths));
         match (&able, held) {
             (Ok(()), _) => {}
             // Nobody else relies on a reservation that was made just now.
@@ -115,12 +115,34 @@ impl Unit {
 
     /// A path that is down keeps the key of an earlier mount of this host. When it returns, this
     /// host could write through it, and a fence of this mount would not stop that.
-    fn remove_earlier_keys(&self, path: &dyn UnitPath) -> Result<(), String> {
-        let mut earlier = keys(path)?;
+    ///
+    /// Linux's target LIO refuses a host's writes and preempts once any registration of this host
+    /// is removed. Only a new registration ends that. An earlier mount may have left this state.
+    fn remove_earlier_keys(&self, paths: &[Path]) -> Result<(), String> {
+        let first = &*paths[0];
+        let mut earlier = keys(first)?;
         earlier.retain(|&key| key != self.key && key.is_of_same_host(self.key));
+        let renew_all = || paths.iter().try_for_each(|path| self.renew(&**path));
+        renew_all()?;
         earlier
             .into_iter()
-            .try_for_each(|key| self.remove(path, key).map(drop))
+            .try_for_each(|key| self.remove(first, key).and_then(|_| renew_all()))
+    }
+
+    /// Replaces the registration of a path by a new one. The path that holds the reservation keeps
+    /// its registration, because the reservation would end with it.
+    fn renew(&self, path: &dyn UnitPath) -> Result<(), String> {
+        let register = |key| {
+            let registered = self.register(path, key);
+            registered.map_err(|error| during(&format!("registering on {}", path.name()), &error))
+        };
+        // The disk names the holder only by its key, so this path needs a key of its own.
+        let marked = self.key.sibling();
+        register(marked.0)?;
+        if held(path)?.is_some_and(|held| ![marked.0, NO_SINGLE_HOLDER].contains(&held.key)) {
+            register(0)?;
+        }
+        register(self.key.0)
     }
 
     /// Bars a victim from this unit, on all of the victim's paths.
@@ -190,7 +212,9 @@ impl Unit {
     /// because the reservation could end with them. If the holder cannot be read, they stay too.
     pub(super) fn leave(&self) {
         let Ok(paths) = self.answering() else { return };
-        if matches!(paths[0].held(), Ok(Some(held)) if ![self.key.0, NO_SINGLE_HOLDER].contains(&held.key)) {
+        // After a failed registration, the holder may have another key of this host.
+        let is_other = |key| key != NO_SINGLE_HOLDER && !Key(key).is_of_same_host(self.key);
+        if matches!(paths[0].held(), Ok(Some(held)) if is_other(held.key)) {
             self.withdraw(&paths);
         }
     }
