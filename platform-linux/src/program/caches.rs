@@ -129,7 +129,7 @@ impl Disks {
 
     /// Describes another process of this host that has a named disk open for writing. The kernel
     /// does not count such a disk as busy.
-    pub(super) fn writer(&self, volume: &Path) -> Option<String> {
+    pub(crate) fn writer(&self, volume: &Path) -> Option<String> {
         writers::of(&self.parts(volume, Disk::with_all_above))
     }
 

@@ -86,12 +86,15 @@ impl Covered {
             })
     }
 
-    /// Describes a filesystem or another user in the kernel, anywhere on the units.
+    /// Describes a filesystem or another user in the kernel, anywhere on the units. Or a process
+    /// that has a data disk open for writing.
     fn user(&self) -> Option<String> {
         let mut devices = BTreeSet::from_iter(self.units.iter().flat_map(Layout::uppermost));
         // The mount has claimed the volume itself.
         devices.retain(|&device| Some(device) != namespace::block_device(&self.devices[0]));
         let looped = self.units.iter().find_map(Layout::loop_device);
-        program::held(&devices).or_else(|| Some(format!("{} uses one of the disks", looped?)))
+        program::held(&devices)
+            .or_else(|| Some(format!("{} uses one of the disks", looped?)))
+            .or_else(|| Disks::Named(self.devices[1..].to_vec()).writer(&self.devices[0]))
     }
 }

@@ -1,6 +1,10 @@
+use std::fs::File;
 use std::path::Path;
+use std::process::Command;
 
 use ostrakon_core::format::ids::VolumeId;
+use ostrakon_harness::loop_device::LoopDevice;
+use ostrakon_harness::skipped;
 
 use super::fake::{Disk, register};
 use super::*;
@@ -182,6 +186,27 @@ fn a_disk_belongs_to_one_volume() {
         let assigned = covered.assign(&runtime, VolumeId([volume; 16]));
         assert_eq!(assigned.is_ok(), is_accepted, "{assigned:?}");
     }
+}
+
+/// The stop was not clean because of this writer, and the next leader has barred its host.
+#[test]
+fn a_host_does_not_register_while_a_process_can_write_to_a_data_disk() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(1 << 20).unwrap();
+    let Ok(disk) = LoopDevice::attach(file.path(), &[]) else {
+        return skipped::note("a writer of a barred host", "no loop devices");
+    };
+    let covered = Covered {
+        devices: vec![file.path().into(), disk.path.clone().into()],
+        units: Vec::new(),
+        has_service: true,
+    };
+    let open = File::options().write(true).open(&disk.path).unwrap();
+    let mut writer = Command::new("sleep").arg("60").stdout(open).spawn().unwrap();
+    let left = covered.remains(Duration::ZERO);
+    writer.kill().unwrap();
+    writer.wait().unwrap();
+    assert!(left.is_some_and(|left| left.contains("open for writing")));
 }
 
 #[test]
