@@ -169,6 +169,36 @@ fn a_writer_with_only_a_mapping_or_without_its_first_thread_is_no_clean_stop() {
     }
 }
 
+/// A daemon of the host, such as docker, may have mounted the disk for the program.
+#[test]
+fn a_named_disk_that_the_host_has_mounted_is_no_clean_stop_also_without_hooks() {
+    let Some(host) = Host::new("a mount by a daemon") else {
+        return;
+    };
+    let mut run = host.command("", "run");
+    run.args(["--disk", "disk", "--", "sleep", "300"]);
+    let mut run = Mount::start_run(run);
+    run.wait("program_started");
+    assert!(host.shell("mount disk data").status().unwrap().success());
+    run.signal(Signal::TERM);
+    assert_eq!(run.end().code(), Some(5));
+}
+
+#[test]
+fn a_mount_that_cannot_search_for_writers_says_so() {
+    for (bounding, warns) in [("+all", false), ("-sys_ptrace", true)] {
+        let Some(host) = Host::new("a sandbox") else {
+            return;
+        };
+        let before = format!("exec 2>said; set -- setpriv --bounding-set={bounding} \"$@\"");
+        let mut voter = host.command(&before, "mount");
+        voter.args(["--disk", "disk", "--on-deposed", "true"]);
+        Mount::start(voter).wait("started");
+        let said = host.shell("grep -q CAP_SYS_PTRACE said").status();
+        assert_eq!(said.unwrap().success(), warns, "{bounding}");
+    }
+}
+
 #[test]
 fn a_filesystem_that_cannot_write_may_stay_mounted() {
     for (kind, code) in [("squashfs", 0), ("ext4", 5)] {

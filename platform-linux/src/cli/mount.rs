@@ -67,6 +67,10 @@ pub(super) fn run_with(
     if let Err(why) = plan.look_at_host(args) {
         return (Exit::Failed.because(why), None);
     }
+    let has_duties = program.is_some() || args.hooks().deposed.is_some();
+    if let Some(warning) = args.disks().blind_spot().filter(|_| has_duties) {
+        complain(warning);
+    }
     let _port = match plan.server_addr().map(hold_port).transpose() {
         Ok(port) => port,
         Err(exit) => return (exit, None),

@@ -135,7 +135,7 @@ pub(super) struct Args {
     /// Run this command with the shell when this mount no longer leads. If the command fails, this
     /// host has not stopped cleanly: the next leader fences it, or waits until its lease has ended.
     /// If ostrakon was killed, its next mount on this host runs the command first, or --watchdog
-    /// resets the host
+    /// resets the host. With --fence lease and no --watchdog, the command may then never run
     #[arg(long, value_name = "COMMAND", requires = "server_addr")]
     on_deposed: Option<String>,
     /// Run this command with the shell whenever this mount connects to a server, also to its own

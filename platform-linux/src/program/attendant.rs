@@ -209,9 +209,9 @@ impl Attendant {
             return left(what);
         }
         if !self.options.has_deposed_hook
-            && let Some(writer) = self.options.disks.writer(&self.options.device)
+            && let Some(busy) = self.options.disks.busy(&self.options.device)
         {
-            return left(writer);
+            return left(busy);
         }
         if code == Some(supervisor::UNSEEN) {
             return left("its mounts could not all be checked in time".to_owned());

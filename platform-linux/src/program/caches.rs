@@ -133,6 +133,15 @@ impl Disks {
         writers::of(&self.parts(volume, Disk::with_all_above))
     }
 
+    /// A warning if this process cannot find each [writer](Self::writer).
+    pub fn blind_spot(&self) -> Option<&'static str> {
+        let has_any = matches!(self, Self::Named(named) if !named.is_empty());
+        (has_any && !writers::may_inspect_all()).then_some(
+            "a stop will miss other processes that have a named disk open for writing, because ostrakon may not inspect \
+             them. Give it CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH, or let --on-deposed fail if a writer is left",
+        )
+    }
+
     /// The chosen parts of each named disk. The `volume` may be among them, and is left out.
     fn parts(&self, volume: &Path, choose: fn(&Disk) -> Vec<Device>) -> BTreeSet<Device> {
         let Self::Named(named) = self else {

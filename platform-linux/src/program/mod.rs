@@ -131,7 +131,7 @@ pub struct ProgramOptions {
     pub block_devices: bool,
     /// The disks that the program may write to.
     pub disks: Disks,
-    /// Whether --on-deposed runs after the program. It may end a writer that the program has left.
+    /// Whether --on-deposed runs after the program. It may end a writer or a mount that is left.
     pub has_deposed_hook: bool,
 }
 

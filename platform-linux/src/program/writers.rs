@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
+use rustix::thread::CapabilitySet;
 
 use super::namespace::Device;
 use super::remains::BUSY_TIME;
@@ -35,6 +36,13 @@ pub(super) fn of(devices: &BTreeSet<Device>) -> Option<String> {
         }
         thread::sleep(LOOK_INTERVAL);
     }
+}
+
+/// Whether this process may see the open files of all users.
+pub(super) fn may_inspect_all() -> bool {
+    let reads = CapabilitySet::DAC_READ_SEARCH | CapabilitySet::DAC_OVERRIDE;
+    rustix::thread::capabilities(None)
+        .is_ok_and(|own| own.effective.contains(CapabilitySet::SYS_PTRACE) && own.effective.intersects(reads))
 }
 
 fn find(devices: &BTreeSet<Device>) -> Option<String> {
