@@ -169,19 +169,22 @@ fn a_writer_with_only_a_mapping_or_without_its_first_thread_is_no_clean_stop() {
     }
 }
 
-/// A daemon of the host, such as docker, may have mounted the disk for the program.
+/// A daemon of the host, such as docker, may have mounted the disk for the program. A loop device
+/// does not claim its disk.
 #[test]
 fn a_named_disk_that_the_host_has_mounted_is_no_clean_stop_also_without_hooks() {
-    let Some(host) = Host::new("a mount by a daemon") else {
-        return;
-    };
-    let mut run = host.command("", "run");
-    run.args(["--disk", "disk", "--", "sleep", "300"]);
-    let mut run = Mount::start_run(run);
-    run.wait("program_started");
-    assert!(host.shell("mount disk data").status().unwrap().success());
-    run.signal(Signal::TERM);
-    assert_eq!(run.end().code(), Some(5));
+    for mount in ["mount disk data", "mount -o loop disk data"] {
+        let Some(host) = Host::new("a mount by a daemon") else {
+            return;
+        };
+        let mut run = host.command("", "run");
+        run.args(["--disk", "disk", "--", "sleep", "300"]);
+        let mut run = Mount::start_run(run);
+        run.wait("program_started");
+        assert!(host.shell(mount).status().unwrap().success());
+        run.signal(Signal::TERM);
+        assert_eq!(run.end().code(), Some(5), "{mount}");
+    }
 }
 
 #[test]

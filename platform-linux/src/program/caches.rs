@@ -142,13 +142,16 @@ impl Disks {
         )
     }
 
-    /// The chosen parts of each named disk. The `volume` may be among them, and is left out.
+    /// The chosen parts of each named disk, and of each loop device on one. The `volume` may be among
+    /// them, and is left out.
     fn parts(&self, volume: &Path, choose: fn(&Disk) -> Vec<Device>) -> BTreeSet<Device> {
         let Self::Named(named) = self else {
             return BTreeSet::new();
         };
         let named = named.iter().filter_map(namespace::block_device);
-        let parts = named.flat_map(|device| choose(&Disk::of(device)));
+        let named = Vec::from_iter(named.map(Disk::of));
+        let loops = Vec::from_iter(named.iter().flat_map(Disk::loops));
+        let parts = named.iter().chain(&loops).flat_map(choose);
         let volume = namespace::block_device(volume);
         parts.filter(|&part| Some(part) != volume).collect()
     }

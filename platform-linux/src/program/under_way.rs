@@ -150,6 +150,19 @@ impl Disk {
         above.chain(self.device()).collect()
     }
 
+    /// The loop devices on this disk, or on what is made from it. sysfs lists none as a holder.
+    pub(super) fn loops(&self) -> Vec<Self> {
+        let own = self.with_all_above();
+        let is_on_own = |disk: &Self| {
+            let backing = disk.text("loop/backing_file");
+            // A file elsewhere may be on a share that hangs.
+            let node = Some(backing.trim_end()).filter(|node| node.starts_with("/dev/"));
+            node.and_then(namespace::block_device)
+                .is_some_and(|device| own.contains(&device))
+        };
+        Self::all_in(Path::new("/sys/block")).filter(is_on_own).collect()
+    }
+
     fn above(&self) -> impl Iterator<Item = Self> + use<> {
         let partitions = Self::all_in(&self.0).filter(|part| part.0.join("partition").exists());
         self.holders().chain(partitions)
