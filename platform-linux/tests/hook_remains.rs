@@ -187,6 +187,23 @@ fn a_named_disk_that_the_host_has_mounted_is_no_clean_stop_also_without_hooks() 
     }
 }
 
+/// udev removes the links of a disk that has lost its path.
+#[test]
+fn a_named_disk_is_checked_although_its_link_has_vanished() {
+    let Some(host) = Host::new("a link that vanishes") else {
+        return;
+    };
+    let mut voter = host.command("", "mount");
+    voter.args(["--disk", "disk", "--on-elected", "true", "--on-deposed", "true"]);
+    let mut voter = Mount::start(voter);
+    voter.wait("hook");
+    assert!(host.shell("mount disk data; rm disk").status().unwrap().success());
+    voter.signal(Signal::TERM);
+    let hook = voter.wait("hook");
+    assert!(hook["error"].to_string().contains("is still in use"), "{hook}");
+    assert_eq!(voter.end().code(), Some(5));
+}
+
 #[test]
 fn a_mount_that_cannot_search_for_writers_says_so() {
     for (bounding, warns) in [("+all", false), ("-sys_ptrace", true)] {

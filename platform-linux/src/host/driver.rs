@@ -153,6 +153,7 @@ impl<S: Service> Host<S> {
         let more = stop_time.unwrap_or(Duration::ZERO) + write_time_max.times(writers);
         config.step_down_time = config.step_down_time + more;
         if writers > 0 {
+            hooks.disks.remember(&hooks.volume);
             lock.set_note(Note::Duties, true);
         }
         let woken = Arc::clone(&wake);

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use super::namespace::{self, Device};
 use super::remains::{held, is_busy, name, numbers, open};
 use super::under_way::{self, Disk};
-use super::writers;
+use super::{names, writers};
 use crate::kernel;
 
 /// How long writes may take after the program has ended. Less than the mount waits for its platform
@@ -145,15 +145,24 @@ impl Disks {
     /// The chosen parts of each named disk, and of each loop device on one. The `volume` may be among
     /// them, and is left out.
     fn parts(&self, volume: &Path, choose: fn(&Disk) -> Vec<Device>) -> BTreeSet<Device> {
-        let Self::Named(named) = self else {
-            return BTreeSet::new();
-        };
-        let named = named.iter().filter_map(namespace::block_device);
-        let named = Vec::from_iter(named.map(Disk::of));
+        let named = Vec::from_iter(self.resolve().into_iter().map(Disk::of));
         let loops = Vec::from_iter(named.iter().flat_map(Disk::loops));
         let parts = named.iter().chain(&loops).flat_map(choose);
-        let volume = namespace::block_device(volume);
-        parts.filter(|&part| Some(part) != volume).collect()
+        &parts.collect() - &names::devices_of(volume)
+    }
+
+    /// Remembers the devices of these disks and of the `volume`, because their names may vanish.
+    pub fn remember(&self, volume: &Path) {
+        self.resolve();
+        names::devices_of(volume);
+    }
+
+    /// The devices that the named disks are, or were at an earlier call.
+    fn resolve(&self) -> BTreeSet<Device> {
+        match self {
+            Self::All => BTreeSet::new(),
+            Self::Named(named) => named.iter().flat_map(|name| names::devices_of(name)).collect(),
+        }
     }
 
     /// `None` means all disks. A link to a disk may vanish with its last path, while the kernel
@@ -161,7 +170,13 @@ impl Disks {
     fn devices(&self) -> Option<BTreeSet<Device>> {
         match self {
             Self::All => None,
-            Self::Named(named) => named.iter().map(namespace::block_device).collect(),
+            Self::Named(named) => {
+                let devices = self.resolve();
+                named
+                    .iter()
+                    .all(|name| namespace::block_device(name).is_some())
+                    .then_some(devices)
+            }
         }
     }
 }

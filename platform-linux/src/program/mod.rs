@@ -31,6 +31,7 @@
 //! - `remains`: devices and addresses that a program leaves behind.
 //! - [`Added`]: mounts and addresses that an --on-elected command has added.
 //! - `caches`: the kernel's caches of disks and network filesystems.
+//! - `names`: the devices of a named disk, whose link may vanish.
 //! - `under_way`: requests that a disk has not answered yet.
 //! - `disk_errors`: failed writes that a disk may still carry out.
 //! - `disk_sockets`: failed writes that a socket may still deliver.
@@ -40,6 +41,7 @@ mod attendant;
 mod caches;
 mod disk_errors;
 mod disk_sockets;
+mod names;
 pub mod namespace;
 mod remains;
 mod runner;
