@@ -5,6 +5,7 @@
 //! - `seek`: when to try.
 //! - `faults`: which failed tries the platform hears of.
 //! - `talk`: messages in both directions.
+//! - `stream`: the frames of the stream to the server's backend.
 //! - `admission`: what servers have granted to this mount.
 //! - `leave`: the ways in which a mount ends.
 //! - `timers`: the deadlines.
@@ -17,6 +18,8 @@ mod directory;
 mod faults;
 mod leave;
 mod seek;
+#[cfg(feature = "store")]
+mod stream;
 mod talk;
 #[cfg(test)]
 mod tests;
@@ -29,7 +32,7 @@ use directory::{Directory, Target};
 use leave::Leaving;
 pub use seek::Parting;
 use seek::Seek;
-use talk::Talk;
+use talk::{StreamSink, Talk};
 use timers::Timer;
 
 use crate::bounds::{EVENTS_MAX, WELCOME_LOOKS_MAX, WELCOME_TIMEOUT};
@@ -312,13 +315,25 @@ impl Client {
         conn: ConnId,
         bytes: &mut [u8],
     ) -> usize {
+        self.handle_bytes_and(now, view, conn, bytes, &mut |_| Err(Violation))
+    }
+
+    /// Like [`handle_bytes`](Self::handle_bytes), and passes each frame of the stream to `stream`.
+    pub(crate) fn handle_bytes_and(
+        &mut self,
+        now: Instant,
+        view: Option<&SuperView>,
+        conn: ConnId,
+        bytes: &mut [u8],
+        stream: StreamSink<'_>,
+    ) -> usize {
         let mut used = 0;
         loop {
             let listening = matches!(self.phase, Phase::Greeting { .. } | Phase::Connected { .. });
             if !listening || self.to().is_none_or(|to| to.conn != conn) {
                 return bytes.len();
             }
-            match self.take_first(now, view, &mut bytes[used..]) {
+            match self.take_first(now, view, &mut bytes[used..], stream) {
                 Ok(0) => return used,
                 Ok(length) => used += length,
                 Err(Violation) => {

@@ -14,6 +14,9 @@ use crate::session::Violation;
 use crate::session::handshake::{Broken, Heard, Initiator, KeyPair, Secret};
 use crate::superblock::SuperView;
 
+/// Takes a frame of the stream.
+pub(crate) type StreamSink<'a> = &'a mut dyn FnMut(&Message<'_>) -> Result<(), Violation>;
+
 /// The state of one connection: keys, keep-alive, and the due messages other than requests.
 #[derive(Clone, Debug)]
 pub(super) struct Talk {
@@ -31,6 +34,9 @@ pub(super) struct Talk {
     pong_due: bool,
     /// The greeting that was sent says that the mount leaves.
     pub(super) greeted_leaving: bool,
+    /// The caller knows of this connection.
+    #[cfg(feature = "store")]
+    pub(super) has_stream: bool,
 }
 
 impl Talk {
@@ -45,6 +51,8 @@ impl Talk {
             ping_due: false,
             pong_due: false,
             greeted_leaving: false,
+            #[cfg(feature = "store")]
+            has_stream: false,
         }
     }
 
@@ -91,6 +99,7 @@ impl Client {
         now: Instant,
         view: Option<&SuperView>,
         bytes: &mut [u8],
+        stream: StreamSink<'_>,
     ) -> Result<usize, Violation> {
         let view = view.ok_or(Violation)?;
         let secret = Secret::from(&view.state);
@@ -102,7 +111,11 @@ impl Client {
             Heard::Reply(offer) => self.take_offer(now, offer),
             Heard::Frame(frame) => {
                 let message = Message::decode(frame).map_err(|_| Violation)?;
-                self.take(now, view, &message)?;
+                if cfg!(feature = "store") && message.command == Command::STREAM {
+                    stream(&message)?;
+                } else {
+                    self.take(now, view, &message)?;
+                }
             }
             Heard::Death => {
                 self.disconnect(now, Parting::Died);
@@ -295,7 +308,13 @@ impl Client {
         None
     }
 
-    fn frame<'a>(&self, command: Command, answer: bool, id: RequestId, body: &'a [u8]) -> Message<'a> {
+    pub(super) fn frame<'a>(
+        &self,
+        command: Command,
+        answer: bool,
+        id: RequestId,
+        body: &'a [u8],
+    ) -> Message<'a> {
         Message {
             command,
             answer,

@@ -57,6 +57,8 @@ impl Command {
     pub const PING: Self = Self(3);
     /// The server is about to stop on purpose.
     pub const RESIGNING: Self = Self(4);
+    /// A frame of the stream between a client and the server's backend. It is never resent.
+    pub const STREAM: Self = Self(5);
     /// First command of the services.
     pub const SERVICE: Self = Self(0x100);
 }

@@ -3,6 +3,7 @@
 //! - `wiring`: what the three machines tell one another, in one place and one order.
 //! - `run`: the loop around a mount, and the trait [`Platform`] that a port implements.
 //! - `leadership`: who leads, and what the platform may do because of it.
+//! - `streams`: moves the frames of the streams.
 //! - `leave`: how a mount comes to its end.
 //! - `timers`: the deadlines.
 //! - `events`: the events of the mount itself.
@@ -14,6 +15,8 @@ mod events;
 mod leadership;
 mod leave;
 mod run;
+#[cfg(feature = "store")]
+mod streams;
 mod timers;
 mod wiring;
 
@@ -190,6 +193,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
                         .super_read(now, result.map(|_| self.supers.take_news()));
                 }
             }
+            #[cfg(feature = "store")]
+            Some(Owner::Backend) => self.server.handle_backend_disk(now, id, outcome),
             None => {}
         }
     }
@@ -233,13 +238,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// consumed. It consumes only whole messages, and decrypts them in place.
     ///
     /// Offer at least [`crate::bounds::MESSAGE_BYTES_MAX`] bytes if that many have arrived. Offer
-    /// nothing while more than that many bytes wait to be sent on this connection.
+    /// nothing while more than that many bytes wait to be sent on this connection, unless it is
+    /// [`ConnId::CLIENT`].
     pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         if conn == ConnId::CLIENT {
-            self.client.handle_bytes(now, self.supers.view(), conn, bytes)
+            self.give_to_client(now, conn, bytes)
         } else {
             self.server.handle_bytes(now, conn, bytes)
         }
+    }
+
+    #[cfg(not(feature = "store"))]
+    fn give_to_client(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
+        self.client.handle_bytes(now, self.supers.view(), conn, bytes)
     }
 
     /// Takes the outcome of the fence request for this victim.
@@ -323,6 +334,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
         {
             return Some(request);
         }
+        #[cfg(feature = "store")]
+        if may_act && let Some(request) = self.server.poll_backend_disk(now, buffer) {
+            return Some(request);
+        }
         if !self.client.wants_reading() {
             return None;
         }
@@ -374,7 +389,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             let message = &mut buffer[..length];
             match from_client {
                 Some(_) => self.server.handle_bytes(now, conn, message),
-                None => self.client.handle_bytes(now, self.supers.view(), conn, message),
+                None => self.give_to_client(now, conn, message),
             };
         }
     }

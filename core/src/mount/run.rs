@@ -46,6 +46,15 @@ pub trait Platform {
     /// gone.
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed>;
 
+    /// Whether [`send`](Self::send) can take a frame of a stream now, and a few short messages after
+    /// it. After `false`, a turn is due when there is room again.
+    ///
+    /// A stream can be endless. Without this answer, it fills the connection until `send` fails.
+    #[cfg(feature = "store")]
+    fn has_room(&mut self, _conn: ConnId) -> bool {
+        true
+    }
+
     /// Gives the proof for a voter's connection to a keeper that outlives this process. The keeper
     /// sends the proof on the connection when the process has died, and never before. Without a
     /// keeper, voters elect some seconds later.
@@ -100,6 +109,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
         }
         self.give_messages(platform);
+        #[cfg(feature = "store")]
+        self.give_streams(platform);
         while let Some((conn, proof)) = self.poll_proof_of_death() {
             platform.entrust(conn, &proof);
         }

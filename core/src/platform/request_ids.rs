@@ -9,6 +9,8 @@ pub(crate) enum Owner {
     Election = 1,
     Server = 2,
     Client = 3,
+    #[cfg(feature = "store")]
+    Backend = 4,
 }
 
 impl Owner {
@@ -18,6 +20,8 @@ impl Owner {
             1 => Some(Self::Election),
             2 => Some(Self::Server),
             3 => Some(Self::Client),
+            #[cfg(feature = "store")]
+            4 => Some(Self::Backend),
             _ => None,
         }
     }

@@ -193,6 +193,8 @@ pub(super) struct Due {
     pub(super) ping: bool,
     pub(super) pong: bool,
     pub(super) resigning: bool,
+    #[cfg(feature = "store")]
+    pub(super) no_backend: bool,
 }
 
 /// The server's memory for one connection.

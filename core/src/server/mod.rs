@@ -9,13 +9,18 @@
 //! - `publisher`: what the server writes to the super block.
 //! - `timers`: the deadlines.
 //! - [`service`]: what a server does for its clients beyond that.
+//! - `stream`, `backend`: a service with long messages and its own blocks, and how it is driven.
 
+#[cfg(feature = "store")]
+mod backend;
 mod connections;
 mod members;
 mod memory;
 mod publisher;
 mod run;
 pub mod service;
+#[cfg(feature = "store")]
+pub mod stream;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -157,6 +162,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         let volume = run.layout.clients();
         self.run = Some(run);
         self.state = State::Starting;
+        #[cfg(feature = "store")]
+        self.start_backend(state, ballot);
         let memory = u32::try_from(self.memory.slots().0.len()).unwrap_or(u32::MAX);
         if memory < volume {
             self.too_small = true;
@@ -205,6 +212,8 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     fn end_service(&mut self) {
+        #[cfg(feature = "store")]
+        self.stop_backend();
         if self.state == State::Serving {
             self.service.stopped();
         }
@@ -335,6 +344,8 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// Acts on inputs and deadlines. Visits each client and connection at most a few times.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll(&mut self, now: Instant, may_act: bool) {
+        #[cfg(feature = "store")]
+        self.poll_backend(now, may_act);
         let Some(parts) = &mut self.parts() else { return };
         parts.run.timers.expire(Timer::Quiet, now);
         match parts.state {
@@ -361,7 +372,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     fn poll_start(&mut self, now: Instant, may_act: bool) {
         let Some(parts) = &mut self.parts() else { return };
         parts.close_unauthenticated(now);
-        if !matches!(parts.run.table, Table::Ready(_)) {
+        if !parts.run.is_loaded() {
             return;
         }
         let published = parts.run.publisher.is_published;
@@ -482,6 +493,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         {
             lower(&mut next, Some(since + GREETING_TIMEOUT));
         }
+        #[cfg(feature = "store")]
+        lower(&mut next, self.backend_deadline());
         next
     }
 

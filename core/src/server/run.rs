@@ -104,6 +104,8 @@ pub(super) struct Run {
     /// No slot below this one is free.
     pub(super) free_from: usize,
     pub(super) listen_tries: u32,
+    #[cfg(feature = "store")]
+    pub(super) backend: super::backend::BackendRun,
     pub(super) timers: Timers,
     pub(super) ballot: Ballot,
     pub(super) layout: Layout,
@@ -142,8 +144,19 @@ impl Run {
             farewells: Farewells::new(now),
             remote_seen: false,
             released_all: false,
+            #[cfg(feature = "store")]
+            backend: super::backend::BackendRun::default(),
             timers: Timers::STOPPED,
         }
+    }
+
+    /// Whether the server has read all that it needs before it listens.
+    pub(super) const fn is_loaded(&self) -> bool {
+        #[cfg(feature = "store")]
+        if self.backend.is_starting() {
+            return false;
+        }
+        matches!(self.table, Table::Ready(_))
     }
 
     /// Whether the unmount barrier has released everybody, or is being raised.
@@ -167,6 +180,10 @@ impl Run {
 
     /// Whether a disk request is under way, or a failed write may still land.
     pub(super) fn is_outstanding(&self) -> bool {
+        #[cfg(feature = "store")]
+        if self.backend.is_outstanding() {
+            return true;
+        }
         let table = match &self.table {
             Table::Loading(loader) => loader.is_outstanding(),
             Table::Ready(committer) => committer.is_outstanding(),

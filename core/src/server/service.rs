@@ -6,6 +6,8 @@
 //! kept. The next server may execute it again. If that does harm, the service must store the last
 //! (rid, request id) together with its data, in one atomic step.
 
+#[cfg(feature = "store")]
+use super::stream::{Backend, Caller};
 use crate::format::ids::{Ballot, Rid};
 use crate::format::wire::{Command, RequestId, Status};
 
@@ -45,6 +47,18 @@ pub trait Service {
     fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply;
     /// A client left or was evicted. The service may free what the client held.
     fn client_gone(&mut self, client: Rid);
+
+    /// The server's end of the streams, if this mount has one.
+    #[cfg(feature = "store")]
+    fn backend(&mut self) -> Option<&mut dyn Backend> {
+        None
+    }
+
+    /// The client's end of this mount's stream, if it has one.
+    #[cfg(feature = "store")]
+    fn caller(&mut self) -> Option<&mut dyn Caller> {
+        None
+    }
 }
 
 /// A server that only elects, greets and says farewell.

@@ -2,4 +2,4 @@
 //! calls the service.
 
 pub(crate) mod slots;
-mod transmit;
+pub(super) mod transmit;

@@ -23,7 +23,12 @@ const fn frame(command: Command) -> Message<'static> {
     }
 }
 
-const fn answer(command: Command, status: Status, id: RequestId, body: &[u8]) -> Message<'_> {
+pub(in crate::server) const fn answer(
+    command: Command,
+    status: Status,
+    id: RequestId,
+    body: &[u8],
+) -> Message<'_> {
     Message {
         answer: true,
         status,
@@ -106,6 +111,10 @@ impl<S: Service> Parts<'_, S> {
         }
         let due = &mut self.slots[slot as usize].due;
         due.answers = false;
+        #[cfg(feature = "store")]
+        if core::mem::take(&mut due.no_backend) {
+            return answer(Command::STREAM, Status::UnknownCommand, RequestId(0), &[]).encode(buffer);
+        }
         if core::mem::take(&mut due.ping) {
             return frame(Command::PING).encode(buffer);
         }

@@ -209,6 +209,8 @@ impl<S: Service> Parts<'_, S> {
 
     /// Joins a connection and a client. The client's older connection, if it has one, is closed.
     fn meet(&mut self, now: Instant, slot: u32, client: u32) {
+        #[cfg(feature = "store")]
+        self.end_stream(client);
         let older = core::mem::replace(&mut self.clients[client as usize].conn, slot);
         if older != NONE && older != slot {
             self.slots[older as usize].client = NONE;
@@ -231,6 +233,8 @@ impl<S: Service> Parts<'_, S> {
         let client = &mut self.clients[index as usize];
         match message.command {
             Command::GREETING if !message.answer => return self.greet_again(slot, index, message.body),
+            #[cfg(feature = "store")]
+            Command::STREAM if !message.answer => return self.take_stream(slot, index, message.body),
             Command::PING => {
                 client.window.release(message.released);
                 if message.answer {
@@ -298,6 +302,8 @@ impl<S: Service> Parts<'_, S> {
                 Ok(())
             }
             Command::PING => Ok(()),
+            #[cfg(feature = "store")]
+            Command::STREAM => Ok(()),
             _ => Err(Violation),
         }
     }

@@ -57,6 +57,8 @@ impl<S: Service> Parts<'_, S> {
             return;
         }
         let client = core::mem::replace(&mut conn.client, NONE);
+        #[cfg(feature = "store")]
+        self.end_stream(client);
         let Some(client) = self.clients.get_mut(client as usize) else {
             return;
         };
@@ -163,6 +165,8 @@ impl<S: Service> Parts<'_, S> {
         let client = &mut self.clients[slot as usize];
         if let (true, Some(record)) = (core::mem::take(&mut client.in_service), client.record) {
             self.service.client_gone(record.rid);
+            #[cfg(feature = "store")]
+            self.leave_backend(slot);
         }
     }
 

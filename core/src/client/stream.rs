@@ -1,0 +1,39 @@
+//! Sends the frames of this mount's stream.
+
+use super::{Client, Parting, Phase};
+use crate::format::wire::{Command, RequestId};
+use crate::platform::net::ConnId;
+use crate::platform::time::Instant;
+use crate::server::stream::{Caller, FrameBuffer};
+
+impl Client {
+    /// The connection of the stream, once a server has welcomed this client.
+    pub(crate) const fn stream_conn(&self) -> Option<ConnId> {
+        match self.phase {
+            Phase::Connected { to } => Some(to.conn),
+            _ => None,
+        }
+    }
+
+    /// Writes the caller's next frame for [`stream_conn`](Self::stream_conn), and returns its length.
+    pub(crate) fn transmit_stream(
+        &mut self,
+        now: Instant,
+        caller: &mut dyn Caller,
+        buffer: &mut [u8],
+    ) -> Option<usize> {
+        if !core::mem::replace(&mut self.talk.has_stream, true) {
+            caller.begin_stream();
+        }
+        let mut body: FrameBuffer = [0; _];
+        let length = caller.give(&mut body)?;
+        let length = self
+            .frame(Command::STREAM, false, RequestId(0), &body[..length])
+            .encode(buffer)?;
+        let encrypted = self.talk.line.encrypt(buffer, length);
+        if encrypted.is_none() {
+            self.disconnect(now, Parting::Broke);
+        }
+        encrypted
+    }
+}

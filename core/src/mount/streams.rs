@@ -1,0 +1,83 @@
+//! Moves the frames of the streams, as far as the connections have room.
+
+use super::{Mount, Platform};
+use crate::bounds::MESSAGES_PER_TURN;
+use crate::format::wire::{Message, Status};
+use crate::platform::net::{Closed, ConnId};
+use crate::platform::time::Instant;
+use crate::server::Memory;
+use crate::server::service::Service;
+use crate::server::stream::BadFrame;
+use crate::session::Violation;
+
+impl<M: Memory, S: Service> Mount<M, S> {
+    pub(super) fn give_to_client(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
+        let service = self.server.service();
+        let mut stream = |message: &Message<'_>| {
+            let caller = service.caller().filter(|_| message.answer).ok_or(Violation)?;
+            if message.status != Status::Ok {
+                caller.refused();
+                return Ok(());
+            }
+            caller.take(message.body).map_err(|BadFrame| Violation)
+        };
+        self.client
+            .handle_bytes_and(now, self.supers.view(), conn, bytes, &mut stream)
+    }
+
+    pub(super) fn give_streams(&mut self, platform: &mut impl Platform) {
+        if !self.has_ended() {
+            let calls = (0..MESSAGES_PER_TURN).all(|_| self.give_call(platform).is_some());
+            let answers = (0..MESSAGES_PER_TURN).all(|_| self.give_answer(platform).is_some());
+            // The remaining frames wait like an input.
+            self.has_input |= calls || answers;
+        }
+    }
+
+    /// Sends one frame of the caller. `None` if there is none, or no room.
+    fn give_call(&mut self, platform: &mut impl Platform) -> Option<()> {
+        let caller = self.server.service().caller()?;
+        let conn = self
+            .client
+            .stream_conn()
+            .filter(|&conn| has_room(platform, conn))?;
+        let now = platform.now();
+        let length = self
+            .client
+            .transmit_stream(now, caller, platform.message_buffer());
+        // The client hangs up when its keys are used up.
+        self.has_input |= self.client.stream_conn().is_none();
+        let length = length?;
+        if conn == ConnId::LOCAL {
+            self.has_input = true;
+            self.server
+                .handle_bytes(now, conn, &mut platform.message_buffer()[..length]);
+        } else if let Err(Closed) = platform.send(conn, length) {
+            self.handle_closed(now, conn);
+        }
+        Some(())
+    }
+
+    /// Lets the backend work on one frame. `None` if it has none for a connection with room.
+    fn give_answer(&mut self, platform: &mut impl Platform) -> Option<()> {
+        let now = platform.now();
+        if !self.may_act(now) {
+            return None;
+        }
+        let conn = self.server.choose_stream(&mut |conn| has_room(platform, conn))?;
+        let Some(length) = self.server.transmit_stream(now, conn, platform.message_buffer()) else {
+            return Some(());
+        };
+        if conn == ConnId::LOCAL {
+            self.has_input = true;
+            self.give_to_client(now, conn, &mut platform.message_buffer()[..length]);
+        } else if let Err(Closed) = platform.send(conn, length) {
+            self.handle_closed(now, conn);
+        }
+        Some(())
+    }
+}
+
+fn has_room(platform: &mut impl Platform, conn: ConnId) -> bool {
+    conn == ConnId::LOCAL || platform.has_room(conn)
+}

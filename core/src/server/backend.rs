@@ -1,0 +1,232 @@
+//! Drives the [`Backend`] of a service. The server keeps the rules of the election for it: it acts
+//! only within the right, and the server is off only when its writes are over.
+
+use super::connections::{slots, transmit};
+use super::members::index;
+use super::memory::{ClientSlot, NONE, Role, Standing};
+use super::service::Service;
+use super::stream::{Action, Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use super::timers::Timer;
+use super::{Memory, Parts, Server, State};
+use crate::bounds::BLOCK_BYTES;
+use crate::format::SuperBlock;
+use crate::format::ids::{Ballot, BlockNo};
+use crate::format::wire::{Command, RequestId, Status};
+use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
+use crate::platform::net::ConnId;
+use crate::platform::request_ids::Owner;
+use crate::platform::time::Instant;
+use crate::session::Violation;
+
+/// The id of a transfer has its owner, this bit, a serial number of 15 bits, and the tag.
+const WRITES: u32 = 1 << 23;
+const SERIAL_MASK: u16 = 0x7fff;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Life {
+    #[default]
+    Off,
+    Starting,
+    Running,
+}
+
+/// The backend during one run of the server.
+#[derive(Clone, Debug, Default)]
+pub(super) struct BackendRun {
+    life: Life,
+    /// The leader had the right to act at the last poll.
+    may_act: bool,
+    first: u64,
+    blocks: u64,
+    serial: u16,
+    outstanding: u32,
+}
+
+impl BackendRun {
+    pub(super) const fn is_starting(&self) -> bool {
+        matches!(self.life, Life::Starting)
+    }
+
+    pub(super) const fn is_outstanding(&self) -> bool {
+        self.outstanding > 0
+    }
+
+    fn of<'a>(&self, service: &'a mut impl Service) -> Option<&'a mut dyn Backend> {
+        service.backend().filter(|_| self.life != Life::Off)
+    }
+
+    fn name(&mut self, transfer: &Transfer) -> IoId {
+        self.serial = (self.serial + 1) & SERIAL_MASK;
+        let writes = if transfer.action == Action::Read {
+            0
+        } else {
+            WRITES
+        };
+        IoId((Owner::Backend as u32) << 24 | writes | u32::from(self.serial) << 8 | u32::from(transfer.tag))
+    }
+}
+
+impl<M: Memory, S: Service> Server<M, S> {
+    pub(super) fn start_backend(&mut self, state: &SuperBlock, ballot: Ballot) {
+        let Some(parts) = self.parts() else { return };
+        let Some(backend) = parts.service.backend() else {
+            return;
+        };
+        let (first, blocks) = (state.geometry.reserved, state.geometry.reserved_blocks);
+        backend.start(&Site {
+            volume: state.volume,
+            first,
+            blocks,
+            term: ballot.term,
+            clients: state.geometry.clients_max,
+            checksum: parts.config.checksum,
+        });
+        let run = &mut parts.run.backend;
+        (run.life, run.first, run.blocks) = (Life::Starting, first.0, blocks);
+    }
+
+    pub(super) fn stop_backend(&mut self) {
+        let Some(parts) = self.parts() else { return };
+        if let Some(backend) = parts.run.backend.of(parts.service) {
+            backend.stop();
+        }
+        parts.run.backend.life = Life::Off;
+    }
+
+    pub(super) fn poll_backend(&mut self, now: Instant, may_act: bool) {
+        let Some(parts) = self.parts() else { return };
+        parts.run.backend.may_act = may_act;
+        let Some(backend) = parts.run.backend.of(parts.service).filter(|_| may_act) else {
+            return;
+        };
+        let clients = &*parts.clients;
+        let is_mounted =
+            |rid| index::find(clients, rid).is_some_and(|slot| clients[slot as usize].in_service);
+        let is_mounted = (parts.state == State::Serving).then_some::<IsMounted<'_>>(&is_mounted);
+        match backend.poll(now, is_mounted) {
+            Phase::Starting => {}
+            Phase::Running => parts.run.backend.life = Life::Running,
+            Phase::Off => self.stop_backend(),
+            Phase::Failed(Some(fault)) => self.fail(fault),
+            Phase::Failed(None) => self.abort(),
+        }
+    }
+
+    /// Without the right to act, the backend waits for the election.
+    pub(super) fn backend_deadline(&mut self) -> Option<Instant> {
+        let run = &self.run.as_ref()?.backend;
+        run.of(&mut self.service).filter(|_| run.may_act)?.next_deadline()
+    }
+
+    /// The backend's next disk request. The caller has checked the right to act.
+    pub(crate) fn poll_backend_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<DiskRequest> {
+        let parts = self.parts()?;
+        let (run, limit) = (&mut parts.run.backend, parts.config.write_time_max);
+        let buffer = &mut buffer[..parts.config.transfer_blocks as usize * BLOCK_BYTES];
+        let transfer = run.of(parts.service)?.poll_disk(now, buffer)?;
+        assert!(
+            transfer.first + u64::from(transfer.count) <= run.blocks,
+            "a backend stays within its blocks"
+        );
+        run.outstanding += 1;
+        let (id, first, count) = (
+            run.name(&transfer),
+            BlockNo(run.first + transfer.first),
+            transfer.count,
+        );
+        Some(match transfer.action {
+            Action::Read => DiskRequest::Read {
+                id,
+                first,
+                count,
+                limit,
+            },
+            Action::Flush => DiskRequest::Flush { id, limit },
+            Action::Write | Action::WriteDurably => DiskRequest::Write {
+                id,
+                first,
+                count,
+                durable: transfer.action == Action::WriteDurably,
+                limit,
+            },
+        })
+    }
+
+    pub(crate) fn handle_backend_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
+        let Some(parts) = self.parts() else { return };
+        let run = &mut parts.run.backend;
+        run.outstanding = run.outstanding.saturating_sub(1);
+        if let Some(backend) = run.of(parts.service) {
+            backend.handle_disk(now, id.0 as u8, outcome);
+        }
+        if id.0 & WRITES != 0 && outcome != DiskOutcome::Done {
+            let quiet_at = now + parts.config.write_time_max;
+            parts.run.timers.set(Timer::Quiet, quiet_at);
+        }
+    }
+
+    /// Chooses the connection for the backend's next frame.
+    pub(crate) fn choose_stream(&mut self, has_room: &mut dyn FnMut(ConnId) -> bool) -> Option<ConnId> {
+        let parts = self.serving_parts()?;
+        let conn_of = |seat: Seat| {
+            let slot = open_conn(parts.clients.get(seat.0 as usize)?)?;
+            (parts.slots[slot as usize].role == Role::Client).then(|| slots::name(slot, parts.slots.len()))
+        };
+        let backend = parts.run.backend.of(parts.service)?;
+        conn_of(backend.choose_seat(&mut |seat| conn_of(seat).is_some_and(&mut *has_room))?)
+    }
+
+    /// Writes the backend's frame for the connection that was just chosen, and returns its length.
+    pub(crate) fn transmit_stream(&mut self, now: Instant, conn: ConnId, buffer: &mut [u8]) -> Option<usize> {
+        let mut parts = self.parts()?;
+        let mut body: FrameBuffer = [0; _];
+        let length = parts.run.backend.of(parts.service)?.give(&mut body)?;
+        let length =
+            transmit::answer(Command::STREAM, Status::Ok, RequestId(0), &body[..length]).encode(buffer)?;
+        let slot = slots::slot(conn, parts.slots.len())?;
+        let encrypted = parts.slots[slot as usize].line.encrypt(buffer, length);
+        if encrypted.is_none() {
+            parts.close(now, slot);
+        }
+        encrypted
+    }
+}
+
+fn open_conn(client: &ClientSlot) -> Option<u32> {
+    Some(client.conn).filter(|&conn| conn != NONE)
+}
+
+impl<S: Service> Parts<'_, S> {
+    /// Passes a frame to the backend. The frames of a client that is leaving are dropped.
+    pub(super) fn take_stream(&mut self, slot: u32, client: u32, frame: &[u8]) -> Result<(), Violation> {
+        let sender = &self.clients[client as usize];
+        let rid = match (sender.standing, sender.record) {
+            (Standing::Mounted, Some(record)) => record.rid,
+            (Standing::EvictedVoter | Standing::Leaving, _) => return Ok(()),
+            _ => return Err(Violation),
+        };
+        match self.run.backend.of(self.service) {
+            Some(backend) => backend
+                .take(Seat(client), rid, frame)
+                .map_err(|BadFrame| Violation),
+            None => {
+                self.conns.mark(self.slots, slot, |due| due.no_backend = true);
+                Ok(())
+            }
+        }
+    }
+
+    /// Tells the backend that this client has lost its connection, or has a new one.
+    pub(super) fn end_stream(&mut self, client: u32) {
+        if let Some(backend) = self.run.backend.of(self.service).filter(|_| client != NONE) {
+            backend.end_stream(Seat(client));
+        }
+    }
+
+    pub(super) fn leave_backend(&mut self, client: u32) {
+        if let Some(backend) = self.run.backend.of(self.service) {
+            backend.end_stream(Seat(client));
+            backend.client_gone();
+        }
+    }
+}
