@@ -109,6 +109,7 @@
 //! | none | Only [`Elector`] exists, and no cryptography is built |
 //! | `client` | [`Mount`] exists, and is a plain client |
 //! | `voter` (default) | Mounts can also vote and serve |
+//! | `store` | The key-value store and its client: see `STORE.md` |
 //! | `log`, `defmt` | Each event also goes to the crate of that name |
 //! | `small` | The hash of the handshake takes less code and more time |
 //! | `key-table` | A table of 30 KiB makes the key of a connection three times as fast |
@@ -127,6 +128,7 @@
 //! | `session` | The handshake; requests and answers that outlive a connection |
 //! | `client` | Finds a server, joins, keeps in touch, leaves |
 //! | [`server`] | Admits clients, keeps their records, evicts, lets them leave |
+//! | `store` | A transactional key-value store on the same device, and its client |
 //! | [`mount`] | Puts these together; `mount::leadership` says when to lead and when to step down |
 //!
 //! [`bounds`] has the fixed limits. [`safety`] names the rules that safety rests on.
@@ -145,6 +147,8 @@ pub mod platform;
 pub mod safety;
 #[cfg(feature = "client")]
 pub mod server;
+#[cfg(feature = "store")]
+pub mod store;
 
 // Public only for the project's own simulator, model and benchmarks.
 #[cfg(feature = "client")]

@@ -27,6 +27,18 @@ pub enum Kind {
     Doorbell = 3,
     /// A block of the client table.
     Clients = 4,
+    /// The size and the limits of the store.
+    StoreLabel = 5,
+    /// The newest generation of one turn of the store.
+    StoreMarker = 6,
+    /// A root of the store.
+    StoreRoot = 7,
+    /// A block of the store's map of used pages.
+    StoreMap = 8,
+    /// A block of the store's log.
+    StoreLog = 9,
+    /// A page of the store's tree.
+    StorePage = 10,
 }
 
 /// `OSTR` in a hex dump.
@@ -48,7 +60,7 @@ pub(super) struct Header {
     reserved_40: [u8; 24],
 }
 
-pub(super) const HEADER_BYTES: usize = 64;
+pub(crate) const HEADER_BYTES: usize = 64;
 
 const _: () = assert!(size_of::<Header>() == HEADER_BYTES);
 const _: () = assert!(offset_of!(Header, magic) == CHECKSUM_BYTES);
@@ -67,7 +79,7 @@ struct AnyBlock {
 }
 
 /// A whole block whose header and checksum were verified.
-pub(super) type VerifiedBytes<'a> = &'a [u8; BLOCK_BYTES];
+pub(crate) type VerifiedBytes<'a> = &'a [u8; BLOCK_BYTES];
 
 /// The part of a block that the checksum covers.
 pub(super) const fn covered(block: &[u8; BLOCK_BYTES]) -> &[u8] {
@@ -78,7 +90,7 @@ pub(super) const fn covered(block: &[u8; BLOCK_BYTES]) -> &[u8] {
 ///
 /// The order names the likeliest cause first: a foreign block, a block of a newer build, a damaged
 /// block, and last a whole block in the wrong place.
-pub(super) fn verify<'a>(
+pub(crate) fn verify<'a>(
     bytes: &'a [u8],
     at: BlockNo,
     kind: Kind,
@@ -144,7 +156,7 @@ pub(super) fn verify_summed<'a>(
 ///
 /// # Panics
 /// If `block` is not one whole block long.
-pub(super) fn begin(block: &mut [u8]) -> &mut [u8; BLOCK_BYTES] {
+pub(crate) fn begin(block: &mut [u8]) -> &mut [u8; BLOCK_BYTES] {
     let bytes = block.len();
     let Ok(block) = <&mut [u8; BLOCK_BYTES]>::try_from(block) else {
         panic!("a buffer of {bytes} bytes is no block");
@@ -154,7 +166,7 @@ pub(super) fn begin(block: &mut [u8]) -> &mut [u8; BLOCK_BYTES] {
 }
 
 /// Adds the header and the checksum to a block whose other fields are written.
-pub(super) fn finish(
+pub(crate) fn finish(
     block: &mut [u8; BLOCK_BYTES],
     kind: Kind,
     at: BlockNo,

@@ -8,7 +8,7 @@ mod doorbell;
 mod error;
 mod field;
 mod geometry;
-mod header;
+pub(crate) mod header;
 // Public only for the tests that attack the handshake.
 #[doc(hidden)]
 pub mod hello;

@@ -1,0 +1,216 @@
+//! The client of the store. It sends each request again until the whole answer has come, across
+//! connections and servers.
+
+use super::limits::LANES_MAX;
+use super::protocol::answer::{Failure, Piece};
+use super::protocol::bytes::Input;
+use super::protocol::frames::{Down, Mark, PART_BYTES, Up};
+use crate::server::stream::{BadFrame, Caller, FrameBuffer};
+
+/// One of a client's places for a request, counted from 0.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+pub struct Lane(pub u8);
+
+/// Keeps the bytes of the requests, and takes the answers. The client itself has no buffers.
+pub trait Application {
+    /// The [encoded](super::Request::encode) request of a busy lane. It must not change.
+    fn request(&self, lane: Lane) -> &[u8];
+    /// Takes the next piece of an answer.
+    fn piece(&mut self, lane: Lane, piece: Piece<'_>);
+    /// The answer is complete, or the request has failed. The lane is free again.
+    fn ended(&mut self, lane: Lane, result: Result<(), Failure>);
+}
+
+/// A client with `LANES` lanes. The server carries out each request once. Requests on different
+/// lanes have no order.
+///
+/// A turn of the mount is due after each call of `begin`, `cancel` or `hold`. A client belongs to
+/// one mount. If that mount ends, a request without an answer may or may not have been carried out.
+#[derive(Clone, Debug)]
+pub struct Client<A, const LANES: usize> {
+    /// The application.
+    pub application: A,
+    lanes: [LaneState; LANES],
+    /// One bit for each lane that may have a frame to send.
+    due: u64,
+    /// The lane that has the next turn.
+    next: u32,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LaneState {
+    ticket: u64,
+    is_busy: bool,
+    /// Bytes of the request that were sent on this stream. `None` if the server has no call here.
+    sent: Option<usize>,
+    mark: Option<Mark>,
+    holds: bool,
+    server_holds: bool,
+    /// The server may still have an earlier call on this lane.
+    cancel_due: bool,
+}
+
+impl<A: Application, const LANES: usize> Client<A, LANES> {
+    /// A client whose lanes are all free.
+    pub const fn new(application: A) -> Self {
+        const { assert!(LANES <= LANES_MAX) };
+        Self {
+            application,
+            lanes: [LaneState::FREE; LANES],
+            due: 0,
+            next: 0,
+        }
+    }
+
+    /// A lane without a request.
+    pub fn free_lane(&self) -> Option<Lane> {
+        (0..LANES as u8).map(Lane).find(|&lane| !self.is_busy(lane))
+    }
+
+    /// Whether this lane has a request whose answer has not ended.
+    pub fn is_busy(&self, lane: Lane) -> bool {
+        self.lanes
+            .get(usize::from(lane.0))
+            .is_some_and(|lane| lane.is_busy)
+    }
+
+    /// Sends the request that the application has for this lane.
+    ///
+    /// # Panics
+    /// If the lane is busy, or does not exist.
+    pub fn begin(&mut self, lane: Lane) {
+        let state = self.change(lane);
+        assert!(!state.is_busy, "one request at a time on each lane");
+        *state = LaneState {
+            ticket: state.ticket + 1,
+            is_busy: true,
+            cancel_due: state.cancel_due,
+            ..LaneState::FREE
+        };
+    }
+
+    /// Frees a lane at once. Its request may still be carried out.
+    ///
+    /// # Panics
+    /// If the lane does not exist.
+    pub fn cancel(&mut self, lane: Lane) {
+        let state = self.change(lane);
+        state.cancel_due |= core::mem::take(&mut state.is_busy);
+    }
+
+    /// Asks the server to hold the answer back, or to go on. Pieces that are under way still come.
+    ///
+    /// # Panics
+    /// If the lane does not exist.
+    pub fn hold(&mut self, lane: Lane, holds: bool) {
+        self.change(lane).holds = holds;
+    }
+
+    fn change(&mut self, lane: Lane) -> &mut LaneState {
+        let state = &mut self.lanes[usize::from(lane.0)];
+        self.due |= 1 << lane.0;
+        state
+    }
+
+    fn end(&mut self, lane: Lane, result: Result<(), Failure>) {
+        self.lanes[usize::from(lane.0)].is_busy = false;
+        self.application.ended(lane, result);
+    }
+}
+
+impl LaneState {
+    const FREE: Self = Self {
+        ticket: 0,
+        is_busy: false,
+        sent: None,
+        mark: None,
+        holds: false,
+        server_holds: false,
+        cancel_due: false,
+    };
+
+    fn next_frame<'a>(&mut self, request: impl FnOnce() -> &'a [u8]) -> Option<Up<'a>> {
+        if core::mem::take(&mut self.cancel_due) {
+            return Some(Up::Cancel);
+        }
+        if !self.is_busy || (self.holds && self.sent.is_none()) {
+            return None;
+        }
+        let (request, offset) = (request(), self.sent.unwrap_or(0));
+        let rest = request.get(offset..).unwrap_or_default();
+        let bytes = &rest[..rest.len().min(PART_BYTES)];
+        if self.sent.replace(offset + bytes.len()).is_none() {
+            self.server_holds = false;
+            return Some(Up::Begin {
+                ticket: self.ticket,
+                length: request.len().try_into().unwrap_or(u32::MAX),
+                mark: self.mark,
+                bytes,
+            });
+        }
+        if !bytes.is_empty() {
+            let offset = offset as u32;
+            return Some(Up::More { offset, bytes });
+        }
+        (core::mem::replace(&mut self.server_holds, self.holds) != self.holds).then_some(Up::Hold(self.holds))
+    }
+}
+
+impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
+    fn begin_stream(&mut self) {
+        for lane in 0..LANES as u8 {
+            let state = self.change(Lane(lane));
+            (state.sent, state.cancel_due) = (None, false);
+        }
+    }
+
+    fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
+        while self.due != 0 {
+            let lane = (self.next + self.due.rotate_right(self.next).trailing_zeros()) % u64::BITS;
+            let request = || self.application.request(Lane(lane as u8));
+            if let Some(up) = self.lanes[lane as usize].next_frame(request) {
+                self.next = lane + 1;
+                return Some(up.encode(lane as u8, frame));
+            }
+            self.due &= !(1 << lane);
+        }
+        None
+    }
+
+    fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame> {
+        let (lane, down) = Down::decode(frame).ok_or(BadFrame)?;
+        let state = self.lanes.get_mut(usize::from(lane)).ok_or(BadFrame)?;
+        let (lane, open) = (Lane(lane), state.is_busy.then_some(state.ticket));
+        match down {
+            Down::Again => self.change(lane).sent = None,
+            Down::Pieces { ticket, mark, pieces } if open == Some(ticket) => {
+                // The whole frame is checked first, so that the mark covers all that was delivered.
+                each_piece(pieces, |_| {})?;
+                each_piece(pieces, |piece| self.application.piece(lane, piece))?;
+                state.mark = mark;
+                if mark.is_none() {
+                    self.end(lane, Ok(()));
+                }
+            }
+            Down::Failed { ticket, failure } if open == Some(ticket) => self.end(lane, Err(failure)),
+            Down::Pieces { .. } | Down::Failed { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn refused(&mut self) {
+        for lane in (0..LANES as u8).map(Lane) {
+            if self.is_busy(lane) {
+                self.end(lane, Err(Failure::NoStore));
+            }
+        }
+    }
+}
+
+fn each_piece<'a>(pieces: &'a [u8], mut take: impl FnMut(Piece<'a>)) -> Result<(), BadFrame> {
+    let mut input = Input(pieces);
+    while !input.0.is_empty() {
+        take(Piece::decode(&mut input).ok_or(BadFrame)?);
+    }
+    Ok(())
+}

@@ -1,0 +1,502 @@
+//! Reads the pieces of an answer, a frame at a time.
+//!
+//! Each operation reads the store as it was just before that operation. Later changes are undone
+//! with the history. So an answer is only a position, however long it is and however slowly it is
+//! taken.
+
+use super::rows::{self, Change, Stamp, Table, Version};
+use super::{Data, Halt};
+use crate::store::protocol::answer::{Failure, Piece, Role};
+use crate::store::protocol::bytes::{Input, Output};
+use crate::store::protocol::frames::{Mark, Outcome};
+use crate::store::protocol::request::{Detail, Keys, Op, Parsed, Range, Watch};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
+
+/// Bytes of a [`Piece::Done`].
+const DONE_BYTES: usize = 10;
+
+/// The result of a step.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::store) enum Read {
+    More,
+    /// The next piece does not fit into this frame.
+    Full,
+    /// The watch has reported all confirmed changes.
+    CaughtUp,
+    Ended,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    Outcome,
+    /// Begins the next operation, or the watch.
+    Begin,
+    /// Goes on at the cursor.
+    Scan,
+    /// Looks for the key at the cursor as it was before the change at this stamp.
+    Before(Stamp),
+    /// Gives this chunk of a value.
+    Chunk((Stamp, u32), u16),
+    /// Ends the operation. More keys follow if its limit has cut it short.
+    Done {
+        more: bool,
+    },
+}
+
+/// The position in an answer.
+#[derive(Clone, Debug)]
+pub(in crate::store) struct Answer {
+    stage: Stage,
+    place: Place,
+    /// The offset and the index of the operation, and the keys that it has counted. A watch counts
+    /// its changes since the last [`Piece::Through`].
+    offset: u32,
+    op: u8,
+    count: u64,
+    /// The items of the row at the cursor that were given.
+    items: u8,
+    /// The history above this revision is needed, besides that of the outcome.
+    history_after: u64,
+    /// The revision in the last mark that a watch has sent.
+    told: u64,
+    /// A row of the tree. A request that is no transaction and no watch has its pieces here.
+    cursor: RowKey,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    mark: Mark,
+    /// The client has this many more pieces already.
+    skip: u32,
+}
+
+impl Place {
+    /// Gives a piece, unless the frame is full.
+    fn give(&mut self, out: &mut Output<'_>, piece: &Piece<'_>) -> bool {
+        if self.skip == 0 && !fit(out, piece) {
+            return false;
+        }
+        self.skip = self.skip.saturating_sub(1);
+        self.mark.pieces = self.mark.pieces.wrapping_add(1);
+        true
+    }
+
+    /// Moves a watch on to a later revision.
+    const fn reach(&mut self, revision: u64) {
+        if revision > self.mark.outcome.revision {
+            (self.mark.outcome.revision, self.mark.pieces, self.skip) = (revision, 0, 0);
+        }
+    }
+}
+
+fn fit(out: &mut Output<'_>, piece: &Piece<'_>) -> bool {
+    let before = out.length;
+    piece.encode(out);
+    let fits = out.fits();
+    if !fits {
+        out.length = before;
+    }
+    fits
+}
+
+/// What an operation reads.
+#[derive(Clone, Copy)]
+struct Query<'a> {
+    range: Range<'a>,
+    role: Role,
+    /// Changes from this stamp on are undone.
+    before: Stamp,
+}
+
+impl Answer {
+    pub(in crate::store) const NEW: Self = Self {
+        stage: Stage::Outcome,
+        place: Place {
+            mark: Mark {
+                outcome: Outcome {
+                    revision: 0,
+                    succeeded: false,
+                    changed: false,
+                },
+                pieces: 0,
+            },
+            skip: 0,
+        },
+        offset: 0,
+        op: 0,
+        count: 0,
+        items: 0,
+        history_after: 0,
+        told: 0,
+        cursor: RowKey::new(),
+    };
+
+    /// Prepares for a new call. With a mark, the client has the outcome and some pieces already.
+    pub(in crate::store) fn reset(&mut self, mark: Option<Mark>) {
+        *self = Self::NEW;
+        (self.history_after, self.place.mark.outcome.revision) = (u64::MAX, u64::MAX);
+        if let Some(mark) = mark {
+            (self.place.mark.outcome, self.place.skip) = (mark.outcome, mark.pieces);
+        }
+    }
+
+    pub(super) const fn begin(&mut self, outcome: Outcome) {
+        self.place.mark.outcome = outcome;
+    }
+
+    pub(in crate::store) const fn outcome(&self) -> Outcome {
+        self.place.mark.outcome
+    }
+
+    /// The position behind all pieces that the client has.
+    pub(in crate::store) const fn mark(&self) -> Mark {
+        Mark {
+            pieces: self.place.mark.pieces.wrapping_add(self.place.skip),
+            ..self.place.mark
+        }
+    }
+
+    pub(super) fn keep_history_after(&mut self, revision: u64) {
+        self.history_after = self.history_after.min(revision);
+    }
+
+    /// The oldest revision whose history this answer may need.
+    pub(in crate::store) fn oldest_needed(&self) -> u64 {
+        let Outcome {
+            revision, changed, ..
+        } = self.outcome();
+        revision
+            .saturating_add(u64::from(!changed))
+            .min(self.history_after.saturating_add(1))
+    }
+
+    /// Adds a piece to a short answer, if it leaves room for the end of a list.
+    pub(super) fn add(&mut self, piece: &Piece<'_>) -> bool {
+        let mut bytes = [0; 64];
+        let mut out = Output::new(&mut bytes);
+        piece.encode(&mut out);
+        let length = out.length;
+        let reserved = if matches!(piece, Piece::Done { .. }) {
+            0
+        } else {
+            DONE_BYTES
+        };
+        let fits = self.cursor.len() + length + reserved <= self.cursor.capacity();
+        self.count += u64::from(fits);
+        fits && self.cursor.extend_from_slice(&bytes[..length]).is_ok()
+    }
+
+    pub(super) fn end_list(&mut self, more: bool) {
+        self.add(&Piece::Done {
+            count: self.count,
+            more,
+        });
+    }
+
+    /// Writes some pieces. A watch reports the revisions up to `confirmed`.
+    pub(in crate::store) fn step(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        (request, confirmed): (&Parsed<'_>, u64),
+        out: &mut Output<'_>,
+    ) -> Result<Read, Halt> {
+        let Outcome {
+            revision, succeeded, ..
+        } = self.outcome();
+        match (request, self.stage) {
+            (Parsed::Watch(watch), _) => self.watch(data, watch, confirmed, out),
+            (_, Stage::Outcome) => Ok(self.give(out, &Piece::Outcome { revision, succeeded }, Stage::Begin)),
+            (Parsed::Txn(txn), _) => match txn.ops(succeeded).at(self.offset) {
+                None => Ok(Read::Ended),
+                Some((op, next)) => self.operation(data, (op, next), out),
+            },
+            _ => {
+                let mut input = Input(&self.cursor);
+                while let Some(piece) = Piece::decode(&mut input) {
+                    self.place.give(out, &piece);
+                }
+                Ok(Read::Ended)
+            }
+        }
+    }
+
+    fn give(&mut self, out: &mut Output<'_>, piece: &Piece<'_>, then: Stage) -> Read {
+        if !self.place.give(out, piece) {
+            return Read::Full;
+        }
+        self.stage = then;
+        Read::More
+    }
+
+    /// `None` for an operation whose answer needs no row.
+    fn query<'a>(&self, op: Op<'a>) -> Option<Query<'a>> {
+        let Outcome {
+            revision, changed, ..
+        } = self.outcome();
+        let (range, role) = match op {
+            Op::Range(range) => (range, Role::Found),
+            Op::Put { previous: false, .. } => return None,
+            Op::Put { key, .. } => (Range::of(Keys::One(key)), Role::Previous),
+            Op::Delete { keys, previous } => {
+                let detail = if previous { Detail::Values } else { Detail::Count };
+                (
+                    Range {
+                        detail,
+                        ..Range::of(keys)
+                    },
+                    Role::Previous,
+                )
+            }
+        };
+        let before = match (range.revision, changed) {
+            (0, true) => Stamp {
+                revision,
+                op: self.op,
+            },
+            (0, false) => Stamp::after(revision),
+            (older, _) => Stamp::after(older),
+        };
+        Some(Query { range, role, before })
+    }
+
+    fn operation(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        (op, next): (Op<'_>, u32),
+        out: &mut Output<'_>,
+    ) -> Result<Read, Halt> {
+        let query = match (self.stage, self.query(op)) {
+            (Stage::Done { .. }, _) | (_, None) => {
+                let count = if let Op::Put { .. } = op { 1 } else { self.count };
+                let more = self.stage == Stage::Done { more: true };
+                let read = self.give(out, &Piece::Done { count, more }, Stage::Begin);
+                if read == Read::More {
+                    (self.offset, self.op, self.count) = (next, self.op + 1, 0);
+                }
+                return Ok(read);
+            }
+            (_, Some(query)) => query,
+        };
+        if data.counters.swept >= query.before.revision {
+            return Err(Failure::Compacted(data.counters.oldest()).into());
+        }
+        let read = match self.stage {
+            Stage::Chunk(value, index) => self.chunk(data, value, index, out),
+            Stage::Before(stamp) => self.undo(data, &query, stamp, out),
+            Stage::Scan => self.scan(data, &query, out),
+            _ => {
+                (self.cursor, self.items) = (Table::Keys.key(&[query.range.keys.start()]), 0);
+                self.stage = Stage::Scan;
+                Ok(Read::More)
+            }
+        };
+        match read {
+            Err(Stall::Damaged(place)) if query.range.salvage => Ok(self.skip_damage(data, place, out)),
+            read => Ok(read?),
+        }
+    }
+
+    fn skip_damage(&mut self, data: &mut Data<'_, '_>, place: u32, out: &mut Output<'_>) -> Read {
+        let was_scanning = self.stage == Stage::Scan;
+        let read = self.give(out, &Piece::Lost(data.context.page_block(place)), Stage::Scan);
+        if read == Read::More {
+            self.items = u8::from(!was_scanning);
+            if was_scanning && data.tree.skip_damage(&mut self.cursor) == Scanned::End {
+                self.stage = Stage::Done { more: false };
+            }
+        }
+        read
+    }
+
+    fn scan(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        query: &Query<'_>,
+        out: &mut Output<'_>,
+    ) -> Result<Read, Stall> {
+        if core::mem::take(&mut self.items) > 0 {
+            pass(&mut self.cursor);
+        }
+        let mut stop = None;
+        let (place, count) = (&mut self.place, &mut self.count);
+        let scanned = data.scan_keys(query.range.keys, &mut self.cursor, |key, version| {
+            stop = query.see(key, &version, (place, count), out);
+            stop.map_or(Flow::Next, |_| Flow::Stop)
+        })?;
+        Ok(match (scanned, stop) {
+            (Scanned::End, _) => self.stop_at(Stop::At(Stage::Done { more: false })),
+            (_, Some(stop)) => self.stop_at(stop),
+            (_, None) => Read::More,
+        })
+    }
+
+    fn undo(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        query: &Query<'_>,
+        stamp: Stamp,
+        out: &mut Output<'_>,
+    ) -> Result<Read, Stall> {
+        let (row, state) = (
+            stamp.history(&self.cursor[1..]),
+            (&mut self.place, &mut self.count),
+        );
+        let stop = data.needed_row(&row, |value| {
+            let change = Change::decode(&row, value)?;
+            Some(query.see(change.key, &change.old, state, out))
+        })?;
+        Ok(self.stop_at(stop.unwrap_or(Stop::At(Stage::Scan))))
+    }
+
+    /// The next scan goes on behind the key at the cursor, unless the frame was full.
+    const fn stop_at(&mut self, stop: Stop) -> Read {
+        let Stop::At(stage) = stop else { return Read::Full };
+        (self.stage, self.items) = (stage, 1);
+        Read::More
+    }
+
+    fn chunk(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        value: (Stamp, u32),
+        index: u16,
+        out: &mut Output<'_>,
+    ) -> Result<Read, Stall> {
+        let is_last = index + 1 == rows::chunks(value.1);
+        let then = if is_last {
+            Stage::Scan
+        } else {
+            Stage::Chunk(value, index + 1)
+        };
+        if self.place.skip > 0 {
+            return Ok(self.give(out, &Piece::Value(&[]), then));
+        }
+        data.chunk(value, index, |chunk| self.give(out, &Piece::Value(chunk), then))
+    }
+
+    fn watch(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        watch: &Watch<'_>,
+        confirmed: u64,
+        out: &mut Output<'_>,
+    ) -> Result<Read, Halt> {
+        let revision = self.outcome().revision;
+        if data.counters.swept >= revision {
+            return Err(Failure::Compacted(data.counters.oldest_change()).into());
+        }
+        match self.stage {
+            Stage::Chunk(value, index) => return Ok(self.chunk(data, value, index, out)?),
+            Stage::Scan => {}
+            _ => (self.cursor, self.stage) = (Stamp { revision, op: 0 }.history(&[]), Stage::Scan),
+        }
+        let (mut stop, place, items) = (None, &mut self.place, &mut self.items);
+        let is_confirmed = |row: &[u8]| {
+            Table::History
+                .number(row)
+                .is_none_or(|(revision, _)| revision <= confirmed)
+        };
+        let scanned = data.scan_while(&mut self.cursor, is_confirmed, |row, value| {
+            let change = Change::decode(row, value)?;
+            place.reach(change.new.stamp.revision);
+            if watch.keys.contains(change.key) {
+                self.count += 1;
+                stop = report(&change, watch.previous, (place, items), out);
+            }
+            Some(stop.map_or(Flow::Next, |_| Flow::Stop))
+        })?;
+        Ok(match (scanned, stop) {
+            (Scanned::End, _) => self.catch_up(confirmed, data.counters.oldest(), out),
+            (_, Some(Stop::Full)) => Read::Full,
+            (_, Some(Stop::At(stage))) => {
+                self.stage = stage;
+                Read::More
+            }
+            (_, None) => Read::More,
+        })
+    }
+
+    /// A watch without changes also tells its position now and then. Otherwise its mark would fall
+    /// behind the history, and the next server could not go on from there.
+    fn catch_up(&mut self, confirmed: u64, oldest: u64, out: &mut Output<'_>) -> Read {
+        self.place.reach(confirmed + 1);
+        self.stage = Stage::Begin;
+        let next = self.outcome().revision;
+        let has_told_enough =
+            self.told > 0 && (next - self.told).saturating_mul(4) < next.saturating_sub(oldest);
+        if self.told < next && (self.count > 0 || !has_told_enough) {
+            if !fit(out, &Piece::Through(next - 1)) {
+                return Read::Full;
+            }
+            (self.told, self.count) = (next, 0);
+        }
+        Read::CaughtUp
+    }
+}
+
+/// Why a scan stops at a row.
+#[derive(Clone, Copy, Debug)]
+enum Stop {
+    Full,
+    At(Stage),
+}
+
+/// Stops at the chunks of a value, if it has any.
+fn chunks_of(version: &Version<'_>) -> Option<Stop> {
+    (version.chunks() > 0).then_some(Stop::At(Stage::Chunk((version.stamp, version.value_bytes), 0)))
+}
+
+impl Query<'_> {
+    /// Gives a version of a key, if it is the one that this query reads.
+    fn see(
+        &self,
+        key: &[u8],
+        version: &Version<'_>,
+        (place, count): (&mut Place, &mut u64),
+        out: &mut Output<'_>,
+    ) -> Option<Stop> {
+        let Range { limit, detail, .. } = self.range;
+        if version.stamp >= self.before {
+            return Some(Stop::At(Stage::Before(version.stamp)));
+        } else if !version.exists() {
+            return None;
+        } else if limit > 0 && *count == limit {
+            return Some(Stop::At(Stage::Done { more: true }));
+        }
+        let item = Piece::Item(version.item(self.role, key, detail == Detail::Values));
+        if detail != Detail::Count && !place.give(out, &item) {
+            return Some(Stop::Full);
+        }
+        *count += 1;
+        chunks_of(version).filter(|_| detail == Detail::Values)
+    }
+}
+
+/// Gives the items of a change that were not given yet.
+fn report(
+    change: &Change<'_>,
+    previous: bool,
+    (place, items): (&mut Place, &mut u8),
+    out: &mut Output<'_>,
+) -> Option<Stop> {
+    let role = if change.new.exists() {
+        Role::Put
+    } else {
+        Role::Deleted
+    };
+    let both = [
+        (previous && change.old.exists(), Role::Previous, &change.old),
+        (true, role, &change.new),
+    ];
+    for &(is_wanted, role, version) in &both[usize::from(*items)..] {
+        if is_wanted && !place.give(out, &Piece::Item(version.item(role, change.key, true))) {
+            return Some(Stop::Full);
+        }
+        *items += 1;
+        if let Some(stop) = chunks_of(version).filter(|_| is_wanted) {
+            return Some(stop);
+        }
+    }
+    *items = 0;
+    None
+}

@@ -1,0 +1,318 @@
+//! Carries out a record. Requests and the recovery use the same code.
+//!
+//! A checkpoint may begin between any two steps, so the recovery may find a part of a record in the
+//! tree. Each step is safe to repeat. The row of a key is changed after all rows that it relies on,
+//! and its stamp shows that the change is done.
+
+use super::rows::{self, Change, Kept, Lease, Stamp, Table, VERSION_BYTES_MAX, Version};
+use super::{Data, revoked};
+use crate::store::disk::RecordHead;
+use crate::store::limits::CHUNK_BYTES;
+use crate::store::protocol::bytes::Output;
+use crate::store::protocol::request::{Chore, Control, Keys, LeaseId, Op, Parsed};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
+
+/// What happens to one key.
+#[derive(Clone, Copy, Debug)]
+enum Deed<'a> {
+    Put(&'a [u8], LeaseId),
+    Delete,
+    /// Deletes the key if it has this lease.
+    Revoke(LeaseId),
+}
+
+/// The next row that the change of one key works on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Row {
+    #[default]
+    Old,
+    /// This chunk. Behind the last one, the row that attaches the key to its lease.
+    Chunk(u16),
+    History,
+    Key,
+    Detach,
+}
+
+/// Changes one key.
+#[derive(Clone, Debug, Default)]
+struct KeyChange {
+    next: Row,
+    /// The version before the change. It is empty if there is none.
+    old: heapless::Vec<u8, VERSION_BYTES_MAX>,
+}
+
+impl KeyChange {
+    /// Returns whether the change is done.
+    fn step(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        key: &[u8],
+        stamp: Stamp,
+        deed: Deed<'_>,
+    ) -> Result<bool, Stall> {
+        if self.next == Row::Old {
+            let read = |value: &[u8]| Version::of_key(value).and_then(|_| value.try_into().ok());
+            self.old = data.row(&Table::Keys.key(&[key]), read)?.unwrap_or_default();
+        }
+        let old = Version::of_key(&self.old).unwrap_or_default();
+        let (new, value) = successor(&old, stamp, deed);
+        let attachment = |lease: LeaseId| Table::Attached.key(&[&lease.0.to_be_bytes(), key]);
+        self.next = match self.next {
+            Row::Old if old.stamp >= stamp || !applies(deed, &old) => return Ok(true),
+            Row::Old => Row::Chunk(0),
+            Row::Chunk(index) if index < new.chunks() => {
+                let chunk =
+                    &value[usize::from(index) * CHUNK_BYTES..][..rows::chunk_bytes(new.value_bytes, index)];
+                data.tree.put(&stamp.chunk(index), chunk)?;
+                Row::Chunk(index + 1)
+            }
+            Row::Chunk(_) => {
+                if new.lease != LeaseId::NONE && new.lease != old.lease {
+                    data.tree.put(&attachment(new.lease), &[])?;
+                }
+                Row::History
+            }
+            Row::History => {
+                if put_versions(data, &stamp.history(key), &[new, old])? {
+                    data.counters.history_bytes += Change { key, new, old }.history_bytes();
+                }
+                Row::Key
+            }
+            Row::Key => put_versions(data, &Table::Keys.key(&[key]), &[new]).map(|_| Row::Detach)?,
+            Row::Detach => {
+                if old.lease != LeaseId::NONE && old.lease != new.lease {
+                    data.tree.remove(&attachment(old.lease))?;
+                }
+                Row::Old
+            }
+        };
+        Ok(self.next == Row::Old)
+    }
+}
+
+fn applies(deed: Deed<'_>, old: &Version<'_>) -> bool {
+    match deed {
+        Deed::Put(..) => true,
+        Deed::Delete => old.exists(),
+        Deed::Revoke(lease) => old.exists() && old.lease == lease,
+    }
+}
+
+/// The new version of a key, and its whole value.
+fn successor<'a>(old: &Version<'_>, stamp: Stamp, deed: Deed<'a>) -> (Version<'a>, &'a [u8]) {
+    let Deed::Put(value, lease) = deed else {
+        return (
+            Version {
+                stamp,
+                ..Version::default()
+            },
+            &[],
+        );
+    };
+    let value_bytes = value.len() as u32;
+    let version = Version {
+        stamp,
+        created: if old.exists() { old.created } else { stamp.revision },
+        number: old.number.saturating_add(1),
+        lease,
+        value_bytes,
+        inline: if rows::chunks(value_bytes) == 0 {
+            value
+        } else {
+            &[]
+        },
+    };
+    (version, value)
+}
+
+fn put_versions(data: &mut Data<'_, '_>, row: &[u8], versions: &[Version<'_>]) -> Result<bool, Stall> {
+    let mut value = [0; 2 * VERSION_BYTES_MAX];
+    let mut out = Output::new(&mut value);
+    versions.iter().for_each(|version| version.encode(&mut out));
+    let length = out.length;
+    data.tree.put(row, &value[..length])
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Stage {
+    /// Begins the next operation.
+    #[default]
+    Begin,
+    /// Looks for the next key to delete, from the cursor on.
+    Find,
+    /// Deletes the key at the cursor.
+    Delete,
+    /// Removes the row at the cursor, which attaches a key to the revoked lease.
+    Detach,
+    /// Removes the row of the lease, or the results of the mount.
+    Owner,
+    /// Keeps the result of the request.
+    Result,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::store) struct Applier {
+    stage: Stage,
+    /// The offset and the index of the operation.
+    offset: u32,
+    op: u8,
+    cursor: RowKey,
+    change: KeyChange,
+}
+
+impl Applier {
+    /// Whether a key is half changed. The history of this record must not be swept then.
+    pub(in crate::store) fn is_within_key(&self) -> bool {
+        self.change.next != Row::Old
+    }
+
+    /// Returns whether the record is wholly in the tree.
+    pub(in crate::store) fn step(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        head: &RecordHead,
+        request: &Parsed<'_>,
+    ) -> Result<bool, Stall> {
+        let stamp = Stamp {
+            revision: head.outcome.revision,
+            op: self.op,
+        };
+        if self.stage == Stage::Result {
+            return keep_result(data, head).map(|()| true);
+        }
+        self.stage = match (*request, revoked(request)) {
+            (_, Some(lease)) => self.revoke(data, stamp, lease, request)?,
+            (Parsed::Txn(txn), _) => match txn.ops(head.outcome.succeeded).at(self.offset) {
+                None => Stage::Result,
+                Some((op, next)) => self.carry_out(data, stamp, op)?.unwrap_or_else(|| {
+                    (self.offset, self.op) = (next, self.op + 1);
+                    Stage::Begin
+                }),
+            },
+            (Parsed::Control(Control::Grant(time_ms)), _) => {
+                data.renew(LeaseId(head.index), time_ms).map(|()| Stage::Result)?
+            }
+            (Parsed::Control(Control::Compact(revision)), _) => {
+                data.counters.compacted = data.counters.compacted.max(revision.min(data.counters.revision));
+                Stage::Result
+            }
+            _ => Stage::Result,
+        };
+        Ok(false)
+    }
+
+    /// Returns the next stage, or `None` if the operation is done.
+    fn carry_out(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        stamp: Stamp,
+        op: Op<'_>,
+    ) -> Result<Option<Stage>, Stall> {
+        match op {
+            Op::Range(_) => Ok(None),
+            Op::Put {
+                key, value, lease, ..
+            } => {
+                let is_done = self.change.step(data, key, stamp, Deed::Put(value, lease))?;
+                Ok((!is_done).then_some(Stage::Begin))
+            }
+            Op::Delete { keys, .. } => self.delete(data, stamp, keys),
+        }
+    }
+
+    fn delete(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        stamp: Stamp,
+        keys: Keys<'_>,
+    ) -> Result<Option<Stage>, Stall> {
+        match self.stage {
+            Stage::Begin => self.cursor = Table::Keys.key(&[keys.start()]),
+            Stage::Find => {
+                let is_due = |version: Version<'_>| version.exists() && version.stamp < stamp;
+                let visit =
+                    |_: &[u8], version: Version<'_>| if is_due(version) { Flow::Stop } else { Flow::Next };
+                match data.scan_keys(keys, &mut self.cursor, visit)? {
+                    Scanned::Stopped => return Ok(Some(Stage::Delete)),
+                    Scanned::More => {}
+                    Scanned::End => return Ok(None),
+                }
+            }
+            _ if self.change.step(data, &self.cursor[1..], stamp, Deed::Delete)? => pass(&mut self.cursor),
+            _ => return Ok(Some(Stage::Delete)),
+        }
+        Ok(Some(Stage::Find))
+    }
+
+    fn revoke(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        stamp: Stamp,
+        lease: LeaseId,
+        request: &Parsed<'_>,
+    ) -> Result<Stage, Stall> {
+        let prefix = Table::Attached.key(&[&lease.0.to_be_bytes()]);
+        Ok(match (self.stage, request) {
+            (Stage::Begin, _) => {
+                self.cursor = prefix;
+                Stage::Find
+            }
+            (Stage::Find, _) => match data.seek(&mut self.cursor, &prefix)? {
+                Scanned::Stopped => Stage::Delete,
+                Scanned::More => Stage::Find,
+                Scanned::End => {
+                    self.cursor.clear();
+                    Stage::Owner
+                }
+            },
+            (Stage::Delete, _) => {
+                match self
+                    .change
+                    .step(data, &self.cursor[prefix.len()..], stamp, Deed::Revoke(lease))?
+                {
+                    true => Stage::Detach,
+                    false => Stage::Delete,
+                }
+            }
+            (Stage::Detach, _) => data.tree.remove(&self.cursor).map(|_| Stage::Find)?,
+            (_, Parsed::Chore(Chore::Forget(rid))) => self.forget(data, rid.value())?,
+            _ => data.tree.remove(&Lease::key(lease)).map(|_| Stage::Result)?,
+        })
+    }
+
+    /// Removes one result of a mount.
+    fn forget(&mut self, data: &mut Data<'_, '_>, client: u64) -> Result<Stage, Stall> {
+        let prefix = Table::Results.key(&[&client.to_be_bytes()]);
+        if self.cursor.is_empty() {
+            self.cursor = prefix.clone();
+        }
+        match data.seek(&mut self.cursor, &prefix)? {
+            Scanned::Stopped => data.tree.remove(&self.cursor).map(|_| Stage::Owner),
+            Scanned::More => Ok(Stage::Owner),
+            Scanned::End => Ok(Stage::Result),
+        }
+    }
+}
+
+/// The last step of a record (S6).
+fn keep_result(data: &mut Data<'_, '_>, head: &RecordHead) -> Result<(), Stall> {
+    let RecordHead {
+        ticket,
+        index,
+        outcome,
+        ..
+    } = *head;
+    if head.client != 0 {
+        data.tree.put(
+            &Kept::key(head.client, head.lane),
+            &Kept {
+                ticket,
+                index,
+                outcome,
+            }
+            .to_bytes(),
+        )?;
+    }
+    (data.counters.applied, data.counters.revision) = (index, outcome.revision);
+    Ok(())
+}

@@ -1,0 +1,106 @@
+//! Finds the leases that have ended, and the mounts that are gone.
+//!
+//! Each mount that has put a key has a kept result. So a walk through the results also finds the
+//! mounts whose departure an earlier server had no time to record.
+
+use super::Data;
+use super::rows::{Lease, Table};
+use crate::format::ids::Rid;
+use crate::platform::time::{Duration, Instant};
+use crate::server::stream::IsMounted;
+use crate::store::protocol::request::{Chore, LeaseId};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
+
+/// The pause between two walks through the leases, and what each leaf of the last walk adds to it.
+const WALK_PAUSE: Duration = Duration::from_millis(50);
+const LEAF_PAUSE: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Debug)]
+pub(in crate::store) struct Chores {
+    /// The position of the walk. It is empty between two walks.
+    cursor: RowKey,
+    /// A mount may have left since the last walk through the results began.
+    mounts_changed: bool,
+    /// The leaves of this walk.
+    leaves: u64,
+    /// No lease ends before this time, among those that were walked through or granted.
+    first_end: Instant,
+    walk_after: Instant,
+}
+
+impl Chores {
+    pub(in crate::store) const fn new() -> Self {
+        Self {
+            cursor: RowKey::new(),
+            mounts_changed: true,
+            leaves: 0,
+            first_end: Instant(0),
+            walk_after: Instant(0),
+        }
+    }
+
+    pub(in crate::store) const fn look_for_gone_mounts(&mut self) {
+        self.mounts_changed = true;
+    }
+
+    pub(in crate::store) fn look_at_leases_by(&mut self, at: Instant) {
+        self.first_end = self.first_end.min(at);
+    }
+
+    /// When the next walk through the leases begins.
+    pub(in crate::store) fn next_walk(&self) -> Option<Instant> {
+        self.first_end
+            .max(self.walk_after)
+            .if_ever()
+            .filter(|_| self.cursor.is_empty())
+    }
+
+    /// Whether a walk is under way, or has begun now.
+    pub(in crate::store) fn is_walking(&mut self, now: Instant) -> bool {
+        if self.next_walk().is_some_and(|at| now >= at) {
+            (self.cursor, self.first_end, self.leaves) = (Table::Leases.key(&[]), Instant::NEVER, 0);
+        } else if self.cursor.is_empty() && core::mem::take(&mut self.mounts_changed) {
+            self.cursor = Table::Results.key(&[]);
+        }
+        !self.cursor.is_empty()
+    }
+
+    /// Walks through one leaf, or up to the first row that needs a chore.
+    pub(in crate::store) fn step(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        is_mounted: IsMounted<'_>,
+    ) -> Result<Option<Chore>, Stall> {
+        let (table, ends, now, mut chore) = (self.cursor[0], data.lease_ends(), data.now, None);
+        let scanned = data.scan_while(
+            &mut self.cursor,
+            |row| row.starts_with(&[table]),
+            |row, value| {
+                if let Some((id, _)) = Table::Leases.number(row) {
+                    let end = ends(&Lease::decode(value)?);
+                    self.first_end = self.first_end.min(end);
+                    chore = (end <= now).then_some(Chore::Expire(LeaseId(id)));
+                } else {
+                    let rid = Rid::new(Table::Results.number(row)?.0)?;
+                    chore = (!is_mounted(rid)).then_some(Chore::Forget(rid));
+                }
+                Some(chore.map_or(Flow::Next, |_| Flow::Stop))
+            },
+        );
+        let scanned = match scanned {
+            Err(Stall::Damaged(_)) => data.tree.skip_damage(&mut self.cursor),
+            scanned => scanned?,
+        };
+        match scanned {
+            Scanned::Stopped => pass(&mut self.cursor),
+            Scanned::More if self.cursor.starts_with(&[table]) => self.leaves += 1,
+            Scanned::More | Scanned::End => {
+                self.cursor.clear();
+                if table == Table::Leases as u8 {
+                    self.walk_after = now + WALK_PAUSE + LEAF_PAUSE.times(self.leaves);
+                }
+            }
+        }
+        Ok(chore)
+    }
+}

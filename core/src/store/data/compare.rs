@@ -1,0 +1,102 @@
+//! Evaluates one condition of a transaction.
+
+use core::cmp::Ordering;
+
+use super::Data;
+use super::rows::{self, Stamp, Table, Version};
+use crate::store::limits::CHUNK_BYTES;
+use crate::store::protocol::request::{Compare, Field};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Comparer {
+    #[default]
+    Begin,
+    /// The condition holds for the keys before the cursor.
+    Scan { has_seen_a_key: bool },
+    /// The value of the key at the cursor equals the operand before this chunk.
+    Value { value: (Stamp, u32), chunk: u16 },
+}
+
+/// The order of a field to its operand. `None` for a value that is cut into chunks.
+fn order(version: &Version<'_>, field: Field<'_>) -> Option<Ordering> {
+    Some(match field {
+        Field::Version(number) => version.number.cmp(&number),
+        Field::Created(revision) => version.created.cmp(&revision),
+        Field::Modified(revision) => version.stamp.revision.cmp(&revision),
+        Field::Lease(lease) => version.lease.cmp(&lease),
+        Field::Value(_) if version.chunks() > 0 => return None,
+        Field::Value(value) => version.inline.cmp(value),
+    })
+}
+
+impl Comparer {
+    /// Returns whether the condition holds, once that is known.
+    pub(super) fn step(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        cursor: &mut RowKey,
+        compare: &Compare<'_>,
+    ) -> Result<Option<bool>, Stall> {
+        match (*self, compare.field) {
+            (Self::Scan { has_seen_a_key }, _) => return self.scan(data, cursor, compare, has_seen_a_key),
+            (Self::Value { value, chunk }, Field::Value(operand)) => {
+                let part = operand.chunks(CHUNK_BYTES).nth(chunk.into()).unwrap_or_default();
+                let order = data.chunk(value, chunk, |stored| stored.cmp(part))?;
+                if order.is_eq() && chunk + 1 < rows::chunks(value.1) {
+                    *self = Self::Value {
+                        value,
+                        chunk: chunk + 1,
+                    };
+                } else if compare
+                    .relation
+                    .holds(order.then((value.1 as usize).cmp(&operand.len())))
+                {
+                    pass(cursor);
+                    *self = Self::Scan { has_seen_a_key: true };
+                } else {
+                    return Ok(Some(false));
+                }
+            }
+            _ => {
+                *cursor = Table::Keys.key(&[compare.keys.start()]);
+                *self = Self::Scan {
+                    has_seen_a_key: false,
+                };
+            }
+        }
+        Ok(None)
+    }
+
+    fn scan(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        cursor: &mut RowKey,
+        compare: &Compare<'_>,
+        mut has_seen_a_key: bool,
+    ) -> Result<Option<bool>, Stall> {
+        let holds =
+            |version: &Version<'_>| order(version, compare.field).map(|order| compare.relation.holds(order));
+        let mut long_value = None;
+        let scanned = data.scan_keys(compare.keys, cursor, |_, version| {
+            has_seen_a_key |= version.exists();
+            match version.exists().then(|| holds(&version)) {
+                None | Some(Some(true)) => return Flow::Next,
+                Some(Some(false)) => {}
+                Some(None) => long_value = Some((version.stamp, version.value_bytes)),
+            }
+            Flow::Stop
+        })?;
+        *self = match (scanned, long_value) {
+            (Scanned::More, _) => Self::Scan { has_seen_a_key },
+            (Scanned::Stopped, Some(value)) => Self::Value { value, chunk: 0 },
+            (Scanned::Stopped, None) => return Ok(Some(false)),
+            (Scanned::End, _) => {
+                let holds_for_none =
+                    !matches!(compare.field, Field::Value(_)) && holds(&Version::default()) == Some(true);
+                return Ok(Some(has_seen_a_key || holds_for_none));
+            }
+        };
+        Ok(None)
+    }
+}

@@ -1,0 +1,340 @@
+//! Decides a request before its record is written. A record can always be applied, so every
+//! refusal comes from here. The decision also reads each leaf whose keys the request changes, so
+//! that a damaged page fails this request and not the store.
+
+use super::answer::Answer;
+use super::compare::Comparer;
+use super::rows::{Kept, Lease, Stamp, Table};
+use super::{Data, Halt, revoked};
+use crate::bounds::BLOCK_BYTES;
+use crate::format::ids::Rid;
+use crate::store::limits::DEPTH_MAX;
+use crate::store::protocol::answer::{Failure, Piece, Usage};
+use crate::store::protocol::frames::Outcome;
+use crate::store::protocol::request::{Chore, Control, LeaseId, Op, Parsed, Txn, Watch};
+use crate::store::rules::Rule;
+use crate::store::tree::{Flow, RowKey, Scanned, pass};
+
+/// The call that a request came with.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Asker {
+    /// `None` for the server itself.
+    pub(in crate::store) client: Option<Rid>,
+    pub(in crate::store) lane: u8,
+    pub(in crate::store) ticket: u64,
+}
+
+/// The decision on a request. The [`Answer`] has its outcome.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::store) enum Verdict {
+    /// The request needs no record, or has one already.
+    Answer,
+    /// The request needs a record.
+    Record,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Stage {
+    /// Looks for the kept result.
+    #[default]
+    Result,
+    /// Looks at the kind of the request.
+    Kind,
+    /// Evaluates the compare at this offset.
+    Compare(u32, Comparer),
+    /// Checks the operation at this offset. A deletion has begun when the cursor is not empty.
+    Op(u32),
+    /// Looks for the next row of a key that may have the lease.
+    Attached(LeaseId),
+    /// Checks the key of that row.
+    Attachment(LeaseId),
+    /// Checks that the store has room.
+    Room,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::store) struct Decider {
+    stage: Stage,
+    cursor: RowKey,
+    succeeded: bool,
+    changes: bool,
+    /// The pages that the request may add, apart from history.
+    new_pages: usize,
+}
+
+type Decided = Result<Option<Verdict>, Halt>;
+
+impl Decider {
+    /// Returns the verdict once it is known. After [`Failure::Full`], a further step tries again.
+    pub(in crate::store) fn step(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        (asker, request): (Asker, &Parsed<'_>),
+        answer: &mut Answer,
+    ) -> Decided {
+        let decided = match (self.stage, request) {
+            (Stage::Result, _) => return self.find_result(data, (asker, request), answer),
+            (Stage::Room, _) => self.check_room(data),
+            (Stage::Attached(lease), _) => self.find_attached(data, lease),
+            (Stage::Attachment(lease), _) => self.check_attachment(data, lease),
+            (Stage::Compare(offset, comparer), Parsed::Txn(txn)) => self.compare(data, txn, offset, comparer),
+            (Stage::Op(offset), Parsed::Txn(txn)) => self.check_op(data, (asker, txn), offset, answer),
+            (_, Parsed::Txn(_)) => self.go_to(Stage::Compare(0, Comparer::Begin)),
+            (_, Parsed::Watch(watch)) => return begin_watch(data, watch, answer),
+            (_, &Parsed::Control(control)) => self.control(data, control, answer),
+            (_, &Parsed::Chore(chore)) => self.chore(data, chore, request),
+        }?;
+        if decided.is_some() {
+            answer.begin(Outcome {
+                revision: data.counters.revision + u64::from(self.changes),
+                succeeded: self.succeeded,
+                changed: self.changes,
+            });
+        }
+        Ok(decided)
+    }
+
+    const fn go_to(&mut self, stage: Stage) -> Decided {
+        self.stage = stage;
+        Ok(None)
+    }
+
+    /// Answers a request again that has a record (S6).
+    fn find_result(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        (asker, request): (Asker, &Parsed<'_>),
+        answer: &mut Answer,
+    ) -> Decided {
+        self.succeeded = true;
+        let may_have_record = match request {
+            Parsed::Txn(txn) => txn.all_ops().any(|op| !matches!(op, Op::Range(_))),
+            Parsed::Control(control) => matches!(
+                control,
+                Control::Grant(_) | Control::Revoke(_) | Control::Compact(_)
+            ),
+            Parsed::Watch(_) | Parsed::Chore(_) => false,
+        };
+        let Some(client) = asker
+            .client
+            .filter(|_| may_have_record && data.context.rules.hold(Rule::KeepResult))
+        else {
+            return self.go_to(Stage::Kind);
+        };
+        match data.row(&Kept::key(client.value(), asker.lane), Kept::decode)? {
+            Some(kept) if kept.ticket == asker.ticket => {
+                if let &Parsed::Control(Control::Grant(time_ms)) = request {
+                    answer.add(&whole_lease(LeaseId(kept.index), time_ms));
+                }
+                answer.begin(kept.outcome);
+                Ok(Some(Verdict::Answer))
+            }
+            Some(kept) if kept.ticket > asker.ticket => Err(Failure::Malformed.into()),
+            _ => self.go_to(Stage::Kind),
+        }
+    }
+
+    fn compare(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        txn: &Txn<'_>,
+        offset: u32,
+        mut comparer: Comparer,
+    ) -> Decided {
+        if let Some((compare, next)) = txn.compares.at(offset) {
+            match comparer.step(data, &mut self.cursor, &compare)? {
+                None => return self.go_to(Stage::Compare(offset, comparer)),
+                Some(true) => return self.go_to(Stage::Compare(next, Comparer::Begin)),
+                Some(false) => self.succeeded = false,
+            }
+        }
+        self.cursor.clear();
+        self.go_to(Stage::Op(0))
+    }
+
+    fn check_op(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        (asker, txn): (Asker, &Txn<'_>),
+        offset: u32,
+        answer: &mut Answer,
+    ) -> Decided {
+        let Some((op, next)) = txn.ops(self.succeeded).at(offset) else {
+            return if self.changes {
+                self.go_to(Stage::Room)
+            } else {
+                Ok(Some(Verdict::Answer))
+            };
+        };
+        match op {
+            Op::Range(range) if range.revision == 0 => {}
+            Op::Range(range) => {
+                check_revision(data, range.revision)?;
+                answer.keep_history_after(range.revision);
+            }
+            Op::Put {
+                key, value, lease, ..
+            } => {
+                let is_own = asker.client.map(LeaseId::of_mount) == Some(lease);
+                if lease != LeaseId::NONE && !is_own {
+                    data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
+                }
+                data.newest(key, |_| ())?;
+                self.new_pages += 2 + value.len() / (BLOCK_BYTES / 2);
+                self.changes = true;
+            }
+            Op::Delete { keys, .. } => {
+                if self.cursor.is_empty() {
+                    self.cursor = Table::Keys.key(&[keys.start()]);
+                }
+                let scanned = data.scan_keys(keys, &mut self.cursor, |_, version| {
+                    self.changes |= version.exists();
+                    Flow::Next
+                })?;
+                if scanned != Scanned::End {
+                    return Ok(None);
+                }
+                self.cursor.clear();
+            }
+        }
+        self.go_to(Stage::Op(next))
+    }
+
+    fn check_room(&mut self, data: &mut Data<'_, '_>) -> Decided {
+        data.tree
+            .get(&Stamp::after(data.counters.revision).history(&[]))?;
+        let used = data.tree.space.state.used as usize + self.new_pages;
+        let is_full = used > data.context.layout.used_max() as usize || data.tree.depth()? >= DEPTH_MAX;
+        if is_full && self.new_pages > 0 {
+            return Err(Failure::Full.into());
+        }
+        Ok(Some(Verdict::Record))
+    }
+
+    fn control(&mut self, data: &mut Data<'_, '_>, control: Control, answer: &mut Answer) -> Decided {
+        match control {
+            Control::Grant(time_ms) => {
+                let id = LeaseId(data.counters.applied + 1);
+                data.lease(id)?;
+                answer.add(&whole_lease(id, time_ms));
+                self.new_pages = 1;
+                return self.go_to(Stage::Room);
+            }
+            Control::Revoke(id) => {
+                data.lease(id)?.ok_or(Failure::NoSuchLease)?;
+                return self.revoke(id);
+            }
+            Control::Compact(revision) => {
+                return check_revision(data, revision).map(|()| Some(Verdict::Record));
+            }
+            Control::KeepAlive(id) => {
+                let lease = data.lease(id)?.ok_or(Failure::NoSuchLease)?;
+                data.renew(id, lease.time_ms)?;
+                answer.add(&whole_lease(id, lease.time_ms));
+            }
+            Control::Leases(above) => return self.list_leases(data, above, answer),
+            Control::Usage => _ = answer.add(&Piece::Usage(usage(data))),
+        }
+        Ok(Some(Verdict::Answer))
+    }
+
+    fn list_leases(&mut self, data: &mut Data<'_, '_>, above: LeaseId, answer: &mut Answer) -> Decided {
+        if self.cursor.is_empty() {
+            self.cursor = Lease::key(above);
+            pass(&mut self.cursor);
+        }
+        let (ends, now) = (data.lease_ends(), data.now);
+        let is_lease = |row: &[u8]| Table::Leases.within(row).is_some();
+        let scanned = data.scan_while(&mut self.cursor, is_lease, |row, value| {
+            let (id, lease) = (LeaseId(Table::Leases.number(row)?.0), Lease::decode(value)?);
+            let (time_ms, left_ms) = (lease.time_ms, ends(&lease).since(now).as_millis_ceil());
+            Some(if answer.add(&Piece::Lease { id, time_ms, left_ms }) {
+                Flow::Next
+            } else {
+                Flow::Stop
+            })
+        })?;
+        if scanned == Scanned::More {
+            return Ok(None);
+        }
+        answer.end_list(scanned == Scanned::Stopped);
+        Ok(Some(Verdict::Answer))
+    }
+
+    fn chore(&mut self, data: &mut Data<'_, '_>, chore: Chore, request: &Parsed<'_>) -> Decided {
+        if let Chore::Expire(id) = chore
+            && data
+                .lease(id)?
+                .is_none_or(|lease| data.lease_ends()(&lease) > data.now)
+        {
+            return Ok(Some(Verdict::Answer));
+        }
+        self.revoke(revoked(request).unwrap_or_default())
+    }
+
+    fn revoke(&mut self, lease: LeaseId) -> Decided {
+        self.cursor = Table::Attached.key(&[&lease.0.to_be_bytes()]);
+        self.go_to(Stage::Attached(lease))
+    }
+
+    fn find_attached(&mut self, data: &mut Data<'_, '_>, lease: LeaseId) -> Decided {
+        match data.seek(&mut self.cursor, &Table::Attached.key(&[&lease.0.to_be_bytes()]))? {
+            Scanned::Stopped => self.go_to(Stage::Attachment(lease)),
+            Scanned::More => Ok(None),
+            Scanned::End => self.go_to(Stage::Room),
+        }
+    }
+
+    fn check_attachment(&mut self, data: &mut Data<'_, '_>, lease: LeaseId) -> Decided {
+        let (_, key) = Table::Attached.number(&self.cursor).unwrap_or_default();
+        self.changes |= data.newest(key, |version| version.exists() && version.lease == lease)? == Some(true);
+        pass(&mut self.cursor);
+        self.go_to(Stage::Attached(lease))
+    }
+}
+
+const fn whole_lease(id: LeaseId, time_ms: u64) -> Piece<'static> {
+    let left_ms = time_ms;
+    Piece::Lease { id, time_ms, left_ms }
+}
+
+fn check_revision(data: &Data<'_, '_>, revision: u64) -> Result<(), Halt> {
+    let (oldest, newest) = (data.counters.oldest(), data.counters.revision);
+    if revision > newest {
+        Err(Failure::Future(newest).into())
+    } else if revision < oldest {
+        Err(Failure::Compacted(oldest).into())
+    } else {
+        Ok(())
+    }
+}
+
+fn begin_watch(data: &Data<'_, '_>, watch: &Watch<'_>, answer: &mut Answer) -> Decided {
+    let revision = if watch.from == 0 {
+        data.counters.revision + 1
+    } else {
+        watch.from
+    };
+    if revision < data.counters.oldest_change() {
+        return Err(Failure::Compacted(data.counters.oldest_change()).into());
+    }
+    // A watch needs the history from its revision on, as a transaction that made this revision does.
+    answer.begin(Outcome {
+        revision,
+        succeeded: true,
+        changed: true,
+    });
+    Ok(Some(Verdict::Answer))
+}
+
+fn usage(data: &Data<'_, '_>) -> Usage {
+    let layout = &data.context.layout;
+    Usage {
+        oldest: data.counters.oldest(),
+        used_bytes: u64::from(data.tree.space.state.used) * BLOCK_BYTES as u64,
+        used_bytes_max: layout.capacity_bytes(),
+        history_bytes: data.counters.history_bytes,
+        history_bytes_max: layout.history_bytes,
+        request_bytes_max: layout.request_bytes.into(),
+    }
+}

@@ -1,0 +1,243 @@
+//! What requests mean: keys with their versions, history, leases and results, as rows of the tree.
+//!
+//! All work is done in *steps*. A step changes one row at most, and changes nothing if it stalls.
+//!
+//! - `rows`: the tables.
+//! - `decide`: decides a request, without a change.
+//! - `compare`: the conditions of a transaction.
+//! - `apply`: carries out a record of the log.
+//! - `answer`: reads the pieces of an answer, at the revision of its request.
+//! - `sweep`: removes old history.
+//! - `chores`: finds leases that have ended, and mounts that are gone.
+
+mod answer;
+mod apply;
+mod chores;
+mod compare;
+mod decide;
+mod rows;
+mod sweep;
+
+pub(super) use answer::{Answer, Read};
+pub(super) use apply::Applier;
+pub(super) use chores::Chores;
+pub(super) use decide::{Asker, Decider, Verdict};
+pub(super) use sweep::Sweeper;
+
+use super::disk::{Context, Disk};
+use super::protocol::answer::Failure;
+use super::protocol::request::{Keys, LeaseId, Parsed};
+use super::tree::{Flow, RowKey, Scanned, Stall, Tree};
+use crate::platform::time::{Duration, Instant};
+use rows::{Lease, Stamp, Table, Version};
+
+/// The numbers that belong to the state of the tree.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Counters {
+    /// The index of the last record that is wholly in the tree.
+    pub(super) applied: u64,
+    /// The revision after that record.
+    pub(super) revision: u64,
+    /// Clients have given up the revisions below this one.
+    pub(super) compacted: u64,
+    /// The history up to this revision may be gone.
+    pub(super) swept: u64,
+    pub(super) history_bytes: u64,
+}
+
+impl Counters {
+    /// An empty store has revision 1, so that 0 can stand for the newest.
+    pub(super) const NEW: Self = Self {
+        applied: 0,
+        revision: 1,
+        compacted: 1,
+        swept: 0,
+        history_bytes: 0,
+    };
+
+    /// The oldest revision that a new request may read.
+    pub(super) fn oldest(&self) -> u64 {
+        self.compacted.max(self.swept)
+    }
+
+    /// The oldest revision that a new watch may report.
+    pub(super) fn oldest_change(&self) -> u64 {
+        self.compacted.max(self.swept + 1)
+    }
+}
+
+/// The tree, and all that its rows depend on.
+pub(super) struct Data<'a, 'b> {
+    tree: &'a mut Tree<'b>,
+    counters: &'a mut Counters,
+    context: &'a Context,
+    now: Instant,
+    since: Instant,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Times {
+    pub(super) now: Instant,
+    /// When this server began to serve. The time of each lease begins anew then.
+    pub(super) since: Instant,
+}
+
+/// Why a step of a request has not gone on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Halt {
+    Stall(Stall),
+    Failure(Failure),
+}
+
+impl From<Stall> for Halt {
+    fn from(stall: Stall) -> Self {
+        Self::Stall(stall)
+    }
+}
+
+impl From<Failure> for Halt {
+    fn from(failure: Failure) -> Self {
+        Self::Failure(failure)
+    }
+}
+
+/// Begins to read the leaf that a request needs first.
+pub(super) fn read_ahead(tree: &mut Tree<'_>, request: &[u8]) {
+    if let Some(key) = Parsed::first_key(request).filter(|_| tree.cache.state.reads_left() > 0) {
+        let _ = tree.get(&Table::Keys.key(&[key]));
+    }
+}
+
+impl<'a, 'b> Data<'a, 'b> {
+    pub(super) const fn new(
+        disk: &'a mut Disk<'b>,
+        counters: &'a mut Counters,
+        Times { now, since }: Times,
+    ) -> Self {
+        let (tree, context) = (&mut disk.tree, disk.context);
+        Self {
+            tree,
+            counters,
+            context,
+            now,
+            since,
+        }
+    }
+
+    /// Reads a row with `read`, which returns `None` for an invalid value.
+    fn row<T>(&mut self, key: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Result<Option<T>, Stall> {
+        match self.tree.get(key)?.map(read) {
+            Some(None) => Err(self.tree.blame(key)),
+            found => Ok(found.flatten()),
+        }
+    }
+
+    /// Like [`row`](Self::row), for a row that must exist.
+    fn needed_row<T>(&mut self, key: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Result<T, Stall> {
+        self.row(key, read)?.ok_or_else(|| self.tree.blame(key))
+    }
+
+    /// Looks at the newest version of a key, if it has a row.
+    fn newest<T>(&mut self, key: &[u8], look: impl FnOnce(Version<'_>) -> T) -> Result<Option<T>, Stall> {
+        self.row(&Table::Keys.key(&[key]), |value| Version::of_key(value).map(look))
+    }
+
+    /// Looks at one chunk of the value that was put at this stamp.
+    fn chunk<T>(
+        &mut self,
+        (stamp, value_bytes): (Stamp, u32),
+        index: u16,
+        look: impl FnOnce(&[u8]) -> T,
+    ) -> Result<T, Stall> {
+        let is_whole = |chunk: &[u8]| chunk.len() == rows::chunk_bytes(value_bytes, index);
+        self.needed_row(&stamp.chunk(index), |chunk| is_whole(chunk).then(|| look(chunk)))
+    }
+
+    /// Visits the newest versions of these keys in one leaf, from the cursor on.
+    fn scan_keys(
+        &mut self,
+        keys: Keys<'_>,
+        cursor: &mut RowKey,
+        mut visit: impl FnMut(&[u8], Version<'_>) -> Flow,
+    ) -> Result<Scanned, Stall> {
+        let within = |row: &[u8]| Table::Keys.within(row).is_some_and(|key| !keys.ends_before(key));
+        self.scan_while(cursor, within, |row, value| {
+            let key = row.get(1..).filter(|key| key.len() <= super::KEY_BYTES_MAX)?;
+            Some(visit(key, Version::of_key(value)?))
+        })
+    }
+
+    /// Visits the rows of one leaf from the cursor on. The scan ends at the first position that is
+    /// not `within`.
+    fn scan_while(
+        &mut self,
+        cursor: &mut RowKey,
+        within: impl Fn(&[u8]) -> bool,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Option<Flow>,
+    ) -> Result<Scanned, Stall> {
+        if !within(cursor) {
+            return Ok(Scanned::End);
+        }
+        let mut visit = |row: &[u8], value: &[u8]| {
+            if within(row) {
+                visit(row, value)
+            } else {
+                Some(Flow::Stop)
+            }
+        };
+        let scanned = self.tree.scan(cursor, &mut visit)?;
+        Ok(if within(cursor) { scanned } else { Scanned::End })
+    }
+
+    /// Moves the cursor towards the next row that begins with `prefix`.
+    fn seek(&mut self, cursor: &mut RowKey, prefix: &[u8]) -> Result<Scanned, Stall> {
+        let is_valid = |row: &[u8]| row.len() <= prefix.len() + super::KEY_BYTES_MAX;
+        self.scan_while(
+            cursor,
+            |row| row.starts_with(prefix),
+            |row, _| is_valid(row).then_some(Flow::Stop),
+        )
+    }
+
+    fn lease(&mut self, id: LeaseId) -> Result<Option<Lease>, Stall> {
+        self.row(&Lease::key(id), Lease::decode)
+    }
+
+    /// Returns when a lease ends.
+    fn lease_ends(&self) -> impl Fn(&Lease) -> Instant + use<> {
+        let (term, since) = (self.context.generation.term, self.since);
+        move |lease| {
+            let renewed = if lease.term == term {
+                Instant(lease.renewed)
+            } else {
+                since
+            };
+            renewed.max(since) + Duration(lease.time_ms.saturating_mul(1000))
+        }
+    }
+
+    fn renew(&mut self, id: LeaseId, time_ms: u64) -> Result<(), Stall> {
+        let (term, renewed) = (self.context.generation.term, self.now.0);
+        self.tree
+            .put(
+                &Lease::key(id),
+                &Lease {
+                    time_ms,
+                    term,
+                    renewed,
+                }
+                .to_bytes(),
+            )
+            .map(drop)
+    }
+}
+
+/// The lease whose keys a request deletes.
+fn revoked(request: &Parsed<'_>) -> Option<LeaseId> {
+    use super::protocol::request::{Chore, Control};
+    match *request {
+        Parsed::Control(Control::Revoke(lease)) | Parsed::Chore(Chore::Expire(lease)) => Some(lease),
+        Parsed::Chore(Chore::Forget(rid)) => Some(LeaseId::of_mount(rid)),
+        _ => None,
+    }
+}

@@ -1,0 +1,254 @@
+//! The rows of the tree. The first byte of a row's key names its table. Numbers in keys are
+//! big-endian, so that their bytes are in their order.
+
+use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, ROW_KEY_BYTES_MAX};
+use crate::store::protocol::answer::{Item, Role};
+use crate::store::protocol::bytes::{Input, Output};
+use crate::store::protocol::frames::Outcome;
+use crate::store::protocol::request::LeaseId;
+use crate::store::tree::{ROW_BYTES_MAX, RowKey, row_bytes, set_key};
+
+/// A table. History comes last, because it grows at its end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub(super) enum Table {
+    /// Lease, key: nothing. The key may have lost that lease since.
+    Attached = 1,
+    /// Key: its newest [`Version`], which may be a deletion.
+    Keys,
+    /// Lease: [`Lease`].
+    Leases,
+    /// Rid, lane: [`Kept`].
+    Results,
+    /// Stamp, index: a part of the value that was put at this stamp.
+    Chunks,
+    /// Stamp, key: the version that was made at this stamp, and the one before.
+    History,
+}
+
+impl Table {
+    /// The key of a row of this table.
+    pub(super) fn key(self, parts: &[&[u8]]) -> RowKey {
+        let mut key = RowKey::new();
+        set_key(&mut key, &[&[self as u8]]);
+        for part in parts {
+            key.extend_from_slice(part)
+                .expect("keys are checked when they arrive");
+        }
+        key
+    }
+
+    /// The key of a row without its table, if the row is of this table.
+    pub(super) fn within(self, key: &[u8]) -> Option<&[u8]> {
+        key.strip_prefix(&[self as u8])
+    }
+
+    /// The number that the key of a row of this table begins with, and the rest.
+    pub(super) fn number(self, key: &[u8]) -> Option<(u64, &[u8])> {
+        let (number, rest) = self.within(key)?.split_first_chunk()?;
+        Some((u64::from_be_bytes(*number), rest))
+    }
+}
+
+/// The moment of a change: a revision, and the index of the operation in its transaction.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(super) struct Stamp {
+    pub(super) revision: u64,
+    pub(super) op: u8,
+}
+
+impl Stamp {
+    /// The first stamp behind this revision.
+    pub(super) const fn after(revision: u64) -> Self {
+        let revision = revision.saturating_add(1);
+        Self { revision, op: 0 }
+    }
+
+    pub(super) fn history(self, key: &[u8]) -> RowKey {
+        Table::History.key(&[&self.revision.to_be_bytes(), &[self.op], key])
+    }
+
+    pub(super) fn chunk(self, index: u16) -> RowKey {
+        Table::Chunks.key(&[&self.revision.to_be_bytes(), &[self.op], &index.to_be_bytes()])
+    }
+}
+
+/// One version of a key. The default stands for a key that never existed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Version<'a> {
+    pub(super) stamp: Stamp,
+    pub(super) created: u64,
+    /// 0 for a deletion.
+    pub(super) number: u64,
+    pub(super) lease: LeaseId,
+    pub(super) value_bytes: u32,
+    /// The value, unless it is cut into chunks.
+    pub(super) inline: &'a [u8],
+}
+
+pub(super) const VERSION_BYTES_MAX: usize = 37 + INLINE_BYTES_MAX;
+
+const _: () = assert!(row_bytes(ROW_KEY_BYTES_MAX, 2 * VERSION_BYTES_MAX) <= ROW_BYTES_MAX);
+
+/// The number of chunks of a value.
+pub(super) const fn chunks(value_bytes: u32) -> u16 {
+    match value_bytes as usize {
+        ..=INLINE_BYTES_MAX => 0,
+        long => long.div_ceil(CHUNK_BYTES) as u16,
+    }
+}
+
+/// The length of one chunk of a value.
+pub(super) fn chunk_bytes(value_bytes: u32, index: u16) -> usize {
+    (value_bytes as usize - usize::from(index) * CHUNK_BYTES).min(CHUNK_BYTES)
+}
+
+impl<'a> Version<'a> {
+    pub(super) const fn exists(&self) -> bool {
+        self.number > 0
+    }
+
+    pub(super) const fn chunks(&self) -> u16 {
+        chunks(self.value_bytes)
+    }
+
+    pub(super) fn encode(&self, out: &mut Output<'_>) {
+        out.u64(self.stamp.revision)
+            .u8(self.stamp.op)
+            .u64(self.created)
+            .u64(self.number);
+        out.u64(self.lease.0).u32(self.value_bytes).bytes(self.inline);
+    }
+
+    fn decode(input: &mut Input<'a>) -> Option<Self> {
+        let mut version = Self {
+            stamp: Stamp {
+                revision: input.u64()?,
+                op: input.u8()?,
+            },
+            created: input.u64()?,
+            number: input.u64()?,
+            lease: LeaseId(input.u64()?),
+            value_bytes: input
+                .u32()
+                .filter(|&bytes| bytes as usize <= crate::store::REQUEST_BYTES_LIMIT)?,
+            inline: &[],
+        };
+        if version.chunks() == 0 {
+            version.inline = input.bytes(version.value_bytes as usize)?;
+        }
+        Some(version)
+    }
+
+    /// Reads a row of [`Table::Keys`].
+    pub(super) fn of_key(value: &'a [u8]) -> Option<Self> {
+        let mut input = Input(value);
+        let version = Self::decode(&mut input)?;
+        input.end(version)
+    }
+
+    pub(super) fn item(&self, role: Role, key: &'a [u8], has_value: bool) -> Item<'a> {
+        Item {
+            role,
+            key,
+            created: self.created,
+            modified: self.stamp.revision,
+            version: self.number,
+            lease: self.lease,
+            value_bytes: if has_value { self.value_bytes } else { 0 },
+            value: if has_value { self.inline } else { &[] },
+        }
+    }
+}
+
+/// A row of [`Table::History`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Change<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) new: Version<'a>,
+    pub(super) old: Version<'a>,
+}
+
+impl<'a> Change<'a> {
+    pub(super) fn decode(row: &'a [u8], value: &'a [u8]) -> Option<Self> {
+        let (revision, rest) = Table::History.number(row)?;
+        let (&op, key) = rest.split_first()?;
+        let mut input = Input(value);
+        let (new, old) = (Version::decode(&mut input)?, Version::decode(&mut input)?);
+        // The order of the stamps ends every walk into the past.
+        (new.stamp == Stamp { revision, op } && old.stamp < new.stamp).then_some(Self { key, new, old })
+    }
+
+    /// About the bytes that a compaction of this change frees.
+    pub(super) const fn history_bytes(&self) -> u64 {
+        let row = row_bytes(10 + self.key.len(), 2 * (VERSION_BYTES_MAX - INLINE_BYTES_MAX));
+        (row + self.new.inline.len()) as u64 + self.old.value_bytes as u64
+    }
+}
+
+/// A row of [`Table::Leases`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lease {
+    pub(super) time_ms: u64,
+    /// The term of the last server that renewed the lease, and the time of that on its clock. The log
+    /// has no renewals, and other servers ignore them.
+    pub(super) term: u64,
+    pub(super) renewed: u64,
+}
+
+impl Lease {
+    pub(super) fn key(id: LeaseId) -> RowKey {
+        Table::Leases.key(&[&id.0.to_be_bytes()])
+    }
+
+    pub(super) fn to_bytes(self) -> [u8; 24] {
+        let mut bytes = [0; _];
+        Output::new(&mut bytes)
+            .u64(self.time_ms)
+            .u64(self.term)
+            .u64(self.renewed);
+        bytes
+    }
+
+    pub(super) fn decode(value: &[u8]) -> Option<Self> {
+        let mut input = Input(value);
+        let (time_ms, term, renewed) = (input.u64()?, input.u64()?, input.u64()?);
+        input.end(Self {
+            time_ms,
+            term,
+            renewed,
+        })
+    }
+}
+
+/// A row of [`Table::Results`]: the last request of a lane that has a record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Kept {
+    pub(super) ticket: u64,
+    /// The index of the record.
+    pub(super) index: u64,
+    pub(super) outcome: Outcome,
+}
+
+impl Kept {
+    pub(super) fn key(client: u64, lane: u8) -> RowKey {
+        Table::Results.key(&[&client.to_be_bytes(), &[lane]])
+    }
+
+    pub(super) fn to_bytes(self) -> [u8; 16 + Outcome::BYTES] {
+        let mut bytes = [0; _];
+        self.outcome
+            .encode(Output::new(&mut bytes).u64(self.ticket).u64(self.index));
+        bytes
+    }
+
+    pub(super) fn decode(value: &[u8]) -> Option<Self> {
+        let mut input = Input(value);
+        let (ticket, index, outcome) = (input.u64()?, input.u64()?, Outcome::decode(&mut input)?);
+        input.end(Self {
+            ticket,
+            index,
+            outcome,
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! Removes the oldest history. The log has no record of this, because no answer depends on it.
+
+use super::Data;
+use super::rows::{Change, Stamp, Table};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall};
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::store) struct Sweeper {
+    /// The history has no change below this revision.
+    oldest: u64,
+    /// A replaced value, and the number of its chunks that were removed.
+    removed: (Stamp, u16),
+}
+
+/// What the sweep needs of a change.
+#[derive(Clone, Copy)]
+struct Oldest {
+    stamp: Stamp,
+    is_deletion: bool,
+    /// The value that the change has replaced, and the number of its chunks.
+    replaced: (Stamp, u16),
+    bytes: u64,
+}
+
+impl Sweeper {
+    /// Whether the history may have a change below this revision.
+    pub(in crate::store) const fn has_work_below(&self, revision: u64) -> bool {
+        self.oldest < revision
+    }
+
+    /// Removes a row that belongs to the oldest change, if that is below this revision. Returns
+    /// whether it did.
+    pub(in crate::store) fn step(&mut self, data: &mut Data<'_, '_>, below: u64) -> Result<bool, Stall> {
+        if !self.has_work_below(below) {
+            return Ok(false);
+        }
+        let mut row = Table::History.key(&[]);
+        let change = oldest(data, &mut row)?;
+        self.oldest = change.map_or(data.counters.revision + 1, |change| change.stamp.revision);
+        let Some(change) = change.filter(|_| self.has_work_below(below)) else {
+            return Ok(false);
+        };
+        data.counters.swept = data.counters.swept.max(change.stamp.revision);
+        let (value, chunks) = change.replaced;
+        let removed = if self.removed.0 == value {
+            self.removed.1
+        } else {
+            0
+        };
+        let key = &row[change.stamp.history(&[]).len()..];
+        if removed < chunks {
+            data.tree.remove(&value.chunk(removed))?;
+            self.removed = (value, removed + 1);
+        } else if change.is_deletion && data.newest(key, |version| version.stamp)? == Some(change.stamp) {
+            data.tree.remove(&Table::Keys.key(&[key]))?;
+        } else {
+            data.tree.remove(&row)?;
+            data.counters.history_bytes = data.counters.history_bytes.saturating_sub(change.bytes);
+            self.removed = Default::default();
+        }
+        Ok(true)
+    }
+}
+
+/// Moves the cursor to the first change. That is in the cursor's leaf, or in the next one.
+fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<Oldest>, Stall> {
+    let mut found = None;
+    let mut visit = |row: &[u8], value: &[u8]| {
+        let change = Change::decode(row, value)?;
+        found = Some(Oldest {
+            stamp: change.new.stamp,
+            is_deletion: !change.new.exists(),
+            replaced: (change.old.stamp, change.old.chunks()),
+            bytes: change.history_bytes(),
+        });
+        Some(Flow::Stop)
+    };
+    while data.tree.scan(cursor, &mut visit)? == Scanned::More {}
+    Ok(found)
+}

@@ -1,0 +1,242 @@
+//! The blocks of the store, besides its pages. `core/STORE.md` describes their bytes.
+
+use zerocopy::little_endian::{U16, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
+
+use super::layout::Layout;
+use crate::bounds::{BLOCK_BYTES, COUNTER_MAX};
+use crate::format::Kind;
+use crate::format::header::{self, HEADER_BYTES};
+use crate::format::ids::{BlockNo, VolumeId};
+use crate::platform::checksum::{Checksum, all_zero};
+use crate::store::data::Counters;
+use crate::store::limits::Block;
+use crate::store::protocol::bytes::{Input, Output};
+use crate::store::rules::{Generation, LogName, RootName};
+use crate::store::tree::Link;
+
+/// Bytes of records in a log block.
+pub(super) const LOG_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 40;
+
+/// Bytes of the map in one block.
+pub(super) const MAP_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 24;
+
+/// The version of all blocks of the store. It stands in the label.
+const STORE_VERSION: u32 = 1;
+
+/// Completes and verifies the headers of the store's blocks.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Headers {
+    pub(in crate::store) volume: VolumeId,
+    pub(in crate::store) first: BlockNo,
+    pub(in crate::store) checksum: Checksum,
+}
+
+impl Headers {
+    /// The number in the volume of a block of the store.
+    pub(in crate::store) const fn block(&self, at: u64) -> BlockNo {
+        BlockNo(self.first.0 + at)
+    }
+
+    pub(super) fn finish(&self, block: &mut Block, kind: Kind, at: u64) {
+        header::finish(block, kind, self.block(at), self.volume, self.checksum);
+    }
+
+    /// `bytes` is empty for a block that the device cannot read.
+    pub(super) fn verify<'a>(&self, bytes: &'a [u8], kind: Kind, at: u64) -> Option<&'a Block> {
+        header::verify(bytes, self.block(at), kind, Some(&self.volume), self.checksum).ok()
+    }
+
+    fn write(&self, block: &mut Block, kind: Kind, at: u64, fields: impl FnOnce(&mut Output<'_>)) {
+        fields(&mut Output::new(&mut header::begin(block)[HEADER_BYTES..]));
+        self.finish(block, kind, at);
+    }
+
+    /// Reads the fields of a block. The bytes behind them must be zero.
+    fn read<'a, T>(
+        &self,
+        bytes: &'a [u8],
+        (kind, at): (Kind, u64),
+        fields: impl FnOnce(&mut Input<'a>) -> Option<T>,
+    ) -> Option<T> {
+        let mut input = Input(&self.verify(bytes, kind, at)?[HEADER_BYTES..]);
+        fields(&mut input).filter(|_| all_zero(input.0))
+    }
+
+    pub(super) fn write_label(&self, block: &mut Block, at: u64, layout: &Layout) {
+        self.write(block, Kind::StoreLabel, at, |out| {
+            out.u32(STORE_VERSION).u32(layout.pages).u32(layout.zone_pages);
+            out.u32(layout.ring_blocks)
+                .u32(layout.request_bytes)
+                .u64(layout.history_bytes);
+        });
+    }
+
+    pub(super) fn read_label(&self, bytes: &[u8], at: u64) -> Option<Layout> {
+        let layout = self.read(bytes, (Kind::StoreLabel, at), |input| {
+            input.u32().filter(|&version| version == STORE_VERSION)?;
+            Some(Layout {
+                pages: input.u32()?,
+                zone_pages: input.u32()?,
+                ring_blocks: input.u32()?,
+                request_bytes: input.u32()?,
+                history_bytes: input.u64()?,
+            })
+        });
+        layout.filter(Layout::is_valid)
+    }
+
+    /// Two leaders that write the same number write the same bytes. So the late marker of one does
+    /// not harm the marker of the other.
+    pub(super) fn write_marker(&self, block: &mut Block, at: u64, generation: u64) {
+        self.write(block, Kind::StoreMarker, at, |out| _ = out.u64(generation));
+    }
+
+    pub(super) fn read_marker(&self, bytes: &[u8], at: u64) -> Option<u64> {
+        self.read(bytes, (Kind::StoreMarker, at), counter)
+    }
+
+    pub(super) fn write_root(&self, block: &mut Block, at: u64, root: &Root) {
+        let Counters {
+            applied,
+            revision,
+            compacted,
+            swept,
+            history_bytes,
+        } = root.counters;
+        self.write(block, Kind::StoreRoot, at, |out| {
+            write_name(out, root.name)
+                .u32(root.tree.place)
+                .u32(root.tree.birth);
+            out.u32(root.used).u64(root.log_from).u64(root.log_until);
+            out.u64(applied)
+                .u64(revision)
+                .u64(compacted)
+                .u64(swept)
+                .u64(history_bytes);
+        });
+    }
+
+    pub(super) fn read_root(&self, bytes: &[u8], at: u64) -> Option<Root> {
+        self.read(bytes, (Kind::StoreRoot, at), |input| {
+            Some(Root {
+                name: read_name(input)?,
+                tree: Link {
+                    place: input.u32()?,
+                    birth: input.u32()?,
+                },
+                used: input
+                    .u32()
+                    .filter(|&used| used <= crate::store::limits::PAGES_LIMIT)?,
+                log_from: counter(input)?,
+                log_until: counter(input)?,
+                counters: Counters {
+                    applied: counter(input)?,
+                    revision: counter(input)?,
+                    compacted: counter(input)?,
+                    swept: counter(input)?,
+                    history_bytes: counter(input)?,
+                },
+            })
+        })
+    }
+
+    pub(super) fn write_map(&self, block: &mut Block, at: u64, root: RootName, part: &[u8]) {
+        self.write(block, Kind::StoreMap, at, |out| {
+            _ = write_name(out, root).bytes(part)
+        });
+    }
+
+    /// A part of the map, if the block belongs to this root.
+    pub(super) fn read_map<'a>(&self, bytes: &'a [u8], at: u64, root: RootName) -> Option<&'a [u8]> {
+        self.read(bytes, (Kind::StoreMap, at), |input| {
+            read_name(input).filter(|&name| name == root)?;
+            input.bytes(MAP_BYTES)
+        })
+    }
+
+    pub(super) fn read_log<'a>(&self, bytes: &'a [u8], at: u64) -> Option<&'a LogBlock> {
+        let block: &LogBlock = transmute_ref!(self.verify(bytes, Kind::StoreLog, at)?);
+        (block.continued <= block.used && usize::from(block.used.get()) <= LOG_BYTES).then_some(block)
+    }
+}
+
+fn counter(input: &mut Input<'_>) -> Option<u64> {
+    input.u64().filter(|&number| number <= COUNTER_MAX)
+}
+
+fn write_name<'a, 'b>(out: &'a mut Output<'b>, name: RootName) -> &'a mut Output<'b> {
+    out.u64(name.generation.number)
+        .u64(name.generation.term)
+        .u64(name.seq)
+}
+
+fn read_name(input: &mut Input<'_>) -> Option<RootName> {
+    Some(RootName {
+        generation: Generation {
+            number: counter(input)?,
+            term: input.u64()?,
+        },
+        seq: counter(input)?,
+    })
+}
+
+/// The state of the store at a checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Root {
+    pub(super) name: RootName,
+    pub(super) tree: Link,
+    /// Pages of the tree.
+    pub(super) used: u32,
+    /// The log block in which the first record begins that is not wholly in the tree.
+    pub(super) log_from: u64,
+    /// The log blocks below this one were durable before the root was written.
+    pub(super) log_until: u64,
+    pub(super) counters: Counters,
+}
+
+/// A block of the log. Records run from one block into the next.
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub(super) struct LogBlock {
+    header: [u8; HEADER_BYTES],
+    generation: U64,
+    term: U64,
+    number: U64,
+    /// The blocks below this one were durable when this one was written.
+    pub(super) durable: U64,
+    pub(super) used: U16,
+    /// The first bytes that belong to a record of the block before.
+    pub(super) continued: U16,
+    reserved_100: U32,
+    pub(super) bytes: [u8; LOG_BYTES],
+}
+
+impl LogBlock {
+    pub(super) fn of(block: &Block) -> &Self {
+        transmute_ref!(block)
+    }
+
+    pub(super) fn of_mut(block: &mut Block) -> &mut Self {
+        transmute_mut!(block)
+    }
+
+    pub(super) fn records(&self) -> &[u8] {
+        &self.bytes[..self.used.get().into()]
+    }
+
+    pub(super) fn name(&self) -> LogName {
+        LogName {
+            generation: Generation {
+                number: self.generation.get(),
+                term: self.term.get(),
+            },
+            number: self.number.get(),
+        }
+    }
+
+    pub(super) fn set_name(&mut self, LogName { generation, number }: LogName) {
+        (self.generation, self.term) = (generation.number.into(), generation.term.into());
+        self.number = number.into();
+    }
+}

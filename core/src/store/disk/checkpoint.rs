@@ -1,0 +1,184 @@
+//! A checkpoint writes the frozen pages and the map, and then a root (S4). Requests go on meanwhile.
+
+use super::blocks::{MAP_BYTES, Root};
+use super::layout::{self, COPIES};
+use super::{Disk, Tag};
+use crate::format::Kind;
+use crate::server::stream::{Action, Transfer};
+use crate::store::data::Counters;
+use crate::store::limits::Block;
+use crate::store::rules::RootName;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Stage {
+    /// The newest root is settled.
+    #[default]
+    Settled,
+    /// Writes the pages, and then the map from this block on.
+    Pages { map_next: u64 },
+    /// Waits for the flush.
+    Flush,
+    /// Writes the root from this copy on, when the log is durable.
+    Root { copy: u64 },
+    /// The root is durable, and needs a look.
+    Durable,
+    /// That look is under way.
+    Looking,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::store) struct Checkpoint {
+    stage: Stage,
+    /// The newest root, or the one that is being written.
+    pub(super) root: Root,
+    /// Transfers that are under way.
+    writes: usize,
+    /// The first block of the last transfer.
+    pub(super) last_at: u64,
+}
+
+impl Checkpoint {
+    pub(super) fn is_settled(&self) -> bool {
+        self.stage == Stage::Settled
+    }
+
+    pub(super) fn needs_look(&self) -> bool {
+        self.stage == Stage::Durable
+    }
+
+    pub(super) fn begin_look(&mut self) {
+        if self.needs_look() {
+            self.stage = Stage::Looking;
+        }
+    }
+}
+
+/// The birth of the pages that first appear in this root. It has the low bits of both numbers.
+const fn birth(root: RootName) -> u32 {
+    (root.generation.number as u32) << 22 ^ root.seq as u32
+}
+
+impl Disk<'_> {
+    /// Whether the cache, the zone or the log need a checkpoint, and none is under way. `log_from` is
+    /// the block in which the first record begins that is not wholly in the tree.
+    pub(in crate::store) fn is_checkpoint_due(&self, log_from: u64) -> bool {
+        let (cache, log, layout) = (&self.tree.cache.state, &self.log.state, &self.context.layout);
+        let frees_log = log_from > log.from && log.end - log.from >= layout.tail_blocks();
+        let has_own_root = self.checkpoint.root.name.generation == self.context.generation;
+        has_own_root && self.checkpoint.is_settled() && (frees_log || cache.lacks_room && cache.has_changes())
+    }
+
+    pub(in crate::store) fn begin_checkpoint(&mut self, counters: &Counters, log_from: u64) {
+        let (generation, seq) = (self.context.generation, self.checkpoint.root.name.seq + 1);
+        self.tree.cut(
+            self.context.turn(),
+            birth(RootName {
+                generation,
+                seq: seq + 1,
+            }),
+        );
+        self.frozen_map.copy_from_slice(self.tree.space.map);
+        self.checkpoint.stage = Stage::Pages { map_next: 0 };
+        self.checkpoint.root = Root {
+            name: RootName { generation, seq },
+            tree: *self.tree.root,
+            used: self.tree.space.state.used,
+            log_from,
+            log_until: self.log.state.end,
+            counters: *counters,
+        };
+    }
+
+    pub(super) fn poll_checkpoint(&mut self, out: &mut [Block]) -> Option<Transfer> {
+        let may_write_root = |pages_are_durable| {
+            let log_until = self.checkpoint.root.log_until;
+            self.context
+                .rules
+                .may_write_root(pages_are_durable, self.log.state.durable, log_until)
+        };
+        let is_idle = self.checkpoint.writes == 0;
+        let transfer = match self.checkpoint.stage {
+            Stage::Pages { .. } if self.checkpoint.writes >= self.context.writes_max => return None,
+            Stage::Pages { map_next } if map_next < self.context.layout.map_blocks() => self
+                .write_pages(out)
+                .unwrap_or_else(|| self.write_map(map_next, out)),
+            Stage::Pages { .. } if is_idle && may_write_root(false) => {
+                self.tree.cache.thaw();
+                self.write_root(0, out)
+            }
+            Stage::Pages { .. } if is_idle => {
+                self.checkpoint.stage = Stage::Flush;
+                Tag::Checkpoint.transfer(Action::Flush, 0, 0)
+            }
+            Stage::Root { copy } if is_idle && may_write_root(true) => self.write_root(copy, out),
+            _ => return None,
+        };
+        self.checkpoint.writes += 1;
+        self.checkpoint.last_at = transfer.first;
+        Some(transfer)
+    }
+
+    fn write_pages(&mut self, out: &mut [Block]) -> Option<Transfer> {
+        let (place, count) = self.tree.cache.next_write(out)?;
+        let first = self.context.layout.page(place);
+        for (block, at) in out[..count].iter_mut().zip(first..) {
+            self.context.headers.finish(block, Kind::StorePage, at);
+        }
+        Some(Tag::Checkpoint.transfer(Action::Write, first, count as u64))
+    }
+
+    fn write_map(&mut self, map_next: u64, out: &mut [Block]) -> Transfer {
+        let (context, name) = (self.context, self.checkpoint.root.name);
+        let first = context.layout.map(context.turn(), context.rules.slot(name.seq)) + map_next;
+        let parts = self.frozen_map.chunks(MAP_BYTES).skip(map_next as usize);
+        let mut count = 0;
+        for (block, part) in out.iter_mut().zip(parts) {
+            context.headers.write_map(block, first + count, name, part);
+            count += 1;
+        }
+        let map_next = map_next + count;
+        self.checkpoint.stage = Stage::Pages { map_next };
+        Tag::Checkpoint.transfer(Action::Write, first, count)
+    }
+
+    fn write_root(&mut self, copy: u64, out: &mut [Block]) -> Transfer {
+        let (context, root) = (self.context, &self.checkpoint.root);
+        let first = layout::root(context.turn(), context.rules.slot(root.name.seq)) + copy;
+        let count = (COPIES - copy).min(out.len() as u64);
+        for (block, at) in out.iter_mut().zip(first..first + count) {
+            context.headers.write_root(block, at, root);
+        }
+        self.checkpoint.stage = Stage::Root { copy: copy + count };
+        Tag::Checkpoint.transfer(Action::WriteDurably, first, count)
+    }
+
+    /// A transfer of the checkpoint has completed.
+    pub(super) fn checkpoint_wrote(&mut self) {
+        self.checkpoint.writes -= 1;
+        match self.checkpoint.stage {
+            Stage::Flush => {
+                self.tree.cache.thaw();
+                self.checkpoint.stage = Stage::Root { copy: 0 };
+            }
+            Stage::Root { copy: COPIES } => {
+                self.checkpoint.stage = Stage::Durable;
+                self.settle(false);
+            }
+            _ => {}
+        }
+    }
+
+    /// A look has succeeded.
+    pub(super) fn checkpoint_looked(&mut self) {
+        if self.checkpoint.stage == Stage::Looking {
+            self.settle(true);
+        }
+    }
+
+    fn settle(&mut self, has_looked: bool) {
+        if self.context.rules.is_settled(has_looked) {
+            self.checkpoint.stage = Stage::Settled;
+            self.log.state.from = self.checkpoint.root.log_from;
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! All that the store reads and writes. `core/STORE.md` says why it is safe.
+//!
+//! - `layout`, `blocks`, `new_store`: the places, the bytes, and an empty store.
+//! - `opening`, `recovery`, `replay`: how a generation begins.
+//! - `log`, `checkpoint`: how changes become durable.
+//! - `reader`: reads for the recovery.
+
+mod blocks;
+mod checkpoint;
+mod layout;
+mod log;
+mod new_store;
+mod opening;
+mod reader;
+mod recovery;
+mod replay;
+
+pub(super) use blocks::Headers;
+pub(super) use checkpoint::Checkpoint;
+pub use layout::Layout;
+pub(super) use log::{Log, LogState, RecordHead};
+pub use new_store::NewStore;
+pub(super) use opening::Opening;
+pub(super) use recovery::{Recovered, Recovery};
+
+use super::data::Counters;
+use super::limits::{Block, READS_LIMIT};
+use super::rules::{Generation, Rules};
+use super::tree::Tree;
+use crate::bounds::RETRY_PAUSE;
+use crate::format::Kind;
+use crate::platform::disk::{DiskError, DiskOutcome};
+use crate::platform::event::Fault;
+use crate::platform::time::{Instant, earliest};
+use crate::server::stream::{Action, Transfer};
+
+/// What does not change while a generation runs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Context {
+    pub(super) headers: Headers,
+    pub(super) layout: Layout,
+    pub(super) generation: Generation,
+    pub(super) rules: Rules,
+    /// The most writes of a checkpoint at once.
+    pub(super) writes_max: usize,
+}
+
+impl Context {
+    fn turn(&self) -> u64 {
+        self.rules.turn(self.generation.number)
+    }
+
+    pub(super) const fn page_block(&self, place: u32) -> crate::BlockNo {
+        self.headers.block(self.layout.page(place))
+    }
+}
+
+/// The purpose of a transfer. Lower tags are reads of pages.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+enum Tag {
+    Log = READS_LIMIT as u8,
+    Checkpoint,
+    Look,
+    Marker,
+    Recovery,
+}
+
+impl Tag {
+    const ALL: [Self; 5] = [
+        Self::Log,
+        Self::Checkpoint,
+        Self::Look,
+        Self::Marker,
+        Self::Recovery,
+    ];
+
+    const fn transfer(self, action: Action, first: u64, count: u64) -> Transfer {
+        let (tag, count) = (self as u8, count as u32);
+        Transfer {
+            tag,
+            action,
+            first,
+            count,
+        }
+    }
+}
+
+/// A *look* reads the marker of the next turn (S5).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Look {
+    #[default]
+    None,
+    Due,
+    Issued,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reads {
+    look: Look,
+    /// After an error, no page and no marker is read before this time.
+    retry_at: Option<Instant>,
+}
+
+/// What the end of a transfer means for the rest of the store.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum News {
+    /// The look has found no successor.
+    Looked,
+    /// The look has found a successor, or a damaged marker.
+    Superseded,
+    /// The generation must take this number.
+    Renumbered(u64),
+    /// The page at this place is damaged.
+    Damaged(u32),
+    /// A write has failed.
+    Failed(Fault),
+}
+
+pub(super) struct Disk<'a> {
+    pub(super) context: &'a Context,
+    pub(super) tree: Tree<'a>,
+    pub(super) log: Log<'a>,
+    pub(super) checkpoint: &'a mut Checkpoint,
+    pub(super) recovery: &'a mut Recovery,
+    pub(super) reads: &'a mut Reads,
+    /// The map as the checkpoint under way writes it.
+    pub(super) frozen_map: &'a mut [u8],
+}
+
+impl Reads {
+    pub(super) fn next_deadline(&self, recovery: &Recovery) -> Option<Instant> {
+        earliest(&[self.retry_at, recovery.reader.retry_at])
+    }
+}
+
+impl Disk<'_> {
+    pub(super) fn wake(&mut self, now: Instant) {
+        self.reads.retry_at.take_if(|at| now >= *at);
+        self.recovery.reader.wake(now);
+    }
+
+    /// Whether no look is due or under way.
+    pub(super) fn may_begin_look(&self) -> bool {
+        self.reads.look == Look::None
+    }
+
+    /// Begins a look, if answers or the checkpoint wait for one.
+    pub(super) fn begin_look(&mut self, answers_wait: bool) {
+        if answers_wait || self.checkpoint.needs_look() {
+            self.reads.look = Look::Due;
+            self.checkpoint.begin_look();
+        }
+    }
+
+    /// The next transfer. Those that answers wait for come first.
+    pub(super) fn poll_disk(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
+        self.log
+            .poll_disk(self.context, out)
+            .or_else(|| self.poll_read())
+            .or_else(|| self.poll_recovery(now, out))
+            .or_else(|| self.poll_checkpoint(out))
+    }
+
+    fn next_marker(&self) -> u64 {
+        Self::marker_at(self.context.generation.number + 1)
+    }
+
+    fn poll_read(&mut self) -> Option<Transfer> {
+        if self.reads.retry_at.is_some() {
+            return None;
+        }
+        if self.reads.look == Look::Due {
+            self.reads.look = Look::Issued;
+            return Some(Tag::Look.transfer(Action::Read, self.next_marker(), 1));
+        }
+        let (tag, place) = self.tree.cache.next_read()?;
+        Some(Transfer {
+            tag,
+            action: Action::Read,
+            first: self.context.layout.page(place),
+            count: 1,
+        })
+    }
+
+    /// Takes the end of a transfer. The recovery sets `counters` to those of the newest root.
+    pub(super) fn handle_disk(
+        &mut self,
+        now: Instant,
+        (tag, outcome): (u8, DiskOutcome<'_>),
+        counters: &mut Counters,
+    ) -> Option<News> {
+        let Some(purpose) = Tag::ALL.into_iter().find(|&purpose| purpose as u8 == tag) else {
+            return self.page_read(now, tag, outcome);
+        };
+        let at = match purpose {
+            Tag::Look => return self.looked(now, outcome),
+            Tag::Recovery => return self.handle_recovery(now, outcome, counters).map(News::Renumbered),
+            Tag::Log => {
+                self.context
+                    .layout
+                    .log(self.context.turn(), self.log.writing().start)
+                    .0
+            }
+            Tag::Checkpoint => self.checkpoint.last_at,
+            Tag::Marker => Self::marker_at(self.context.generation.number),
+        };
+        if let Some(error) = outcome.write_error() {
+            let (first, write) = (self.context.headers.block(at), true);
+            return Some(News::Failed(Fault::Disk { first, write, error }));
+        }
+        match purpose {
+            Tag::Log => self.log.state.durable = self.log.writing().end,
+            Tag::Checkpoint => self.checkpoint_wrote(),
+            _ => self.marker_written(),
+        }
+        None
+    }
+
+    /// The bytes of a block that was read. They are empty if the medium is bad. `None` if the read
+    /// must be repeated.
+    fn bytes_read<'b>(&mut self, now: Instant, outcome: DiskOutcome<'b>) -> Option<&'b [u8]> {
+        match outcome {
+            DiskOutcome::Read(bytes) => Some(bytes),
+            DiskOutcome::Failed(DiskError::Medium) => Some(&[]),
+            DiskOutcome::Failed(_) | DiskOutcome::Done => {
+                self.reads.retry_at = Some(now + RETRY_PAUSE);
+                None
+            }
+        }
+    }
+
+    fn page_read(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) -> Option<News> {
+        let place = self.tree.cache.place_of_read(tag)?;
+        let Some(bytes) = self.bytes_read(now, outcome) else {
+            self.tree.cache.repeat_read(tag);
+            return None;
+        };
+        let block = self
+            .context
+            .headers
+            .verify(bytes, Kind::StorePage, self.context.layout.page(place));
+        (!self.tree.cache.end_read(tag, block)).then_some(News::Damaged(place))
+    }
+
+    fn looked(&mut self, now: Instant, outcome: DiskOutcome<'_>) -> Option<News> {
+        self.reads.look = Look::Due;
+        let marker = self
+            .context
+            .headers
+            .read_marker(self.bytes_read(now, outcome)?, self.next_marker());
+        if !self
+            .context
+            .rules
+            .look_succeeds(self.context.generation.number, marker)
+        {
+            return Some(News::Superseded);
+        }
+        self.reads.look = Look::None;
+        self.checkpoint_looked();
+        Some(News::Looked)
+    }
+}

@@ -1,0 +1,242 @@
+//! The beginning of a generation (S1 to S3). The steps, in order:
+//!
+//! 1. Write the marker. From now on no earlier generation answers.
+//! 2. Read all roots, and take the newest.
+//! 3. Read its map.
+//! 4. Copy its log into the own ring.
+//! 5. Write the first root.
+//! 6. Apply the copied records, with ordinary checkpoints: see `replay`.
+
+use super::blocks::{MAP_BYTES, Root};
+use super::layout::{MAPS, MARKERS, ROOTS};
+use super::reader::BlockReader;
+use super::replay::Replay;
+use super::{Disk, Tag};
+use crate::platform::disk::DiskOutcome;
+use crate::platform::time::Instant;
+use crate::server::stream::{Action, Transfer};
+use crate::store::data::Counters;
+use crate::store::limits::Block;
+use crate::store::rules::{LogName, Rule, TURNS};
+
+#[derive(Clone, Debug)]
+pub(super) enum Stage {
+    Marker {
+        is_issued: bool,
+    },
+    Roots {
+        next: u64,
+        newest: Option<Root>,
+    },
+    Map {
+        next: u64,
+    },
+    /// `end` is the first block that does not belong to the log. The blocks behind it are read too,
+    /// because they may show that it was damaged after it was written.
+    Copy {
+        next: u64,
+        end: Option<u64>,
+    },
+    FirstRoot,
+    Replay(Replay),
+    Done,
+    /// The recovery needs this block, which is damaged. Nothing more is written.
+    Stuck(u64),
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::store) struct Recovery {
+    pub(super) stage: Stage,
+    pub(super) reader: BlockReader,
+}
+
+impl Recovery {
+    pub(in crate::store) fn new() -> Self {
+        Self {
+            stage: Stage::Marker { is_issued: false },
+            reader: BlockReader::default(),
+        }
+    }
+}
+
+/// How far the recovery is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::store) enum Recovered {
+    NotYet,
+    /// The records of the log are due from now on.
+    ReplayBegins,
+    Done,
+    /// See [`Stage::Stuck`].
+    Stuck(u64),
+}
+
+impl Disk<'_> {
+    pub(in crate::store) fn recovered(&mut self) -> Recovered {
+        let is_copied = self.log.state.durable == self.log.state.end;
+        match self.recovery.stage {
+            Stage::FirstRoot if is_copied && self.context.rules.may_serve(self.checkpoint.is_settled()) => {
+                self.recovery.stage = Stage::Replay(Replay::new(&self.log));
+                Recovered::ReplayBegins
+            }
+            Stage::Done => Recovered::Done,
+            Stage::Stuck(at) => Recovered::Stuck(at),
+            _ => Recovered::NotYet,
+        }
+    }
+
+    /// The turn of the root that was found.
+    fn old_turn(&self) -> u64 {
+        self.context
+            .rules
+            .turn(self.checkpoint.root.name.generation.number)
+    }
+
+    fn old_map(&self) -> u64 {
+        let slot = self.context.rules.slot(self.checkpoint.root.name.seq);
+        self.context.layout.map(self.old_turn(), slot)
+    }
+
+    pub(super) fn marker_at(generation: u64) -> u64 {
+        MARKERS + generation % TURNS
+    }
+
+    pub(super) fn poll_recovery(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
+        let (context, layout) = (self.context, &self.context.layout);
+        let (first, count) = match self.recovery.stage {
+            Stage::Marker { is_issued: false } => {
+                let (number, at) = (
+                    context.generation.number,
+                    Self::marker_at(context.generation.number),
+                );
+                context.headers.write_marker(&mut out[0], at, number);
+                self.recovery.stage = Stage::Marker { is_issued: true };
+                return Some(Tag::Marker.transfer(Action::WriteDurably, at, 1));
+            }
+            Stage::Roots { next, .. } => (next, MAPS - next),
+            Stage::Map { next } => (self.old_map() + next, layout.map_blocks() - next),
+            Stage::Copy { next, end } => {
+                let (first, to_ring_end) = layout.log(self.old_turn(), next);
+                let wanted = end.map_or(self.log.room(context), |end| {
+                    end + layout.batch_blocks() + 1 - next
+                });
+                (first, wanted.min(to_ring_end))
+            }
+            Stage::Replay(ref replay) => replay.next_read(context, &self.log),
+            _ => return None,
+        };
+        self.recovery.reader.read(now, first, count.min(out.len() as u64))
+    }
+
+    pub(super) fn marker_written(&mut self) {
+        self.recovery.stage = Stage::Roots {
+            next: ROOTS,
+            newest: None,
+        };
+    }
+
+    /// Takes the outcome of a read. Returns the number that this generation must take instead of its
+    /// own, if any.
+    pub(super) fn handle_recovery(
+        &mut self,
+        now: Instant,
+        outcome: DiskOutcome<'_>,
+        counters: &mut Counters,
+    ) -> Option<u64> {
+        for (at, bytes) in self.recovery.reader.blocks(now, outcome) {
+            self.recovery.stage = match self.recovery.stage {
+                Stage::Roots { newest, .. } => {
+                    let rules = self.context.rules;
+                    let is_newer =
+                        |root: &Root| newest.is_none_or(|newest| rules.is_newer(root.name, newest.name));
+                    let newest = self
+                        .context
+                        .headers
+                        .read_root(bytes, at)
+                        .filter(is_newer)
+                        .or(newest);
+                    if at + 1 == MAPS {
+                        return self.take_root(newest, counters);
+                    }
+                    Stage::Roots { next: at + 1, newest }
+                }
+                Stage::Map { next } => self.take_map(next, at, bytes),
+                Stage::Copy { next, end } => self.take_log(next, end, (at, bytes), counters),
+                Stage::Replay(ref mut replay) => match replay.load(self.context, &mut self.log, at, bytes) {
+                    true => continue,
+                    false => Stage::Stuck(at),
+                },
+                _ => break,
+            };
+        }
+        None
+    }
+
+    fn take_root(&mut self, newest: Option<Root>, counters: &mut Counters) -> Option<u64> {
+        let Some(root) = newest else {
+            self.recovery.stage = Stage::Stuck(ROOTS);
+            return None;
+        };
+        let number = self
+            .context
+            .rules
+            .renumber(self.context.generation.number, root.name.generation.number);
+        (self.checkpoint.root, *self.tree.root, *counters) = (root, root.tree, root.counters);
+        self.tree.space.state.used = root.used;
+        self.recovery.stage = number.map_or(Stage::Map { next: 0 }, |_| Stage::Marker { is_issued: false });
+        number
+    }
+
+    fn take_map(&mut self, index: u64, at: u64, bytes: &[u8]) -> Stage {
+        let Some(part) = self
+            .context
+            .headers
+            .read_map(bytes, at, self.checkpoint.root.name)
+        else {
+            return Stage::Stuck(at);
+        };
+        let rest = &mut self.tree.space.map[index as usize * MAP_BYTES..];
+        let length = rest.len().min(MAP_BYTES);
+        rest[..length].copy_from_slice(&part[..length]);
+        if rest.len() > MAP_BYTES {
+            return Stage::Map { next: index + 1 };
+        }
+        if !self.context.rules.hold(Rule::KeepZones) {
+            self.tree.space.forget_zones();
+        }
+        let next = self.checkpoint.root.log_from;
+        Stage::Copy { next, end: None }
+    }
+
+    fn take_log(
+        &mut self,
+        number: u64,
+        end: Option<u64>,
+        (at, bytes): (u64, &[u8]),
+        counters: &Counters,
+    ) -> Stage {
+        let (context, root, next) = (self.context, &self.checkpoint.root, number + 1);
+        let (generation, block) = (root.name.generation, context.headers.read_log(bytes, at));
+        let expected = LogName { generation, number };
+        if let Some(block) =
+            block.filter(|block| end.is_none() && context.rules.continues_log(expected, block.name()))
+        {
+            self.log.adopt(block);
+            let fills_ring = next - root.log_from == context.layout.ring_blocks.into();
+            return Stage::Copy {
+                next,
+                end: fills_ring.then_some(next),
+            };
+        }
+        let end = end.unwrap_or(number);
+        let later = block.filter(|block| block.name().generation == generation);
+        let known_durable = later.map_or(0, |block| block.durable.get()).max(root.log_until);
+        if end < known_durable {
+            return Stage::Stuck(context.layout.log(self.old_turn(), end).0);
+        }
+        if number < end + context.layout.batch_blocks() {
+            return Stage::Copy { next, end: Some(end) };
+        }
+        self.begin_checkpoint(counters, 0);
+        Stage::FirstRoot
+    }
+}

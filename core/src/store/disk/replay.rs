@@ -1,0 +1,151 @@
+//! Reads the records that a new generation has copied into its ring.
+
+use super::log::{Log, RecordHead};
+use super::recovery::Stage;
+use super::{Context, Disk};
+use crate::store::protocol::bytes::Input;
+use crate::store::protocol::request::Parsed;
+use crate::store::rules::LogName;
+
+#[derive(Clone, Debug)]
+pub(super) struct Replay {
+    /// The block and the offset of the next byte.
+    block: u64,
+    offset: usize,
+    /// The buffer has the blocks from `block` up to this one.
+    loaded: u64,
+    /// The block in which the present record begins, and how many of its bytes were read.
+    begins: u64,
+    done: usize,
+    head: [u8; RecordHead::BYTES],
+}
+
+impl Replay {
+    pub(super) fn new(log: &Log<'_>) -> Self {
+        let is_in_buffer = log.state.end <= log.buffer.len() as u64;
+        Self {
+            block: 0,
+            offset: 0,
+            loaded: if is_in_buffer { log.state.end } else { 0 },
+            begins: 0,
+            done: 0,
+            head: [0; _],
+        }
+    }
+
+    /// The first block and the length of the next read.
+    pub(super) fn next_read(&self, context: &Context, log: &Log<'_>) -> (u64, u64) {
+        let until = log.state.end.min(self.block + log.buffer.len() as u64);
+        (
+            context.layout.log(context.turn(), self.loaded).0,
+            until - self.loaded,
+        )
+    }
+
+    /// Takes the next block into the buffer. Returns whether it is valid.
+    pub(super) fn load(&mut self, context: &Context, log: &mut Log<'_>, at: u64, bytes: &[u8]) -> bool {
+        let (generation, number) = (context.generation, self.loaded);
+        let block = context.headers.read_log(bytes, at);
+        let is_valid = block.is_some_and(|block| block.name() == LogName { generation, number });
+        if is_valid {
+            log.buffer[log.slot(number)].copy_from_slice(bytes);
+            self.loaded += 1;
+        }
+        is_valid
+    }
+
+    /// Reads on until a record is whole. `Err` if the record is invalid.
+    fn next(&mut self, log: &Log<'_>, request: &mut [u8]) -> Result<Option<RecordHead>, ()> {
+        while self.block < self.loaded {
+            let block = log.block(self.block);
+            if self.offset == 0 && (self.done == 0 || block.continued == 0) {
+                // The tree has the record that ends here. Or the writer of the last one has died.
+                (self.offset, self.done) = (block.continued.get().into(), 0);
+            }
+            while let bytes @ [_, ..] = &block.records()[self.offset..] {
+                if self.done == 0 {
+                    self.begins = self.block;
+                }
+                let rest = match self.done.checked_sub(RecordHead::BYTES) {
+                    None => &mut self.head[self.done..],
+                    Some(done) => request
+                        .get_mut(done..self.head()?.request_bytes as usize)
+                        .ok_or(())?,
+                };
+                let length = rest.len().min(bytes.len());
+                rest[..length].copy_from_slice(&bytes[..length]);
+                (self.offset, self.done) = (self.offset + length, self.done + length);
+                if let Some(done) = self.done.checked_sub(RecordHead::BYTES)
+                    && done == self.head()?.request_bytes as usize
+                {
+                    self.done = 0;
+                    return self.head().map(Some);
+                }
+            }
+            (self.block, self.offset) = (self.block + 1, 0);
+        }
+        Ok(None)
+    }
+
+    fn head(&self) -> Result<RecordHead, ()> {
+        RecordHead::decode(&mut Input(&self.head)).ok_or(())
+    }
+}
+
+impl Disk<'_> {
+    /// The next record behind the one with the index `applied`. Its request goes into `request`.
+    /// Also returns the block in which the record begins. `None` if a block must be read first, or if
+    /// the recovery has ended.
+    pub(in crate::store) fn replay(&mut self, applied: u64, request: &mut [u8]) -> Option<(RecordHead, u64)> {
+        let Stage::Replay(replay) = &mut self.recovery.stage else {
+            return None;
+        };
+        loop {
+            match replay.next(&self.log, request) {
+                Ok(Some(head)) if head.index <= applied => continue,
+                Ok(Some(head)) if head.index == applied + 1 && is_valid(&head, request) => {
+                    return Some((head, replay.begins));
+                }
+                Ok(None) if replay.block < self.log.state.end => {}
+                Ok(None) => self.recovery.stage = Stage::Done,
+                Ok(Some(_)) | Err(()) => {
+                    self.recovery.stage =
+                        Stage::Stuck(self.context.layout.log(self.context.turn(), replay.begins).0);
+                }
+            }
+            return None;
+        }
+    }
+
+    /// The log block in which the next record begins, or an earlier one.
+    pub(in crate::store) fn log_position(&self) -> u64 {
+        match &self.recovery.stage {
+            Stage::Replay(replay) => replay.begins,
+            _ => self.log.position(),
+        }
+    }
+
+    /// Begins to read the leaves that the next `records` of the replay need.
+    pub(in crate::store) fn read_ahead(&mut self, records: usize) {
+        let Stage::Replay(replay) = &self.recovery.stage else {
+            return;
+        };
+        let heads = (replay.block..replay.loaded).flat_map(|number| {
+            let block = self.log.block(number);
+            let offset = if number == replay.block { replay.offset } else { 0 };
+            let mut input = Input(&block.records()[offset.max(block.continued.get().into())..]);
+            core::iter::from_fn(move || {
+                let length = RecordHead::decode(&mut input)?.request_bytes as usize;
+                input.bytes(length.min(input.0.len()))
+            })
+        });
+        for request in heads.take(records) {
+            crate::store::data::read_ahead(&mut self.tree, request);
+        }
+    }
+}
+
+fn is_valid(head: &RecordHead, request: &[u8]) -> bool {
+    let request = request.get(..head.request_bytes as usize);
+    head.outcome.revision <= crate::bounds::COUNTER_MAX && request.and_then(Parsed::check).is_some()
+}

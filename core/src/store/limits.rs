@@ -1,0 +1,62 @@
+//! The fixed limits of the store. A volume has further limits of its own: see
+//! [`Layout`](super::Layout).
+
+use crate::bounds::BLOCK_BYTES;
+
+/// Bytes of the longest key. The shortest has one byte.
+pub const KEY_BYTES_MAX: usize = 512;
+
+/// The longest request that a volume can allow. It has room for a value of 1.5 MiB.
+pub const REQUEST_BYTES_LIMIT: usize = 400 * BLOCK_BYTES;
+
+/// Compares of a transaction, and operations in each of its two lists.
+pub const LIST_LENGTH_MAX: usize = 128;
+
+/// Requests that one mount can have under way.
+pub const LANES_MAX: usize = 64;
+
+/// Pages of the largest store: 32 GiB. Each checkpoint writes one bit for each page.
+pub const PAGES_LIMIT: u32 = 1 << 23;
+
+/// The fewest pages in the cache of a server.
+pub const CACHE_PAGES_MIN: usize = 40;
+
+/// The fewest blocks in the log buffer of a server.
+pub const LOG_BLOCKS_MIN: usize = 2;
+
+/// The fewest call slots of a server. The server uses one of them itself.
+pub const CALLS_MIN: usize = 3;
+
+/// Pages that a server can read at once.
+pub const READS_LIMIT: usize = 32;
+
+/// A request of up to this length needs no memory besides its call slot. Every watch fits.
+pub const SMALL_REQUEST_BYTES: usize = 2 * KEY_BYTES_MAX + 32;
+
+/// A value of up to this length stands in the row of its key. A longer one is cut into chunks.
+pub(super) const INLINE_BYTES_MAX: usize = 320;
+
+/// Bytes of a chunk. One chunk fits into a frame, and four into a page.
+pub(super) const CHUNK_BYTES: usize = 944;
+
+/// The longest key of a row: table, stamp and key.
+pub(super) const ROW_KEY_BYTES_MAX: usize = 10 + KEY_BYTES_MAX;
+
+/// Levels of the deepest tree.
+pub(super) const DEPTH_LIMIT: usize = 12;
+
+/// A tree with this many levels counts as full.
+pub(super) const DEPTH_MAX: usize = DEPTH_LIMIT - 2;
+
+/// The end of a list of slots.
+pub(super) const NONE: u32 = u32::MAX;
+
+/// One block in memory.
+pub type Block = [u8; BLOCK_BYTES];
+
+const _: () = assert!(REQUEST_BYTES_LIMIT / CHUNK_BYTES < u16::MAX as usize);
+const _: () = assert!(LIST_LENGTH_MAX <= u8::MAX as usize && LANES_MAX <= u64::BITS as usize);
+const _: () = assert!(
+    CACHE_PAGES_MIN > 3 * DEPTH_LIMIT,
+    "a path, its copies and its splits"
+);

@@ -1,0 +1,74 @@
+//! The memory of the store, which the platform supplies.
+
+use super::limits::{Block, CACHE_PAGES_MIN, CALLS_MIN, LOG_BLOCKS_MIN};
+use super::serve::{CallSlot, SeatSlot};
+use super::tree::Frame;
+
+/// The memory that a volume asks of each server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Needs {
+    /// The length of [`Areas::maps`].
+    pub map_bytes: usize,
+    /// The length of [`Areas::requests`].
+    pub request_bytes: usize,
+    /// The length of [`Areas::seats`].
+    pub seats: usize,
+}
+
+/// The memory of a store. Its contents at the start do not matter.
+#[derive(Debug)]
+pub struct Areas<'a> {
+    /// The cache, with at least [`CACHE_PAGES_MIN`] pages. Up to half of them are dirty.
+    pub pages: &'a mut [Block],
+    /// One frame for each page.
+    pub frames: &'a mut [Frame],
+    /// The log buffer, with at least [`LOG_BLOCKS_MIN`] blocks.
+    pub log: &'a mut [Block],
+    /// Two copies of the map of used pages.
+    pub maps: &'a mut [u8],
+    /// The requests that do not fit into their call slots.
+    pub requests: &'a mut [u8],
+    /// One slot for each request under way, and at least [`CALLS_MIN`]. Further requests wait.
+    /// Watches may take three quarters of the slots.
+    pub calls: &'a mut [CallSlot],
+    /// One slot for each client that the volume has room for.
+    pub seats: &'a mut [SeatSlot],
+}
+
+impl Areas<'_> {
+    /// Whether this memory is enough.
+    pub const fn meets(&self, needs: &Needs) -> bool {
+        self.pages.len() >= CACHE_PAGES_MIN
+            && self.frames.len() == self.pages.len()
+            && self.log.len() >= LOG_BLOCKS_MIN
+            && self.calls.len() >= CALLS_MIN
+            && self.maps.len() >= needs.map_bytes
+            && self.requests.len() >= needs.request_bytes
+            && self.seats.len() >= needs.seats
+    }
+}
+
+/// Lends the memory of a store.
+pub trait StoreMemory {
+    /// This mount leads a volume that has a store. The platform may allocate now.
+    fn prepare(&mut self, _needs: &Needs) {}
+    /// The memory. From `prepare` to `release` it must stay the same, and only the store may change it.
+    fn areas(&mut self) -> Areas<'_>;
+    /// The store has stopped. The platform may free the memory.
+    fn release(&mut self) {}
+}
+
+/// Memory that exists all the time, such as statics.
+impl StoreMemory for Areas<'_> {
+    fn areas(&mut self) -> Areas<'_> {
+        Areas {
+            pages: self.pages,
+            frames: self.frames,
+            log: self.log,
+            maps: self.maps,
+            requests: self.requests,
+            calls: self.calls,
+            seats: self.seats,
+        }
+    }
+}

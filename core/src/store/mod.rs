@@ -1,0 +1,270 @@
+//! A transactional, ordered key-value store with watches and leases, on the shared device.
+//! `core/STORE.md` explains it.
+//!
+//! The leader runs the [`Store`], and any mount talks to it with a [`Client`]. A mount gets both
+//! through [`WithStreams`]. [`NewStore`] puts an empty store on a volume.
+//!
+//! | folder | what it does |
+//! |---|---|
+//! | `protocol` | The bytes of requests, answers and frames |
+//! | `client` | Sends requests again until they are answered |
+//! | `serve` | Receives requests, carries them out in order, and sends the answers |
+//! | `data` | Keys, history, leases and results, as rows |
+//! | `tree` | Rows in pages, the cache, the map of used pages |
+//! | `disk` | The log, checkpoints, the recovery |
+//! | [`rules`] | The decisions that safety rests on |
+
+mod client;
+mod data;
+mod disk;
+mod limits;
+mod memory;
+mod protocol;
+#[doc(hidden)]
+pub mod rules;
+mod serve;
+mod tree;
+
+pub use client::{Application, Client, Lane};
+pub use disk::{Layout, NewStore};
+pub use limits::{
+    Block, CACHE_PAGES_MIN, CALLS_MIN, KEY_BYTES_MAX, LANES_MAX, LIST_LENGTH_MAX, LOG_BLOCKS_MIN,
+    PAGES_LIMIT, READS_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES,
+};
+pub use memory::{Areas, Needs, StoreMemory};
+pub use protocol::answer::{Failure, Item, Piece, Role, Usage};
+pub use protocol::request::{
+    Compare, Control, Detail, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch,
+};
+pub use serve::{CallSlot, SeatSlot};
+pub use tree::Frame;
+
+pub use crate::server::stream::WithStreams;
+
+use crate::bounds::{BLOCK_BYTES, EVENTS_MAX};
+use crate::format::ids::{BlockNo, Rid};
+use crate::platform::disk::DiskOutcome;
+use crate::platform::time::Instant;
+use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use disk::{Context, Opening};
+use rules::{Generation, Rules};
+use serve::{Parts, Run};
+
+/// How many disk requests the store has under way, besides one write of the log and one look.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Parallel {
+    /// Reads of pages: up to [`READS_LIMIT`], and one for each 32 pages of the cache.
+    pub reads: usize,
+    /// Writes of a checkpoint. Many of them delay the election's requests.
+    pub writes: usize,
+}
+
+impl Parallel {
+    /// For a platform with one disk buffer.
+    pub const ONE: Self = Self { reads: 1, writes: 1 };
+}
+
+/// News of the store, for the platform's log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Notice {
+    /// The store serves.
+    Recovered {
+        /// Counts the leaders that have run the store.
+        generation: u64,
+        /// The newest revision.
+        revision: u64,
+        /// The records that were applied from the log.
+        records: u64,
+    },
+    /// The platform's memory is too small for this volume. The store stays off.
+    LacksMemory(Needs),
+    /// The volume has a store, but both copies of its label are damaged, or are of another version.
+    /// The store stays off.
+    NoLabel,
+    /// A page is damaged. Requests that need it fail.
+    Damaged(BlockNo),
+    /// See [`Failure::Stuck`].
+    Stuck {
+        /// The damaged block.
+        block: BlockNo,
+        /// The newest revision that can be read.
+        revision: u64,
+    },
+    /// Another leader has begun to use the store, or its marker is damaged. This leader stops.
+    Superseded,
+}
+
+#[derive(Clone, Debug)]
+struct Notices(heapless::Deque<Notice, EVENTS_MAX>);
+
+impl Notices {
+    /// A full queue drops its oldest notice.
+    fn tell(&mut self, notice: Notice) {
+        if self.0.is_full() {
+            self.0.pop_front();
+        }
+        let _ = self.0.push_back(notice);
+    }
+}
+
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)]
+enum Life {
+    Off,
+    Opening(Opening),
+    Running(Run),
+}
+
+/// The server's side of the store. It runs while its mount leads a volume that has a store.
+#[derive(Clone, Debug)]
+pub struct Store<M> {
+    memory: M,
+    parallel: Parallel,
+    rules: Rules,
+    notices: Notices,
+    life: Life,
+}
+
+impl<M: StoreMemory> Store<M> {
+    /// A store that is off.
+    pub const fn new(memory: M, parallel: Parallel) -> Self {
+        Self {
+            memory,
+            parallel,
+            rules: Rules::ALL,
+            notices: Notices(heapless::Deque::new()),
+            life: Life::Off,
+        }
+    }
+
+    /// The same store with other rules. Only tests can leave a rule out.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_rules(self, rules: Rules) -> Self {
+        Self { rules, ..self }
+    }
+
+    /// The next notice. Ask after each turn of the mount.
+    pub fn poll_notice(&mut self) -> Option<Notice> {
+        self.notices.0.pop_front()
+    }
+
+    fn parts(&mut self) -> Option<Parts<'_>> {
+        let Life::Running(run) = &mut self.life else {
+            return None;
+        };
+        run.parts(self.memory.areas(), &mut self.notices)
+    }
+
+    /// Begins a generation, if the volume has a store that fits into memory.
+    fn open(&mut self, opening: &Opening) -> Life {
+        let Some(layout) = opening.layout else {
+            opening.marker.inspect(|_| self.notices.tell(Notice::NoLabel));
+            return Life::Off;
+        };
+        let needs = Needs {
+            map_bytes: 2 * layout.map_bytes(),
+            request_bytes: layout.request_bytes(),
+            seats: opening.site.clients as usize,
+        };
+        self.memory.prepare(&needs);
+        if !self.memory.areas().meets(&needs) {
+            self.memory.release();
+            self.notices.tell(Notice::LacksMemory(needs));
+            return Life::Off;
+        }
+        let context = Context {
+            headers: opening.headers,
+            layout,
+            generation: Generation {
+                number: opening.marker.unwrap_or(0) + 1,
+                term: opening.site.term.0,
+            },
+            rules: self.rules,
+            writes_max: self.parallel.writes.max(1),
+        };
+        Life::Running(Run::new(context, self.memory.areas(), self.parallel.reads))
+    }
+}
+
+impl<M: StoreMemory> Backend for Store<M> {
+    fn start(&mut self, site: &Site) {
+        self.life = Life::Opening(Opening::new(site));
+    }
+
+    fn stop(&mut self) {
+        if let Life::Running(_) = self.life {
+            self.memory.release();
+        }
+        self.life = Life::Off;
+    }
+
+    fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Phase {
+        if let Life::Opening(opening) = &mut self.life
+            && opening.is_done(now)
+        {
+            let opening = opening.clone();
+            self.life = self.open(&opening);
+        }
+        if let Some(mut parts) = self.parts() {
+            parts.poll(now, is_mounted);
+        }
+        match &self.life {
+            Life::Off => Phase::Off,
+            Life::Opening(_) => Phase::Starting,
+            Life::Running(run) => run.phase(),
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Instant> {
+        match &self.life {
+            Life::Off => None,
+            Life::Opening(opening) => opening.next_deadline(),
+            Life::Running(run) => run.next_deadline(),
+        }
+    }
+
+    fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
+        self.parts().ok_or(BadFrame)?.take(seat, client, frame)
+    }
+
+    fn end_stream(&mut self, seat: Seat) {
+        if let Some(mut parts) = self.parts() {
+            parts.end_stream(seat);
+        }
+    }
+
+    fn client_gone(&mut self) {
+        if let Life::Running(run) = &mut self.life {
+            run.client_gone();
+        }
+    }
+
+    fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
+        self.parts()?.choose_seat(has_room)
+    }
+
+    fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
+        self.parts()?.give(frame)
+    }
+
+    fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transfer> {
+        let (blocks, _) = buffer.as_chunks_mut::<BLOCK_BYTES>();
+        match &mut self.life {
+            Life::Opening(opening) => opening.poll_disk(now, blocks.len() as u64),
+            _ => self.parts()?.poll_disk(now, blocks),
+        }
+    }
+
+    fn handle_disk(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) {
+        if let Life::Opening(opening) = &mut self.life {
+            return opening.handle_disk(now, outcome);
+        }
+        let news = self
+            .parts()
+            .and_then(|mut parts| parts.handle_disk(now, tag, outcome));
+        if let (Some(news), Life::Running(run)) = (news, &mut self.life) {
+            run.hear(news);
+        }
+    }
+}

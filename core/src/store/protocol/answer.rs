@@ -1,0 +1,280 @@
+//! Answers. An answer is a sequence of pieces, and each piece fits into a frame.
+
+use core::fmt;
+
+use super::bytes::{Input, Output};
+use super::request::LeaseId;
+use crate::format::ids::BlockNo;
+use crate::store::limits::{KEY_BYTES_MAX, LIST_LENGTH_MAX};
+
+/// A part of an answer.
+///
+/// | request | pieces |
+/// |---|---|
+/// | transaction | `Outcome`. Then for each operation its items, and `Done` |
+/// | watch | The items of each revision, in order. `Through` whenever the watch has caught up |
+/// | grant, keep-alive | `Outcome`, `Lease` |
+/// | list of leases | `Outcome`, each `Lease`, `Done` |
+/// | revoke, compact | `Outcome` |
+/// | usage | `Outcome`, `Usage` |
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Piece<'a> {
+    /// The request was carried out.
+    Outcome {
+        /// The revision of the store after the request.
+        revision: u64,
+        /// Whether all compares held.
+        succeeded: bool,
+    },
+    /// A version of a key, with the beginning of its value.
+    Item(Item<'a>),
+    /// The next bytes of the last item's value.
+    Value(&'a [u8]),
+    /// The end of an operation or a list.
+    Done {
+        /// Keys that were read, put or deleted.
+        count: u64,
+        /// Whether a limit has cut the list short.
+        more: bool,
+    },
+    /// A range that salvages has left out this damaged block. If the value of the last item is not
+    /// complete, its rest is lost. Otherwise whole keys are lost.
+    Lost(BlockNo),
+    /// A watch has reported every change up to this revision. The same revision may come again.
+    Through(u64),
+    /// A lease.
+    Lease {
+        /// The name of the lease.
+        id: LeaseId,
+        /// The time that each keep-alive gives.
+        time_ms: u64,
+        /// The time until the lease ends.
+        left_ms: u64,
+    },
+    /// The use of space.
+    Usage(Usage),
+}
+
+/// A version of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Item<'a> {
+    /// Why the answer has this item.
+    pub role: Role,
+    /// The key.
+    pub key: &'a [u8],
+    /// The revision that created the key.
+    pub created: u64,
+    /// The revision that made this version.
+    pub modified: u64,
+    /// The number of puts since the key was created. A deletion has 0.
+    pub version: u64,
+    /// The lease of the key.
+    pub lease: LeaseId,
+    /// The length of the value, or 0 if the value was not asked for.
+    pub value_bytes: u32,
+    /// The beginning of the value. [`Piece::Value`] brings the rest.
+    pub value: &'a [u8],
+}
+
+/// Why an answer has an item.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// A range has found the item.
+    Found,
+    /// An operation has replaced or deleted the item. In a watch, that change is the next item.
+    Previous,
+    /// A watch reports a put.
+    Put,
+    /// A watch reports a deletion.
+    Deleted,
+}
+
+/// The use of space in a store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Usage {
+    /// The oldest revision that can be read.
+    pub oldest: u64,
+    /// Bytes of the pages in use, history included.
+    pub used_bytes: u64,
+    /// Above this use, puts are refused.
+    pub used_bytes_max: u64,
+    /// Bytes of the history.
+    pub history_bytes: u64,
+    /// Above this size, the store compacts its history by itself.
+    pub history_bytes_max: u64,
+    /// The longest request.
+    pub request_bytes_max: u64,
+}
+
+/// Why a request has failed. If [`Piece::Outcome`] came before, the request was carried out, and
+/// only the rest of its answer is missing. Otherwise the request has changed nothing, unless the
+/// variant says so.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Failure {
+    /// The volume has no store, or the leader cannot run it. A request that an earlier leader has
+    /// received may have been carried out.
+    NoStore,
+    /// The request breaks a fixed limit, or is invalid.
+    Malformed,
+    /// The request is longer than this many bytes.
+    TooLong(u64),
+    /// The store has no room for more data.
+    Full,
+    /// The revision was compacted. This is the oldest one that is left.
+    Compacted(u64),
+    /// The revision does not exist yet. This is the newest one.
+    Future(u64),
+    /// The lease has ended, never existed, or belongs to another mount.
+    NoSuchLease,
+    /// The server has no room for another watch.
+    TooManyWatches,
+    /// The request needs this block, which is damaged.
+    Damaged(BlockNo),
+    /// The store needs a damaged block to go on. It only answers ranges that name a revision. The
+    /// request may still be carried out if the block becomes readable.
+    Stuck {
+        /// The block.
+        block: BlockNo,
+        /// The newest revision that can be read.
+        revision: u64,
+    },
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::NoStore => {
+                f.write_str("the volume has no store, or its leader cannot run it: see the leader's log")
+            }
+            Self::Malformed => write!(
+                f,
+                "invalid request: expected keys of 1 to {KEY_BYTES_MAX} bytes, lists of at most {LIST_LENGTH_MAX} \
+                 elements, and leases of at least 1 ms"
+            ),
+            Self::TooLong(max) => write!(f, "the request is too long: this volume allows {max} bytes"),
+            Self::Full => f.write_str("the store is full: delete keys, and then compact"),
+            Self::Compacted(oldest) => write!(f, "the revision was compacted: the oldest one is {oldest}"),
+            Self::Future(newest) => write!(f, "the revision does not exist yet: the newest one is {newest}"),
+            Self::NoSuchLease => f.write_str("no such lease: it has ended, or never existed"),
+            Self::TooManyWatches => f.write_str("the server has no room for another watch: end one first"),
+            Self::Damaged(block) => write!(
+                f,
+                "block {} of the store is damaged: salvage the other keys, and import them into a new volume",
+                block.0
+            ),
+            Self::Stuck { block, revision } => write!(
+                f,
+                "block {} of the store is damaged, and the store cannot go on: salvage revision {revision}, and \
+                 import it into a new volume",
+                block.0
+            ),
+        }
+    }
+}
+
+impl core::error::Error for Failure {}
+
+impl Failure {
+    /// The code, which is not 0, and two numbers.
+    pub(super) const fn to_numbers(self) -> (u8, u64, u64) {
+        match self {
+            Self::NoStore => (1, 0, 0),
+            Self::Malformed => (2, 0, 0),
+            Self::TooLong(max) => (3, max, 0),
+            Self::Full => (4, 0, 0),
+            Self::Compacted(oldest) => (5, oldest, 0),
+            Self::Future(newest) => (6, newest, 0),
+            Self::NoSuchLease => (7, 0, 0),
+            Self::TooManyWatches => (8, 0, 0),
+            Self::Damaged(block) => (9, block.0, 0),
+            Self::Stuck { block, revision } => (10, block.0, revision),
+        }
+    }
+
+    pub(super) fn decode(input: &mut Input<'_>) -> Option<Self> {
+        Some(match (input.u8()?, input.u64()?, input.u64()?) {
+            (1, 0, 0) => Self::NoStore,
+            (2, 0, 0) => Self::Malformed,
+            (3, max, 0) => Self::TooLong(max),
+            (4, 0, 0) => Self::Full,
+            (5, oldest, 0) => Self::Compacted(oldest),
+            (6, newest, 0) => Self::Future(newest),
+            (7, 0, 0) => Self::NoSuchLease,
+            (8, 0, 0) => Self::TooManyWatches,
+            (9, block, 0) => Self::Damaged(BlockNo(block)),
+            (10, block, revision) => Self::Stuck {
+                block: BlockNo(block),
+                revision,
+            },
+            _ => return None,
+        })
+    }
+}
+
+impl<'a> Piece<'a> {
+    pub(in crate::store) fn encode(&self, out: &mut Output<'_>) {
+        match *self {
+            Self::Outcome { revision, succeeded } => out.u8(1).u64(revision).u8(succeeded.into()),
+            Self::Item(item) => {
+                out.u8(2).u8(item.role as u8).short(item.key);
+                out.u64(item.created).u64(item.modified).u64(item.version);
+                out.u64(item.lease.0).u32(item.value_bytes).short(item.value)
+            }
+            Self::Value(bytes) => out.u8(3).short(bytes),
+            Self::Done { count, more } => out.u8(4).u64(count).u8(more.into()),
+            Self::Lost(block) => out.u8(5).u64(block.0),
+            Self::Through(revision) => out.u8(6).u64(revision),
+            Self::Lease { id, time_ms, left_ms } => out.u8(7).u64(id.0).u64(time_ms).u64(left_ms),
+            Self::Usage(usage) => {
+                out.u8(8)
+                    .u64(usage.oldest)
+                    .u64(usage.used_bytes)
+                    .u64(usage.used_bytes_max);
+                out.u64(usage.history_bytes)
+                    .u64(usage.history_bytes_max)
+                    .u64(usage.request_bytes_max)
+            }
+        };
+    }
+
+    pub(in crate::store) fn decode(input: &mut Input<'a>) -> Option<Self> {
+        const ROLES: [Role; 4] = [Role::Found, Role::Previous, Role::Put, Role::Deleted];
+        Some(match input.u8()? {
+            1 => Self::Outcome {
+                revision: input.u64()?,
+                succeeded: input.flag()?,
+            },
+            2 => Self::Item(Item {
+                role: *ROLES.get(usize::from(input.u8()?))?,
+                key: input.short()?,
+                created: input.u64()?,
+                modified: input.u64()?,
+                version: input.u64()?,
+                lease: LeaseId(input.u64()?),
+                value_bytes: input.u32()?,
+                value: input.short()?,
+            }),
+            3 => Self::Value(input.short()?),
+            4 => Self::Done {
+                count: input.u64()?,
+                more: input.flag()?,
+            },
+            5 => Self::Lost(BlockNo(input.u64()?)),
+            6 => Self::Through(input.u64()?),
+            7 => Self::Lease {
+                id: LeaseId(input.u64()?),
+                time_ms: input.u64()?,
+                left_ms: input.u64()?,
+            },
+            8 => Self::Usage(Usage {
+                oldest: input.u64()?,
+                used_bytes: input.u64()?,
+                used_bytes_max: input.u64()?,
+                history_bytes: input.u64()?,
+                history_bytes_max: input.u64()?,
+                request_bytes_max: input.u64()?,
+            }),
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,193 @@
+//! The frames of the store's stream.
+//!
+//! A *call* is one request with its answer. A client has several *lanes*, and one call at a time on
+//! each. The *ticket* numbers the calls of a lane.
+
+use super::answer::Failure;
+use super::bytes::{Input, Output};
+use crate::format::wire::BODY_BYTES_MAX;
+use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, KEY_BYTES_MAX, LANES_MAX};
+
+/// How a request was decided.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(in crate::store) struct Outcome {
+    /// The revision of the store after the request. For a watch, the revision that it reports next.
+    pub(in crate::store) revision: u64,
+    pub(in crate::store) succeeded: bool,
+    /// The request has made this revision.
+    pub(in crate::store) changed: bool,
+}
+
+/// A position in an answer. The same request and outcome always give the same pieces. So a client
+/// that shows its last mark gets the rest of its answer from any server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(in crate::store) struct Mark {
+    pub(in crate::store) outcome: Outcome,
+    /// Pieces before this position. A watch counts only those of `outcome.revision`.
+    pub(in crate::store) pieces: u32,
+}
+
+/// A frame of a client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::store) enum Up<'a> {
+    /// Begins a call, and ends the lane's earlier one.
+    Begin {
+        ticket: u64,
+        length: u32,
+        mark: Option<Mark>,
+        bytes: &'a [u8],
+    },
+    /// Further bytes of the request.
+    More { offset: u32, bytes: &'a [u8] },
+    /// Holds the answer back, or lets it go on.
+    Hold(bool),
+    /// Ends the call.
+    Cancel,
+}
+
+/// A frame of the server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::store) enum Down<'a> {
+    /// The server had no room for the request, and has room now.
+    Again,
+    /// Pieces of the answer. The last frame has no mark.
+    Pieces {
+        ticket: u64,
+        mark: Option<Mark>,
+        pieces: &'a [u8],
+    },
+    /// The call has failed.
+    Failed { ticket: u64, failure: Failure },
+}
+
+const MARK_BYTES: usize = 1 + Outcome::BYTES + 4;
+
+/// Bytes of [`Down::Pieces`] before its pieces.
+pub(in crate::store) const PIECES_FROM: usize = 10 + MARK_BYTES;
+
+/// Bytes of a request in one frame.
+pub(in crate::store) const PART_BYTES: usize = BODY_BYTES_MAX - (14 + MARK_BYTES);
+
+const _: () = assert!(PIECES_FROM + 3 + CHUNK_BYTES <= BODY_BYTES_MAX, "a chunk fits");
+const _: () = assert!(
+    PIECES_FROM + 42 + KEY_BYTES_MAX + INLINE_BYTES_MAX <= BODY_BYTES_MAX,
+    "an item fits"
+);
+
+impl Outcome {
+    pub(in crate::store) const BYTES: usize = 10;
+
+    pub(in crate::store) fn encode(&self, out: &mut Output<'_>) {
+        out.u64(self.revision)
+            .u8(self.succeeded.into())
+            .u8(self.changed.into());
+    }
+
+    pub(in crate::store) fn decode(input: &mut Input<'_>) -> Option<Self> {
+        Some(Self {
+            revision: input.u64()?,
+            succeeded: input.flag()?,
+            changed: input.flag()?,
+        })
+    }
+}
+
+impl Mark {
+    fn encode(mark: Option<Self>, out: &mut Output<'_>) {
+        let Self { outcome, pieces } = mark.unwrap_or_default();
+        outcome.encode(out.u8(mark.is_some().into()));
+        out.u32(pieces);
+    }
+
+    fn decode(input: &mut Input<'_>) -> Option<Option<Self>> {
+        let (is_there, outcome, pieces) = (input.flag()?, Outcome::decode(input)?, input.u32()?);
+        Some(is_there.then_some(Self { outcome, pieces }))
+    }
+}
+
+fn lane(input: &mut Input<'_>) -> Option<u8> {
+    input.u8().filter(|&lane| usize::from(lane) < LANES_MAX)
+}
+
+impl<'a> Up<'a> {
+    pub(in crate::store) fn encode(&self, lane: u8, frame: &mut [u8]) -> usize {
+        let mut out = Output::new(frame);
+        out.u8(lane);
+        match *self {
+            Self::Begin {
+                ticket,
+                length,
+                mark,
+                bytes,
+            } => {
+                Mark::encode(mark, out.u8(1).u64(ticket).u32(length));
+                out.bytes(bytes)
+            }
+            Self::More { offset, bytes } => out.u8(2).u32(offset).bytes(bytes),
+            Self::Hold(holds) => out.u8(3).u8(holds.into()),
+            Self::Cancel => out.u8(4),
+        };
+        out.length
+    }
+
+    /// The lane and the frame.
+    pub(in crate::store) fn decode(frame: &'a [u8]) -> Option<(u8, Self)> {
+        let mut input = Input(frame);
+        let lane = lane(&mut input)?;
+        let frame = match input.u8()? {
+            1 => Self::Begin {
+                ticket: input.u64()?,
+                length: input.u32()?,
+                mark: Mark::decode(&mut input)?,
+                bytes: core::mem::take(&mut input.0),
+            },
+            2 => Self::More {
+                offset: input.u32()?,
+                bytes: core::mem::take(&mut input.0),
+            },
+            3 => Self::Hold(input.flag()?),
+            4 => Self::Cancel,
+            _ => return None,
+        };
+        input.end((lane, frame))
+    }
+}
+
+impl<'a> Down<'a> {
+    pub(in crate::store) fn encode(&self, lane: u8, frame: &mut [u8]) -> usize {
+        let mut out = Output::new(frame);
+        out.u8(lane);
+        match *self {
+            Self::Again => out.u8(1),
+            Self::Pieces { ticket, mark, pieces } => {
+                Mark::encode(mark, out.u8(2).u64(ticket));
+                out.bytes(pieces)
+            }
+            Self::Failed { ticket, failure } => {
+                let (code, first, second) = failure.to_numbers();
+                out.u8(3).u64(ticket).u8(code).u64(first).u64(second)
+            }
+        };
+        out.length
+    }
+
+    /// The lane and the frame.
+    pub(in crate::store) fn decode(frame: &'a [u8]) -> Option<(u8, Self)> {
+        let mut input = Input(frame);
+        let lane = lane(&mut input)?;
+        let frame = match input.u8()? {
+            1 => Self::Again,
+            2 => Self::Pieces {
+                ticket: input.u64()?,
+                mark: Mark::decode(&mut input)?,
+                pieces: core::mem::take(&mut input.0),
+            },
+            3 => Self::Failed {
+                ticket: input.u64()?,
+                failure: Failure::decode(&mut input)?,
+            },
+            _ => return None,
+        };
+        input.end((lane, frame))
+    }
+}

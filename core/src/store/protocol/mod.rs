@@ -1,0 +1,6 @@
+//! The bytes between a client and the store: requests, the pieces of answers, and their frames.
+
+pub(super) mod answer;
+pub(super) mod bytes;
+pub(super) mod frames;
+pub(super) mod request;

@@ -1,0 +1,527 @@
+//! Requests. A client encodes a [`Request`], and the server reads it as [`Parsed`], without a copy.
+
+use core::cmp::Ordering;
+use core::marker::PhantomData;
+
+use super::bytes::{Input, Output};
+use crate::format::ids::Rid;
+use crate::store::limits::{KEY_BYTES_MAX, LIST_LENGTH_MAX};
+
+/// A request to the store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Request<'a> {
+    /// A transaction: carries out `then` if all `compares` hold, and `otherwise` if one does not.
+    /// An operation sees the changes of the operations before it.
+    Txn {
+        /// The conditions.
+        compares: &'a [Compare<'a>],
+        /// The operations if all conditions hold.
+        then: &'a [Op<'a>],
+        /// The operations if a condition does not hold.
+        otherwise: &'a [Op<'a>],
+    },
+    /// Reports each change of some keys, until the request is cancelled.
+    Watch(Watch<'a>),
+    /// Any other request.
+    Control(Control),
+}
+
+/// What a watch reports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Watch<'a> {
+    /// The keys.
+    pub keys: Keys<'a>,
+    /// The first revision to report. 0 means the next one.
+    pub from: u64,
+    /// Whether the earlier version of a key comes before each change.
+    pub previous: bool,
+}
+
+/// A request about leases, or about the whole store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Control {
+    /// Makes a lease. It ends this many milliseconds after the last keep-alive. The time begins
+    /// anew with each server.
+    Grant(u64),
+    /// Begins the time of a lease anew.
+    KeepAlive(LeaseId),
+    /// Ends a lease, and deletes its keys.
+    Revoke(LeaseId),
+    /// Lists some of the leases above this id. The answer says whether there are more.
+    Leases(LeaseId),
+    /// Gives up the revisions below this one, and frees their space.
+    Compact(u64),
+    /// Reports the revision and the use of space.
+    Usage,
+}
+
+/// Names a lease. A key with a lease is deleted when the lease ends.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default)]
+pub struct LeaseId(pub u64);
+
+impl LeaseId {
+    /// No lease.
+    pub const NONE: Self = Self(0);
+    const OF_MOUNT: u64 = 1 << 63;
+
+    /// The lease that ends when this mount leaves or is evicted. Only that mount can put keys
+    /// with it.
+    pub const fn of_mount(rid: Rid) -> Self {
+        Self(rid.value() | Self::OF_MOUNT)
+    }
+
+    /// Whether this is the lease of a mount.
+    pub const fn is_of_mount(self) -> bool {
+        self.0 & Self::OF_MOUNT != 0
+    }
+}
+
+/// A set of keys. Keys are ordered by their bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Keys<'a> {
+    /// This key.
+    One(&'a [u8]),
+    /// The keys that begin with these bytes.
+    Prefix(&'a [u8]),
+    /// The keys from the first one on, and below the second one.
+    Between(&'a [u8], &'a [u8]),
+    /// The keys from this one on.
+    From(&'a [u8]),
+}
+
+/// A condition of a transaction. It must hold for each of its keys.
+///
+/// If none of the keys exists, each number counts as 0, and a condition on the value does not hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Compare<'a> {
+    /// The keys.
+    pub keys: Keys<'a>,
+    /// How the key's field must relate to the operand.
+    pub relation: Relation,
+    /// The field, and the operand.
+    pub field: Field<'a>,
+}
+
+/// How a field relates to an operand.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
+pub enum Relation {
+    Equal,
+    NotEqual,
+    Less,
+    Greater,
+}
+
+/// A field of an [`Item`](crate::store::Item), with the operand to compare it with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
+pub enum Field<'a> {
+    Version(u64),
+    Created(u64),
+    Modified(u64),
+    Lease(LeaseId),
+    Value(&'a [u8]),
+}
+
+/// An operation of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Op<'a> {
+    /// Reads keys, in their order.
+    Range(Range<'a>),
+    /// Sets the value and the lease of a key.
+    Put {
+        /// The key, which is not empty.
+        key: &'a [u8],
+        /// The value.
+        value: &'a [u8],
+        /// The lease.
+        lease: LeaseId,
+        /// Whether the answer has the earlier version.
+        previous: bool,
+    },
+    /// Deletes keys.
+    Delete {
+        /// The keys.
+        keys: Keys<'a>,
+        /// Whether the answer has the deleted versions.
+        previous: bool,
+    },
+}
+
+/// A read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Range<'a> {
+    /// The keys.
+    pub keys: Keys<'a>,
+    /// The revision to read. 0 means the newest.
+    pub revision: u64,
+    /// The most keys to read. 0 means all.
+    pub limit: u64,
+    /// What the answer has of each key.
+    pub detail: Detail,
+    /// Whether to go on behind a damaged page, and not to fail.
+    pub salvage: bool,
+}
+
+/// What an answer has of each key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Detail {
+    /// Everything.
+    Values,
+    /// Everything but the value.
+    Keys,
+    /// Nothing. The key is only counted.
+    Count,
+}
+
+impl<'a> Range<'a> {
+    /// Reads all of these keys at the newest revision.
+    pub const fn of(keys: Keys<'a>) -> Self {
+        Self {
+            keys,
+            revision: 0,
+            limit: 0,
+            detail: Detail::Values,
+            salvage: false,
+        }
+    }
+}
+
+impl<'a> Op<'a> {
+    /// Reads one key.
+    pub const fn get(key: &'a [u8]) -> Self {
+        Self::Range(Range::of(Keys::One(key)))
+    }
+
+    /// Sets a key, without a lease.
+    pub const fn put(key: &'a [u8], value: &'a [u8]) -> Self {
+        Self::Put {
+            key,
+            value,
+            lease: LeaseId::NONE,
+            previous: false,
+        }
+    }
+
+    /// The keys that the operation reads or changes.
+    pub const fn keys(&self) -> Keys<'a> {
+        match *self {
+            Self::Range(Range { keys, .. }) | Self::Delete { keys, .. } => keys,
+            Self::Put { key, .. } => Keys::One(key),
+        }
+    }
+}
+
+impl Relation {
+    const ALL: [Self; 4] = [Self::Equal, Self::NotEqual, Self::Less, Self::Greater];
+
+    /// Whether a field with this order to its operand has this relation.
+    pub const fn holds(self, order: Ordering) -> bool {
+        match self {
+            Self::Equal => order.is_eq(),
+            Self::NotEqual => order.is_ne(),
+            Self::Less => order.is_lt(),
+            Self::Greater => order.is_gt(),
+        }
+    }
+}
+
+impl<'a> Keys<'a> {
+    /// No key of the set is below this one.
+    pub const fn start(&self) -> &'a [u8] {
+        let (Self::One(start) | Self::Prefix(start) | Self::Between(start, _) | Self::From(start)) = *self;
+        start
+    }
+
+    /// Whether the set has this key.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        key >= self.start() && !self.ends_before(key)
+    }
+
+    /// Whether all keys of the set are below this one.
+    pub(in crate::store) fn ends_before(&self, key: &[u8]) -> bool {
+        match *self {
+            Self::One(one) => key > one,
+            Self::Prefix(prefix) => !key.starts_with(prefix) && key > prefix,
+            Self::Between(_, end) => key >= end,
+            Self::From(_) => false,
+        }
+    }
+
+    fn encode(&self, out: &mut Output<'_>) {
+        match *self {
+            Self::One(key) => out.u8(0).short(key),
+            Self::Prefix(prefix) => out.u8(1).short(prefix),
+            Self::Between(start, end) => out.u8(2).short(start).short(end),
+            Self::From(start) => out.u8(3).short(start),
+        };
+    }
+
+    fn decode(input: &mut Input<'a>) -> Option<Self> {
+        let key = |input: &mut Input<'a>| input.short().filter(|key| key.len() <= KEY_BYTES_MAX);
+        Some(match (input.u8()?, key(input)?) {
+            (0, one) => Self::One(one),
+            (1, prefix) => Self::Prefix(prefix),
+            (2, start) => Self::Between(start, key(input)?),
+            (3, start) => Self::From(start),
+            _ => return None,
+        })
+    }
+}
+
+/// An element of a list. Each begins with its keys.
+pub(in crate::store) trait Element<'a>: Sized {
+    fn encode(&self, out: &mut Output<'_>);
+    fn decode(input: &mut Input<'a>) -> Option<Self>;
+}
+
+impl<'a> Element<'a> for Compare<'a> {
+    fn encode(&self, out: &mut Output<'_>) {
+        self.keys.encode(out);
+        out.u8(self.relation as u8);
+        match self.field {
+            Field::Version(number) => out.u8(0).u64(number),
+            Field::Created(revision) => out.u8(1).u64(revision),
+            Field::Modified(revision) => out.u8(2).u64(revision),
+            Field::Lease(lease) => out.u8(3).u64(lease.0),
+            Field::Value(value) => out.u8(4).long(value),
+        };
+    }
+
+    fn decode(input: &mut Input<'a>) -> Option<Self> {
+        Some(Self {
+            keys: Keys::decode(input)?,
+            relation: *Relation::ALL.get(usize::from(input.u8()?))?,
+            field: match input.u8()? {
+                0 => Field::Version(input.u64()?),
+                1 => Field::Created(input.u64()?),
+                2 => Field::Modified(input.u64()?),
+                3 => Field::Lease(LeaseId(input.u64()?)),
+                4 => Field::Value(input.long()?),
+                _ => return None,
+            },
+        })
+    }
+}
+
+impl<'a> Element<'a> for Op<'a> {
+    fn encode(&self, out: &mut Output<'_>) {
+        self.keys().encode(out);
+        match *self {
+            Self::Range(range) => {
+                out.u8(0).u64(range.revision).u64(range.limit);
+                out.u8(range.detail as u8).u8(range.salvage.into())
+            }
+            Self::Put {
+                value,
+                lease,
+                previous,
+                ..
+            } => out.u8(1).u64(lease.0).u8(previous.into()).long(value),
+            Self::Delete { previous, .. } => out.u8(2).u8(previous.into()),
+        };
+    }
+
+    fn decode(input: &mut Input<'a>) -> Option<Self> {
+        Some(match (Keys::decode(input)?, input.u8()?) {
+            (keys, 0) => Self::Range(Range {
+                keys,
+                revision: input.u64()?,
+                limit: input.u64()?,
+                detail: *[Detail::Values, Detail::Keys, Detail::Count].get(usize::from(input.u8()?))?,
+                salvage: input.flag()?,
+            }),
+            (Keys::One(key @ [_, ..]), 1) => Self::Put {
+                key,
+                lease: LeaseId(input.u64()?),
+                previous: input.flag()?,
+                value: input.long()?,
+            },
+            (keys, 2) => Self::Delete {
+                keys,
+                previous: input.flag()?,
+            },
+            _ => return None,
+        })
+    }
+}
+
+/// The encoded elements of a list.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct List<'a, T>(&'a [u8], PhantomData<T>);
+
+impl<'a, T: Element<'a>> List<'a, T> {
+    /// The element at this offset, and the offset of the next one.
+    pub(in crate::store) fn at(&self, offset: u32) -> Option<(T, u32)> {
+        let mut input = Input(self.0.get(offset as usize..)?);
+        let element = T::decode(&mut input)?;
+        Some((element, (self.0.len() - input.0.len()) as u32))
+    }
+
+    pub(in crate::store) fn iter(&self) -> impl Iterator<Item = T> + use<'a, T> {
+        let mut input = Input(self.0);
+        core::iter::from_fn(move || T::decode(&mut input))
+    }
+
+    fn is_valid(&self) -> bool {
+        let mut input = Input(self.0);
+        let mut read = || input.0.is_empty() || T::decode(&mut input).is_some();
+        (0..LIST_LENGTH_MAX).all(|_| read()) && input.0.is_empty()
+    }
+}
+
+/// The lists of a transaction.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Txn<'a> {
+    pub(in crate::store) compares: List<'a, Compare<'a>>,
+    then: List<'a, Op<'a>>,
+    otherwise: List<'a, Op<'a>>,
+}
+
+impl<'a> Txn<'a> {
+    /// The list that is carried out.
+    pub(in crate::store) const fn ops(&self, succeeded: bool) -> List<'a, Op<'a>> {
+        if succeeded { self.then } else { self.otherwise }
+    }
+
+    /// The operations of both lists.
+    pub(in crate::store) fn all_ops(&self) -> impl Iterator<Item = Op<'a>> + use<'a> {
+        self.then.iter().chain(self.otherwise.iter())
+    }
+}
+
+/// A request that only the server makes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::store) enum Chore {
+    /// Revokes a lease, unless it was kept alive meanwhile.
+    Expire(LeaseId),
+    /// Deletes the results and the keys of a mount that is gone.
+    Forget(Rid),
+}
+
+/// A request as the server reads it.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) enum Parsed<'a> {
+    Txn(Txn<'a>),
+    Watch(Watch<'a>),
+    Control(Control),
+    Chore(Chore),
+}
+
+const TXN: u8 = 1;
+const WATCH: u8 = 2;
+
+impl<'a> Request<'a> {
+    /// A transaction without conditions.
+    pub const fn of(ops: &'a [Op<'a>]) -> Self {
+        Self::Txn {
+            compares: &[],
+            then: ops,
+            otherwise: &[],
+        }
+    }
+
+    /// Writes the request into `buffer`, and returns its length.
+    ///
+    /// # Errors
+    /// The length that is needed, if `buffer` is shorter.
+    pub fn encode(&self, buffer: &mut [u8]) -> Result<usize, usize> {
+        let mut out = Output::new(buffer);
+        match *self {
+            Self::Txn {
+                compares,
+                then,
+                otherwise,
+            } => {
+                out.u8(TXN).u32(length(compares)).u32(length(then));
+                compares.iter().for_each(|compare| compare.encode(&mut out));
+                then.iter().chain(otherwise).for_each(|op| op.encode(&mut out));
+            }
+            Self::Watch(watch) => {
+                watch.keys.encode(out.u8(WATCH));
+                out.u64(watch.from).u8(watch.previous.into());
+            }
+            Self::Control(control) => {
+                let (kind, number) = match control {
+                    Control::Grant(time_ms) => (3, time_ms),
+                    Control::KeepAlive(lease) => (4, lease.0),
+                    Control::Revoke(lease) => (5, lease.0),
+                    Control::Leases(above) => (6, above.0),
+                    Control::Compact(revision) => (7, revision),
+                    Control::Usage => (8, 0),
+                };
+                out.u8(kind).u64(number);
+            }
+        }
+        if out.fits() {
+            Ok(out.length)
+        } else {
+            Err(out.length)
+        }
+    }
+}
+
+fn length<'a>(list: &[impl Element<'a>]) -> u32 {
+    let mut out = Output::new(&mut []);
+    list.iter().for_each(|element| element.encode(&mut out));
+    out.length.try_into().unwrap_or(u32::MAX)
+}
+
+impl Chore {
+    pub(in crate::store) fn encode(self, buffer: &mut [u8]) -> usize {
+        let (kind, number) = match self {
+            Self::Expire(lease) => (9, lease.0),
+            Self::Forget(rid) => (10, rid.value()),
+        };
+        Output::new(buffer).u8(kind).u64(number).length
+    }
+}
+
+impl<'a> Parsed<'a> {
+    /// Reads a request, and checks each element of its lists.
+    pub(in crate::store) fn check(bytes: &'a [u8]) -> Option<Self> {
+        Self::read(bytes).filter(|parsed| match parsed {
+            Self::Txn(txn) => txn.compares.is_valid() && txn.then.is_valid() && txn.otherwise.is_valid(),
+            _ => true,
+        })
+    }
+
+    /// Reads a request without the elements of its lists.
+    pub(in crate::store) fn read(bytes: &'a [u8]) -> Option<Self> {
+        let mut input = Input(bytes);
+        let parsed = match input.u8()? {
+            TXN => {
+                let (compares, then) = (input.u32()?, input.u32()?);
+                return Some(Self::Txn(Txn {
+                    compares: List(input.bytes(compares as usize)?, PhantomData),
+                    then: List(input.bytes(then as usize)?, PhantomData),
+                    otherwise: List(input.0, PhantomData),
+                }));
+            }
+            WATCH => Self::Watch(Watch {
+                keys: Keys::decode(&mut input)?,
+                from: input.u64()?,
+                previous: input.flag()?,
+            }),
+            kind => match (kind, input.u64()?) {
+                (3, time_ms @ 1..) => Self::Control(Control::Grant(time_ms)),
+                (4, id) => Self::Control(Control::KeepAlive(LeaseId(id))),
+                (5, id) => Self::Control(Control::Revoke(LeaseId(id))),
+                (6, id) => Self::Control(Control::Leases(LeaseId(id))),
+                (7, revision) => Self::Control(Control::Compact(revision)),
+                (8, 0) => Self::Control(Control::Usage),
+                (9, id) => Self::Chore(Chore::Expire(LeaseId(id))),
+                (10, rid) => Self::Chore(Chore::Forget(Rid::new(rid)?)),
+                _ => return None,
+            },
+        };
+        input.end(parsed)
+    }
+
+    /// The first key of a transaction, of which `bytes` may be only the beginning.
+    pub(in crate::store) fn first_key(bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let mut input = Input(bytes.strip_prefix(&[TXN])?);
+        input.u64()?;
+        Keys::decode(&mut input).map(|keys| keys.start())
+    }
+}

@@ -1,0 +1,122 @@
+//! Confirms answers (S5), and gives them out frame by frame.
+
+use super::Parts;
+use super::calls::Queue;
+use crate::server::stream::{FrameBuffer, Seat};
+use crate::store::data::{Data, Halt, Read};
+use crate::store::limits::NONE;
+use crate::store::protocol::answer::Failure;
+use crate::store::protocol::bytes::Output;
+use crate::store::protocol::frames::{Down, PIECES_FROM};
+use crate::store::protocol::request::Parsed;
+use crate::store::tree::Stall;
+
+/// Steps that one frame may take. A frame is also sent when it is not full after them.
+const STEPS_PER_FRAME: usize = 16;
+
+impl Parts<'_> {
+    /// Begins a look for the answers whose records are durable.
+    pub(super) fn begin_look(&mut self) {
+        if !self.disk.may_begin_look() {
+            return;
+        }
+        let (rules, durable) = (self.disk.context.rules, self.disk.log.state.durable);
+        while let Some(call) = self.calls.state.first(Queue::Unconfirmed)
+            && rules.look_confirms(durable, self.calls.slot(call).shows.1)
+        {
+            self.calls.move_to(call, Queue::Looking);
+        }
+        self.disk
+            .begin_look(self.calls.state.first(Queue::Looking).is_some());
+    }
+
+    /// The look has found no successor.
+    pub(super) fn confirm(&mut self) {
+        let mut has_news = false;
+        while let Some(call) = self.calls.state.first(Queue::Looking) {
+            let slot = self.calls.slot(call);
+            has_news |= slot.shows.0 > self.work.confirmed;
+            self.work.confirmed = self.work.confirmed.max(slot.shows.0);
+            match slot.seat {
+                NONE => self.calls.close(call),
+                _ => self.calls.move_to(call, Queue::Ready),
+            }
+        }
+        let oldest = self.counters.oldest();
+        if has_news || core::mem::replace(&mut self.work.oldest_told, oldest) != oldest {
+            self.calls.move_all(Queue::CaughtUp, Queue::Ready);
+        }
+    }
+
+    pub(in crate::store) fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
+        loop {
+            let call = self.calls.state.first(Queue::Ready)?;
+            let slot = self.calls.slot(call);
+            let queue = match Seat(slot.seat) {
+                _ if slot.is_held && !slot.is_invited => Queue::Held,
+                seat if has_room(seat) => return Some(seat),
+                _ => Queue::Stalled,
+            };
+            self.calls.move_to(call, queue);
+        }
+    }
+
+    /// Writes the next frame of the first call that is ready.
+    pub(in crate::store) fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
+        let call = self.calls.state.first(Queue::Ready)?;
+        let slot = self.calls.slot(call);
+        let (lane, ticket) = (slot.asker.lane, slot.asker.ticket);
+        if slot.is_invited {
+            self.calls.move_to(call, Queue::Receiving);
+            return Some(Down::Again.encode(lane, frame));
+        }
+        if let Some(failure) = slot.failure {
+            self.end_call(call);
+            return Some(Down::Failed { ticket, failure }.encode(lane, frame));
+        }
+        let mut out = Output::new(&mut frame[PIECES_FROM..]);
+        let read = self.read(call, &mut out);
+        let (length, slot) = (out.length, self.calls.slot(call));
+        let mark = (read != Ok(Read::Ended)).then(|| slot.answer.mark());
+        slot.failure = match read {
+            Err(Halt::Stall(Stall::Damaged(place))) => {
+                Some(Failure::Damaged(self.disk.context.page_block(place)))
+            }
+            Err(Halt::Failure(failure)) => Some(failure),
+            _ => None,
+        };
+        match read {
+            Ok(Read::Ended) => self.end_call(call),
+            Ok(Read::CaughtUp) => self.calls.move_to(call, Queue::CaughtUp),
+            Err(Halt::Stall(Stall::Wait)) => self.calls.move_to(call, Queue::Stalled),
+            _ => self.calls.move_to(call, Queue::Ready),
+        }
+        // A read may wait for a checkpoint, which begins in the next poll.
+        self.work.is_busy |= read.is_err() && self.disk.is_checkpoint_due(0);
+        let head = Down::Pieces {
+            ticket,
+            mark,
+            pieces: &[],
+        };
+        (length > 0 || mark.is_none()).then(|| head.encode(lane, frame) + length)
+    }
+
+    fn end_call(&mut self, call: u32) {
+        self.calls.close(call);
+        self.calls.invite_refused();
+        self.calls.invite_long();
+    }
+
+    fn read(&mut self, call: u32, out: &mut Output<'_>) -> Result<Read, Halt> {
+        let (bytes, answer) = self.calls.slots[call as usize].open(self.calls.long);
+        let request = Parsed::read(bytes).ok_or(Failure::Malformed)?;
+        let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+        for _ in 0..STEPS_PER_FRAME {
+            match answer.step(&mut data, (&request, self.work.confirmed), out)? {
+                Read::More => {}
+                read => return Ok(read),
+            }
+        }
+        Ok(Read::More)
+    }
+}

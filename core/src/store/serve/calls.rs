@@ -1,0 +1,346 @@
+//! The calls of a server. Each is in exactly one queue, which says what it waits for.
+
+use super::requests::{Extent, RequestRoom};
+use crate::store::data::{Answer, Asker};
+use crate::store::limits::{NONE, SMALL_REQUEST_BYTES};
+use crate::store::protocol::answer::Failure;
+
+/// The slot for the server's own requests.
+pub(super) const CHORE: u32 = 0;
+
+/// What a call waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Queue {
+    Free,
+    /// The rest of its request.
+    Receiving,
+    /// Memory for its long request.
+    NeedsRoom,
+    /// Its turn to be carried out. The first call has it.
+    Due,
+    /// The log, and the beginning of a look.
+    Unconfirmed,
+    /// The end of that look.
+    Looking,
+    /// Its turn to send a frame.
+    Ready,
+    /// A page, or room in its connection. It tries again after each poll.
+    Stalled,
+    /// A further revision.
+    CaughtUp,
+    /// Its client, which holds the answer back. The slot for chores also rests here.
+    Held,
+}
+
+const QUEUES: usize = Queue::Held as usize + 1;
+
+/// The server's memory for one request and its answer.
+#[derive(Clone, Debug)]
+pub struct CallSlot {
+    queue: Queue,
+    previous: u32,
+    next: u32,
+    /// The next call of the same seat.
+    sibling: u32,
+    /// [`NONE`] if nobody waits for the answer.
+    pub(super) seat: u32,
+    pub(super) asker: Asker,
+    pub(super) length: usize,
+    pub(super) received: usize,
+    /// The place of a long request.
+    pub(super) extent: Option<Extent>,
+    /// The client is told, or was told, to send its request again.
+    pub(super) is_invited: bool,
+    pub(super) is_held: bool,
+    pub(super) is_watch: bool,
+    /// The client has the outcome already.
+    pub(super) resumes: bool,
+    /// The answer shows this revision, and records from the log blocks below this one.
+    pub(super) shows: (u64, u64),
+    pub(super) failure: Option<Failure>,
+    pub(super) answer: Answer,
+    pub(super) short: [u8; SMALL_REQUEST_BYTES],
+}
+
+impl CallSlot {
+    /// A value to fill memory with.
+    pub const EMPTY: Self = Self {
+        queue: Queue::Free,
+        previous: 0,
+        next: 0,
+        sibling: 0,
+        seat: 0,
+        asker: Asker {
+            client: None,
+            lane: 0,
+            ticket: 0,
+        },
+        length: 0,
+        received: 0,
+        extent: None,
+        is_invited: false,
+        is_held: false,
+        is_watch: false,
+        resumes: false,
+        shows: (0, 0),
+        failure: None,
+        answer: Answer::NEW,
+        short: [0; _],
+    };
+
+    pub(super) const fn queue(&self) -> Queue {
+        self.queue
+    }
+
+    /// The request, and the position in its answer.
+    pub(super) fn open<'a>(&'a mut self, long: &'a [u8]) -> (&'a [u8], &'a mut Answer) {
+        let bytes = self
+            .extent
+            .map_or(&self.short[..], |extent| &long[extent.offset..]);
+        (&bytes[..self.length], &mut self.answer)
+    }
+}
+
+/// The server's memory for the calls of one client.
+#[derive(Clone, Copy, Debug)]
+pub struct SeatSlot {
+    /// One bit for each lane whose request was dropped, because no call slot was free.
+    refused: u64,
+    first: u32,
+}
+
+impl SeatSlot {
+    /// A value to fill memory with.
+    pub const EMPTY: Self = Self { refused: 0, first: 0 };
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct CallsState {
+    /// The first and the last call of each queue.
+    ends: [(u32, u32); QUEUES],
+    /// The slots from this one on were never used. So their memory is not touched before it is needed.
+    unused: u32,
+    /// The number of refused lanes, and the seat at which the search for one goes on.
+    refused: usize,
+    next_refused: usize,
+    pub(super) watches: usize,
+    pub(super) room: RequestRoom,
+}
+
+impl CallsState {
+    pub(super) fn new(slots: &mut [CallSlot], seats: &mut [SeatSlot], long_bytes: usize) -> Self {
+        seats
+            .iter_mut()
+            .for_each(|seat| (seat.refused, seat.first) = (0, NONE));
+        let chore = &mut slots[CHORE as usize];
+        *chore = CallSlot::EMPTY;
+        (chore.queue, chore.previous, chore.next, chore.seat) = (Queue::Held, NONE, NONE, NONE);
+        let mut ends = [(NONE, NONE); QUEUES];
+        ends[Queue::Held as usize] = (CHORE, CHORE);
+        Self {
+            ends,
+            unused: CHORE + 1,
+            refused: 0,
+            next_refused: 0,
+            watches: 0,
+            room: RequestRoom::new(long_bytes),
+        }
+    }
+
+    pub(super) fn first(&self, queue: Queue) -> Option<u32> {
+        Some(self.ends[queue as usize].0).filter(|&call| call != NONE)
+    }
+}
+
+pub(super) struct Calls<'a> {
+    pub(super) state: &'a mut CallsState,
+    pub(super) slots: &'a mut [CallSlot],
+    pub(super) seats: &'a mut [SeatSlot],
+    /// The memory for long requests.
+    pub(super) long: &'a mut [u8],
+}
+
+impl Calls<'_> {
+    pub(super) fn slot(&mut self, call: u32) -> &mut CallSlot {
+        &mut self.slots[call as usize]
+    }
+
+    /// The call behind this one in its queue.
+    pub(super) fn behind(&self, call: u32) -> Option<u32> {
+        Some(self.slots[call as usize].next).filter(|&next| next != NONE)
+    }
+
+    /// The calls that have a request.
+    pub(super) fn in_use(&self) -> impl Iterator<Item = &CallSlot> {
+        let slots = self.slots[..self.state.unused as usize].iter().skip(1);
+        slots.filter(|slot| slot.queue != Queue::Free)
+    }
+
+    /// Puts a call at the end of a queue.
+    pub(super) fn move_to(&mut self, call: u32, queue: Queue) {
+        let CallSlot {
+            previous,
+            next,
+            queue: old,
+            ..
+        } = self.slots[call as usize];
+        let ends = &mut self.state.ends[old as usize];
+        *self
+            .slots
+            .get_mut(previous as usize)
+            .map_or(&mut ends.0, |slot| &mut slot.next) = next;
+        *self
+            .slots
+            .get_mut(next as usize)
+            .map_or(&mut ends.1, |slot| &mut slot.previous) = previous;
+        self.enter(call, queue);
+    }
+
+    fn enter(&mut self, call: u32, queue: Queue) {
+        let ends = &mut self.state.ends[queue as usize];
+        let last = core::mem::replace(&mut ends.1, call);
+        *self
+            .slots
+            .get_mut(last as usize)
+            .map_or(&mut ends.0, |slot| &mut slot.next) = call;
+        let slot = self.slot(call);
+        (slot.queue, slot.previous, slot.next) = (queue, last, NONE);
+    }
+
+    pub(super) fn move_all(&mut self, from: Queue, to: Queue) {
+        while let Some(call) = self.state.first(from) {
+            self.move_to(call, to);
+        }
+    }
+
+    /// The call on a lane.
+    pub(super) fn find(&self, seat: u32, lane: u8) -> Option<u32> {
+        let mut call = self.seats[seat as usize].first;
+        while let Some(slot) = self
+            .slots
+            .get(call as usize)
+            .filter(|slot| slot.asker.lane != lane)
+        {
+            call = slot.sibling;
+        }
+        Some(call).filter(|&call| call != NONE)
+    }
+
+    /// Gives a lane a call slot. If it has to wait for one, its client is invited later.
+    pub(super) fn open(&mut self, seat: u32, lane: u8) -> Option<u32> {
+        let call = (self.state.refused == 0)
+            .then(|| self.assign(seat, lane))
+            .flatten();
+        self.set_refused(seat, lane, call.is_none());
+        call
+    }
+
+    pub(super) fn set_refused(&mut self, seat: u32, lane: u8, is_refused: bool) {
+        let refused = &mut self.seats[seat as usize].refused;
+        self.state.refused -= refused.count_ones() as usize;
+        *refused = *refused & !(1 << lane) | u64::from(is_refused) << lane;
+        self.state.refused += refused.count_ones() as usize;
+    }
+
+    fn has_free_slot(&self) -> bool {
+        self.state.first(Queue::Free).is_some() || (self.state.unused as usize) < self.slots.len()
+    }
+
+    fn assign(&mut self, seat: u32, lane: u8) -> Option<u32> {
+        if self.state.first(Queue::Free).is_none() && self.has_free_slot() {
+            self.enter(self.state.unused, Queue::Free);
+            self.state.unused += 1;
+        }
+        let call = self.state.first(Queue::Free)?;
+        self.move_to(call, Queue::Receiving);
+        let sibling = core::mem::replace(&mut self.seats[seat as usize].first, call);
+        let slot = self.slot(call);
+        (slot.seat, slot.sibling, slot.asker.lane) = (seat, sibling, lane);
+        (slot.extent, slot.is_watch, slot.is_held) = (None, false, false);
+        slot.answer.reset(None);
+        Some(call)
+    }
+
+    /// Gives free slots to refused lanes. The seats take turns.
+    pub(super) fn invite_refused(&mut self) {
+        while self.state.refused > 0 && self.has_free_slot() {
+            let seat = self.state.next_refused;
+            self.state.next_refused = (seat + 1) % self.seats.len();
+            let (refused, seat) = (self.seats[seat].refused, seat as u32);
+            let lane = refused.trailing_zeros() as u8;
+            if let Some(call) = (refused != 0).then(|| self.assign(seat, lane)).flatten() {
+                self.set_refused(seat, lane, false);
+                self.invite(call);
+            }
+        }
+    }
+
+    /// Gives memory to the long requests that wait, in the order of their arrival.
+    pub(super) fn invite_long(&mut self) {
+        while let Some(call) = self.state.first(Queue::NeedsRoom)
+            && let Some(extent) = self.state.room.take(self.slots[call as usize].length)
+        {
+            self.slot(call).extent = Some(extent);
+            self.invite(call);
+        }
+    }
+
+    fn invite(&mut self, call: u32) {
+        self.slot(call).is_invited = true;
+        self.move_to(call, Queue::Ready);
+    }
+
+    /// Ends a call for its client. A call that is being carried out or confirmed goes on.
+    pub(super) fn cancel(&mut self, call: u32) {
+        let is_running = self.state.first(Queue::Due) == Some(call);
+        if is_running || matches!(self.slot(call).queue, Queue::Unconfirmed | Queue::Looking) {
+            self.detach(call);
+        } else {
+            self.close(call);
+        }
+    }
+
+    pub(super) fn cancel_all(&mut self, seat: u32) {
+        let Some(slot) = self.seats.get_mut(seat as usize) else {
+            return;
+        };
+        self.state.refused -= core::mem::take(&mut slot.refused).count_ones() as usize;
+        while self.seats[seat as usize].first != NONE {
+            self.cancel(self.seats[seat as usize].first);
+        }
+    }
+
+    fn detach(&mut self, call: u32) {
+        let (seat, sibling) = (
+            core::mem::replace(&mut self.slot(call).seat, NONE),
+            self.slot(call).sibling,
+        );
+        let Some(seat) = self.seats.get_mut(seat as usize) else {
+            return;
+        };
+        let mut before = seat.first;
+        if before == call {
+            seat.first = sibling;
+        }
+        while let Some(slot) = self.slots.get_mut(before as usize) {
+            before = slot.sibling;
+            if before == call {
+                slot.sibling = sibling;
+                return;
+            }
+        }
+    }
+
+    pub(super) fn close(&mut self, call: u32) {
+        self.detach(call);
+        self.release_extent(call);
+        self.state.watches -= usize::from(core::mem::take(&mut self.slots[call as usize].is_watch));
+        self.move_to(call, if call == CHORE { Queue::Held } else { Queue::Free });
+    }
+
+    pub(super) fn release_extent(&mut self, call: u32) {
+        if let Some(extent) = self.slot(call).extent.take() {
+            self.state.room.release(extent);
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Carries out one request at a time: decides it, writes its record, and applies the record.
+
+use super::calls::{CHORE, Queue};
+use super::{Mode, Parts};
+use crate::platform::time::Duration;
+use crate::store::Notice;
+use crate::store::data::{Applier, Data, Decider, Halt, Verdict, read_ahead};
+use crate::store::disk::RecordHead;
+use crate::store::limits::NONE;
+use crate::store::protocol::answer::Failure;
+use crate::store::protocol::request::{Chore, Control, Op, Parsed};
+use crate::store::tree::Stall;
+
+/// Steps of one request before the other work has a turn.
+const STEPS_IN_A_ROW: usize = 16;
+
+/// The record that is being written or applied.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Record {
+    head: RecordHead,
+    /// The log block in which the record begins, or the one before.
+    pub(super) begins: u64,
+}
+
+/// The work on the first call that is due, or on a record of the replay.
+#[derive(Clone, Debug, Default)]
+#[allow(clippy::large_enum_variant)]
+pub(super) enum Job {
+    #[default]
+    None,
+    Decide(Decider),
+    /// The log has this many bytes of the record.
+    Log(Record, usize),
+    Apply(Record, Applier),
+}
+
+impl Parts<'_> {
+    /// Does some steps. Returns whether more can be done at once.
+    pub(super) fn execute(&mut self) -> bool {
+        let call = match (self.work.mode, self.calls.state.first(Queue::Due)) {
+            (Mode::Recovering, _) => return self.replay(),
+            (_, None) => return false,
+            (_, Some(call)) => call,
+        };
+        match self.work.job {
+            Job::None => self.begin(call),
+            Job::Decide(_) => return self.decide(call),
+            Job::Log(..) => return self.log(call),
+            Job::Apply(..) => return self.apply(Some(call)),
+        }
+        true
+    }
+
+    fn replay(&mut self) -> bool {
+        if let Job::None = self.work.job {
+            let Some((head, begins)) = self.disk.replay(self.counters.applied, self.calls.long) else {
+                return false;
+            };
+            self.work.job = Job::Apply(Record { head, begins }, Applier::default());
+            self.work.replayed += 1;
+        }
+        self.apply(None)
+    }
+
+    fn begin(&mut self, call: u32) {
+        let (slot, revision) = (&mut self.calls.slots[call as usize], self.counters.revision);
+        if let Mode::Stuck(block) = self.work.mode
+            && !is_read_of_the_past(slot.open(self.calls.long).0)
+        {
+            return self.finish(call, Some(Failure::Stuck { block, revision }));
+        }
+        if !slot.resumes {
+            self.work.job = Job::Decide(Decider::default());
+        } else if slot.is_watch || slot.answer.outcome().revision <= revision {
+            self.finish(call, None);
+        } else {
+            self.finish(call, Some(Failure::Future(revision)));
+        }
+    }
+
+    fn decide(&mut self, call: u32) -> bool {
+        let Job::Decide(decider) = &mut self.work.job else {
+            return false;
+        };
+        let slot = &mut self.calls.slots[call as usize];
+        let asker = slot.asker;
+        let (bytes, answer) = slot.open(self.calls.long);
+        let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+        let request = Parsed::read(bytes).expect("the request was checked");
+        let mut steps = (0..STEPS_IN_A_ROW).map(|_| decider.step(&mut data, (asker, &request), answer));
+        let decided = steps.find_map(Result::transpose);
+        self.work.sweep.keep(answer.oldest_needed());
+        match decided {
+            None => {}
+            Some(Ok(Verdict::Record)) => {
+                let head = RecordHead {
+                    request_bytes: bytes.len() as u32,
+                    index: self.counters.applied + 1,
+                    client: asker.client.map_or(0, |rid| rid.value()),
+                    lane: asker.lane,
+                    ticket: asker.ticket,
+                    outcome: answer.outcome(),
+                };
+                if let Parsed::Control(Control::Grant(time_ms)) = request {
+                    self.work
+                        .chores
+                        .look_at_leases_by(self.work.times.now + Duration(time_ms.saturating_mul(1000)));
+                }
+                let begins = self.disk.log_position();
+                self.work.job = Job::Log(Record { head, begins }, 0);
+            }
+            Some(Ok(Verdict::Answer)) => self.finish(call, None),
+            Some(Err(Halt::Stall(Stall::Wait))) => return false,
+            Some(Err(Halt::Stall(Stall::Damaged(place)))) => {
+                self.finish(call, Some(Failure::Damaged(self.disk.context.page_block(place))));
+            }
+            Some(Err(Halt::Failure(Failure::Full))) => match self.sweep_for_room() {
+                Ok(true) => {}
+                Err(Stall::Wait) => return false,
+                Ok(false) | Err(Stall::Damaged(_)) => self.finish(call, Some(Failure::Full)),
+            },
+            Some(Err(Halt::Failure(failure))) => self.finish(call, Some(failure)),
+        }
+        true
+    }
+
+    fn log(&mut self, call: u32) -> bool {
+        let Job::Log(record, done) = &mut self.work.job else {
+            return false;
+        };
+        let (request, _) = self.calls.slots[call as usize].open(self.calls.long);
+        let is_whole = self
+            .disk
+            .log
+            .append(self.disk.context, (record.head, request), done);
+        if is_whole {
+            self.work.job = Job::Apply(*record, Applier::default());
+        }
+        is_whole
+    }
+
+    /// Without a call, the request is that of the replay.
+    fn apply(&mut self, call: Option<u32>) -> bool {
+        for _ in 0..STEPS_IN_A_ROW {
+            match self.sweep_if_out_of_room() {
+                Ok(false) => {}
+                Ok(true) => continue,
+                Err(stall) => return self.stall(call, stall),
+            }
+            let Job::Apply(Record { head, .. }, applier) = &mut self.work.job else {
+                return false;
+            };
+            let bytes = match call {
+                Some(call) => self.calls.slots[call as usize].open(self.calls.long).0,
+                None => &self.calls.long[..head.request_bytes as usize],
+            };
+            let request = Parsed::read(bytes).expect("the request was checked");
+            match applier.step(
+                &mut Data::new(&mut self.disk, self.counters, self.work.times),
+                head,
+                &request,
+            ) {
+                Ok(false) => {}
+                Ok(true) => {
+                    self.work.job = Job::None;
+                    call.inspect(|&call| self.finish(call, None));
+                    break;
+                }
+                Err(stall) => return self.stall(call, stall),
+            }
+        }
+        true
+    }
+
+    /// A record that needs a damaged page cannot be applied, and no later record can. Returns whether
+    /// more can be done at once.
+    fn stall(&mut self, call: Option<u32>, stall: Stall) -> bool {
+        let Stall::Damaged(place) = stall else {
+            return false;
+        };
+        let (block, revision) = (self.disk.context.page_block(place), self.counters.revision);
+        self.get_stuck(block);
+        call.inspect(|&call| self.finish(call, Some(Failure::Stuck { block, revision })));
+        true
+    }
+
+    pub(super) fn get_stuck(&mut self, block: crate::BlockNo) {
+        (self.work.mode, self.work.job) = (Mode::Stuck(block), Job::None);
+        self.calls.state.room.is_open = true;
+        let revision = self.counters.revision;
+        self.tell(Notice::Stuck { block, revision });
+    }
+
+    /// The answer now waits for its confirmation.
+    fn finish(&mut self, call: u32, failure: Option<Failure>) {
+        let slot = self.calls.slot(call);
+        (slot.failure, slot.shows) = (failure, (self.counters.revision, self.disk.log.state.end));
+        self.work.sweep.keep(slot.answer.oldest_needed());
+        if slot.seat == NONE && call != CHORE {
+            // The client may be gone, and the last walk may have missed this result.
+            self.work.chores.look_for_gone_mounts();
+        }
+        self.work.job = Job::None;
+        self.calls.move_to(call, Queue::Unconfirmed);
+    }
+
+    pub(super) fn begin_chore(&mut self, chore: Chore) {
+        let slot = self.calls.slot(CHORE);
+        slot.length = chore.encode(&mut slot.short);
+        slot.answer.reset(None);
+        self.calls.move_to(CHORE, Queue::Due);
+    }
+
+    /// While one request waits for a page, begins to read the leaves of the next ones.
+    pub(super) fn read_ahead(&mut self) {
+        let requests = 2 * self.disk.tree.cache.state.reads_left();
+        if self.work.mode == Mode::Recovering {
+            return self.disk.read_ahead(requests);
+        }
+        let mut next = self.calls.state.first(Queue::Due);
+        for _ in 0..requests {
+            next = next.and_then(|call| self.calls.behind(call));
+            let Some(call) = next else { return };
+            read_ahead(
+                &mut self.disk.tree,
+                self.calls.slots[call as usize].open(self.calls.long).0,
+            );
+        }
+    }
+}
+
+/// Whether a request only reads revisions that it names.
+fn is_read_of_the_past(request: &[u8]) -> bool {
+    let Some(Parsed::Txn(txn)) = Parsed::read(request) else {
+        return false;
+    };
+    txn.compares.at(0).is_none()
+        && txn
+            .all_ops()
+            .all(|op| matches!(op, Op::Range(range) if range.revision > 0))
+}

@@ -1,0 +1,103 @@
+//! Decides how much history to remove.
+//!
+//! History is due when a client has compacted it, or when it is larger than the volume allows. The
+//! less space there is, the less the sweep cares for the answers that still need it.
+//!
+//! | space | what stays |
+//! |---|---|
+//! | enough | What an open answer or watch needs. After the start, everything stays for a while |
+//! | a put would be refused | The newest revision, if an answer needs it |
+//! | a record cannot be applied | Nothing |
+
+use super::execute::Job;
+use super::{Mode, Parts};
+use crate::platform::time::{Duration, Instant};
+use crate::store::data::{Data, Sweeper};
+use crate::store::tree::Stall;
+
+/// Clients of the previous server have this time to come back for the rest of their answers.
+const RETURN_TIME: Duration = Duration::from_secs(10);
+
+/// The pause before the server asks again which history the open answers need.
+const RECOUNT_PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sweep {
+    sweeper: Sweeper,
+    /// No answer needs the history below this revision.
+    needed_from: u64,
+    recount_after: Instant,
+    /// Answers hold the sweep up, and it tries again at this time.
+    pub(super) retry_at: Option<Instant>,
+}
+
+impl Sweep {
+    /// An answer needs the history from this revision on.
+    pub(super) fn keep(&mut self, revision: u64) {
+        self.needed_from = self.needed_from.min(revision);
+    }
+}
+
+impl Parts<'_> {
+    /// The history below this revision is due.
+    fn due_below(&self) -> u64 {
+        match self.counters.history_bytes > self.disk.context.layout.history_bytes {
+            true => self.counters.revision + 1,
+            false => self.counters.compacted,
+        }
+    }
+
+    fn recount(&mut self) {
+        let needed = self.calls.in_use().map(|call| call.answer.oldest_needed());
+        self.work.sweep.needed_from = needed.fold(self.work.confirmed + 1, u64::min);
+    }
+
+    fn sweep_below(&mut self, revision: u64) -> Result<bool, Stall> {
+        let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+        self.work.sweep.sweeper.step(&mut data, revision)
+    }
+
+    /// One step while there is enough space. Returns whether more can be done at once.
+    pub(super) fn sweep(&mut self) -> bool {
+        let (due_below, times, sweep) = (self.due_below(), self.work.times, &mut self.work.sweep);
+        sweep.retry_at = None;
+        if self.work.mode != Mode::Serving || !sweep.sweeper.has_work_below(due_below) {
+            return false;
+        }
+        if !sweep.sweeper.has_work_below(sweep.needed_from) {
+            let recount_at = sweep.recount_after.max(times.since + RETURN_TIME);
+            if times.now < recount_at {
+                sweep.retry_at = Some(recount_at);
+                return false;
+            }
+            sweep.recount_after = times.now + RECOUNT_PAUSE;
+            self.recount();
+        }
+        match self.sweep_below(due_below.min(self.work.sweep.needed_from)) {
+            Ok(has_swept) => has_swept || self.work.sweep.sweeper.has_work_below(due_below),
+            Err(_) => false,
+        }
+    }
+
+    /// One step for a put that would be refused. Returns whether it has removed something.
+    pub(super) fn sweep_for_room(&mut self) -> Result<bool, Stall> {
+        let (due_below, revision) = (
+            self.due_below().max(self.counters.compacted + 1),
+            self.counters.revision,
+        );
+        if self.sweep_below(due_below.min(revision))? {
+            return Ok(true);
+        }
+        self.recount();
+        self.sweep_below(due_below.min(self.work.sweep.needed_from))
+    }
+
+    /// One step if the tree has outgrown its room. Returns whether it has removed something.
+    pub(super) fn sweep_if_out_of_room(&mut self) -> Result<bool, Stall> {
+        let is_within_key = matches!(&self.work.job, Job::Apply(_, applier) if applier.is_within_key());
+        if is_within_key || self.disk.tree.space.state.used <= self.disk.context.layout.room() {
+            return Ok(false);
+        }
+        self.sweep_below(u64::MAX)
+    }
+}

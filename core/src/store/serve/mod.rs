@@ -1,0 +1,309 @@
+//! One generation of the store, from its recovery until its leader stops.
+//!
+//! - `calls`: the slots of the calls, and their queues.
+//! - `requests`: receives requests.
+//! - `execute`: carries them out, one at a time.
+//! - `answers`: confirms the answers, and sends them.
+//! - `history`: decides how much history to remove.
+
+mod answers;
+mod calls;
+mod execute;
+mod history;
+mod requests;
+
+pub use calls::{CallSlot, SeatSlot};
+
+use super::data::{Chores, Counters, Data, Times};
+use super::disk::{Checkpoint, Context, Disk, Log, LogState, News, Reads, Recovered, Recovery};
+use super::limits::Block;
+use super::memory::Areas;
+use super::tree::{Cache, CacheState, Link, Space, SpaceState, Tree, TreeState};
+use super::{Notice, Notices};
+use crate::format::ids::{BlockNo, Rid};
+use crate::platform::disk::DiskOutcome;
+use crate::platform::time::{Duration, Instant, earliest};
+use crate::server::stream::{BadFrame, IsMounted, Phase, Seat, Transfer};
+use calls::{CHORE, Calls, CallsState, Queue};
+use execute::Job;
+use history::Sweep;
+
+/// Rounds of work in one poll. The limit leaves time for the election and for the connections.
+const ROUNDS_PER_POLL: usize = 1024;
+
+/// A damaged page is read again after this time, if it is needed.
+const DAMAGE_TIME: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Mode {
+    Recovering,
+    Serving,
+    /// This block is damaged, and the store cannot go on. Only older revisions can be read.
+    Stuck(BlockNo),
+}
+
+#[derive(Clone, Debug)]
+struct Work {
+    mode: Mode,
+    times: Times,
+    /// The next poll is due at once.
+    is_busy: bool,
+    /// Only the time keeps the next walk from beginning.
+    may_walk: bool,
+    /// The newest revision that answers may show.
+    confirmed: u64,
+    /// The oldest revision when the watches last had a turn.
+    oldest_told: u64,
+    /// Records of the replay.
+    replayed: u64,
+    forget_damage_at: Option<Instant>,
+    sweep: Sweep,
+    chores: Chores,
+    job: Job,
+}
+
+/// The state of a generation, apart from the memory of the platform.
+#[derive(Clone, Debug)]
+pub(super) struct Run {
+    phase: Phase,
+    context: Context,
+    counters: Counters,
+    tree: TreeState,
+    log: LogState,
+    checkpoint: Checkpoint,
+    recovery: Recovery,
+    reads: Reads,
+    calls: CallsState,
+    work: Work,
+}
+
+/// A generation with its memory.
+pub(super) struct Parts<'a> {
+    disk: Disk<'a>,
+    counters: &'a mut Counters,
+    calls: Calls<'a>,
+    work: &'a mut Work,
+    notices: &'a mut Notices,
+}
+
+impl Run {
+    pub(super) fn new(context: Context, areas: Areas<'_>, reads_max: usize) -> Self {
+        Self {
+            phase: Phase::Running,
+            context,
+            counters: Counters::default(),
+            tree: TreeState {
+                root: Link::default(),
+                birth: 0,
+                cache: CacheState::new(areas.frames, reads_max),
+                space: SpaceState::new(context.layout.pages, context.layout.zone_pages),
+            },
+            log: LogState::default(),
+            checkpoint: Checkpoint::default(),
+            recovery: Recovery::new(),
+            reads: Reads::default(),
+            calls: CallsState::new(areas.calls, areas.seats, areas.requests.len()),
+            work: Work {
+                mode: Mode::Recovering,
+                times: Times::default(),
+                is_busy: false,
+                may_walk: false,
+                confirmed: 0,
+                oldest_told: 0,
+                replayed: 0,
+                forget_damage_at: None,
+                sweep: Sweep::default(),
+                chores: Chores::new(),
+                job: Job::None,
+            },
+        }
+    }
+
+    /// `None` if the generation has failed.
+    pub(super) fn parts<'a>(&'a mut self, areas: Areas<'a>, notices: &'a mut Notices) -> Option<Parts<'a>> {
+        let map_bytes = self.context.layout.map_bytes();
+        let (map, frozen_map) = areas.maps[..2 * map_bytes].split_at_mut(map_bytes);
+        let (frames, pages, tree) = (areas.frames, areas.pages, &mut self.tree);
+        let tree = Tree {
+            root: &mut tree.root,
+            birth: &mut tree.birth,
+            cache: Cache {
+                state: &mut tree.cache,
+                frames,
+                pages,
+            },
+            space: Space {
+                state: &mut tree.space,
+                map,
+            },
+        };
+        (self.phase == Phase::Running).then_some(Parts {
+            disk: Disk {
+                context: &self.context,
+                tree,
+                log: Log {
+                    state: &mut self.log,
+                    buffer: areas.log,
+                },
+                checkpoint: &mut self.checkpoint,
+                recovery: &mut self.recovery,
+                reads: &mut self.reads,
+                frozen_map,
+            },
+            counters: &mut self.counters,
+            calls: Calls {
+                state: &mut self.calls,
+                slots: areas.calls,
+                seats: areas.seats,
+                long: areas.requests,
+            },
+            work: &mut self.work,
+            notices,
+        })
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.phase.clone()
+    }
+
+    /// Acts on the news that change the generation itself.
+    pub(super) fn hear(&mut self, news: News) {
+        match news {
+            News::Renumbered(number) => self.context.generation.number = number,
+            News::Superseded => self.phase = Phase::Failed(None),
+            News::Failed(fault) => self.phase = Phase::Failed(Some(fault)),
+            News::Looked | News::Damaged(_) => {}
+        }
+    }
+
+    pub(super) const fn client_gone(&mut self) {
+        self.work.chores.look_for_gone_mounts();
+        self.work.is_busy = true;
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let work = &self.work;
+        earliest(&[
+            work.is_busy.then_some(work.times.now),
+            work.sweep.retry_at,
+            work.chores.next_walk().filter(|_| work.may_walk),
+            self.reads.next_deadline(&self.recovery),
+        ])
+    }
+}
+
+impl Parts<'_> {
+    fn tell(&mut self, notice: Notice) {
+        self.notices.tell(notice);
+    }
+
+    pub(super) fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) {
+        self.work.times.now = now;
+        if is_mounted.is_none() || self.work.mode == Mode::Recovering {
+            // No client can keep a lease alive yet.
+            self.work.times.since = now;
+        }
+        self.disk.wake(now);
+        if self.work.forget_damage_at.take_if(|at| now >= *at).is_some() {
+            self.disk.tree.cache.forget_damage();
+        }
+        let (mut sweeps, mut walks) = (true, true);
+        self.work.is_busy = (0..ROUNDS_PER_POLL).all(|_| {
+            let executes = self.execute();
+            sweeps = sweeps && self.sweep();
+            walks = walks && is_mounted.is_some_and(|is_mounted| self.walk(is_mounted));
+            let has_changed = !executes && (self.follow_recovery() || self.checkpoint_if_due());
+            (sweeps, walks) = (sweeps || has_changed, walks || has_changed);
+            executes || sweeps || walks
+        });
+        // The last requests may have made work for the sweep, or for a walk.
+        self.work.is_busy |= self.sweep() | is_mounted.is_some_and(|is_mounted| self.walk(is_mounted));
+        self.work.is_busy |= self.checkpoint_if_due();
+        self.read_ahead();
+        self.calls.invite_refused();
+        self.calls.invite_long();
+        self.calls.move_all(Queue::Stalled, Queue::Ready);
+    }
+
+    /// Returns whether the recovery has reached a new stage.
+    fn follow_recovery(&mut self) -> bool {
+        if self.work.mode != Mode::Recovering {
+            return false;
+        }
+        match self.disk.recovered() {
+            Recovered::NotYet => return false,
+            Recovered::ReplayBegins => {}
+            Recovered::Stuck(at) => self.get_stuck(self.disk.context.headers.block(at)),
+            Recovered::Done => {
+                (self.work.mode, self.calls.state.room.is_open) = (Mode::Serving, true);
+                self.tell(Notice::Recovered {
+                    generation: self.disk.context.generation.number,
+                    revision: self.counters.revision,
+                    records: self.work.replayed,
+                });
+            }
+        }
+        true
+    }
+
+    fn checkpoint_if_due(&mut self) -> bool {
+        let log_from = match &self.work.job {
+            Job::Log(record, _) | Job::Apply(record, _) => record.begins,
+            Job::None | Job::Decide(_) => self.disk.log_position(),
+        };
+        let is_due = !matches!(self.work.mode, Mode::Stuck(_)) && self.disk.is_checkpoint_due(log_from);
+        if is_due {
+            self.disk.begin_checkpoint(self.counters, log_from);
+        }
+        is_due
+    }
+
+    /// One step of the search for a chore. Returns whether more can be done at once.
+    fn walk(&mut self, is_mounted: IsMounted<'_>) -> bool {
+        let is_free = self.work.mode == Mode::Serving && self.calls.slot(CHORE).queue() == Queue::Held;
+        self.work.may_walk = is_free;
+        if !is_free || !self.work.chores.is_walking(self.work.times.now) {
+            return false;
+        }
+        let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+        let Ok(chore) = self.work.chores.step(&mut data, is_mounted) else {
+            return false;
+        };
+        chore.inspect(|&chore| self.begin_chore(chore));
+        true
+    }
+
+    pub(super) fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
+        self.work.is_busy = true;
+        self.calls
+            .take((seat.0, client), frame, self.disk.context.layout.request_bytes())
+    }
+
+    pub(super) fn end_stream(&mut self, seat: Seat) {
+        self.work.is_busy = true;
+        self.calls.cancel_all(seat.0);
+    }
+
+    pub(super) fn poll_disk(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
+        self.begin_look();
+        let transfer = self.disk.poll_disk(now, out);
+        // A write has made room in the log buffer.
+        self.work.is_busy |= transfer.is_some() && matches!(self.work.job, Job::Log(..));
+        transfer
+    }
+
+    pub(super) fn handle_disk(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) -> Option<News> {
+        self.work.is_busy = true;
+        let news = self.disk.handle_disk(now, (tag, outcome), self.counters)?;
+        match news {
+            News::Looked => self.confirm(),
+            News::Superseded => self.tell(Notice::Superseded),
+            News::Damaged(place) => {
+                self.work.forget_damage_at.get_or_insert(now + DAMAGE_TIME);
+                self.tell(Notice::Damaged(self.disk.context.page_block(place)));
+            }
+            News::Renumbered(_) | News::Failed(_) => {}
+        }
+        Some(news)
+    }
+}

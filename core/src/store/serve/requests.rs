@@ -1,0 +1,210 @@
+//! Receives requests. A request that finds no memory is dropped, and its client is invited to send
+//! it again when memory is reserved. So half requests cannot block one another.
+
+use super::calls::{Calls, Queue};
+use crate::format::ids::Rid;
+use crate::server::stream::BadFrame;
+use crate::store::limits::SMALL_REQUEST_BYTES;
+use crate::store::protocol::answer::Failure;
+use crate::store::protocol::frames::{Mark, Up};
+use crate::store::protocol::request::Parsed;
+
+/// The memory for long requests is handed out in at most this many units.
+const UNITS_MAX: usize = 1024;
+
+/// A part of the memory for long requests.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extent {
+    pub(super) offset: usize,
+    length: usize,
+}
+
+/// Knows which parts of the memory for long requests are in use.
+#[derive(Clone, Debug)]
+pub(super) struct RequestRoom {
+    /// The replay uses the memory until this is set.
+    pub(super) is_open: bool,
+    bytes: usize,
+    used: [u8; UNITS_MAX / 8],
+}
+
+impl RequestRoom {
+    pub(super) const fn new(bytes: usize) -> Self {
+        Self {
+            is_open: false,
+            bytes,
+            used: [0; _],
+        }
+    }
+
+    fn unit_bytes(&self) -> usize {
+        self.bytes.div_ceil(UNITS_MAX).max(1)
+    }
+
+    /// Takes the first part that is long enough.
+    pub(super) fn take(&mut self, length: usize) -> Option<Extent> {
+        let (unit_bytes, mut offset) = (self.unit_bytes(), 0);
+        for unit in (0..UNITS_MAX).take_while(|_| self.is_open) {
+            let end = ((unit + 1) * unit_bytes).min(self.bytes);
+            if self.used[unit / 8] & 1 << (unit % 8) != 0 {
+                offset = end;
+            } else if end - offset >= length {
+                self.flip(Extent { offset, length });
+                return Some(Extent { offset, length });
+            }
+        }
+        None
+    }
+
+    pub(super) fn release(&mut self, extent: Extent) {
+        self.flip(extent);
+    }
+
+    fn flip(&mut self, Extent { offset, length }: Extent) {
+        for unit in offset / self.unit_bytes()..(offset + length).div_ceil(self.unit_bytes()) {
+            self.used[unit / 8] ^= 1 << (unit % 8);
+        }
+    }
+}
+
+/// The beginning of a call.
+#[derive(Clone, Copy)]
+struct Begin {
+    client: Rid,
+    ticket: u64,
+    length: usize,
+    mark: Option<Mark>,
+}
+
+impl Calls<'_> {
+    /// Takes a frame. No request may be longer than `length_max`.
+    pub(super) fn take(
+        &mut self,
+        (seat, client): (u32, Rid),
+        frame: &[u8],
+        length_max: usize,
+    ) -> Result<(), BadFrame> {
+        let (lane, frame) = Up::decode(frame)
+            .filter(|_| (seat as usize) < self.seats.len())
+            .ok_or(BadFrame)?;
+        match (frame, self.find(seat, lane)) {
+            (
+                Up::Begin {
+                    ticket,
+                    length,
+                    mark,
+                    bytes,
+                },
+                old,
+            ) => {
+                let begin = Begin {
+                    client,
+                    ticket,
+                    length: length as usize,
+                    mark,
+                };
+                if let Some(call) = self.slot_for((seat, lane), old, ticket) {
+                    self.begin(call, begin, length_max);
+                    return self.receive(call, 0, bytes);
+                }
+            }
+            (Up::More { offset, bytes }, Some(call)) => return self.receive(call, offset as usize, bytes),
+            (Up::Hold(holds), Some(call)) => self.hold(call, holds),
+            (Up::Cancel, Some(call)) => self.cancel(call),
+            (Up::Cancel, None) => self.set_refused(seat, lane, false),
+            (Up::More { .. } | Up::Hold(_), None) => {}
+        }
+        Ok(())
+    }
+
+    /// `None` if the lane has this call already, or must wait for a slot.
+    fn slot_for(&mut self, (seat, lane): (u32, u8), old: Option<u32>, ticket: u64) -> Option<u32> {
+        match old {
+            Some(call) if self.slot(call).is_invited => return Some(call),
+            // The client has followed an invitation that was meant for an earlier call.
+            Some(call) if self.slot(call).asker.ticket == ticket => {
+                self.hold(call, false);
+                return None;
+            }
+            Some(call) => self.cancel(call),
+            None => self.set_refused(seat, lane, false),
+        }
+        self.open(seat, lane)
+    }
+
+    fn hold(&mut self, call: u32, holds: bool) {
+        self.slot(call).is_held = holds;
+        if self.slot(call).queue() == Queue::Held {
+            self.move_to(call, Queue::Ready);
+        }
+    }
+
+    fn begin(
+        &mut self,
+        call: u32,
+        Begin {
+            client,
+            ticket,
+            length,
+            mark,
+        }: Begin,
+        length_max: usize,
+    ) {
+        if self.slot(call).length != length {
+            self.release_extent(call);
+        }
+        let is_first_to_wait = self.state.first(Queue::NeedsRoom).is_none();
+        let slot = &mut self.slots[call as usize];
+        (slot.asker.client, slot.asker.ticket, slot.length, slot.received) =
+            (Some(client), ticket, length, 0);
+        (slot.is_invited, slot.is_held, slot.resumes) = (false, false, mark.is_some());
+        slot.failure = (length > length_max).then_some(Failure::TooLong(length_max as u64));
+        slot.answer.reset(mark);
+        let needs_room = |extent: Option<Extent>| length > SMALL_REQUEST_BYTES && extent.is_none();
+        if slot.failure.is_none() && needs_room(slot.extent) && is_first_to_wait {
+            slot.extent = self.state.room.take(length);
+        }
+        let queue = match slot.failure {
+            Some(_) => Queue::Ready,
+            None if needs_room(slot.extent) => Queue::NeedsRoom,
+            None => Queue::Receiving,
+        };
+        self.move_to(call, queue);
+    }
+
+    /// Takes a part of a request. Parts of a request that was dropped are ignored.
+    fn receive(&mut self, call: u32, offset: usize, bytes: &[u8]) -> Result<(), BadFrame> {
+        let slot = &mut self.slots[call as usize];
+        if slot.queue() != Queue::Receiving || slot.is_invited || slot.received != offset {
+            return Ok(());
+        }
+        let buffer = slot
+            .extent
+            .map_or(&mut slot.short[..], |extent| &mut self.long[extent.offset..]);
+        let place = buffer[..slot.length].get_mut(offset..offset + bytes.len());
+        place.ok_or(BadFrame)?.copy_from_slice(bytes);
+        slot.received += bytes.len();
+        if slot.received == slot.length {
+            self.admit(call);
+        }
+        Ok(())
+    }
+
+    /// Checks a whole request. Watches never end, so they leave a quarter of the slots to others.
+    fn admit(&mut self, call: u32) {
+        let watches_max = (self.slots.len() - 1) * 3 / 4;
+        let slot = &mut self.slots[call as usize];
+        let resumes = slot.resumes;
+        (slot.failure, slot.is_watch) = match Parsed::check(slot.open(self.long).0) {
+            None | Some(Parsed::Chore(_)) => (Some(Failure::Malformed), false),
+            Some(Parsed::Control(_)) if resumes => (Some(Failure::Malformed), false),
+            Some(Parsed::Watch(_)) if self.state.watches == watches_max => {
+                (Some(Failure::TooManyWatches), false)
+            }
+            Some(request) => (None, matches!(request, Parsed::Watch(_))),
+        };
+        self.state.watches += usize::from(slot.is_watch);
+        let queue = slot.failure.map_or(Queue::Due, |_| Queue::Ready);
+        self.move_to(call, queue);
+    }
+}

@@ -1,0 +1,387 @@
+//! The pages in memory. Each has a *frame* that says what it is.
+
+use super::Stall;
+use super::page::{Link, Page};
+use crate::store::limits::{Block, NONE, READS_LIMIT};
+
+/// Frames that changes leave to readers.
+const FRAMES_FOR_READERS: usize = 8;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    Empty,
+    /// The page is being read.
+    Loading,
+    /// The page is as on the device.
+    Clean,
+    /// The device has no valid page for this link.
+    Damaged,
+    /// The page has changed since the last checkpoint began.
+    Dirty,
+    /// The page was dirty, and has left the tree.
+    Dropped,
+    /// The checkpoint under way writes this page. A change goes to a copy.
+    Frozen,
+    /// The page is frozen, and has left the tree.
+    Replaced,
+}
+
+/// The store's note on one page of its cache.
+#[derive(Clone, Copy, Debug)]
+pub struct Frame {
+    link: Link,
+    state: State,
+    /// The page was used since the search for a frame to evict passed it.
+    is_recent: bool,
+    /// The first frame whose place hashes to this frame, and the next frame with the same hash.
+    bucket: u32,
+    chain: u32,
+    /// The next frame in the list of empty, dirty or frozen frames.
+    next: u32,
+}
+
+impl Frame {
+    /// A value to fill memory with.
+    pub const EMPTY: Self = Self {
+        link: Link { place: 0, birth: 0 },
+        state: State::Empty,
+        is_recent: false,
+        bucket: 0,
+        chain: 0,
+        next: 0,
+    };
+}
+
+/// Frames in the order in which they got their places.
+#[derive(Clone, Copy, Debug)]
+struct List {
+    head: u32,
+    tail: u32,
+    count: usize,
+}
+
+impl List {
+    const EMPTY: Self = Self {
+        head: NONE,
+        tail: NONE,
+        count: 0,
+    };
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Load {
+    frame: u32,
+    is_issued: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::store) struct CacheState {
+    empty: u32,
+    dirty: List,
+    frozen: List,
+    /// The next frozen frame to write.
+    unwritten: u32,
+    /// Where the search for a frame to evict goes on.
+    hand: usize,
+    loads: [Option<Load>; READS_LIMIT],
+    loading: usize,
+    reads_max: usize,
+    /// A checkpoint would give room for a change or a read that waits.
+    pub(in crate::store) lacks_room: bool,
+}
+
+impl CacheState {
+    /// Empties the frames. A small cache reads few pages at once, or its readers would evict each
+    /// other's pages.
+    pub(in crate::store) fn new(frames: &mut [Frame], reads_max: usize) -> Self {
+        for (frame, index) in frames.iter_mut().zip(0_u32..) {
+            (frame.state, frame.bucket, frame.next) = (State::Empty, NONE, index + 1);
+        }
+        frames.last_mut().into_iter().for_each(|last| last.next = NONE);
+        Self {
+            empty: 0,
+            dirty: List::EMPTY,
+            frozen: List::EMPTY,
+            unwritten: NONE,
+            hand: 0,
+            loads: [None; READS_LIMIT],
+            loading: 0,
+            reads_max: reads_max.min(frames.len() / 32).clamp(1, READS_LIMIT),
+            lacks_room: false,
+        }
+    }
+
+    pub(in crate::store) const fn has_changes(&self) -> bool {
+        self.dirty.count > 0
+    }
+
+    /// Further pages that may be read now.
+    pub(in crate::store) const fn reads_left(&self) -> usize {
+        self.reads_max - self.loading
+    }
+}
+
+pub(in crate::store) struct Cache<'a> {
+    pub(in crate::store) state: &'a mut CacheState,
+    pub(in crate::store) frames: &'a mut [Frame],
+    pub(in crate::store) pages: &'a mut [Block],
+}
+
+impl Cache<'_> {
+    pub(super) fn page(&self, frame: u32) -> &Page {
+        Page::of(&self.pages[frame as usize])
+    }
+
+    pub(super) fn page_mut(&mut self, frame: u32) -> &mut Page {
+        Page::of_mut(&mut self.pages[frame as usize])
+    }
+
+    pub(super) fn two_pages(&mut self, one: u32, other: u32) -> [&mut Page; 2] {
+        let both = self.pages.get_disjoint_mut([one as usize, other as usize]);
+        both.expect("two different frames").map(Page::of_mut)
+    }
+
+    pub(super) fn link(&self, frame: u32) -> Link {
+        self.frames[frame as usize].link
+    }
+
+    pub(super) fn is_dirty(&self, frame: u32) -> bool {
+        self.frames[frame as usize].state == State::Dirty
+    }
+
+    pub(super) fn is_frozen(&self, frame: u32) -> bool {
+        self.frames[frame as usize].state == State::Frozen
+    }
+
+    /// The frame of this page. A page that is missing is read, if there is room for that.
+    pub(super) fn get(&mut self, link: Link) -> Result<u32, Stall> {
+        let mut index = self.frames[self.bucket(link.place)].bucket;
+        while let Some(frame) = self.frames.get_mut(index as usize) {
+            if frame.link.place == link.place {
+                frame.is_recent = true;
+                return match frame.state {
+                    State::Loading => Err(Stall::Wait),
+                    State::Clean | State::Dirty | State::Frozen if frame.link == link => Ok(index),
+                    _ => Err(Stall::Damaged(link.place)),
+                };
+            }
+            index = frame.chain;
+        }
+        self.load(link);
+        Err(Stall::Wait)
+    }
+
+    fn load(&mut self, link: Link) {
+        self.state.lacks_room |= self.spare() == 0;
+        if self.spare() == 0 || self.state.reads_left() == 0 {
+            return;
+        }
+        let (frame, is_issued) = (self.evict(), false);
+        self.enter(frame, link, State::Loading);
+        let free = self.state.loads.iter_mut().find(|load| load.is_none());
+        *free.expect("reads are counted") = Some(Load { frame, is_issued });
+        self.state.loading += 1;
+    }
+
+    /// The next page to read: the number of the read, and the place.
+    pub(in crate::store) fn next_read(&mut self) -> Option<(u8, u32)> {
+        let loads = self.state.loads.iter_mut().zip(0..);
+        let mut loads = loads.filter_map(|(load, number)| Some((load.as_mut()?, number)));
+        let (load, number) = loads.find(|(load, _)| !load.is_issued)?;
+        load.is_issued = true;
+        Some((number, self.frames[load.frame as usize].link.place))
+    }
+
+    /// The place of a read that is under way.
+    pub(in crate::store) fn place_of_read(&self, number: u8) -> Option<u32> {
+        let load = (*self.state.loads.get(usize::from(number))?)?;
+        Some(self.link(load.frame).place)
+    }
+
+    /// Makes a read due again.
+    pub(in crate::store) fn repeat_read(&mut self, number: u8) {
+        if let Some(load) = &mut self.state.loads[usize::from(number)] {
+            load.is_issued = false;
+        }
+    }
+
+    /// Ends a read. `block` is `None` if its header or checksum is wrong. Returns whether the page is
+    /// valid.
+    pub(in crate::store) fn end_read(&mut self, number: u8, block: Option<&Block>) -> bool {
+        let Some(Load { frame, .. }) = self.state.loads[usize::from(number)].take() else {
+            return true;
+        };
+        self.state.loading -= 1;
+        let birth = self.link(frame).birth;
+        let block = block.filter(|block| Page::of(block).birth == birth && Page::of(block).is_valid());
+        if let Some(block) = block {
+            self.pages[frame as usize] = *block;
+        }
+        self.frames[frame as usize].state = block.map_or(State::Damaged, |_| State::Clean);
+        block.is_some()
+    }
+
+    /// Forgets which pages are damaged, so that they are read again.
+    pub(in crate::store) fn forget_damage(&mut self) {
+        for frame in 0..self.frames.len() as u32 {
+            if self.frames[frame as usize].state == State::Damaged {
+                self.drop_page(frame);
+            }
+        }
+    }
+
+    /// Whether this many more pages may become dirty before the next checkpoint. Half of the cache
+    /// is left for the frozen pages.
+    pub(super) fn has_room(&self, pages: usize) -> bool {
+        let (dirty, dirty_max) = (
+            self.state.dirty.count,
+            (self.frames.len() - FRAMES_FOR_READERS) / 2,
+        );
+        pages == 0 || (self.spare() >= pages && (dirty == 0 || dirty + pages <= dirty_max))
+    }
+
+    /// Frames that are empty or may be evicted.
+    const fn spare(&self) -> usize {
+        self.frames.len() - self.state.dirty.count - self.state.frozen.count - self.state.loading
+    }
+
+    /// Makes a dirty frame for a new page. It evicts a clean page if no frame is empty.
+    pub(super) fn add(&mut self, link: Link) -> u32 {
+        let frame = self.evict();
+        self.enter_dirty(frame, link);
+        frame
+    }
+
+    /// Gives a clean or frozen page a new place. Returns its dirty frame.
+    pub(super) fn relocate(&mut self, frame: u32, link: Link) -> u32 {
+        let mut moved = frame;
+        if self.is_frozen(frame) {
+            self.drop_page(frame);
+            moved = self.add(link);
+            self.pages
+                .copy_within(frame as usize..=frame as usize, moved as usize);
+        } else {
+            self.unhash(frame);
+            self.enter_dirty(frame, link);
+        }
+        self.page_mut(moved).birth = link.birth.into();
+        moved
+    }
+
+    /// Forgets a page that has left the tree.
+    pub(super) fn drop_page(&mut self, frame: u32) {
+        self.unhash(frame);
+        match &mut self.frames[frame as usize].state {
+            state @ State::Dirty => *state = State::Dropped,
+            state @ State::Frozen => *state = State::Replaced,
+            _ => self.make_empty(frame),
+        }
+    }
+
+    /// Hands the dirty pages to a checkpoint.
+    pub(super) fn freeze(&mut self) {
+        assert!(self.state.frozen.count == 0, "one checkpoint at a time");
+        self.state.frozen = core::mem::replace(&mut self.state.dirty, List::EMPTY);
+        (self.state.unwritten, self.state.lacks_room) = (self.state.frozen.head, false);
+        let mut next = self.state.frozen.head;
+        while let Some(frame) = self.frames.get_mut(next as usize) {
+            if frame.state == State::Dirty {
+                frame.state = State::Frozen;
+            }
+            next = frame.next;
+        }
+    }
+
+    /// Copies the next frozen pages with consecutive places into `buffer`. Returns the first place,
+    /// and their number.
+    pub(in crate::store) fn next_write(&mut self, buffer: &mut [Block]) -> Option<(u32, usize)> {
+        let (mut first, mut count) = (None, 0);
+        while let Some(frame) = self.frames.get(self.state.unwritten as usize) {
+            if frame.state != State::Dropped {
+                let follows = *first.get_or_insert(frame.link.place) + count as u32 == frame.link.place;
+                let Some(block) = buffer.get_mut(count).filter(|_| follows) else {
+                    break;
+                };
+                *block = self.pages[self.state.unwritten as usize];
+                count += 1;
+            }
+            self.state.unwritten = frame.next;
+        }
+        Some((first?, count))
+    }
+
+    /// The frozen pages are durable, so they may be evicted.
+    pub(in crate::store) fn thaw(&mut self) {
+        let mut index = core::mem::replace(&mut self.state.frozen, List::EMPTY).head;
+        while let Some(frame) = self.frames.get_mut(index as usize) {
+            let next = frame.next;
+            match frame.state {
+                State::Frozen => frame.state = State::Clean,
+                _ => self.make_empty(index),
+            }
+            index = next;
+        }
+    }
+
+    fn bucket(&self, place: u32) -> usize {
+        place as usize % self.frames.len()
+    }
+
+    fn enter(&mut self, index: u32, link: Link, state: State) {
+        let bucket = self.bucket(link.place);
+        let chain = core::mem::replace(&mut self.frames[bucket].bucket, index);
+        let frame = &mut self.frames[index as usize];
+        (frame.link, frame.state, frame.is_recent) = (link, state, true);
+        (frame.chain, frame.next) = (chain, NONE);
+    }
+
+    fn enter_dirty(&mut self, frame: u32, link: Link) {
+        self.enter(frame, link, State::Dirty);
+        let dirty = &mut self.state.dirty;
+        match self.frames.get_mut(dirty.tail as usize) {
+            Some(last) => last.next = frame,
+            None => dirty.head = frame,
+        }
+        (dirty.tail, dirty.count) = (frame, dirty.count + 1);
+    }
+
+    fn unhash(&mut self, index: u32) {
+        let Frame { link, chain, .. } = self.frames[index as usize];
+        let bucket = self.bucket(link.place);
+        let mut before = self.frames[bucket].bucket;
+        if before == index {
+            self.frames[bucket].bucket = chain;
+            return;
+        }
+        while let Some(frame) = self.frames.get_mut(before as usize) {
+            before = frame.chain;
+            if before == index {
+                frame.chain = chain;
+                return;
+            }
+        }
+    }
+
+    fn make_empty(&mut self, index: u32) {
+        let frame = &mut self.frames[index as usize];
+        (frame.state, frame.next) = (State::Empty, core::mem::replace(&mut self.state.empty, index));
+    }
+
+    /// Takes an empty frame, or evicts a page that was not used lately.
+    fn evict(&mut self) -> u32 {
+        assert!(self.spare() > 0, "a change checks its room first");
+        if let Some(frame) = self.frames.get(self.state.empty as usize) {
+            return core::mem::replace(&mut self.state.empty, frame.next);
+        }
+        loop {
+            let index = self.state.hand;
+            self.state.hand = (index + 1) % self.frames.len();
+            let frame = &mut self.frames[index];
+            if matches!(frame.state, State::Clean | State::Damaged) && !core::mem::take(&mut frame.is_recent)
+            {
+                self.unhash(index as u32);
+                return index as u32;
+            }
+        }
+    }
+}

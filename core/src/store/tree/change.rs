@@ -1,0 +1,194 @@
+//! Inserts and removes rows. A change first checks that it has all pages and all room that it needs.
+
+use super::page::{ROOM, ROW_BYTES_MAX, row_bytes};
+use super::{Hop, Link, Path, RowKey, Stall, Tree, set_key};
+
+/// A leaf with fewer bytes is merged with a neighbour, if both together have at most
+/// [`MERGED_BYTES_MAX`].
+const LEAF_BYTES_MIN: usize = ROOM / 3;
+const MERGED_BYTES_MAX: usize = ROOM * 7 / 8;
+
+impl Tree<'_> {
+    /// Sets the value of a row. Returns whether the row is new.
+    pub(in crate::store) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Stall> {
+        let bytes = row_bytes(key.len(), value.len());
+        assert!(bytes <= ROW_BYTES_MAX, "long values are cut into chunks");
+        let mut path = Path::new();
+        let Hop { frame, index } = self.descend(key, &mut path)?;
+        let leaf = self.cache.page(frame);
+        let old_bytes = leaf.has(index, key).then(|| leaf.bytes_of(index));
+        let splits = leaf.used() - old_bytes.unwrap_or(0) + bytes > ROOM;
+        let new_pages = if splits { path.len() + 1 } else { 0 };
+        let leaf = self.make_dirty(&mut path, new_pages)?;
+        let page = self.cache.page_mut(leaf.frame);
+        match old_bytes {
+            Some(old_bytes) if old_bytes == bytes => page.value_mut(index).copy_from_slice(value),
+            _ => {
+                old_bytes.inspect(|_| page.remove(index));
+                self.insert_upwards(&path, key, value);
+            }
+        }
+        Ok(old_bytes.is_none())
+    }
+
+    /// Removes a row. Returns whether it was there.
+    pub(in crate::store) fn remove(&mut self, key: &[u8]) -> Result<bool, Stall> {
+        let mut path = Path::new();
+        let Hop { frame, index } = self.descend(key, &mut path)?;
+        let leaf = self.cache.page(frame);
+        if !leaf.has(index, key) {
+            return Ok(false);
+        }
+        let merges = leaf.count() > 1 && leaf.used() - leaf.bytes_of(index) < LEAF_BYTES_MIN;
+        if merges && let Some(Err(Stall::Wait)) = self.neighbour(&path) {
+            return Err(Stall::Wait);
+        }
+        let leaf = self.make_dirty(&mut path, 0)?;
+        self.cache.page_mut(leaf.frame).remove(index);
+        if merges && let Some(Ok(neighbour)) = self.neighbour(&path) {
+            self.merge(&path, neighbour);
+        }
+        self.drop_empty(&path);
+        Ok(true)
+    }
+
+    /// Gives each page of the path a new place, unless it has one. There must be room for
+    /// `new_pages` more. Returns the leaf.
+    fn make_dirty(&mut self, path: &mut Path, new_pages: usize) -> Result<Hop, Stall> {
+        let moves = path.iter().filter(|hop| !self.cache.is_dirty(hop.frame)).count();
+        if self.space.left() < moves + new_pages || !self.cache.has_room(moves + new_pages) {
+            self.cache.state.lacks_room = true;
+            return Err(Stall::Wait);
+        }
+        if moves > 0 {
+            // The copy of a frozen page may evict any clean page, so the clean ones come first.
+            for frozen in [false, true] {
+                for hop in path.iter_mut() {
+                    if !self.cache.is_dirty(hop.frame) && self.cache.is_frozen(hop.frame) == frozen {
+                        self.space.release(self.cache.link(hop.frame).place);
+                        let link = self.new_link();
+                        hop.frame = self.cache.relocate(hop.frame, link);
+                    }
+                }
+            }
+            *self.root = self.cache.link(path[0].frame);
+            for pair in path.windows(2) {
+                let child = self.cache.link(pair[1].frame);
+                self.cache.page_mut(pair[0].frame).set_link(pair[0].index, child);
+            }
+        }
+        Ok(path[path.len() - 1])
+    }
+
+    fn new_link(&mut self) -> Link {
+        Link {
+            place: self.space.take(),
+            birth: *self.birth,
+        }
+    }
+
+    fn new_page(&mut self, level: u8) -> u32 {
+        let link = self.new_link();
+        let frame = self.cache.add(link);
+        self.cache.page_mut(frame).clear(level, link.birth);
+        frame
+    }
+
+    fn drop_page(&mut self, frame: u32) {
+        self.space.release(self.cache.link(frame).place);
+        self.cache.drop_page(frame);
+    }
+
+    /// Inserts a row into the leaf of a dirty path, and splits pages as far up as needed.
+    fn insert_upwards(&mut self, path: &[Hop], key: &[u8], value: &[u8]) {
+        let Some((leaf, above)) = path.split_last() else {
+            return;
+        };
+        let Some(mut right) = self.insert(*leaf, key, value) else {
+            return;
+        };
+        let (left, first) = (self.cache.page(leaf.frame), self.cache.page(right).key(0));
+        let last = left.key(left.count() - 1);
+        let common = last
+            .iter()
+            .zip(first)
+            .take_while(|(one, other)| one == other)
+            .count();
+        // The shortest key that tells the two leaves apart leaves more room in inner pages.
+        let mut separator = RowKey::new();
+        set_key(&mut separator, &[&first[..=common]]);
+        for &Hop { frame, index } in above.iter().rev() {
+            let (index, link) = (index + 1, self.cache.link(right).to_bytes());
+            let Some(next) = self.insert(Hop { frame, index }, &separator, &link) else {
+                return;
+            };
+            right = next;
+            set_key(&mut separator, &[self.cache.page(right).key(0)]);
+        }
+        let (old_root, right) = (self.root.to_bytes(), self.cache.link(right).to_bytes());
+        let frame = self.new_page(path.len() as u8);
+        *self.root = self.cache.link(frame);
+        self.cache.page_mut(frame).insert(0, &[], &old_root);
+        self.cache.page_mut(frame).insert(1, &separator, &right);
+    }
+
+    /// Inserts a row into a dirty page. Returns the new page if there was a split.
+    fn insert(&mut self, Hop { frame, index }: Hop, key: &[u8], value: &[u8]) -> Option<u32> {
+        let page = self.cache.page_mut(frame);
+        if page.used() + row_bytes(key.len(), value.len()) <= ROOM {
+            page.insert(index, key, value);
+            return None;
+        }
+        let level = page.level;
+        let new = self.new_page(level);
+        let [left, right] = self.cache.two_pages(frame, new);
+        left.split(right, index, key, value);
+        Some(new)
+    }
+
+    /// A leaf beside the leaf of the path, and its index in their parent.
+    fn neighbour(&mut self, path: &[Hop]) -> Option<Result<Hop, Stall>> {
+        let [.., parent, leaf] = *path else { return None };
+        let page = self.cache.page(parent.frame);
+        let index = Some(parent.index + 1).filter(|&right| right < page.count());
+        let index = index.or(parent.index.checked_sub(1))?;
+        let found = self.fetch(page.link(index), Some(0));
+        (found != Ok(leaf.frame)).then(|| found.map(|frame| Hop { frame, index }))
+    }
+
+    /// Moves the rows of the neighbour into the leaf of a dirty path, if they fit.
+    fn merge(&mut self, path: &[Hop], neighbour: Hop) {
+        let [.., parent, leaf] = *path else { return };
+        let [own, other] = self.cache.two_pages(leaf.frame, neighbour.frame);
+        if own.used() + other.used() > MERGED_BYTES_MAX {
+            return;
+        }
+        let is_right = neighbour.index > parent.index;
+        own.copy_rows(if is_right { own.count() } else { 0 }, other, 0);
+        self.drop_page(neighbour.frame);
+        let (left, link) = (parent.index.min(neighbour.index), self.cache.link(leaf.frame));
+        let page = self.cache.page_mut(parent.frame);
+        page.set_link(left, link);
+        page.remove(left + 1);
+    }
+
+    /// Drops the empty pages of a dirty path, and a root that has only one child.
+    fn drop_empty(&mut self, path: &[Hop]) {
+        for pair in path.windows(2).rev() {
+            if self.cache.page(pair[1].frame).count() > 0 {
+                break;
+            }
+            self.drop_page(pair[1].frame);
+            self.cache.page_mut(pair[0].frame).remove(pair[0].index);
+        }
+        let root = self.cache.page_mut(path[0].frame);
+        match (root.level, root.count()) {
+            (1.., 0) => root.clear(0, self.root.birth),
+            (1.., 1) => {
+                *self.root = root.link(0);
+                self.drop_page(path[0].frame);
+            }
+            _ => {}
+        }
+    }
+}

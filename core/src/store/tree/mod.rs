@@ -1,0 +1,192 @@
+//! A B+tree of rows, whose pages are copied and never changed in place.
+//!
+//! Each method either does all its work in the cache, or changes nothing and returns a [`Stall`].
+//!
+//! - `page`: one page.
+//! - `cache`: the pages in memory.
+//! - `space`: which places are used, and which ones this server may write.
+//! - `change`: inserts and removes rows.
+
+mod cache;
+mod change;
+mod page;
+mod space;
+
+pub use cache::Frame;
+pub(super) use cache::{Cache, CacheState};
+pub(super) use page::{Link, Page, ROW_BYTES_MAX, row_bytes};
+pub(super) use space::{Space, SpaceState, map_bytes};
+
+use super::limits::{DEPTH_LIMIT, ROW_KEY_BYTES_MAX};
+
+/// The key of a row. One more byte makes the position behind a row.
+pub(super) type RowKey = heapless::Vec<u8, { ROW_KEY_BYTES_MAX + 1 }>;
+
+/// Why a step of work cannot be done now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stall {
+    /// A read or a checkpoint must end first.
+    Wait,
+    /// The page at this place is damaged.
+    Damaged(u32),
+}
+
+/// Where a scan goes after a row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Flow {
+    Next,
+    Stop,
+}
+
+/// How a scan has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Scanned {
+    /// The cursor is at the row where the scan was stopped.
+    Stopped,
+    /// The cursor is at the beginning of the next leaf.
+    More,
+    /// No row follows.
+    End,
+}
+
+/// A page on the way from the root, and the index of the row that the way takes.
+#[derive(Clone, Copy, Debug)]
+struct Hop {
+    frame: u32,
+    index: usize,
+}
+
+type Path = heapless::Vec<Hop, DEPTH_LIMIT>;
+
+#[derive(Clone, Debug)]
+pub(super) struct TreeState {
+    pub(super) root: Link,
+    /// The birth of the pages that become dirty now.
+    pub(super) birth: u32,
+    pub(super) cache: CacheState,
+    pub(super) space: SpaceState,
+}
+
+pub(super) struct Tree<'a> {
+    pub(super) root: &'a mut Link,
+    pub(super) birth: &'a mut u32,
+    pub(super) cache: Cache<'a>,
+    pub(super) space: Space<'a>,
+}
+
+/// Replaces the content of a key.
+pub(super) fn set_key(key: &mut RowKey, parts: &[&[u8]]) {
+    key.clear();
+    for part in parts {
+        key.extend_from_slice(part)
+            .expect("keys are checked when they arrive");
+    }
+}
+
+/// Moves a cursor from a row to the position behind it.
+pub(super) fn pass(cursor: &mut RowKey) {
+    cursor.push(0).expect("a row's key leaves room for one byte");
+}
+
+impl Tree<'_> {
+    /// The frame of a page. Its `level` is known unless it is the root.
+    fn fetch(&mut self, link: Link, level: Option<u8>) -> Result<u32, Stall> {
+        if self.space.has_place(link.place) {
+            let frame = self.cache.get(link)?;
+            if level.is_none_or(|level| self.cache.page(frame).level == level) {
+                return Ok(frame);
+            }
+        }
+        Err(Stall::Damaged(link.place))
+    }
+
+    /// Finds the leaf of a key. After a stall, `path` has the pages above the missing one.
+    fn descend(&mut self, key: &[u8], path: &mut Path) -> Result<Hop, Stall> {
+        let mut frame = self.fetch(*self.root, None)?;
+        loop {
+            let page = self.cache.page(frame);
+            let hop = Hop {
+                frame,
+                index: page.search(key),
+            };
+            path.push(hop).map_err(|_| Stall::Damaged(self.root.place))?;
+            let Some(level) = page.level.checked_sub(1) else {
+                return Ok(hop);
+            };
+            frame = self.fetch(page.link(hop.index), Some(level))?;
+        }
+    }
+
+    /// The value of a row.
+    pub(super) fn get(&mut self, key: &[u8]) -> Result<Option<&[u8]>, Stall> {
+        let Hop { frame, index } = self.descend(key, &mut Path::new())?;
+        let leaf = self.cache.page(frame);
+        Ok(leaf.has(index, key).then(|| leaf.value(index)))
+    }
+
+    /// Visits the rows of one leaf, from the cursor on. `visit` returns `None` for an invalid row.
+    pub(super) fn scan(
+        &mut self,
+        cursor: &mut RowKey,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> Option<Flow>,
+    ) -> Result<Scanned, Stall> {
+        let mut path = Path::new();
+        let Hop { frame, index } = self.descend(cursor, &mut path)?;
+        let leaf = self.cache.page(frame);
+        for index in index..leaf.count() {
+            let flow = visit(leaf.key(index), leaf.value(index));
+            if flow != Some(Flow::Next) {
+                set_key(cursor, &[leaf.key(index)]);
+                let damaged = Stall::Damaged(self.cache.link(frame).place);
+                return flow.map(|_| Scanned::Stopped).ok_or(damaged);
+            }
+        }
+        path.pop();
+        Ok(self.leave(&path, cursor))
+    }
+
+    /// Moves the cursor behind the page that this path leads to.
+    fn leave(&self, path: &[Hop], cursor: &mut RowKey) -> Scanned {
+        for hop in path.iter().rev() {
+            let page = self.cache.page(hop.frame);
+            if hop.index + 1 < page.count() {
+                set_key(cursor, &[page.key(hop.index + 1)]);
+                return Scanned::More;
+            }
+        }
+        Scanned::End
+    }
+
+    /// Moves the cursor behind the damaged page at which a scan has just stalled.
+    pub(super) fn skip_damage(&mut self, cursor: &mut RowKey) -> Scanned {
+        let mut path = Path::new();
+        if self.descend(cursor, &mut path).is_ok() {
+            // The leaf has an invalid row.
+            path.pop();
+        }
+        self.leave(&path, cursor)
+    }
+
+    /// The stall for a row that is invalid or missing, although its leaf is valid.
+    pub(super) fn blame(&mut self, key: &[u8]) -> Stall {
+        let leaf = self.descend(key, &mut Path::new());
+        leaf.map_or_else(
+            |stall| stall,
+            |leaf| Stall::Damaged(self.cache.link(leaf.frame).place),
+        )
+    }
+
+    /// The number of levels.
+    pub(super) fn depth(&mut self) -> Result<usize, Stall> {
+        let root = self.fetch(*self.root, None)?;
+        Ok(usize::from(self.cache.page(root).level) + 1)
+    }
+
+    /// Begins a checkpoint: freezes the dirty pages, and fills the zone of this turn for the pages
+    /// that become dirty next. These get the given birth.
+    pub(super) fn cut(&mut self, turn: u64, birth: u32) {
+        self.cache.freeze();
+        self.space.refill(turn);
+        *self.birth = birth;
+    }
+}

@@ -1,0 +1,248 @@
+//! One page of the tree: rows that are sorted by their keys.
+//!
+//! Slots grow from the head of the page, and each has the offset of one row. Rows grow from the
+//! end, without gaps. A row of an inner page has a [`Link`] as its value. The key of an inner page's
+//! first row is ignored.
+
+use zerocopy::little_endian::{U16, U32};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
+
+use crate::bounds::BLOCK_BYTES;
+use crate::format::header::HEADER_BYTES;
+use crate::store::limits::{Block, DEPTH_LIMIT, ROW_KEY_BYTES_MAX};
+
+/// Bytes for slots and rows.
+pub(super) const ROOM: usize = BLOCK_BYTES - HEADER_BYTES - 16;
+
+/// The most that a row may take, with its slot. So both halves of a split always fit.
+pub(in crate::store) const ROW_BYTES_MAX: usize = ROOM / 3;
+
+const SLOT_BYTES: usize = 2;
+const ROW_HEAD_BYTES: usize = 4;
+
+/// Names a page. The birth tells it from earlier pages in the same place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(in crate::store) struct Link {
+    pub(in crate::store) place: u32,
+    pub(in crate::store) birth: u32,
+}
+
+impl Link {
+    pub(super) const fn to_bytes(self) -> [u8; 8] {
+        ((self.birth as u64) << 32 | self.place as u64).to_le_bytes()
+    }
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub(in crate::store) struct Page {
+    header: [u8; HEADER_BYTES],
+    pub(super) birth: U32,
+    /// 0 for a leaf.
+    pub(super) level: u8,
+    reserved_69: u8,
+    count: U16,
+    /// The offset of the first row in `room`.
+    rows_from: U16,
+    /// The index behind the row that was inserted last.
+    follower: U16,
+    reserved_76: [u8; 4],
+    room: [u8; ROOM],
+}
+
+/// Bytes that a row takes, with its slot.
+pub(in crate::store) const fn row_bytes(key: usize, value: usize) -> usize {
+    SLOT_BYTES + ROW_HEAD_BYTES + key + value
+}
+
+impl Page {
+    pub(in crate::store) fn of(block: &Block) -> &Self {
+        transmute_ref!(block)
+    }
+
+    pub(in crate::store) fn of_mut(block: &mut Block) -> &mut Self {
+        transmute_mut!(block)
+    }
+
+    /// Makes this an empty page.
+    pub(in crate::store) fn clear(&mut self, level: u8, birth: u32) {
+        self.as_mut_bytes().fill(0);
+        (self.level, self.birth, self.rows_from) = (level, birth.into(), (ROOM as u16).into());
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.count.get().into()
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.count() * SLOT_BYTES + ROOM - usize::from(self.rows_from.get())
+    }
+
+    fn number(&self, offset: usize) -> usize {
+        u16::from_le_bytes([self.room[offset], self.room[offset + 1]]).into()
+    }
+
+    fn set_number(&mut self, offset: usize, number: usize) {
+        self.room[offset..offset + 2].copy_from_slice(&(number as u16).to_le_bytes());
+    }
+
+    fn offset(&self, index: usize) -> usize {
+        self.number(index * SLOT_BYTES)
+    }
+
+    pub(super) fn key(&self, index: usize) -> &[u8] {
+        let offset = self.offset(index);
+        &self.room[offset + ROW_HEAD_BYTES..][..self.number(offset)]
+    }
+
+    fn value_range(&self, index: usize) -> core::ops::Range<usize> {
+        let offset = self.offset(index);
+        let start = offset + ROW_HEAD_BYTES + self.number(offset);
+        start..start + self.number(offset + 2)
+    }
+
+    pub(super) fn value(&self, index: usize) -> &[u8] {
+        &self.room[self.value_range(index)]
+    }
+
+    pub(super) fn value_mut(&mut self, index: usize) -> &mut [u8] {
+        let range = self.value_range(index);
+        &mut self.room[range]
+    }
+
+    pub(super) fn bytes_of(&self, index: usize) -> usize {
+        row_bytes(self.key(index).len(), self.value(index).len())
+    }
+
+    pub(super) fn link(&self, index: usize) -> Link {
+        let number = self.value(index).try_into().map_or(0, u64::from_le_bytes);
+        Link {
+            place: number as u32,
+            birth: (number >> 32) as u32,
+        }
+    }
+
+    pub(super) fn set_link(&mut self, index: usize, link: Link) {
+        self.value_mut(index).copy_from_slice(&link.to_bytes());
+    }
+
+    /// In a leaf, the index of the first row that is not below this key. In an inner page, the index
+    /// of the child that the key belongs to.
+    pub(super) fn search(&self, key: &[u8]) -> usize {
+        let inner = usize::from(self.level > 0);
+        let (mut low, mut high) = (inner, self.count());
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.key(middle).cmp(key) {
+                core::cmp::Ordering::Less => low = middle + 1,
+                core::cmp::Ordering::Equal => return middle,
+                core::cmp::Ordering::Greater => high = middle,
+            }
+        }
+        low - inner
+    }
+
+    pub(super) fn has(&self, index: usize, key: &[u8]) -> bool {
+        index < self.count() && self.key(index) == key
+    }
+
+    /// Inserts a row that fits.
+    pub(super) fn insert(&mut self, index: usize, key: &[u8], value: &[u8]) {
+        assert!(
+            self.used() + row_bytes(key.len(), value.len()) <= ROOM,
+            "the row fits"
+        );
+        let (count, end) = (self.count(), usize::from(self.rows_from.get()));
+        let offset = end - ROW_HEAD_BYTES - key.len() - value.len();
+        self.room
+            .copy_within(index * SLOT_BYTES..count * SLOT_BYTES, (index + 1) * SLOT_BYTES);
+        self.set_number(index * SLOT_BYTES, offset);
+        self.set_number(offset, key.len());
+        self.set_number(offset + 2, value.len());
+        self.room[offset + ROW_HEAD_BYTES..][..key.len()].copy_from_slice(key);
+        self.room[end - value.len()..end].copy_from_slice(value);
+        self.count = (count as u16 + 1).into();
+        (self.rows_from, self.follower) = ((offset as u16).into(), (index as u16 + 1).into());
+    }
+
+    pub(super) fn remove(&mut self, index: usize) {
+        let (count, from) = (self.count() - 1, usize::from(self.rows_from.get()));
+        let (offset, length) = (self.offset(index), self.bytes_of(index) - SLOT_BYTES);
+        self.room.copy_within(from..offset, from + length);
+        self.room[from..from + length].fill(0);
+        self.room.copy_within(
+            (index + 1) * SLOT_BYTES..(count + 1) * SLOT_BYTES,
+            index * SLOT_BYTES,
+        );
+        for slot in self.room[..count * SLOT_BYTES].as_chunks_mut().0 {
+            let other = u16::from_le_bytes(*slot);
+            let shift = if other < offset as u16 { length as u16 } else { 0 };
+            *slot = (other + shift).to_le_bytes();
+        }
+        (self.count, self.rows_from) = ((count as u16).into(), ((from + length) as u16).into());
+    }
+
+    /// Copies the rows of `other` from `first` on, and inserts them at `index`.
+    pub(super) fn copy_rows(&mut self, index: usize, other: &Self, first: usize) {
+        for (index, row) in (index..).zip(first..other.count()) {
+            self.insert(index, other.key(row), other.value(row));
+        }
+    }
+
+    /// Inserts a row that does not fit, and moves the later rows to the empty page `right`.
+    pub(super) fn split(&mut self, right: &mut Self, index: usize, key: &[u8], value: &[u8]) {
+        let kept = self.rows_to_keep(index, row_bytes(key.len(), value.len()));
+        let first_moved = kept - usize::from(index < kept);
+        right.copy_rows(0, self, first_moved);
+        (first_moved..self.count()).rev().for_each(|row| self.remove(row));
+        match index.checked_sub(kept) {
+            None => self.insert(index, key, value),
+            Some(index) => right.insert(index, key, value),
+        }
+    }
+
+    /// How many rows a split leaves in this page. The new row counts, too.
+    fn rows_to_keep(&self, index: usize, new_bytes: usize) -> usize {
+        let before: usize = (0..index).map(|row| self.bytes_of(row)).sum();
+        if index == self.follower.get().into() && before >= ROOM / 2 {
+            // Rows come in the order of their keys, so no more will come for the rows before.
+            return index + usize::from(before + new_bytes <= ROOM);
+        }
+        let old = |rows: core::ops::Range<usize>| rows.map(|row| self.bytes_of(row));
+        let all = old(0..index).chain([new_bytes]).chain(old(index..self.count()));
+        let (half, mut sum) = ((self.used() + new_bytes) / 2, 0);
+        let kept = all.take_while(|bytes| {
+            sum += bytes;
+            sum - bytes / 2 <= half
+        });
+        kept.count().clamp(1, self.count())
+    }
+
+    /// Whether every other method can work with this page. A checksum does not show that.
+    pub(super) fn is_valid(&self) -> bool {
+        let (count, from) = (self.count(), usize::from(self.rows_from.get()));
+        let inner = usize::from(self.level > 0);
+        let head_fits = usize::from(self.level) < DEPTH_LIMIT && (count * SLOT_BYTES..=ROOM).contains(&from);
+        let is_sorted = || (inner + 1..count).all(|index| self.key(index - 1) < self.key(index));
+        head_fits && count >= inner && self.has_a_slot_for_each_row() && is_sorted()
+    }
+
+    fn has_a_slot_for_each_row(&self) -> bool {
+        let mut starts = [0_u8; ROOM / 8];
+        let (mut offset, mut rows) = (usize::from(self.rows_from.get()), 0);
+        while offset + ROW_HEAD_BYTES <= ROOM {
+            let (key, value) = (self.number(offset), self.number(offset + 2));
+            let is_link = self.level == 0 || value == size_of::<u64>();
+            if key > ROW_KEY_BYTES_MAX || row_bytes(key, value) > ROW_BYTES_MAX || !is_link {
+                return false;
+            }
+            starts[offset / 8] |= 1 << (offset % 8);
+            (offset, rows) = (offset + ROW_HEAD_BYTES + key + value, rows + 1);
+        }
+        let mut claim = |offset: usize| {
+            let (byte, bit) = (starts.get_mut(offset / 8), 1 << (offset % 8));
+            byte.is_some_and(|byte| core::mem::replace(byte, *byte & !bit) & bit != 0)
+        };
+        offset == ROOM && rows == self.count() && (0..rows).all(|index| claim(self.offset(index)))
+    }
+}

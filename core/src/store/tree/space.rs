@@ -1,0 +1,115 @@
+//! The map of used pages.
+//!
+//! The map begins with the *zone* of each turn: a list of places that only a generation of that
+//! turn may write. One bit for each place follows. It is set if the tree or a zone has the place.
+//! Place 0 is never used, and stands for an empty entry of a zone.
+
+use crate::store::rules::TURNS;
+
+const ENTRY_BYTES: usize = 4;
+
+/// Bytes of the map of a store.
+pub(in crate::store) const fn map_bytes(pages: u32, zone_pages: u32) -> usize {
+    TURNS as usize * zone_pages as usize * ENTRY_BYTES + pages.div_ceil(8) as usize
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::store) struct SpaceState {
+    pages: u32,
+    zone_pages: u32,
+    /// The entries of the own zone that are not used yet.
+    left: core::ops::Range<usize>,
+    /// Where the search for free places goes on.
+    cursor: u32,
+    /// Pages of the tree.
+    pub(in crate::store) used: u32,
+}
+
+impl SpaceState {
+    pub(in crate::store) const fn new(pages: u32, zone_pages: u32) -> Self {
+        Self {
+            pages,
+            zone_pages,
+            left: 0..0,
+            cursor: 0,
+            used: 0,
+        }
+    }
+}
+
+pub(in crate::store) struct Space<'a> {
+    pub(in crate::store) state: &'a mut SpaceState,
+    pub(in crate::store) map: &'a mut [u8],
+}
+
+impl Space<'_> {
+    fn split(&mut self) -> (&mut [[u8; ENTRY_BYTES]], &mut [u8]) {
+        let (zones, bits) = self.map.split_at_mut(map_bytes(0, self.state.zone_pages));
+        (zones.as_chunks_mut().0, bits)
+    }
+
+    pub(super) fn has_place(&self, place: u32) -> bool {
+        (1..self.state.pages).contains(&place)
+    }
+
+    /// Places that can be taken before the next checkpoint.
+    pub(super) fn left(&self) -> usize {
+        self.state.left.len()
+    }
+
+    /// Takes a place from the own zone.
+    pub(super) fn take(&mut self) -> u32 {
+        let entry = self.state.left.next().expect("a change checks its room first");
+        self.state.used += 1;
+        u32::from_le_bytes(core::mem::take(&mut self.split().0[entry]))
+    }
+
+    /// Frees a place of the tree. It can join a zone at the next checkpoint.
+    pub(super) fn release(&mut self, place: u32) {
+        self.state.used = self.state.used.saturating_sub(1);
+        self.split().1[place as usize / 8] &= !(1 << (place % 8));
+    }
+
+    /// Empties all zones. Only a test that leaves out a rule does this.
+    pub(in crate::store) fn forget_zones(&mut self) {
+        let (zones, bits) = self.split();
+        for entry in zones {
+            let place = u32::from_le_bytes(core::mem::take(entry));
+            bits[place as usize / 8] &= !(u8::from(place != 0) << (place % 8));
+        }
+    }
+
+    /// Fills the zone of this turn with free places. The new places may be written when a root with
+    /// this map is settled.
+    pub(super) fn refill(&mut self, turn: u64) {
+        let (pages, size, mut cursor) = (
+            self.state.pages,
+            self.state.zone_pages as usize,
+            self.state.cursor,
+        );
+        let (zones, bits) = self.split();
+        let zone = &mut zones[turn as usize * size..][..size];
+        let mut filled = 0;
+        for index in 0..size {
+            let entry = core::mem::take(&mut zone[index]);
+            if (1..pages).contains(&u32::from_le_bytes(entry)) {
+                zone[filled] = entry;
+                filled += 1;
+            }
+        }
+        let mut unseen = i64::from(pages);
+        while filled < size && unseen > 0 {
+            let (byte, bit) = (&mut bits[cursor as usize / 8], 1 << (cursor % 8));
+            let step = if *byte == u8::MAX { 8 - cursor % 8 } else { 1 };
+            if *byte & bit == 0 && cursor != 0 {
+                *byte |= bit;
+                zone[filled] = cursor.to_le_bytes();
+                filled += 1;
+            }
+            let step = step.min(pages - cursor);
+            (cursor, unseen) = ((cursor + step) % pages, unseen - i64::from(step));
+        }
+        let first = turn as usize * size;
+        (self.state.left, self.state.cursor) = (first..first + filled, cursor);
+    }
+}
