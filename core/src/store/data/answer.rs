@@ -9,7 +9,7 @@ use super::{Data, Halt};
 use crate::store::protocol::answer::{Failure, Piece, Role};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::protocol::frames::{Mark, Outcome};
-use crate::store::protocol::request::{Detail, Keys, Op, Parsed, Range, Watch};
+use crate::store::protocol::request::{Detail, Keys, Op, Parsed, Range, Txn, Watch};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
 
 /// Bytes of a [`Piece::Done`].
@@ -156,8 +156,17 @@ impl Answer {
         }
     }
 
-    pub(super) fn keep_history_after(&mut self, revision: u64) {
-        self.history_after = self.history_after.min(revision);
+    /// Notes the older revisions that a request reads.
+    pub(in crate::store) fn note_revisions(&mut self, txn: &Txn<'_>) {
+        for op in txn.all_ops() {
+            if let Op::Range(Range {
+                revision: named @ 1..,
+                ..
+            }) = op
+            {
+                self.history_after = self.history_after.min(named);
+            }
+        }
     }
 
     /// The oldest revision whose history this answer may need.

@@ -78,7 +78,7 @@ impl Decider {
             (Stage::Attached(lease), _) => self.find_attached(data, lease),
             (Stage::Attachment(lease), _) => self.check_attachment(data, lease),
             (Stage::Compare(offset, comparer), Parsed::Txn(txn)) => self.compare(data, txn, offset, comparer),
-            (Stage::Op(offset), Parsed::Txn(txn)) => self.check_op(data, (asker, txn), offset, answer),
+            (Stage::Op(offset), Parsed::Txn(txn)) => self.check_op(data, (asker, txn), offset),
             (_, Parsed::Txn(_)) => self.go_to(Stage::Compare(0, Comparer::Begin)),
             (_, Parsed::Watch(watch)) => return begin_watch(data, watch, answer),
             (_, &Parsed::Control(control)) => self.control(data, control, answer),
@@ -152,13 +152,7 @@ impl Decider {
         self.go_to(Stage::Op(0))
     }
 
-    fn check_op(
-        &mut self,
-        data: &mut Data<'_, '_>,
-        (asker, txn): (Asker, &Txn<'_>),
-        offset: u32,
-        answer: &mut Answer,
-    ) -> Decided {
+    fn check_op(&mut self, data: &mut Data<'_, '_>, (asker, txn): (Asker, &Txn<'_>), offset: u32) -> Decided {
         let Some((op, next)) = txn.ops(self.succeeded).at(offset) else {
             return if self.changes {
                 self.go_to(Stage::Room)
@@ -168,10 +162,7 @@ impl Decider {
         };
         match op {
             Op::Range(range) if range.revision == 0 => {}
-            Op::Range(range) => {
-                check_revision(data, range.revision)?;
-                answer.keep_history_after(range.revision);
-            }
+            Op::Range(range) => check_revision(data, range.revision)?,
             Op::Put {
                 key, value, lease, ..
             } => {

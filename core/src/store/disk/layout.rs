@@ -43,8 +43,10 @@ impl Layout {
     /// # Errors
     /// The number of blocks needed, if there are fewer.
     pub fn plan(blocks: u64) -> Result<Self, u64> {
-        let request_bytes = (blocks / 32).saturating_mul(BLOCK_BYTES as u64);
-        Self::plan_for(blocks, request_bytes.try_into().unwrap_or(usize::MAX))
+        let share = |blocks: u64| (blocks / 32).saturating_mul(BLOCK_BYTES as u64);
+        or_needed(blocks, |blocks| {
+            Self::fit(blocks, share(blocks).try_into().unwrap_or(usize::MAX))
+        })
     }
 
     /// Like [`plan`](Self::plan), for requests of up to `request_bytes`. A server needs that much
@@ -53,13 +55,7 @@ impl Layout {
     /// # Errors
     /// The number of blocks needed, if there are fewer.
     pub fn plan_for(blocks: u64, request_bytes: usize) -> Result<Self, u64> {
-        let fit = |blocks| Self::fit(blocks, request_bytes);
-        // The loop ends after some thousand blocks.
-        fit(blocks).ok_or_else(|| {
-            (blocks..u64::MAX)
-                .find(|&more| fit(more).is_some())
-                .unwrap_or(u64::MAX)
-        })
+        or_needed(blocks, |blocks| Self::fit(blocks, request_bytes))
     }
 
     fn fit(blocks: u64, request_bytes: usize) -> Option<Self> {
@@ -170,4 +166,13 @@ impl Layout {
 /// The first copy of a root.
 pub(super) const fn root(turn: u64, slot: u64) -> u64 {
     ROOTS + (turn * SLOTS + slot) * COPIES
+}
+
+/// The layout for this many blocks, or the fewest blocks that have one. These are some thousand.
+fn or_needed(blocks: u64, fit: impl Fn(u64) -> Option<Layout>) -> Result<Layout, u64> {
+    fit(blocks).ok_or_else(|| {
+        (blocks..u64::MAX)
+            .find(|&more| fit(more).is_some())
+            .unwrap_or(u64::MAX)
+    })
 }

@@ -48,6 +48,8 @@ pub(super) enum Stage {
 pub(in crate::store) struct Recovery {
     pub(super) stage: Stage,
     pub(super) reader: BlockReader,
+    /// This log block seemed to be damaged, and is read a second time.
+    doubted: Option<u64>,
 }
 
 impl Recovery {
@@ -55,6 +57,7 @@ impl Recovery {
         Self {
             stage: Stage::Marker { is_issued: false },
             reader: BlockReader::default(),
+            doubted: None,
         }
     }
 }
@@ -160,6 +163,7 @@ impl Disk<'_> {
                     Stage::Roots { next: at + 1, newest }
                 }
                 Stage::Map { next } => self.take_map(next, at, bytes),
+                Stage::Copy { next, .. } if at != self.context.layout.log(self.old_turn(), next).0 => break,
                 Stage::Copy { next, end } => self.take_log(next, end, (at, bytes), counters),
                 Stage::Replay(ref mut replay) => match replay.load(self.context, &mut self.log, at, bytes) {
                     true => continue,
@@ -230,7 +234,9 @@ impl Disk<'_> {
         let end = end.unwrap_or(number);
         let later = block.filter(|block| block.name().generation == generation);
         let known_durable = later.map_or(0, |block| block.durable.get()).max(root.log_until);
-        if end < known_durable {
+        if end < known_durable && self.recovery.doubted.replace(end) != Some(end) {
+            return Stage::Copy { next: end, end: None };
+        } else if end < known_durable {
             return Stage::Stuck(context.layout.log(self.old_turn(), end).0);
         }
         if number < end + context.layout.batch_blocks() {

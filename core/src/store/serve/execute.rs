@@ -69,6 +69,11 @@ impl Parts<'_> {
         {
             return self.finish(call, Some(Failure::Stuck { block, revision }));
         }
+        let (request, answer) = slot.open(self.calls.long);
+        if let Some(Parsed::Txn(txn)) = Parsed::read(request) {
+            answer.note_revisions(&txn);
+        }
+        self.work.sweep.keep(answer.oldest_needed());
         if !slot.resumes {
             self.work.job = Job::Decide(Decider::default());
         } else if slot.is_watch || slot.answer.outcome().revision <= revision {
@@ -89,7 +94,6 @@ impl Parts<'_> {
         let request = Parsed::read(bytes).expect("the request was checked");
         let mut steps = (0..STEPS_IN_A_ROW).map(|_| decider.step(&mut data, (asker, &request), answer));
         let decided = steps.find_map(Result::transpose);
-        self.work.sweep.keep(answer.oldest_needed());
         match decided {
             None => {}
             Some(Ok(Verdict::Record)) => {
