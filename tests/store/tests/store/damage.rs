@@ -1,0 +1,209 @@
+//! Damaged blocks and hostile bytes.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use ostrakon_core::Duration;
+use ostrakon_core::format::Kind;
+use ostrakon_core::store::*;
+
+use crate::device::Device;
+use crate::scenarios::{key, put, world};
+use crate::world::{Call, Machine, World};
+
+const KEYS: u64 = 150;
+
+/// A store with several checkpoints behind it, and some records in its log.
+fn filled() -> World {
+    let mut world = world(1000, Machine::SMALLEST);
+    (0..KEYS).for_each(|number| _ = put(&mut world, &key(number * 7 % KEYS), &vec![7; number as usize * 3]));
+    world.run_for(Duration::from_millis(100));
+    world
+}
+
+fn restart_on(world: &mut World, device: &Device) {
+    world.crash();
+    (world.device, world.notices) = (device.clone(), Vec::new());
+    world.elect();
+}
+
+fn read_all(world: &mut World, revision: u64, salvage: bool) -> Call {
+    let range = Range {
+        revision,
+        salvage,
+        ..Range::of(Keys::From(&[]))
+    };
+    world.ask(0, &Request::of(&[Op::Range(range)]))
+}
+
+fn is_of(block: &[u8], kind: Kind) -> bool {
+    block[10] == kind as u8
+}
+
+/// Damages each block in turn. The log's last write cannot be told from a write that was torn.
+#[test]
+fn no_damaged_block_changes_an_answer() {
+    let mut world = filled();
+    let (expected, whole) = (read_all(&mut world, 0, false).lines, world.device.clone());
+    let number = |block: &[u8]| u64::from_le_bytes(block[80..88].try_into().unwrap());
+    let logs = whole
+        .blocks
+        .iter()
+        .filter(|(_, block)| is_of(block, Kind::StoreLog));
+    let last_write = *logs.max_by_key(|(_, block)| number(block)).unwrap().0;
+    let (mut failed, mut stuck) = (0, 0);
+    for &at in whole.blocks.keys().filter(|&&at| at != last_write) {
+        restart_on(&mut world, &whole);
+        match at % 2 {
+            0 => world.device.block(at)[2000] ^= 1,
+            _ => _ = world.device.unreadable.insert(at),
+        }
+        let call = read_all(&mut world, 0, false);
+        assert!(expected.starts_with(&call.lines), "block {at}");
+        let (block, revision) = match call.result.unwrap() {
+            Ok(()) => {
+                assert_eq!(call.lines, expected, "block {at}");
+                continue;
+            }
+            Err(Failure::Damaged(block)) => {
+                assert!(world.notices.contains(&Notice::Damaged(block)));
+                failed += 1;
+                (block, 0)
+            }
+            Err(Failure::Stuck { block, revision }) => {
+                stuck += 1;
+                (block, revision)
+            }
+            Err(other) => panic!("block {at}: {other}"),
+        };
+        assert_eq!(block, world.block_number(at));
+        let salvaged = read_all(&mut world, revision, true);
+        assert_eq!(salvaged.result, Some(Ok(())));
+        assert!(
+            salvaged
+                .lines
+                .iter()
+                .all(|line| !line.starts_with("Found") || expected.contains(line))
+        );
+        assert!(
+            revision > 0 || salvaged.lines.len() > expected.len() - 30,
+            "block {at}"
+        );
+    }
+    assert!(failed > 0 && stuck > 5, "{failed} {stuck}");
+}
+
+#[test]
+fn a_page_whose_write_was_lost_is_not_believed() {
+    let mut world = filled();
+    // Each round uses every place of the store.
+    let [old, new] = [1, 2].map(|round| {
+        (0..1500).for_each(|number| _ = put(&mut world, &key(number * 7 % KEYS), &[round; 1000]));
+        world.device.clone()
+    });
+    let expected = read_all(&mut world, 0, false).lines;
+    let mut noticed = 0;
+    for (&at, page) in old
+        .blocks
+        .iter()
+        .filter(|(_, block)| is_of(block, Kind::StorePage))
+    {
+        restart_on(&mut world, &new);
+        world.device.block(at).copy_from_slice(page);
+        let call = read_all(&mut world, 0, false);
+        assert!(
+            expected.starts_with(&call.lines) && (call.lines == expected) == call.result.unwrap().is_ok()
+        );
+        noticed += u32::from(call.lines != expected);
+    }
+    assert!(noticed > 0);
+}
+
+#[test]
+fn a_volume_without_a_label_has_no_store_and_is_not_written() {
+    let mut world = world(1000, Machine::SMALLEST);
+    (0..2).for_each(|copy| world.device.block(copy).fill(0));
+    assert_eq!(read_all(&mut world, 0, false).result, Some(Err(Failure::NoStore)));
+    assert_eq!((world.writes, &world.notices[..]), (0, &[Notice::NoLabel][..]));
+}
+
+/// The checksums are right, so the store may answer anything.
+#[test]
+fn forged_blocks_cause_no_panic() {
+    let whole = filled().device;
+    let blocks = Vec::from_iter(whole.blocks.keys().copied());
+    let rounds = std::env::var("OSTRAKON_STORE_FORGERIES").map_or(400, |rounds| rounds.parse().unwrap());
+    for round in 0..rounds {
+        let mut world = world(1000, Machine::SMALLEST);
+        world.rng.seed(round);
+        restart_on(&mut world, &whole);
+        for _ in 0..20 {
+            let at = blocks[world.rng.usize(..blocks.len())];
+            let offset =
+                [64..130, 64..4096, 3900..4096].map(|range| world.rng.usize(range))[world.rng.usize(..3)];
+            let block = world.device.block(at);
+            block[offset] = [0, 0xff, block[offset] ^ 1, world.rng.u8(..)][world.rng.usize(..4)];
+            let crc = crc32c::crc32c(&block[4..]);
+            block[..4].copy_from_slice(&crc.to_le_bytes());
+        }
+        let delete = Op::Delete {
+            keys: Keys::Prefix(b"key0000"),
+            previous: true,
+        };
+        let everything = Op::Range(Range {
+            salvage: true,
+            ..Range::of(Keys::From(&[]))
+        });
+        world.begin(
+            0,
+            &Request::of(&[Op::put(b"key000100x", &[1; 1000]), delete, everything]),
+        );
+        world.begin(
+            1,
+            &Request::Watch(Watch {
+                keys: Keys::From(&[]),
+                from: 1,
+                previous: true,
+            }),
+        );
+        world.begin(1, &Request::Control(Control::Compact(KEYS)));
+        let ran = catch_unwind(AssertUnwindSafe(|| (0..3000).for_each(|_| world.step())));
+        assert!(ran.is_ok(), "round {round}");
+    }
+}
+
+#[test]
+fn mangled_requests_cause_no_panic() {
+    let mut world = filled();
+    let compare = Compare {
+        keys: Keys::Between(b"a", b"z"),
+        relation: Relation::Less,
+        field: Field::Value(b"v"),
+    };
+    let delete = Op::Delete {
+        keys: Keys::Prefix(b"key00001"),
+        previous: true,
+    };
+    let txn = Request::Txn {
+        compares: &[compare],
+        then: &[Op::put(b"k", b"v"), delete],
+        otherwise: &[Op::get(b"k")],
+    };
+    let watch = Request::Watch(Watch {
+        keys: Keys::From(b"key"),
+        from: 150,
+        previous: true,
+    });
+    for round in 0..2000 {
+        let mut bytes = vec![0; 200];
+        let length = [txn, txn, watch, Request::Control(Control::Grant(1))][round % 4]
+            .encode(&mut bytes)
+            .unwrap();
+        bytes.truncate(length - usize::from(round % 7 == 0));
+        let at = world.rng.usize(..bytes.len());
+        bytes[at] = [0xff, world.rng.u8(..12)][world.rng.usize(..2)];
+        world.begin_bytes(0, bytes);
+        (0..world.rng.u32(..40)).for_each(|_| world.step());
+        world.users[0].client.cancel(Lane(0));
+    }
+    put(&mut world, b"k", b"the store still works");
+}

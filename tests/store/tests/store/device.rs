@@ -1,0 +1,88 @@
+//! The disk. Blocks count from the first block of the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fastrand::Rng;
+use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
+use ostrakon_core::server::stream::{Action, Transfer};
+use ostrakon_core::{DiskError, DiskOutcome};
+
+/// A transfer that is under way, with the bytes of a write.
+#[derive(Clone)]
+pub(crate) struct Flight {
+    pub(crate) transfer: Transfer,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Flight {
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self.transfer.action, Action::Write | Action::WriteDurably)
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Device {
+    pub(crate) blocks: BTreeMap<u64, Vec<u8>>,
+    /// The durable content of the blocks that were written since the last flush.
+    before_flush: BTreeMap<u64, Vec<u8>>,
+    pub(crate) unreadable: BTreeSet<u64>,
+    pub(crate) reads: u64,
+}
+
+impl Device {
+    pub(crate) fn block(&mut self, at: u64) -> &mut Vec<u8> {
+        self.blocks.entry(at).or_insert_with(|| vec![0; BLOCK_BYTES])
+    }
+
+    /// Carries out a transfer. The bytes of a read go into the flight.
+    pub(crate) fn complete<'a>(&mut self, flight: &'a mut Flight) -> DiskOutcome<'a> {
+        let Transfer {
+            action, first, count, ..
+        } = flight.transfer;
+        let blocks = first..first + u64::from(count);
+        match action {
+            Action::Read if blocks.clone().any(|at| self.unreadable.contains(&at)) => {
+                return DiskOutcome::Failed(DiskError::Medium);
+            }
+            Action::Read => {
+                self.reads += u64::from(count);
+                blocks.for_each(|at| flight.bytes.extend_from_slice(self.block(at)));
+                return DiskOutcome::Read(&flight.bytes);
+            }
+            Action::Flush => self.before_flush.clear(),
+            Action::Write | Action::WriteDurably => {
+                for (at, bytes) in blocks.zip(flight.bytes.chunks(BLOCK_BYTES)) {
+                    let old = std::mem::replace(self.block(at), bytes.to_vec());
+                    match action {
+                        Action::Write => _ = self.before_flush.entry(at).or_insert(old),
+                        _ => _ = self.before_flush.remove(&at),
+                    }
+                    self.unreadable.remove(&at);
+                }
+            }
+        }
+        DiskOutcome::Done
+    }
+
+    /// Writes only some sectors.
+    pub(crate) fn tear(&mut self, flight: &Flight, rng: &mut Rng) {
+        for (at, bytes) in (flight.transfer.first..).zip(flight.bytes.chunks(BLOCK_BYTES)) {
+            let whole = [None, Some(true), Some(false)][rng.usize(..3)];
+            for (old, new) in self
+                .block(at)
+                .chunks_mut(SECTOR_BYTES)
+                .zip(bytes.chunks(SECTOR_BYTES))
+            {
+                if whole.unwrap_or_else(|| rng.bool()) {
+                    old.copy_from_slice(new);
+                }
+            }
+        }
+    }
+
+    /// Loses some of the writes since the last flush.
+    pub(crate) fn cut_power(&mut self, rng: &mut Rng) {
+        let unflushed = std::mem::take(&mut self.before_flush);
+        self.blocks.extend(unflushed.into_iter().filter(|_| rng.bool()));
+    }
+}

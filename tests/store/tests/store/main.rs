@@ -1,0 +1,14 @@
+//! The store and its clients, without an election: the test decides when a leader dies.
+//!
+//! - `device`: a disk that tears, loses and delays writes.
+//! - `world`: servers, clients and their streams.
+//! - `oracle`: a plain map that every answer is compared with.
+//! - `random`: random requests under random faults.
+//! - `scenarios`, `damage`: single properties.
+
+mod damage;
+mod device;
+mod oracle;
+mod random;
+mod scenarios;
+mod world;

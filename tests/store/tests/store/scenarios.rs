@@ -1,0 +1,294 @@
+//! Single properties of the store.
+
+use ostrakon_core::Duration;
+use ostrakon_core::store::*;
+
+use crate::world::{Machine, World, rid, show};
+
+pub(crate) fn world(blocks: u64, machine: Machine) -> World {
+    World::new(1, Layout::plan(blocks).unwrap(), machine, 2)
+}
+
+pub(crate) fn put(world: &mut World, key: &[u8], value: &[u8]) -> u64 {
+    let call = world.ask(0, &Request::of(&[Op::put(key, value)]));
+    assert_eq!(call.result, Some(Ok(())));
+    call.outcome.unwrap().0
+}
+
+pub(crate) fn key(number: u64) -> Vec<u8> {
+    format!("key{number:06}").into_bytes()
+}
+
+fn exists(world: &mut World, key: &[u8]) -> bool {
+    world.ask(0, &Request::of(&[Op::get(key)])).lines.len() == 2
+}
+
+fn put_with(world: &mut World, user: usize, key: &[u8], lease: LeaseId) -> Result<(), Failure> {
+    let put = Op::Put {
+        key,
+        value: b"",
+        lease,
+        previous: false,
+    };
+    world.ask(user, &Request::of(&[put])).result.unwrap()
+}
+
+fn control(world: &mut World, control: Control) -> Result<(), Failure> {
+    world.ask(0, &Request::Control(control)).result.unwrap()
+}
+
+fn grant(world: &mut World, time_ms: u64) -> LeaseId {
+    world
+        .ask(0, &Request::Control(Control::Grant(time_ms)))
+        .lease
+        .unwrap()
+        .0
+}
+
+#[test]
+fn a_value_of_one_and_a_half_mib_goes_in_and_comes_back_while_servers_die() {
+    let mut world = world(20_000, Machine::LARGE);
+    let value = Vec::from_iter((0..3 << 19).map(|_| world.rng.u8(..)));
+    let call = world.begin(0, &Request::of(&[Op::put(b"k", &value), Op::get(b"k")]));
+    let mut deaths = 0;
+    while world.call(0, call).result.is_none() {
+        (0..500 + 700 * deaths).for_each(|_| world.step());
+        world.fail_over();
+        deaths += 1;
+    }
+    assert!(deaths > 5);
+    let found = format!("Found k c2 m2 v1 l0 {}", show(&value));
+    assert_eq!(
+        world.call(0, call).lines,
+        ["done 1 false", &found, "done 1 false"]
+    );
+}
+
+#[test]
+fn a_lease_lasts_while_it_is_kept_alive_and_begins_anew_with_each_server() {
+    let mut world = world(1000, Machine::SMALLEST);
+    let lease = grant(&mut world, 1000);
+    assert_eq!(put_with(&mut world, 0, b"k", lease), Ok(()));
+    for round in 0..6 {
+        world.run_for(Duration::from_millis(900));
+        assert!(exists(&mut world, b"k"));
+        match round % 2 {
+            0 => assert_eq!(control(&mut world, Control::KeepAlive(lease)), Ok(())),
+            _ => world.fail_over(),
+        }
+    }
+    let watch = world.begin(
+        1,
+        &Request::Watch(Watch {
+            keys: Keys::One(b"k"),
+            from: 0,
+            previous: false,
+        }),
+    );
+    world.run_for(Duration::from_millis(1200));
+    assert_eq!(world.call(1, watch).lines, ["Deleted k c0 m3 v0 l0 "]);
+    assert_eq!(
+        control(&mut world, Control::KeepAlive(lease)),
+        Err(Failure::NoSuchLease)
+    );
+    assert_eq!(put_with(&mut world, 0, b"k", lease), Err(Failure::NoSuchLease));
+}
+
+#[test]
+fn leases_are_listed_in_parts() {
+    let mut world = world(1000, Machine::SMALLEST);
+    let granted = Vec::from_iter((0..150).map(|_| format!("lease {}", grant(&mut world, 60_000).0)));
+    let (mut listed, mut above) = (Vec::new(), LeaseId::NONE);
+    loop {
+        let mut call = world.ask(0, &Request::Control(Control::Leases(above)));
+        let end = call.lines.pop().unwrap();
+        listed.extend(call.lines);
+        if end.ends_with("false") {
+            break;
+        }
+        above = call.lease.unwrap().0;
+    }
+    assert_eq!(listed, granted);
+}
+
+#[test]
+fn the_keys_of_a_mount_go_with_it_also_if_the_server_dies_first() {
+    for server_dies in [false, true] {
+        let mut world = world(1000, Machine::SMALLEST);
+        let [own, other] = [0, 1].map(|user| LeaseId::of_mount(rid(user)));
+        assert_eq!(
+            put_with(&mut world, 0, b"stolen", other),
+            Err(Failure::NoSuchLease)
+        );
+        assert_eq!(put_with(&mut world, 0, b"stays", own), Ok(()));
+        assert_eq!(put_with(&mut world, 1, b"goes", other), Ok(()));
+        world.evict(1);
+        if server_dies {
+            world.fail_over();
+        }
+        world.run_for(Duration::from_millis(100));
+        assert!(exists(&mut world, b"stays") && !exists(&mut world, b"goes"));
+    }
+}
+
+#[test]
+fn a_full_store_refuses_puts_and_still_deletes_and_compacts() {
+    // Small values leave the most history when they are deleted.
+    for (value_bytes, keys_per_put) in [(3000, 1), (0, 20)] {
+        let mut world = World::new(
+            1,
+            Layout::plan_for(500, 4000).unwrap().with_history(u64::MAX),
+            Machine::SMALLEST,
+            1,
+        );
+        let (value, mut next) = (vec![1; value_bytes], 0);
+        let mut fill = |world: &mut World| loop {
+            let keys = Vec::from_iter((next..next + keys_per_put).map(|number| key(number * 7919 % 100_000)));
+            next += keys_per_put;
+            let call = world.ask(
+                0,
+                &Request::of(&Vec::from_iter(keys.iter().map(|key| Op::put(key, &value)))),
+            );
+            let Some((revision, _)) = call.outcome else {
+                assert_eq!(call.result, Some(Err(Failure::Full)));
+                return next;
+            };
+            assert_eq!(control(world, Control::Compact(revision)), Ok(()));
+        };
+        let first = fill(&mut world);
+        let delete = Op::Delete {
+            keys: Keys::From(&[]),
+            previous: false,
+        };
+        let (revision, _) = world.ask(0, &Request::of(&[delete])).outcome.unwrap();
+        world.fail_over();
+        assert_eq!(control(&mut world, Control::Compact(revision)), Ok(()));
+        let second = fill(&mut world) - first;
+        assert!(first > 150 && second > first * 9 / 10, "{first} {second}");
+    }
+}
+
+#[test]
+fn a_reader_that_holds_its_answer_back_reads_one_revision_and_delays_nobody() {
+    let mut world = World::new(
+        1,
+        Layout::plan(4000).unwrap().with_history(0),
+        Machine::SMALLEST,
+        2,
+    );
+    (0..100).for_each(|number| _ = put(&mut world, &key(number), &[1; 200]));
+    let everything = [Op::Range(Range::of(Keys::From(&[])))];
+    let expected = world.ask(1, &Request::of(&everything)).lines;
+    let call = world.begin(1, &Request::of(&everything));
+    world.run_until(|world| !world.call(1, call).lines.is_empty());
+    let lane = world.lane(1, call);
+    world.users[1].client.hold(lane, true);
+    (0..200).for_each(|number| _ = put(&mut world, &key(number), b"later"));
+    world.run_for(Duration::from_secs(20));
+    assert!(world.call(1, call).lines.len() < 50);
+    world.users[1].client.hold(lane, false);
+    world.run_until(|world| world.call(1, call).result.is_some());
+    assert_eq!(world.call(1, call).lines, expected);
+}
+
+#[test]
+fn a_read_of_an_old_revision_keeps_its_history_also_at_the_next_server() {
+    let mut world = world(4000, Machine::SMALLEST);
+    let revision = (0..100)
+        .map(|number| put(&mut world, &key(number), &[1; 200]))
+        .last()
+        .unwrap();
+    let newest = (0..100)
+        .map(|number| put(&mut world, &key(number), b"later"))
+        .last()
+        .unwrap();
+    let call = world.begin(
+        1,
+        &Request::of(&[Op::Range(Range {
+            revision,
+            ..Range::of(Keys::From(&[]))
+        })]),
+    );
+    world.run_until(|world| world.call(1, call).lines.len() > 5);
+    world.fail_over();
+    world.run_until(|world| world.call(1, call).lines.len() > 30);
+    let lane = world.lane(1, call);
+    world.users[1].client.hold(lane, true);
+    assert_eq!(control(&mut world, Control::Compact(newest)), Ok(()));
+    world.run_for(Duration::from_secs(20));
+    world.users[1].client.hold(lane, false);
+    world.run_until(|world| world.call(1, call).result.is_some());
+    assert_eq!(world.call(1, call).lines.len(), 101);
+}
+
+#[test]
+fn a_watch_without_changes_outlives_its_history_and_its_server() {
+    let mut world = World::new(
+        1,
+        Layout::plan(1000).unwrap().with_history(20_000),
+        Machine::LARGE,
+        2,
+    );
+    let watch = Watch {
+        keys: Keys::One(b"quiet"),
+        from: 1,
+        previous: false,
+    };
+    let call = world.begin(1, &Request::Watch(watch));
+    world.run_for(Duration::from_secs(11));
+    (0..600).for_each(|_| _ = put(&mut world, b"busy", &[0; 100]));
+    world.run_for(Duration::from_secs(1));
+    let result = world.ask(0, &Request::Watch(watch)).result;
+    assert!(
+        matches!(result, Some(Err(Failure::Compacted(500..)))),
+        "{result:?}"
+    );
+    world.fail_over();
+    put(&mut world, b"quiet", b"now");
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.call(1, call).lines, ["Put quiet c602 m602 v1 l0 now"]);
+}
+
+#[test]
+fn a_request_beyond_a_limit_is_refused() {
+    let mut world = world(1000, Machine::SMALLEST);
+    let long = vec![0; 1 << 20];
+    let at = |revision| {
+        Op::Range(Range {
+            revision,
+            ..Range::of(Keys::One(b"k"))
+        })
+    };
+    let revision = put(&mut world, b"k", b"");
+    assert_eq!(control(&mut world, Control::Compact(revision)), Ok(()));
+    for (ops, failure) in [
+        (&[Op::put(b"", b"")][..], Failure::Malformed),
+        (&[Op::put(&long[..=KEY_BYTES_MAX], b"")], Failure::Malformed),
+        (&[Op::get(b"k"); LIST_LENGTH_MAX + 1], Failure::Malformed),
+        (&[Op::put(b"k", &long)], Failure::TooLong(31 * 4096)),
+        (&[Op::put(b"k", b""), at(3)], Failure::Future(2)),
+        (&[Op::put(b"k", b""), at(1)], Failure::Compacted(2)),
+    ] {
+        assert_eq!(world.ask(0, &Request::of(ops)).result, Some(Err(failure)));
+    }
+    assert_eq!(put(&mut world, b"k", b""), revision + 1);
+}
+
+#[test]
+fn a_recovery_reads_about_as_much_of_a_large_store_as_of_a_small_one() {
+    let reads = [200, 20_000].map(|keys| {
+        let mut world = world(8000, Machine::LARGE);
+        for first in (0..keys).step_by(100) {
+            let keys = Vec::from_iter((first..first + 100).map(key));
+            world.ask(
+                0,
+                &Request::of(&Vec::from_iter(keys.iter().map(|key| Op::put(key, &[1; 100])))),
+            );
+        }
+        world.fail_over();
+        let before = world.device.reads;
+        world.run_until(World::has_one_leader);
+        world.device.reads - before
+    });
+    assert!(reads[1] < reads[0] + 150, "{reads:?}");
+}

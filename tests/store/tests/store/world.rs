@@ -1,0 +1,542 @@
+//! Servers, clients and their streams. Each step does one random thing.
+
+use std::collections::VecDeque;
+
+use fastrand::Rng;
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::Term;
+use ostrakon_core::format::wire::BODY_BYTES_MAX;
+use ostrakon_core::server::stream::{Action, Backend, Caller, Phase, Seat, Site};
+use ostrakon_core::store::rules::Rules;
+use ostrakon_core::store::*;
+use ostrakon_core::{
+    BlockNo, DiskError, DiskOutcome, Duration, Geometry, Instant, Rid, SuperBlock, VolumeId, VolumeKey,
+};
+
+use crate::device::{Device, Flight};
+
+pub(crate) const LANES: usize = 3;
+const VOLUME: VolumeId = VolumeId([7; 16]);
+
+/// The memory and the disk requests of a server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Machine {
+    pub(crate) pages: usize,
+    pub(crate) log_blocks: usize,
+    pub(crate) calls: usize,
+    pub(crate) transfer_blocks: usize,
+    pub(crate) parallel: Parallel,
+}
+
+impl Machine {
+    pub(crate) const SMALLEST: Self = Self {
+        pages: CACHE_PAGES_MIN,
+        log_blocks: LOG_BLOCKS_MIN,
+        calls: CALLS_MIN,
+        transfer_blocks: 1,
+        parallel: Parallel::ONE,
+    };
+
+    pub(crate) const LARGE: Self = Self {
+        pages: 256,
+        log_blocks: 32,
+        calls: 32,
+        transfer_blocks: 16,
+        parallel: Parallel { reads: 8, writes: 3 },
+    };
+}
+
+struct Heap {
+    machine: Machine,
+    blocks: Vec<Block>,
+    frames: Vec<Frame>,
+    maps: Vec<u8>,
+    requests: Vec<u8>,
+    calls: Vec<CallSlot>,
+    seats: Vec<SeatSlot>,
+}
+
+impl StoreMemory for Heap {
+    fn prepare(&mut self, needs: &Needs) {
+        self.maps = vec![0xa5; needs.map_bytes];
+        self.requests = vec![0xa5; needs.request_bytes];
+        self.seats = vec![SeatSlot::EMPTY; needs.seats];
+    }
+
+    fn areas(&mut self) -> Areas<'_> {
+        let (pages, log) = self.blocks.split_at_mut(self.machine.pages);
+        let Self {
+            frames,
+            maps,
+            requests,
+            calls,
+            seats,
+            ..
+        } = self;
+        Areas {
+            pages,
+            frames,
+            log,
+            maps,
+            requests,
+            calls,
+            seats,
+        }
+    }
+}
+
+struct Server {
+    store: Store<Heap>,
+    term: u64,
+    transfer_blocks: usize,
+    flights: Vec<Flight>,
+    phase: Phase,
+    has_input: bool,
+}
+
+/// A piece of an answer, as text. The value of an item is put together.
+pub(crate) type Line = String;
+
+/// A request with its answer.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Call {
+    pub(crate) request: Vec<u8>,
+    /// The revision and the success of the outcome.
+    pub(crate) outcome: Option<(u64, bool)>,
+    pub(crate) lines: Vec<Line>,
+    pub(crate) through: u64,
+    pub(crate) usage: Option<Usage>,
+    pub(crate) lease: Option<(LeaseId, u64)>,
+    pub(crate) result: Option<Result<(), Failure>>,
+    /// The item whose value is not complete: its line, its value so far, and its length.
+    partial: Option<(Line, Vec<u8>, usize)>,
+}
+
+pub(crate) fn item_line(item: &Item<'_>) -> Line {
+    let Item {
+        role,
+        created,
+        modified,
+        version,
+        lease,
+        ..
+    } = item;
+    format!(
+        "{role:?} {} c{created} m{modified} v{version} l{}",
+        show(item.key),
+        lease.0
+    )
+}
+
+/// Long bytes are shown by their beginning and their checksum.
+pub(crate) fn show(bytes: &[u8]) -> String {
+    match bytes.len() {
+        ..=12 => bytes.escape_ascii().to_string(),
+        length => format!(
+            "{}..{length}:{:x}",
+            bytes[..6].escape_ascii(),
+            crc32c::crc32c(bytes)
+        ),
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Calls {
+    pub(crate) all: Vec<Call>,
+    on_lane: [usize; LANES],
+    /// The highest revision that an answer has shown.
+    pub(crate) seen: u64,
+}
+
+impl Application for Calls {
+    fn request(&self, lane: Lane) -> &[u8] {
+        &self.all[self.on_lane[usize::from(lane.0)]].request
+    }
+
+    fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
+        let call = &mut self.all[self.on_lane[usize::from(lane.0)]];
+        assert!(
+            call.partial.is_none() || matches!(piece, Piece::Value(_) | Piece::Lost(_)),
+            "a value is cut"
+        );
+        match piece {
+            Piece::Outcome { revision, succeeded } => {
+                assert!(
+                    call.outcome.replace((revision, succeeded)).is_none(),
+                    "two outcomes"
+                );
+                self.seen = self.seen.max(revision);
+            }
+            Piece::Item(item) => {
+                self.seen = self.seen.max(item.modified);
+                call.partial = Some((item_line(&item), item.value.to_vec(), item.value_bytes as usize));
+            }
+            Piece::Value(bytes) => call.partial.as_mut().expect("an item").1.extend(bytes),
+            Piece::Done { count, more } => call.lines.push(format!("done {count} {more}")),
+            Piece::Lost(block) => {
+                call.partial = None;
+                call.lines.push(format!("lost {}", block.0));
+            }
+            Piece::Through(revision) => call.through = revision,
+            Piece::Lease { id, left_ms, .. } => {
+                call.lease = Some((id, left_ms));
+                call.lines.push(format!("lease {}", id.0));
+            }
+            Piece::Usage(usage) => call.usage = Some(usage),
+        }
+        if let Some((line, value, _)) = call.partial.take_if(|(_, value, length)| value.len() == *length) {
+            call.lines.push(format!("{line} {}", show(&value)));
+        }
+    }
+
+    fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
+        self.all[self.on_lane[usize::from(lane.0)]].result = Some(result);
+    }
+}
+
+pub(crate) struct User {
+    pub(crate) client: Client<Calls, LANES>,
+    pub(crate) is_mounted: bool,
+    /// The term of the server that this client is connected to.
+    server: Option<u64>,
+    up: VecDeque<Vec<u8>>,
+    down: VecDeque<Vec<u8>>,
+}
+
+/// Frames that a connection holds in each direction.
+const CONNECTION_FRAMES: usize = 3;
+
+pub(crate) struct World {
+    pub(crate) rng: Rng,
+    pub(crate) now: Instant,
+    pub(crate) device: Device,
+    pub(crate) users: Vec<User>,
+    pub(crate) machine: Machine,
+    pub(crate) rules: Rules,
+    pub(crate) notices: Vec<Notice>,
+    /// Writes that were issued.
+    pub(crate) writes: u64,
+    /// Of a thousand reads, this many fail.
+    pub(crate) read_errors: u32,
+    site: Site,
+    /// The last one leads. The others were not fenced.
+    servers: Vec<Server>,
+    /// Writes of dead servers that may still land, with their terms.
+    late: Vec<(u64, Flight)>,
+    /// The term of the last server that has recovered.
+    recovered_term: u64,
+    buffer: Vec<u8>,
+}
+
+pub(crate) fn rid(user: usize) -> Rid {
+    Rid::new(100 + user as u64).unwrap()
+}
+
+impl World {
+    pub(crate) fn new(seed: u64, layout: Layout, machine: Machine, users: usize) -> Self {
+        let geometry = Geometry::plan(layout.blocks() + 1000, users as u32).unwrap();
+        let (state, mut device) = (
+            SuperBlock::of_new_volume(VOLUME, VolumeKey([1; 32]), 1, geometry),
+            Device::default(),
+        );
+        let write = |at: BlockNo, bytes: &[u8]| {
+            device.blocks.insert(at.0 - geometry.reserved.0, bytes.to_vec());
+            Ok::<(), ()>(())
+        };
+        NewStore::new(&state, layout, crc32c::crc32c)
+            .lay_out(&mut [0; BLOCK_BYTES], write)
+            .unwrap();
+        let user = |_| User {
+            client: Client::new(Calls::default()),
+            is_mounted: true,
+            server: None,
+            up: VecDeque::new(),
+            down: VecDeque::new(),
+        };
+        Self {
+            rng: Rng::with_seed(seed),
+            now: Instant(1),
+            device,
+            users: (0..users).map(user).collect(),
+            machine,
+            rules: Rules::ALL,
+            notices: Vec::new(),
+            writes: 0,
+            read_errors: 0,
+            site: Site {
+                volume: VOLUME,
+                first: geometry.reserved,
+                blocks: layout.blocks(),
+                term: Term(0),
+                clients: users as u32,
+                checksum: crc32c::crc32c,
+            },
+            servers: Vec::new(),
+            late: Vec::new(),
+            recovered_term: 0,
+            buffer: Vec::new(),
+        }
+    }
+
+    /// The number in the volume of a block of the store.
+    pub(crate) fn block_number(&self, at: u64) -> BlockNo {
+        BlockNo(self.site.first.0 + at)
+    }
+
+    /// Starts a leader. Earlier ones that still run have no fence.
+    pub(crate) fn elect(&mut self) {
+        self.site.term.0 += 1;
+        let (term, machine) = (self.site.term.0, self.machine);
+        // The turn of a generation comes again after four numbers, and a leader may take two.
+        self.servers.retain(|server| server.term + 2 >= term);
+        self.late.retain(|&(late, _)| late + 2 >= term);
+        let heap = Heap {
+            machine,
+            blocks: vec![[0xa5; BLOCK_BYTES]; machine.pages + machine.log_blocks],
+            frames: vec![Frame::EMPTY; machine.pages],
+            maps: Vec::new(),
+            requests: Vec::new(),
+            calls: vec![CallSlot::EMPTY; machine.calls],
+            seats: Vec::new(),
+        };
+        let mut store = Store::new(heap, machine.parallel).with_rules(self.rules);
+        store.start(&self.site);
+        self.servers.push(Server {
+            store,
+            term,
+            transfer_blocks: machine.transfer_blocks,
+            flights: Vec::new(),
+            phase: Phase::Starting,
+            has_input: true,
+        });
+    }
+
+    /// Ends all servers. Each write under way is lost, whole, torn or late.
+    pub(crate) fn crash(&mut self) {
+        for server in std::mem::take(&mut self.servers) {
+            for mut flight in server.flights.into_iter().filter(Flight::is_write) {
+                match self.rng.u8(..5) {
+                    0 => {}
+                    1 => _ = self.device.complete(&mut flight),
+                    2 => self.device.tear(&flight, &mut self.rng),
+                    _ => self.late.push((server.term, flight)),
+                }
+            }
+        }
+    }
+
+    pub(crate) fn fail_over(&mut self) {
+        self.crash();
+        self.device.cut_power(&mut self.rng);
+        self.elect();
+    }
+
+    /// Whether the leader has recovered, and no earlier one runs.
+    pub(crate) fn has_one_leader(&self) -> bool {
+        matches!(&self.servers[..], [one] if one.term == self.recovered_term)
+    }
+
+    pub(crate) fn disconnect(&mut self, user: usize) {
+        let old = self.users[user].server.take();
+        if let Some(server) = self.servers.iter_mut().find(|server| Some(server.term) == old) {
+            server.store.end_stream(Seat(user as u32));
+            server.has_input = true;
+        }
+        self.users[user].up.clear();
+        self.users[user].down.clear();
+    }
+
+    pub(crate) fn evict(&mut self, user: usize) {
+        self.disconnect(user);
+        self.users[user].is_mounted = false;
+        for server in &mut self.servers {
+            server.store.client_gone();
+        }
+    }
+
+    /// Begins a request on a free lane, and returns its index among the user's calls.
+    pub(crate) fn begin(&mut self, user: usize, request: &Request<'_>) -> usize {
+        let mut bytes = vec![0; request.encode(&mut []).unwrap_err()];
+        request.encode(&mut bytes).unwrap();
+        self.begin_bytes(user, bytes)
+    }
+
+    pub(crate) fn begin_bytes(&mut self, user: usize, request: Vec<u8>) -> usize {
+        let client = &mut self.users[user].client;
+        let (lane, index) = (
+            client.free_lane().expect("a free lane"),
+            client.application.all.len(),
+        );
+        client.application.all.push(Call {
+            request,
+            ..Call::default()
+        });
+        client.application.on_lane[usize::from(lane.0)] = index;
+        client.begin(lane);
+        index
+    }
+
+    /// The lane of a call that has not ended.
+    pub(crate) fn lane(&self, user: usize, call: usize) -> Lane {
+        let client = &self.users[user].client;
+        let has_call =
+            |&lane: &Lane| client.is_busy(lane) && client.application.on_lane[usize::from(lane.0)] == call;
+        (0..LANES as u8)
+            .map(Lane)
+            .find(has_call)
+            .expect("the call is open")
+    }
+
+    pub(crate) fn call(&self, user: usize, call: usize) -> &Call {
+        &self.users[user].client.application.all[call]
+    }
+
+    /// Runs until a request is answered.
+    pub(crate) fn ask(&mut self, user: usize, request: &Request<'_>) -> Call {
+        let call = self.begin(user, request);
+        self.run_until(|world| world.call(user, call).result.is_some());
+        self.call(user, call).clone()
+    }
+
+    pub(crate) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
+        let until = self.now + Duration::from_secs(600);
+        while !is_done(self) {
+            assert!(self.now < until, "no progress");
+            self.step();
+        }
+    }
+
+    pub(crate) fn run_for(&mut self, time: Duration) {
+        let until = self.now + time;
+        self.run_until(|world| world.now >= until);
+    }
+
+    pub(crate) fn step(&mut self) {
+        self.now += Duration(20);
+        if !self.late.is_empty() && self.rng.u32(..150) == 0 {
+            let (_, mut flight) = self.late.swap_remove(self.rng.usize(..self.late.len()));
+            self.device.complete(&mut flight);
+        }
+        let mut is_active = false;
+        for user in 0..self.users.len() {
+            is_active |= self.move_frames(user);
+        }
+        for server in 0..self.servers.len() {
+            is_active |= self.turn(server);
+        }
+        self.servers
+            .retain(|server| !matches!(server.phase, Phase::Failed(_)));
+        if self
+            .servers
+            .last()
+            .is_none_or(|server| server.term < self.site.term.0)
+        {
+            self.fail_over();
+        } else if !is_active {
+            self.now += Duration::from_millis(10);
+        }
+    }
+
+    fn move_frames(&mut self, index: usize) -> bool {
+        let (user, mut frame) = (&mut self.users[index], [0; BODY_BYTES_MAX]);
+        let leader = self
+            .servers
+            .last()
+            .filter(|server| server.phase != Phase::Starting);
+        let leader = leader.map(|server| server.term).filter(|_| user.is_mounted);
+        let Some(server) = self
+            .servers
+            .iter_mut()
+            .find(|server| Some(server.term) == user.server)
+        else {
+            self.disconnect(index);
+            self.users[index].server = leader;
+            self.users[index].client.begin_stream();
+            return leader.is_some();
+        };
+        while user.up.len() < CONNECTION_FRAMES
+            && let Some(length) = user.client.give(&mut frame)
+        {
+            user.up.push_back(frame[..length].to_vec());
+        }
+        let is_active = !user.up.is_empty() || !user.down.is_empty();
+        if self.rng.bool()
+            && let Some(frame) = user.up.pop_front()
+        {
+            match server.phase {
+                Phase::Off => user.client.refused(),
+                _ => server
+                    .store
+                    .take(Seat(index as u32), rid(index), &frame)
+                    .expect("a valid frame"),
+            }
+            server.has_input = true;
+        }
+        if self.rng.bool()
+            && let Some(frame) = user.down.pop_front()
+        {
+            user.client.take(&frame).expect("a valid frame");
+            server.has_input = true;
+        }
+        is_active
+    }
+
+    /// Completes a transfer, and polls the store if that is due. So a lost wake-up stops the world.
+    fn turn(&mut self, index: usize) -> bool {
+        let (server, now) = (&mut self.servers[index], self.now);
+        if !server.flights.is_empty() && self.rng.u8(..3) == 0 {
+            let mut flight = server.flights.swap_remove(self.rng.usize(..server.flights.len()));
+            let (tag, fails) = (flight.transfer.tag, self.rng.u32(..1000) < self.read_errors);
+            let outcome = match flight.transfer.action {
+                Action::Read if fails => DiskOutcome::Failed(DiskError::TimedOut),
+                _ => self.device.complete(&mut flight),
+            };
+            server.store.handle_disk(now, tag, outcome);
+            server.has_input = true;
+        }
+        if !std::mem::take(&mut server.has_input) && server.store.next_deadline().is_none_or(|at| at > now) {
+            return !server.flights.is_empty();
+        }
+        let is_mounted = |client: Rid| {
+            self.users
+                .iter()
+                .zip(0..)
+                .any(|(user, index)| user.is_mounted && rid(index) == client)
+        };
+        server.phase = server.store.poll(now, Some(&is_mounted));
+        while let Some(notice) = server.store.poll_notice() {
+            if let Notice::Recovered { .. } = notice {
+                self.recovered_term = server.term;
+            }
+            self.notices.push(notice);
+        }
+        let mut frame = [0; BODY_BYTES_MAX];
+        while let Some(Seat(user)) = server
+            .store
+            .choose_seat(&mut |seat| self.users[seat.0 as usize].down.len() < CONNECTION_FRAMES)
+        {
+            let given = server
+                .store
+                .give(&mut frame)
+                .map(|length| frame[..length].to_vec());
+            self.users[user as usize].down.extend(given);
+        }
+        self.buffer.resize(server.transfer_blocks * BLOCK_BYTES, 0xa5);
+        while let Some(transfer) = server.store.poll_disk(now, &mut self.buffer) {
+            assert!(
+                transfer.first + u64::from(transfer.count) <= self.site.blocks,
+                "{transfer:?}"
+            );
+            let mut flight = Flight {
+                transfer,
+                bytes: Vec::new(),
+            };
+            if flight.is_write() {
+                flight.bytes = self.buffer[..transfer.count as usize * BLOCK_BYTES].to_vec();
+                self.writes += 1;
+            }
+            server.flights.push(flight);
+        }
+        true
+    }
+}
