@@ -241,7 +241,7 @@ fn bare_targets() -> Result<Vec<String>> {
     lint("--no-default-features --features client")?;
     if let Some(first) = installed.first() {
         lint(&installed.join(" "))?;
-        lint(&format!("{first} --features log,defmt"))?;
+        lint(&format!("{first} --features log,defmt,store"))?;
     }
     Ok(skipped)
 }
