@@ -96,13 +96,15 @@ impl<M: Memory, S: Service> Server<M, S> {
     pub(super) fn poll_backend(&mut self, now: Instant, may_act: bool) {
         let Some(parts) = self.parts() else { return };
         parts.run.backend.may_act = may_act;
+        // A client whose record was lost may still return.
+        let knows_clients = parts.state == State::Serving && !parts.forgives(now);
         let Some(backend) = parts.run.backend.of(parts.service).filter(|_| may_act) else {
             return;
         };
         let clients = &*parts.clients;
         let is_mounted =
             |rid| index::find(clients, rid).is_some_and(|slot| clients[slot as usize].in_service);
-        let is_mounted = (parts.state == State::Serving).then_some::<IsMounted<'_>>(&is_mounted);
+        let is_mounted = knows_clients.then_some::<IsMounted<'_>>(&is_mounted);
         match backend.poll(now, is_mounted) {
             Phase::Starting => {}
             Phase::Running => parts.run.backend.life = Life::Running,

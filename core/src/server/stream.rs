@@ -91,7 +91,7 @@ pub trait Backend {
     fn start(&mut self, site: &Site);
     /// This mount no longer leads. No outcome of a transfer follows.
     fn stop(&mut self);
-    /// Does a bounded amount of work. `is_mounted` is `None` until the server serves.
+    /// Does a bounded amount of work. `is_mounted` is `None` until the server knows its clients.
     fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Phase;
     /// When the next poll is due, if no input comes earlier.
     fn next_deadline(&self) -> Option<Instant>;

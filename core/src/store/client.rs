@@ -5,6 +5,7 @@ use super::limits::LANES_MAX;
 use super::protocol::answer::{Failure, Piece};
 use super::protocol::bytes::Input;
 use super::protocol::frames::{Down, Mark, PART_BYTES, Up};
+use crate::format::ids::BlockNo;
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
 
 /// One of a client's places for a request, counted from 0.
@@ -43,7 +44,11 @@ struct LaneState {
     is_busy: bool,
     /// Bytes of the request that were sent on this stream. `None` if the server has no call here.
     sent: Option<usize>,
+    /// The server has asked for the request again.
+    is_again: bool,
     mark: Option<Mark>,
+    /// The answer has left out this damaged block. Another server may not, so the mark is useless.
+    lost: Option<BlockNo>,
     holds: bool,
     server_holds: bool,
     /// The server may still have an earlier call on this lane.
@@ -123,7 +128,9 @@ impl LaneState {
         ticket: 0,
         is_busy: false,
         sent: None,
+        is_again: false,
         mark: None,
+        lost: None,
         holds: false,
         server_holds: false,
         cancel_due: false,
@@ -133,7 +140,7 @@ impl LaneState {
         if core::mem::take(&mut self.cancel_due) {
             return Some(Up::Cancel);
         }
-        if !self.is_busy || (self.holds && self.sent.is_none()) {
+        if !self.is_busy || (self.holds && self.sent.is_none() && !self.is_again) {
             return None;
         }
         let (request, offset) = (request(), self.sent.unwrap_or(0));
@@ -142,6 +149,7 @@ impl LaneState {
         if self.sent.replace(offset + bytes.len()).is_none() {
             self.server_holds = false;
             return Some(Up::Begin {
+                is_again: core::mem::take(&mut self.is_again),
                 ticket: self.ticket,
                 length: request.len().try_into().unwrap_or(u32::MAX),
                 mark: self.mark,
@@ -160,7 +168,10 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
     fn begin_stream(&mut self) {
         for lane in 0..LANES as u8 {
             let state = self.change(Lane(lane));
-            (state.sent, state.cancel_due) = (None, false);
+            (state.sent, state.is_again, state.cancel_due) = (None, false, false);
+            if let Some(block) = state.lost.filter(|_| state.is_busy) {
+                self.end(Lane(lane), Err(Failure::Damaged(block)));
+            }
         }
     }
 
@@ -182,10 +193,17 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         let state = self.lanes.get_mut(usize::from(lane)).ok_or(BadFrame)?;
         let (lane, open) = (Lane(lane), state.is_busy.then_some(state.ticket));
         match down {
-            Down::Again => self.change(lane).sent = None,
+            Down::Again => {
+                let state = self.change(lane);
+                state.is_again |= state.sent.take().is_some();
+            }
             Down::Pieces { ticket, mark, pieces } if open == Some(ticket) => {
                 // The whole frame is checked first, so that the mark covers all that was delivered.
-                each_piece(pieces, |_| {})?;
+                each_piece(pieces, |piece| {
+                    if let Piece::Lost(block) = piece {
+                        state.lost = Some(block);
+                    }
+                })?;
                 each_piece(pieces, |piece| self.application.piece(lane, piece))?;
                 state.mark = mark;
                 if mark.is_none() {

@@ -93,8 +93,7 @@ impl<S: Service> Parts<'_, S> {
         // server would have no more room.
         self.run.remote_seen |= slots::name(slot, self.slots.len()) != ConnId::LOCAL;
         let standing = client.map_or(Standing::Free, |client| self.clients[client as usize].standing);
-        // During the recovery, a client whose record may have been lost counts as new.
-        let forgiven = self.run.recovery.records_lost && now < self.recovery_end();
+        let forgiven = self.forgives(now);
         let met = greeting
             .server
             .filter(|&server| !forgiven || standing != Standing::Free || server == self.run.ballot);
@@ -117,6 +116,11 @@ impl<S: Service> Parts<'_, S> {
             (Verdict::Later | Verdict::Resume | Verdict::Renew, _) => return Err(Violation),
         }
         Ok(())
+    }
+
+    /// During the recovery, a client whose record may have been lost counts as new.
+    pub(crate) fn forgives(&self, now: Instant) -> bool {
+        self.run.recovery.records_lost && now < self.recovery_end()
     }
 
     /// Whether the barrier releases all clients, and no later client stays. A new remote client

@@ -99,7 +99,7 @@ fn fit(out: &mut Output<'_>, piece: &Piece<'_>) -> bool {
     fits
 }
 
-/// What an operation reads.
+/// The keys and the moment that an operation reads.
 #[derive(Clone, Copy)]
 struct Query<'a> {
     range: Range<'a>,
@@ -300,7 +300,9 @@ impl Answer {
             }
         };
         match read {
-            Err(Stall::Damaged(place)) if query.range.salvage => Ok(self.skip_damage(data, place, out)),
+            Err(Stall::Damaged(place)) if query.range.salvage && self.place.skip == 0 => {
+                Ok(self.skip_damage(data, place, out))
+            }
             read => Ok(read?),
         }
     }
@@ -430,11 +432,11 @@ impl Answer {
     fn catch_up(&mut self, confirmed: u64, oldest: u64, out: &mut Output<'_>) -> Read {
         self.place.reach(confirmed + 1);
         self.stage = Stage::Begin;
-        let next = self.outcome().revision;
+        let next = confirmed + 1;
         let has_told_enough =
-            self.told > 0 && (next - self.told).saturating_mul(4) < next.saturating_sub(oldest);
+            self.told > 0 && next.saturating_sub(self.told).saturating_mul(4) < next.saturating_sub(oldest);
         if self.told < next && (self.count > 0 || !has_told_enough) {
-            if !fit(out, &Piece::Through(next - 1)) {
+            if !fit(out, &Piece::Through(confirmed)) {
                 return Read::Full;
             }
             (self.told, self.count) = (next, 0);

@@ -12,7 +12,7 @@ use crate::store::protocol::bytes::Output;
 use crate::store::protocol::request::{Chore, Control, Keys, LeaseId, Op, Parsed};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
 
-/// What happens to one key.
+/// The change of one key.
 #[derive(Clone, Copy, Debug)]
 enum Deed<'a> {
     Put(&'a [u8], LeaseId),

@@ -60,6 +60,8 @@ pub(in crate::store) struct Decider {
     changes: bool,
     /// The pages that the request may add, apart from history.
     new_pages: usize,
+    /// The lane has no kept result yet.
+    adds_result: bool,
 }
 
 type Decided = Result<Option<Verdict>, Halt>;
@@ -130,7 +132,10 @@ impl Decider {
                 Ok(Some(Verdict::Answer))
             }
             Some(kept) if kept.ticket > asker.ticket => Err(Failure::Malformed.into()),
-            _ => self.go_to(Stage::Kind),
+            kept => {
+                self.adds_result = kept.is_none();
+                self.go_to(Stage::Kind)
+            }
         }
     }
 
@@ -192,11 +197,15 @@ impl Decider {
     }
 
     fn check_room(&mut self, data: &mut Data<'_, '_>) -> Decided {
-        data.tree
-            .get(&Stamp::after(data.counters.revision).history(&[]))?;
-        let used = data.tree.space.state.used as usize + self.new_pages;
-        let is_full = used > data.context.layout.used_max() as usize || data.tree.depth()? >= DEPTH_MAX;
-        if is_full && self.new_pages > 0 {
+        if self.changes {
+            data.tree
+                .get(&Stamp::after(data.counters.revision).history(&[]))?;
+        }
+        let (layout, used) = (&data.context.layout, data.tree.space.state.used as usize);
+        let is_full = used + self.new_pages > layout.used_max() as usize || data.tree.depth()? >= DEPTH_MAX;
+        // No sweep frees the results. Only very many mounts can make that many.
+        let is_overfull = used > (layout.room() + layout.zone_pages / 2) as usize;
+        if is_full && self.new_pages > 0 || is_overfull && self.adds_result {
             return Err(Failure::Full.into());
         }
         Ok(Some(Verdict::Record))
@@ -216,7 +225,8 @@ impl Decider {
                 return self.revoke(id);
             }
             Control::Compact(revision) => {
-                return check_revision(data, revision).map(|()| Some(Verdict::Record));
+                check_revision(data, revision)?;
+                return self.go_to(Stage::Room);
             }
             Control::KeepAlive(id) => {
                 let lease = data.lease(id)?.ok_or(Failure::NoSuchLease)?;

@@ -4,6 +4,9 @@ use super::Data;
 use super::rows::{Change, Stamp, Table};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall};
 
+/// Each step passes the damaged leaves again, so they must fit into the smallest cache.
+const DAMAGED_LEAVES_MAX: usize = 3;
+
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Sweeper {
     /// The history has no change below this revision.
@@ -12,7 +15,7 @@ pub(in crate::store) struct Sweeper {
     removed: (Stamp, u16),
 }
 
-/// What the sweep needs of a change.
+/// The oldest change.
 #[derive(Clone, Copy)]
 struct Oldest {
     stamp: Stamp,
@@ -49,9 +52,11 @@ impl Sweeper {
         };
         let key = &row[change.stamp.history(&[]).len()..];
         if removed < chunks {
-            data.tree.remove(&value.chunk(removed))?;
+            unless_damaged(data.tree.remove(&value.chunk(removed)))?;
             self.removed = (value, removed + 1);
-        } else if change.is_deletion && data.newest(key, |version| version.stamp)? == Some(change.stamp) {
+        } else if change.is_deletion
+            && unless_damaged(data.newest(key, |version| version.stamp))? == Some(change.stamp)
+        {
             data.tree.remove(&Table::Keys.key(&[key]))?;
         } else {
             data.tree.remove(&row)?;
@@ -75,6 +80,19 @@ fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<Oldest>
         });
         Some(Flow::Stop)
     };
-    while data.tree.scan(cursor, &mut visit)? == Scanned::More {}
-    Ok(found)
+    let mut skips = 0..DAMAGED_LEAVES_MAX;
+    loop {
+        let scanned = match data.tree.scan(cursor, &mut visit) {
+            Err(Stall::Damaged(_)) if skips.next().is_some() => data.tree.skip_damage(cursor),
+            scanned => scanned?,
+        };
+        if scanned != Scanned::More {
+            return Ok(found);
+        }
+    }
+}
+
+/// A row in a damaged page stays, so that the rest of the history can go.
+fn unless_damaged<T: Default>(result: Result<T, Stall>) -> Result<T, Stall> {
+    result.or_else(|stall| (stall != Stall::Wait).then(T::default).ok_or(stall))
 }

@@ -65,7 +65,10 @@ impl Disk<'_> {
         let (cache, log, layout) = (&self.tree.cache.state, &self.log.state, &self.context.layout);
         let frees_log = log_from > log.from && log.end - log.from >= layout.tail_blocks();
         let has_own_root = self.checkpoint.root.name.generation == self.context.generation;
-        has_own_root && self.checkpoint.is_settled() && (frees_log || cache.lacks_room && cache.has_changes())
+        has_own_root
+            && !self.recovery.is_stuck()
+            && self.checkpoint.is_settled()
+            && (frees_log || cache.lacks_room && cache.has_changes())
     }
 
     pub(in crate::store) fn begin_checkpoint(&mut self, counters: &Counters, log_from: u64) {

@@ -34,7 +34,7 @@ use crate::platform::event::Fault;
 use crate::platform::time::{Instant, earliest};
 use crate::server::stream::{Action, Transfer};
 
-/// What does not change while a generation runs.
+/// The facts that stay the same while a generation runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Context {
     pub(super) headers: Headers,
@@ -102,7 +102,7 @@ pub(super) struct Reads {
     retry_at: Option<Instant>,
 }
 
-/// What the end of a transfer means for the rest of the store.
+/// The meaning of a completed transfer for the rest of the store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum News {
     /// The look has found no successor.

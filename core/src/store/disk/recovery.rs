@@ -53,6 +53,10 @@ pub(in crate::store) struct Recovery {
 }
 
 impl Recovery {
+    pub(super) const fn is_stuck(&self) -> bool {
+        matches!(self.stage, Stage::Stuck(_))
+    }
+
     pub(in crate::store) fn new() -> Self {
         Self {
             stage: Stage::Marker { is_issued: false },

@@ -128,7 +128,8 @@ pub enum Failure {
     NoSuchLease,
     /// The server has no room for another watch.
     TooManyWatches,
-    /// The request needs this block, which is damaged.
+    /// The request needs this block, which is damaged. If an earlier leader has received the request,
+    /// it may have been carried out.
     Damaged(BlockNo),
     /// The store needs a damaged block to go on. It only answers ranges that name a revision. The
     /// request may still be carried out if the block becomes readable.

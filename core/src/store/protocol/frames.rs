@@ -32,6 +32,8 @@ pub(in crate::store) struct Mark {
 pub(in crate::store) enum Up<'a> {
     /// Begins a call, and ends the lane's earlier one.
     Begin {
+        /// The call was sent on this stream before, and [`Down::Again`] has asked for it.
+        is_again: bool,
         ticket: u64,
         length: u32,
         mark: Option<Mark>,
@@ -66,7 +68,7 @@ const MARK_BYTES: usize = 1 + Outcome::BYTES + 4;
 pub(in crate::store) const PIECES_FROM: usize = 10 + MARK_BYTES;
 
 /// Bytes of a request in one frame.
-pub(in crate::store) const PART_BYTES: usize = BODY_BYTES_MAX - (14 + MARK_BYTES);
+pub(in crate::store) const PART_BYTES: usize = BODY_BYTES_MAX - (15 + MARK_BYTES);
 
 const _: () = assert!(PIECES_FROM + 3 + CHUNK_BYTES <= BODY_BYTES_MAX, "a chunk fits");
 const _: () = assert!(
@@ -115,12 +117,13 @@ impl<'a> Up<'a> {
         out.u8(lane);
         match *self {
             Self::Begin {
+                is_again,
                 ticket,
                 length,
                 mark,
                 bytes,
             } => {
-                Mark::encode(mark, out.u8(1).u64(ticket).u32(length));
+                Mark::encode(mark, out.u8(1).u8(is_again.into()).u64(ticket).u32(length));
                 out.bytes(bytes)
             }
             Self::More { offset, bytes } => out.u8(2).u32(offset).bytes(bytes),
@@ -136,6 +139,7 @@ impl<'a> Up<'a> {
         let lane = lane(&mut input)?;
         let frame = match input.u8()? {
             1 => Self::Begin {
+                is_again: input.flag()?,
                 ticket: input.u64()?,
                 length: input.u32()?,
                 mark: Mark::decode(&mut input)?,

@@ -26,7 +26,7 @@ pub enum Request<'a> {
     Control(Control),
 }
 
-/// What a watch reports.
+/// The changes that a watch reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Watch<'a> {
     /// The keys.
@@ -157,13 +157,13 @@ pub struct Range<'a> {
     pub revision: u64,
     /// The most keys to read. 0 means all.
     pub limit: u64,
-    /// What the answer has of each key.
+    /// The parts of each key that the answer has.
     pub detail: Detail,
     /// Whether to go on behind a damaged page, and not to fail.
     pub salvage: bool,
 }
 
-/// What an answer has of each key.
+/// The parts of each key that an answer has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Detail {
     /// Everything.

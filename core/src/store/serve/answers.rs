@@ -55,7 +55,7 @@ impl Parts<'_> {
             let queue = match Seat(slot.seat) {
                 _ if slot.is_held && !slot.is_invited => Queue::Held,
                 seat if has_room(seat) => return Some(seat),
-                _ => Queue::Stalled,
+                _ => Queue::Blocked,
             };
             self.calls.move_to(call, queue);
         }

@@ -8,27 +8,29 @@ use crate::store::protocol::answer::Failure;
 /// The slot for the server's own requests.
 pub(super) const CHORE: u32 = 0;
 
-/// What a call waits for.
+/// The state of a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Queue {
     Free,
-    /// The rest of its request.
+    /// The call waits for the rest of its request.
     Receiving,
-    /// Memory for its long request.
+    /// The call waits for memory for its long request.
     NeedsRoom,
-    /// Its turn to be carried out. The first call has it.
+    /// The call waits for its turn. The first one is being carried out.
     Due,
-    /// The log, and the beginning of a look.
+    /// The call waits for the log, and for the beginning of a look.
     Unconfirmed,
-    /// The end of that look.
+    /// The call waits for the end of that look.
     Looking,
-    /// Its turn to send a frame.
+    /// The call may send a frame.
     Ready,
-    /// A page, or room in its connection. It tries again after each poll.
+    /// The connection has no room. The call tries again after each poll.
+    Blocked,
+    /// The answer needs a page. The call tries again after each transfer.
     Stalled,
-    /// A further revision.
+    /// The watch waits for a further revision.
     CaughtUp,
-    /// Its client, which holds the answer back. The slot for chores also rests here.
+    /// The client holds the answer back. The slot for chores also rests here.
     Held,
 }
 
@@ -106,12 +108,18 @@ impl CallSlot {
 pub struct SeatSlot {
     /// One bit for each lane whose request was dropped, because no call slot was free.
     refused: u64,
+    /// The lane at which the search for a refused one goes on.
+    next_lane: u32,
     first: u32,
 }
 
 impl SeatSlot {
     /// A value to fill memory with.
-    pub const EMPTY: Self = Self { refused: 0, first: 0 };
+    pub const EMPTY: Self = Self {
+        refused: 0,
+        next_lane: 0,
+        first: 0,
+    };
 }
 
 #[derive(Clone, Debug)]
@@ -261,14 +269,21 @@ impl Calls<'_> {
         Some(call)
     }
 
-    /// Gives free slots to refused lanes. The seats take turns.
+    /// Gives free slots to refused lanes. The seats take turns, and so do the lanes of a seat.
     pub(super) fn invite_refused(&mut self) {
         while self.state.refused > 0 && self.has_free_slot() {
             let seat = self.state.next_refused;
             self.state.next_refused = (seat + 1) % self.seats.len();
-            let (refused, seat) = (self.seats[seat].refused, seat as u32);
-            let lane = refused.trailing_zeros() as u8;
+            let (
+                SeatSlot {
+                    refused, next_lane, ..
+                },
+                seat,
+            ) = (self.seats[seat], seat as u32);
+            let lane =
+                (next_lane.wrapping_add(refused.rotate_right(next_lane).trailing_zeros()) % u64::BITS) as u8;
             if let Some(call) = (refused != 0).then(|| self.assign(seat, lane)).flatten() {
+                self.seats[seat as usize].next_lane = u32::from(lane) + 1;
                 self.set_refused(seat, lane, false);
                 self.invite(call);
             }

@@ -105,11 +105,6 @@ impl Parts<'_> {
                     ticket: asker.ticket,
                     outcome: answer.outcome(),
                 };
-                if let Parsed::Control(Control::Grant(time_ms)) = request {
-                    self.work
-                        .chores
-                        .look_at_leases_by(self.work.times.now + Duration(time_ms.saturating_mul(1000)));
-                }
                 let begins = self.disk.log_position();
                 self.work.job = Job::Log(Record { head, begins }, 0);
             }
@@ -166,6 +161,10 @@ impl Parts<'_> {
             ) {
                 Ok(false) => {}
                 Ok(true) => {
+                    if let Parsed::Control(Control::Grant(time_ms)) = request {
+                        let time = Duration(time_ms.saturating_mul(1000));
+                        self.work.chores.look_at_leases_by(self.work.times.now + time);
+                    }
                     self.work.job = Job::None;
                     call.inspect(|&call| self.finish(call, None));
                     break;

@@ -186,6 +186,7 @@ impl Run {
         earliest(&[
             work.is_busy.then_some(work.times.now),
             work.sweep.retry_at,
+            work.forget_damage_at,
             work.chores.next_walk().filter(|_| work.may_walk),
             self.reads.next_deadline(&self.recovery),
         ])
@@ -206,6 +207,9 @@ impl Parts<'_> {
         self.disk.wake(now);
         if self.work.forget_damage_at.take_if(|at| now >= *at).is_some() {
             self.disk.tree.cache.forget_damage();
+            // A walk or a chore may have met the damage.
+            self.work.chores.look_for_gone_mounts();
+            self.work.chores.look_at_leases_by(now);
         }
         let (mut sweeps, mut walks) = (true, true);
         self.work.is_busy = (0..ROUNDS_PER_POLL).all(|_| {
@@ -222,7 +226,7 @@ impl Parts<'_> {
         self.read_ahead();
         self.calls.invite_refused();
         self.calls.invite_long();
-        self.calls.move_all(Queue::Stalled, Queue::Ready);
+        self.calls.move_all(Queue::Blocked, Queue::Ready);
     }
 
     /// Returns whether the recovery has reached a new stage.
@@ -294,6 +298,7 @@ impl Parts<'_> {
 
     pub(super) fn handle_disk(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) -> Option<News> {
         self.work.is_busy = true;
+        self.calls.move_all(Queue::Stalled, Queue::Ready);
         let news = self.disk.handle_disk(now, (tag, outcome), self.counters)?;
         match news {
             News::Looked => self.confirm(),

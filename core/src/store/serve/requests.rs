@@ -90,6 +90,7 @@ impl Calls<'_> {
         match (frame, self.find(seat, lane)) {
             (
                 Up::Begin {
+                    is_again,
                     ticket,
                     length,
                     mark,
@@ -103,7 +104,7 @@ impl Calls<'_> {
                     length: length as usize,
                     mark,
                 };
-                if let Some(call) = self.slot_for((seat, lane), old, ticket) {
+                if let Some(call) = self.slot_for((seat, lane), old, (ticket, is_again)) {
                     self.begin(call, begin, length_max);
                     return self.receive(call, 0, bytes);
                 }
@@ -118,7 +119,12 @@ impl Calls<'_> {
     }
 
     /// `None` if the lane has this call already, or must wait for a slot.
-    fn slot_for(&mut self, (seat, lane): (u32, u8), old: Option<u32>, ticket: u64) -> Option<u32> {
+    fn slot_for(
+        &mut self,
+        (seat, lane): (u32, u8),
+        old: Option<u32>,
+        (ticket, is_again): (u64, bool),
+    ) -> Option<u32> {
         match old {
             Some(call) if self.slot(call).is_invited => return Some(call),
             // The client has followed an invitation that was meant for an earlier call.
@@ -126,6 +132,8 @@ impl Calls<'_> {
                 self.hold(call, false);
                 return None;
             }
+            // The same, and that call may have been answered meanwhile.
+            _ if is_again => return None,
             Some(call) => self.cancel(call),
             None => self.set_refused(seat, lane, false),
         }

@@ -7,8 +7,8 @@ use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
 
 use crate::device::Device;
-use crate::scenarios::{key, put, world};
-use crate::world::{Call, Machine, World};
+use crate::scenarios::{control, exists, key, put, put_with, world};
+use crate::world::{Call, Machine, World, rid};
 
 const KEYS: u64 = 150;
 
@@ -116,6 +116,88 @@ fn a_page_whose_write_was_lost_is_not_believed() {
         noticed += u32::from(call.lines != expected);
     }
     assert!(noticed > 0);
+}
+
+/// The leaves that have these bytes.
+fn leaves_with(world: &World, bytes: &[u8]) -> Vec<u64> {
+    let has = |block: &[u8]| {
+        is_of(block, Kind::StorePage)
+            && block[68] == 0
+            && block.windows(bytes.len()).any(|part| part == bytes)
+    };
+    Vec::from_iter(
+        world
+            .device
+            .blocks
+            .iter()
+            .filter(|(_, block)| has(block))
+            .map(|(&at, _)| at),
+    )
+}
+
+#[test]
+fn a_compaction_frees_the_history_around_damaged_pages() {
+    let mut world = world(2000, Machine::SMALLEST);
+    let value = |number: u64| if number == 20 { [0xee; 1000] } else { [1; 1000] };
+    let revision = (0..400)
+        .map(|number| put(&mut world, b"k", &value(number)))
+        .last()
+        .unwrap();
+    let history_row = [&[6][..], &200_u64.to_be_bytes(), b"\0k"].concat();
+    let damaged = [
+        leaves_with(&world, &[0xee; 900]),
+        leaves_with(&world, &history_row),
+    ];
+    assert!(damaged.iter().all(|leaves| !leaves.is_empty()));
+    world.device.unreadable.extend(damaged.concat());
+    assert_eq!(control(&mut world, Control::Compact(revision)), Ok(()));
+    world.run_for(Duration::from_secs(12));
+    let usage = world.ask(0, &Request::Control(Control::Usage)).usage.unwrap();
+    assert!(usage.used_bytes < 30 * 4096, "{usage:?}");
+}
+
+#[test]
+fn the_keys_of_a_gone_mount_are_deleted_when_their_page_is_readable_again() {
+    let mut world = world(2000, Machine::SMALLEST);
+    assert_eq!(
+        put_with(&mut world, 1, b"a lock", LeaseId::of_mount(rid(1))),
+        Ok(())
+    );
+    (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+    world.device.unreadable.extend(leaves_with(&world, b"\x02a lock"));
+    world.evict(1);
+    world.run_for(Duration::from_secs(1));
+    assert!(matches!(world.notices.last(), Some(Notice::Damaged(_))));
+    world.device.unreadable.clear();
+    world.run_for(Duration::from_secs(11));
+    assert!(!exists(&mut world, b"a lock"));
+}
+
+/// The mark counts pieces, and one piece stands for all keys of a damaged page.
+#[test]
+fn a_salvage_fails_if_the_next_server_finds_other_damage() {
+    for is_damaged_first in [false, true] {
+        let mut world = world(2000, Machine::SMALLEST);
+        (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+        let leaves = leaves_with(&world, b"\x02key000020");
+        world
+            .device
+            .unreadable
+            .extend(leaves.iter().filter(|_| is_damaged_first));
+        let range = Range {
+            salvage: true,
+            ..Range::of(Keys::From(&[]))
+        };
+        let call = world.begin(0, &Request::of(&[Op::Range(range)]));
+        world.run_until(|world| world.call(0, call).lines.len() > 100);
+        world.device.unreadable = leaves.into_iter().filter(|_| !is_damaged_first).collect();
+        world.fail_over();
+        world.run_until(|world| world.call(0, call).result.is_some());
+        assert!(matches!(
+            world.call(0, call).result,
+            Some(Err(Failure::Damaged(_)))
+        ));
+    }
 }
 
 #[test]

@@ -4,8 +4,9 @@
 //! - `world`: servers, clients and their streams.
 //! - `oracle`: a plain map that every answer is compared with.
 //! - `random`: random requests under random faults.
-//! - `scenarios`, `damage`: single properties.
+//! - `scenarios`, `calls`, `damage`: single properties.
 
+mod calls;
 mod damage;
 mod device;
 mod oracle;

@@ -19,11 +19,11 @@ pub(crate) fn key(number: u64) -> Vec<u8> {
     format!("key{number:06}").into_bytes()
 }
 
-fn exists(world: &mut World, key: &[u8]) -> bool {
+pub(crate) fn exists(world: &mut World, key: &[u8]) -> bool {
     world.ask(0, &Request::of(&[Op::get(key)])).lines.len() == 2
 }
 
-fn put_with(world: &mut World, user: usize, key: &[u8], lease: LeaseId) -> Result<(), Failure> {
+pub(crate) fn put_with(world: &mut World, user: usize, key: &[u8], lease: LeaseId) -> Result<(), Failure> {
     let put = Op::Put {
         key,
         value: b"",
@@ -33,11 +33,11 @@ fn put_with(world: &mut World, user: usize, key: &[u8], lease: LeaseId) -> Resul
     world.ask(user, &Request::of(&[put])).result.unwrap()
 }
 
-fn control(world: &mut World, control: Control) -> Result<(), Failure> {
+pub(crate) fn control(world: &mut World, control: Control) -> Result<(), Failure> {
     world.ask(0, &Request::Control(control)).result.unwrap()
 }
 
-fn grant(world: &mut World, time_ms: u64) -> LeaseId {
+pub(crate) fn grant(world: &mut World, time_ms: u64) -> LeaseId {
     world
         .ask(0, &Request::Control(Control::Grant(time_ms)))
         .lease
@@ -92,6 +92,29 @@ fn a_lease_lasts_while_it_is_kept_alive_and_begins_anew_with_each_server() {
         Err(Failure::NoSuchLease)
     );
     assert_eq!(put_with(&mut world, 0, b"k", lease), Err(Failure::NoSuchLease));
+}
+
+/// A walk through the leases may begin between the decision on a grant and its row.
+#[test]
+fn a_lease_ends_although_its_grant_had_to_wait() {
+    let mut world = world(1000, Machine::SMALLEST);
+    for round in 0..30 {
+        // This record leaves too little room in its last block for the next one.
+        let value = vec![0; 19_870];
+        let fills_log_buffer = world.begin(1, &Request::of(&[Op::put(b"k", &value)]));
+        (0..30 + round).for_each(|_| world.step());
+        let call = world.begin(0, &Request::Control(Control::Grant(1)));
+        while world.call(0, call).result.is_none() || world.call(1, fills_log_buffer).result.is_none() {
+            world.now += Duration::from_millis(60);
+            world.step();
+        }
+        world.run_for(Duration::from_millis(200));
+        let (lease, _) = world.call(0, call).lease.unwrap();
+        assert_eq!(
+            control(&mut world, Control::KeepAlive(lease)),
+            Err(Failure::NoSuchLease)
+        );
+    }
 }
 
 #[test]

@@ -197,6 +197,8 @@ impl Application for Calls {
 pub(crate) struct User {
     pub(crate) client: Client<Calls, LANES>,
     pub(crate) is_mounted: bool,
+    /// The frames of the server wait in the connection.
+    pub(crate) is_deaf: bool,
     /// The term of the server that this client is connected to.
     server: Option<u64>,
     up: VecDeque<Vec<u8>>,
@@ -249,6 +251,7 @@ impl World {
         let user = |_| User {
             client: Client::new(Calls::default()),
             is_mounted: true,
+            is_deaf: false,
             server: None,
             up: VecDeque::new(),
             down: VecDeque::new(),
@@ -459,7 +462,7 @@ impl World {
         {
             user.up.push_back(frame[..length].to_vec());
         }
-        let is_active = !user.up.is_empty() || !user.down.is_empty();
+        let is_active = !user.up.is_empty() || !user.down.is_empty() && !user.is_deaf;
         if self.rng.bool()
             && let Some(frame) = user.up.pop_front()
         {
@@ -472,7 +475,8 @@ impl World {
             }
             server.has_input = true;
         }
-        if self.rng.bool()
+        if !user.is_deaf
+            && self.rng.bool()
             && let Some(frame) = user.down.pop_front()
         {
             user.client.take(&frame).expect("a valid frame");

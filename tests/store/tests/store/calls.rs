@@ -1,0 +1,81 @@
+//! Calls that are cancelled, held, or sent again.
+
+use ostrakon_core::Duration;
+use ostrakon_core::store::*;
+
+use crate::scenarios::{exists, put, world};
+use crate::world::{Machine, World};
+
+const MOMENT: Duration = Duration::from_millis(100);
+
+/// During a recovery the server has no room for a long request. Afterwards it invites user 1, who
+/// does not hear that yet.
+fn invited(world: &mut World) -> Lane {
+    world.fail_over();
+    world.users[1].is_deaf = true;
+    let call = world.begin(1, &Request::of(&[Op::put(b"long", &[0; 100_000])]));
+    world.run_for(MOMENT);
+    world.lane(1, call)
+}
+
+#[test]
+fn an_invitation_for_a_cancelled_call_does_not_repeat_the_next_one() {
+    let mut world = world(1000, Machine::SMALLEST);
+    put(&mut world, b"lock", b"");
+    let lane = invited(&mut world);
+    world.users[1].client.cancel(lane);
+    let is_free = Compare {
+        keys: Keys::One(b"lock"),
+        relation: Relation::Equal,
+        field: Field::Version(0),
+    };
+    let call = world.begin(
+        1,
+        &Request::Txn {
+            compares: &[is_free],
+            then: &[Op::put(b"lock", b"")],
+            otherwise: &[],
+        },
+    );
+    world.run_for(MOMENT);
+    world.ask(
+        0,
+        &Request::of(&[Op::Delete {
+            keys: Keys::One(b"lock"),
+            previous: false,
+        }]),
+    );
+    world.users[1].is_deaf = false;
+    world.run_for(MOMENT);
+    assert_eq!(world.call(1, call).outcome, Some((2, false)));
+    assert!(!exists(&mut world, b"lock"));
+}
+
+#[test]
+fn a_held_call_does_not_keep_memory_that_it_was_invited_to() {
+    let mut world = world(1000, Machine::SMALLEST);
+    let lane = invited(&mut world);
+    world.users[1].client.hold(lane, true);
+    world.users[1].is_deaf = false;
+    world.run_for(MOMENT);
+    assert!(exists(&mut world, b"long"));
+}
+
+#[test]
+fn each_lane_has_its_turn_when_slots_are_short() {
+    let mut world = world(1000, Machine::SMALLEST);
+    let watch = Watch {
+        keys: Keys::One(b"k"),
+        from: 0,
+        previous: false,
+    };
+    world.begin(1, &Request::Watch(watch));
+    world.run_for(MOMENT);
+    for _ in 0..3000 {
+        while world.users[0].client.free_lane().is_some() {
+            world.begin(0, &Request::of(&[]));
+        }
+        world.step();
+    }
+    assert!((0..30).all(|call| world.call(0, call).result.is_some()));
+}
