@@ -38,6 +38,9 @@ pub(super) enum Flow {
     Stop,
 }
 
+/// Takes the key and the value of a row. Returns `None` for an invalid row.
+type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Option<Flow>;
+
 /// How a scan has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scanned {
@@ -124,12 +127,8 @@ impl Tree<'_> {
         Ok(leaf.has(index, key).then(|| leaf.value(index)))
     }
 
-    /// Visits the rows of one leaf, from the cursor on. `visit` returns `None` for an invalid row.
-    pub(super) fn scan(
-        &mut self,
-        cursor: &mut RowKey,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Option<Flow>,
-    ) -> Result<Scanned, Stall> {
+    /// Visits the rows of one leaf, from the cursor on.
+    pub(super) fn scan(&mut self, cursor: &mut RowKey, visit: Visit<'_>) -> Result<Scanned, Stall> {
         let mut path = Path::new();
         let Hop { frame, index } = self.descend(cursor, &mut path)?;
         let leaf = self.cache.page(frame);
