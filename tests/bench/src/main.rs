@@ -9,6 +9,7 @@ mod peers;
 mod report;
 mod scale;
 mod service;
+mod store;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -22,13 +23,14 @@ use report::Report;
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 7] = [
+const PARTS: [Part; 8] = [
     ("failover", failover::run),
     ("frozen", frozen::run),
     ("idle", idle::run),
     ("scale", scale::run),
     ("service", service::run),
     ("service-pacemaker", service::pacemaker::run),
+    ("store", store::run),
     ("one-writer", service::overlap),
 ];
 
@@ -53,7 +55,7 @@ struct Bench {
     /// Also measure the fail-over of an earlier build. The file must have the name ostrakon
     #[arg(long, value_name = "BINARY")]
     before: Option<PathBuf>,
-    /// Number of fail-overs in the part one-writer
+    /// Number of fail-overs in the parts one-writer and store
     #[arg(long, value_name = "N", default_value_t = 1000)]
     fail_overs: usize,
     /// The `ostrakon` binary.

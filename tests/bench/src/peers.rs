@@ -41,11 +41,11 @@ pub(crate) fn start(cluster: &mut Cluster, name: &str, mut command: Command) -> 
     cluster.start(name, Options::default(), command)
 }
 
-/// Three members of etcd on loopback addresses.
+/// Members of etcd on loopback addresses.
 pub(crate) struct Etcd {
     pub(crate) cluster: Cluster,
     pub(crate) members: Vec<MountId>,
-    addrs: Vec<SocketAddr>,
+    pub(crate) addrs: Vec<SocketAddr>,
     tight: bool,
 }
 
@@ -53,8 +53,12 @@ impl Etcd {
     /// Starts three members, and waits until they accept a write. The tight times are the shortest
     /// that etcd accepts: a heartbeat of 10 ms and an election time of 100 ms.
     pub(crate) fn start(bench: &Bench, tight: bool) -> Result<Self> {
+        Self::start_members(bench, 3, tight)
+    }
+
+    pub(crate) fn start_members(bench: &Bench, members: u16, tight: bool) -> Result<Self> {
         let cluster = bench.sandbox("etcd")?;
-        let addrs = (0..3)
+        let addrs = (0..members)
             .map(|number| SocketAddr::new(cluster.ip(), 2379 + 10 * number))
             .collect();
         let mut etcd = Self {
@@ -63,7 +67,7 @@ impl Etcd {
             addrs,
             tight,
         };
-        for number in 0..3 {
+        for number in 0..members.into() {
             let member = etcd.launch(number)?;
             etcd.members.push(member);
         }

@@ -3,6 +3,7 @@
 //!
 //! - `unit`: one client, its socket, and what it asks of them.
 //! - `driver`: the loop that serves all clients.
+//! - `puts`: what the clients put into the store.
 //! - `device`: the clients' reads of the super block.
 //!
 //! One thread stands for thousands of hosts. So the reads that were asked for at one moment are
@@ -12,7 +13,10 @@
 
 mod device;
 mod driver;
+mod puts;
 mod unit;
+
+pub use puts::{Puts, Tally};
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -28,6 +32,8 @@ use ostrakon_harness::failure::{During, Failure, Result};
 struct Shared {
     news: Mutex<News>,
     changed: Condvar,
+    /// The clients have other puts to make.
+    puts_changed: AtomicBool,
     leave: AtomicBool,
     stop: AtomicBool,
 }
@@ -43,6 +49,7 @@ struct News {
     ended: usize,
     evicted: usize,
     failed: Option<String>,
+    tally: Tally,
 }
 
 impl Shared {
@@ -144,6 +151,19 @@ impl Load {
     /// Clients that servers have evicted so far.
     pub fn evicted(&self) -> usize {
         self.shared.news().evicted
+    }
+
+    /// Makes the clients put into the store, or stop that.
+    pub fn set_puts(&self, puts: Option<Puts>) {
+        self.shared.news().tally.puts = puts;
+        self.shared.puts_changed.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits until the clients have no more puts to make, and all are answered.
+    pub fn wait_puts(&self, limit: Duration) -> Result<Tally> {
+        let is_over = |news: &News| (news.tally.puts.is_none() && news.tally.open == 0).then_some(());
+        self.wait(limit, "the answers to all puts", is_over)?;
+        Ok(std::mem::take(&mut self.shared.news().tally))
     }
 
     /// Makes all clients leave cleanly, and waits for it. Returns how long it took.

@@ -10,15 +10,20 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::service::NoService;
+use ostrakon_core::store::{Client, WithStreams};
 use ostrakon_linux::clock;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, ipproto, socket_with};
+
+use super::puts::Putter;
 
 /// Bytes of one read.
 const READ_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 
+type LoadMount = Mount<(), WithStreams<NoService, (), Client<Putter, 1>>>;
+
 /// A client and its socket.
 pub(super) struct Unit {
-    pub(super) mount: Mount<(), NoService>,
+    pub(super) mount: LoadMount,
     pub(super) socket: Socket,
 }
 
@@ -36,7 +41,7 @@ pub(super) struct Socket {
 }
 
 impl Unit {
-    pub(super) fn new(mount: Mount<(), NoService>, source: Option<Ipv4Addr>) -> Self {
+    pub(super) fn new(mount: LoadMount, source: Option<Ipv4Addr>) -> Self {
         let socket = Socket {
             source,
             ..Socket::default()
