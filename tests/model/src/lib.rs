@@ -18,6 +18,8 @@
 //! - [`action`]: names of steps and violations.
 //! - [`search`]: breadth-first search.
 //! - [`worlds`]: the worlds to explore, and for each rule a world that needs it.
+//!
+//! [`store`] is a search of its own, over the rules of the store.
 
 #![forbid(unsafe_code)]
 
@@ -27,6 +29,7 @@ mod leadership;
 pub mod real;
 pub mod search;
 pub mod state;
+pub mod store;
 mod walk;
 pub mod world;
 pub mod worlds;

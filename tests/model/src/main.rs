@@ -13,6 +13,7 @@ use std::sync::atomic::AtomicBool;
 use clap::Parser;
 use ostrakon_model::config::Config;
 use ostrakon_model::search::{Report, search};
+use ostrakon_model::store;
 use ostrakon_model::worlds::{FULL, QUICK, Row, rows};
 
 /// Exit code after a usage error, the same as clap's.
@@ -45,6 +46,10 @@ struct Options {
     /// Leave out every rule, one after the other
     #[arg(long)]
     rules: bool,
+    /// Explore the store instead of the election: each rule left out, each assumption broken, and
+    /// then the safe worlds. Exit code 10 means that a result is not the expected one
+    #[arg(long, conflicts_with_all = ["quick", "full", "rule", "rules"])]
+    store: bool,
 }
 
 /// Worlds to explore. If a rule is left out, each has its row of the table.
@@ -102,6 +107,42 @@ fn show(config: &Config, report: &Report) {
     );
 }
 
+/// Explores the selected worlds of the store. Prints the steps to a violation if it is unexpected,
+/// or if its world was selected by name.
+fn explore_store(options: &Options) -> ExitCode {
+    let mut cases = store::worlds::cases();
+    cases.retain(|case| {
+        options
+            .world
+            .as_ref()
+            .is_none_or(|words| case.name.contains(words))
+    });
+    if cases.is_empty() {
+        let names: Vec<_> = store::worlds::cases().into_iter().map(|case| case.name).collect();
+        eprintln!("error: no such world; there are:\n{}", names.join("\n"));
+        return ExitCode::from(EXIT_USAGE);
+    }
+    let mut code = ExitCode::SUCCESS;
+    for case in cases {
+        let report = store::search(
+            &case.config,
+            options.states.map_or(usize::MAX, |max| max as usize),
+        );
+        println!("{}: {report}", case.name);
+        let (found, steps) = report.violation.unzip();
+        if found != case.expected {
+            println!("UNEXPECTED: expected {:?}", case.expected);
+            code = ExitCode::from(EXIT_VIOLATION);
+        }
+        if found != case.expected || options.world.is_some() {
+            for (nr, step) in steps.iter().flatten().enumerate() {
+                println!("{:4}  {step}", nr + 1);
+            }
+        }
+    }
+    code
+}
+
 /// If the reader of stdout is gone, as after `head`, ends the program by SIGPIPE. Rust ignores this
 /// signal by default.
 fn end_with_the_pipe() {
@@ -115,6 +156,9 @@ fn end_with_the_pipe() {
 fn main() -> ExitCode {
     end_with_the_pipe();
     let options = Options::parse();
+    if options.store {
+        return explore_store(&options);
+    }
     if options.rule.as_deref() == Some("list") {
         println!("{}", names().join("\n"));
         return ExitCode::SUCCESS;

@@ -30,7 +30,7 @@ pub struct Report {
 
 /// A hasher for keys that are hashes already.
 #[derive(Default)]
-struct Hashed(u64);
+pub(crate) struct Hashed(u64);
 
 impl Hasher for Hashed {
     fn finish(&self) -> u64 {
@@ -46,7 +46,7 @@ impl Hasher for Hashed {
 
 /// The hash of each state, with the hash of the state before it. Whole states are kept for one
 /// level only.
-type Seen = HashMap<u64, u64, BuildHasherDefault<Hashed>>;
+pub(crate) type Seen = HashMap<u64, u64, BuildHasherDefault<Hashed>>;
 
 fn hash(state: &State) -> u64 {
     xxh3_64(state.as_bytes())

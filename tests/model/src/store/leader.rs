@@ -1,0 +1,332 @@
+//! One generation: the stages of `disk/recovery.rs` and `disk/checkpoint.rs`, and the log.
+
+use ostrakon_core::store::rules::{Rule, TURNS};
+
+use super::device::{At, Block, Device, History, Link, Name, PLACES, RING_MAX, Root, Zones};
+use super::world::Violation;
+use super::worlds::Config;
+
+/// The most log blocks in one write.
+const BATCH: u8 = 2;
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) enum Stage {
+    #[default]
+    Opening,
+    Marker,
+    Roots,
+    Map,
+    /// Reads this block of the old log next.
+    Copy(u8),
+    /// The old log ends before this block. The blocks behind it may show that it was damaged.
+    BehindEnd(u8),
+    FirstRoot,
+    Replay,
+    Serving,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) enum Checkpoint {
+    #[default]
+    Settled,
+    /// Writes the frozen page, if there is one, and the map.
+    Pages(Option<History>, Zones),
+    Flush,
+    Root,
+    Durable,
+}
+
+pub(super) type Write = (At, Block);
+
+#[derive(Clone, Copy, Hash, Debug, Default)]
+pub(super) struct Leader {
+    pub(super) term: u8,
+    pub(super) number: u8,
+    pub(super) stage: Stage,
+    pub(super) checkpoint: Checkpoint,
+    /// The newest root, or the one that is being written.
+    root: Root,
+    zones: Zones,
+    tree: Link,
+    /// The content of the tree in the cache.
+    pub(super) history: History,
+    /// Numbers of log blocks: needed from, durable below, applied below, and existing below.
+    from: u8,
+    pub(super) durable: u8,
+    applied: u8,
+    pub(super) end: u8,
+    buffer: [History; RING_MAX],
+}
+
+impl Leader {
+    pub(super) fn new(term: u8) -> Self {
+        Self {
+            term,
+            ..Self::default()
+        }
+    }
+
+    /// The history that a new leader would find, if nothing were written meanwhile.
+    pub(super) fn recover(config: &Config, device: &Device) -> Result<History, Violation> {
+        let mut reader = Self::default();
+        reader.take_root(config, device)?;
+        while reader.stage != Stage::FirstRoot {
+            reader.read(config, device)?;
+        }
+        let records = &reader.buffer[..reader.end.into()];
+        records
+            .iter()
+            .copied()
+            .try_fold(reader.read_tree(device)?, replay)
+    }
+
+    const fn name(&self, count: u8) -> Name {
+        Name {
+            generation: self.number,
+            term: self.term,
+            count,
+        }
+    }
+
+    fn turn(&self, config: &Config) -> u64 {
+        config.rules.turn(self.number.into())
+    }
+
+    /// The turn and the slot of `root`.
+    fn root_slot(&self, config: &Config) -> (u64, u64) {
+        let (rules, name) = (config.rules, self.root.name);
+        (rules.turn(name.generation.into()), rules.slot(name.count.into()))
+    }
+
+    /// Whether the recovery can read on.
+    pub(super) fn may_read(&self, config: &Config) -> bool {
+        match self.stage {
+            Stage::Marker | Stage::Serving => false,
+            Stage::FirstRoot => {
+                self.durable == self.end && config.rules.may_serve(self.checkpoint == Checkpoint::Settled)
+            }
+            _ => true,
+        }
+    }
+
+    /// One read of the recovery.
+    pub(super) fn read(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
+        match self.stage {
+            Stage::Opening => {
+                let highest = (0..TURNS as u8).filter_map(|turn| device.marker(turn)).max();
+                (self.number, self.stage) = (highest.unwrap_or(0) + 1, Stage::Marker);
+            }
+            Stage::Roots => {
+                self.take_root(config, device)?;
+                let newest = self.root.name.generation.into();
+                if let Some(number) = config.rules.renumber(self.number.into(), newest) {
+                    *self = Self::new(self.term);
+                    (self.number, self.stage) = (number as u8, Stage::Marker);
+                }
+            }
+            Stage::Map => self.take_map(config, device)?,
+            Stage::Copy(number) => self.take_log(config, device, number),
+            Stage::BehindEnd(end) => self.check_end(config, device, end)?,
+            Stage::FirstRoot => (self.history, self.stage) = (self.read_tree(device)?, Stage::Replay),
+            Stage::Replay => self.replay_block(config, device)?,
+            Stage::Marker | Stage::Serving => unreachable!("nothing to read"),
+        }
+        if self.stage == Stage::Replay && self.applied == self.end {
+            self.stage = Stage::Serving;
+        }
+        Ok(())
+    }
+
+    fn take_root(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
+        let is_newer =
+            |one: Root, other: Root| config.rules.is_newer(one.name.of_root(), other.name.of_root());
+        let newer = |newest, root| if is_newer(root, newest) { root } else { newest };
+        self.root = device.roots().reduce(newer).ok_or(Violation::NoRoot)?;
+        (self.tree, self.stage) = (self.root.tree, Stage::Map);
+        Ok(())
+    }
+
+    fn take_map(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
+        let (turn, slot) = self.root_slot(config);
+        self.zones = match device.read(At::map(turn, slot)) {
+            Block::Map(name, _) if name != self.root.name => return Err(Violation::NoMap),
+            Block::Map(_, zones) if config.rules.hold(Rule::KeepZones) => zones,
+            Block::Map(..) => Zones::default(),
+            _ => return Err(Violation::NoMap),
+        };
+        self.stage = Stage::Copy(self.root.log_from);
+        Ok(())
+    }
+
+    fn old_log(&self, config: &Config, device: &Device, number: u8) -> Block {
+        device.read(At::log(self.root_slot(config).0, number % config.ring))
+    }
+
+    fn take_log(&mut self, config: &Config, device: &Device, count: u8) {
+        let expected = Name {
+            count,
+            ..self.root.name
+        };
+        self.stage = match self.old_log(config, device, count) {
+            Block::Log { name, record, .. }
+                if self.has_room(config) && config.rules.continues_log(expected.of_log(), name.of_log()) =>
+            {
+                self.append(config, record);
+                Stage::Copy(count + 1)
+            }
+            _ => Stage::BehindEnd(count),
+        };
+    }
+
+    fn check_end(&mut self, config: &Config, device: &Device, end: u8) -> Result<(), Violation> {
+        let known_durable = |number| match self.old_log(config, device, number) {
+            Block::Log { name, durable, .. } if name.writer() == self.root.name.writer() => durable,
+            _ => 0,
+        };
+        if end < self.root.log_until || (end + 1..=end + BATCH).any(|number| end < known_durable(number)) {
+            return Err(Violation::LogEndsEarly);
+        }
+        self.begin_checkpoint(config, 0);
+        self.stage = Stage::FirstRoot;
+        Ok(())
+    }
+
+    fn read_tree(&self, device: &Device) -> Result<History, Violation> {
+        match device.read(At::page(self.tree.place)) {
+            Block::Page(birth, history) if birth == self.tree.birth => Ok(history),
+            _ => Err(Violation::NoPage),
+        }
+    }
+
+    fn replay_block(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
+        match device.read(At::log(self.turn(config), self.applied % config.ring)) {
+            Block::Log { name, record, .. } if name == self.name(self.applied) => {
+                self.apply(config, replay(self.history, record)?);
+                Ok(())
+            }
+            _ => Err(Violation::LogEndsEarly),
+        }
+    }
+
+    pub(super) const fn has_room(&self, config: &Config) -> bool {
+        self.end - self.from < config.ring
+    }
+
+    fn append(&mut self, config: &Config, record: History) {
+        self.buffer[usize::from(self.end % config.ring)] = record;
+        self.end += 1;
+    }
+
+    fn is_dirty(&self) -> bool {
+        self.tree.birth == self.name(self.root.name.count + 1)
+    }
+
+    /// Changes the tree. Its first change after a cut moves the page into the own zone.
+    fn apply(&mut self, config: &Config, history: History) {
+        if history != self.history && !self.is_dirty() {
+            let place = std::mem::take(&mut self.zones[self.turn(config) as usize]);
+            let birth = self.name(self.root.name.count + 1);
+            self.tree = Link { place, birth };
+        }
+        (self.history, self.applied) = (history, self.applied + 1);
+    }
+
+    pub(super) fn carry_out(&mut self, config: &Config, request: u8) {
+        self.append(config, self.history.and(request));
+        self.apply(config, self.history.and(request));
+    }
+
+    /// The `log_from` of each checkpoint that may begin. The last block may still be open.
+    pub(super) fn cuts(&self) -> impl Iterator<Item = u8> {
+        let is_due = self.checkpoint == Checkpoint::Settled && self.applied > self.from;
+        let first = self.applied.saturating_sub((self.durable < self.end).into());
+        (first..=self.applied).filter(move |_| is_due)
+    }
+
+    /// The zone gets the lowest free place, so that places are used again as early as possible.
+    pub(super) fn begin_checkpoint(&mut self, config: &Config, log_from: u8) {
+        let (turn, page) = (
+            self.turn(config) as usize,
+            self.is_dirty().then_some(self.history),
+        );
+        if self.zones[turn] == 0 {
+            let is_free = |place: &u8| *place != self.tree.place && !self.zones.contains(place);
+            self.zones[turn] = (1..PLACES).find(is_free).expect("a place for each zone");
+        }
+        self.checkpoint = Checkpoint::Pages(page, self.zones);
+        self.root = Root {
+            name: self.name(self.root.name.count + 1),
+            tree: self.tree,
+            log_from,
+            log_until: self.end,
+        };
+    }
+
+    pub(super) fn marker_write(&self) -> Option<Write> {
+        (self.stage == Stage::Marker).then_some((At::marker(self.number), Block::Marker(self.number)))
+    }
+
+    /// The blocks of the next write of the log.
+    pub(super) fn log_writes(&self, config: &Config) -> impl Iterator<Item = Write> {
+        (self.durable..self.end.min(self.durable + BATCH)).map(|number| {
+            let block = Block::Log {
+                name: self.name(number),
+                durable: self.durable,
+                record: self.buffer[usize::from(number % config.ring)],
+            };
+            (At::log(self.turn(config), number % config.ring), block)
+        })
+    }
+
+    /// The writes of the page and of the map. They are not durable before a flush.
+    pub(super) fn page_writes(&self, config: &Config) -> Vec<Write> {
+        let Checkpoint::Pages(page, zones) = self.checkpoint else {
+            return Vec::new();
+        };
+        let ((turn, slot), tree) = (self.root_slot(config), self.root.tree);
+        let page = page.map(|page| (At::page(tree.place), Block::Page(tree.birth, page)));
+        let map = (At::map(turn, slot), Block::Map(self.root.name, zones));
+        page.into_iter().chain([map]).collect()
+    }
+
+    pub(super) fn root_write(&self, config: &Config) -> Option<Write> {
+        let (durable, until) = (self.durable.into(), self.root.log_until.into());
+        let may_write = matches!(self.checkpoint, Checkpoint::Flush | Checkpoint::Root)
+            && (config.rules).may_write_root(self.checkpoint == Checkpoint::Root, durable, until);
+        let (turn, slot) = self.root_slot(config);
+        may_write.then_some((At::root(turn, slot), Block::Root(self.root)))
+    }
+
+    /// The write of this block has completed.
+    pub(super) fn wrote(&mut self, config: &Config, block: Block) {
+        match block {
+            Block::Marker(_) => self.stage = Stage::Roots,
+            Block::Log { name, .. } if name.count == self.durable => {
+                self.buffer[usize::from(self.durable % config.ring)] = History::default();
+                self.durable += 1;
+            }
+            Block::Root(_) => {
+                self.checkpoint = Checkpoint::Durable;
+                self.settle(config, false);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn settle(&mut self, config: &Config, has_looked: bool) {
+        if self.checkpoint == Checkpoint::Durable && config.rules.is_settled(has_looked) {
+            (self.checkpoint, self.from) = (Checkpoint::Settled, self.root.log_from);
+        }
+    }
+}
+
+/// Applies a record, unless the tree has it. Core knows only the index of a record, so it would not
+/// notice a mixture.
+fn replay(tree: History, record: History) -> Result<History, Violation> {
+    match record.length().saturating_sub(tree.length()) {
+        0 => Ok(tree),
+        1 if record.begins_with(tree) => Ok(record),
+        1 => Err(Violation::Mixture),
+        _ => Err(Violation::Gap),
+    }
+}
