@@ -54,6 +54,9 @@ struct Arguments {
     /// The rules that the mounts follow
     #[arg(long, value_enum, default_value_t = Chosen::Ours)]
     rules: Chosen,
+    /// Give the volume a store, and let all mounts use it
+    #[arg(long, conflicts_with = "rules")]
+    store: bool,
     /// Leave out this rule of the election, to see that the simulator notices. `list` prints all
     /// rules. Without options about seeds or runs, this plays the rule's story, if there is one.
     /// Otherwise it makes random runs
@@ -109,6 +112,14 @@ fn minutes(text: &str) -> Result<Duration, String> {
 }
 
 impl Arguments {
+    const fn rules(&self) -> Rules {
+        if self.store {
+            Rules::WithStore
+        } else {
+            self.rules.rules()
+        }
+    }
+
     /// Whether exactly one run is wanted.
     const fn is_single(&self) -> bool {
         self.seed.is_some() && self.runs.is_none() && self.minutes.is_none()
@@ -152,7 +163,7 @@ impl Arguments {
         let cores = || std::thread::available_parallelism().map_or(1, usize::from);
         let jobs = self.jobs.map(|jobs| usize::try_from(jobs).unwrap_or(usize::MAX));
         Plan {
-            rules: self.rules.rules(),
+            rules: self.rules(),
             first_seed: self.seed.unwrap_or(1),
             only: self.only,
             runs: if self.minutes.is_none() {
@@ -189,12 +200,12 @@ fn main() -> ExitCode {
     if let Some(answer) = rules_off.and_then(|rule| leave_out(rule, &arguments)) {
         return answer;
     }
-    let replay = |seed| replay_line(arguments.rules.rules(), rules_off, seed);
+    let replay = |seed| replay_line(arguments.rules(), rules_off, seed);
     catch_panics();
     let summary = match arguments.seed {
         Some(seed) if arguments.is_single() => {
             let draw = arguments.draw.as_deref();
-            match run_one(arguments.rules.rules(), seed, arguments.listen(), draw, &replay) {
+            match run_one(arguments.rules(), seed, arguments.listen(), draw, &replay) {
                 Ok(summary) => summary,
                 Err(error) => {
                     eprintln!("error: {error}");
@@ -359,6 +370,10 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
         counts.evicted,
         counts.left
     );
+    if plan.rules == Rules::WithStore {
+        let (answered, replayed) = (counts.answered, counts.replayed);
+        eprintln!("the store answered {answered} requests, and its recoveries applied {replayed} records");
+    }
     if summary.gave_up {
         let failures = several(summary.violations(), "failure");
         println!("stopped after {failures}: --failures N allows more");
@@ -425,6 +440,7 @@ mod tests {
     fn what_contradicts_itself_is_refused() {
         for words in [
             &["--rules", "2019", "--rules-off", "r4-seal"][..],
+            &["--store", "--rules", "electors"],
             &["--verbose"],
             &["--verbose", "--runs", "3"],
             &["--verbose", "--seed", "1", "--minutes", "1"],

@@ -3,6 +3,7 @@
 use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS};
 use ostrakon_core::format::ids::{BlockNo, Fingerprint, Mark, VolumeId, VolumeKey};
 use ostrakon_core::format::{Doorbell, Geometry, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block};
+use ostrakon_core::store::{Layout, NewStore};
 
 use super::checksum::checksum;
 use super::dice::Dice;
@@ -10,7 +11,7 @@ use super::dice::Dice;
 /// A newly formatted volume.
 #[derive(Clone, Debug)]
 pub struct Volume {
-    /// The blocks of the volume, without those that are reserved for later use.
+    /// The blocks of the volume.
     pub bytes: Vec<u8>,
     /// Content of the super block.
     pub super_block: SuperBlock,
@@ -20,8 +21,9 @@ pub struct Volume {
 ///
 /// # Panics
 /// If no device is large enough for so many clients.
-pub fn format(dice: &mut Dice, quorum_count: u16, clients_max: u32) -> Volume {
+pub fn format(dice: &mut Dice, quorum_count: u16, clients_max: u32, store: Option<Layout>) -> Volume {
     let blocks = Geometry::plan(0, clients_max).expect_err("nothing fits on an empty device");
+    let blocks = blocks + store.map_or(0, |layout| layout.blocks());
     let geometry = Geometry::plan(blocks, clients_max).expect("the size that was asked for is enough");
     let (mut volume, mut key) = ([0; 16], [0; 32]);
     dice.fill(&mut volume);
@@ -39,7 +41,14 @@ pub fn format(dice: &mut Dice, quorum_count: u16, clients_max: u32) -> Volume {
         geometry,
         key: VolumeKey(key),
     };
-    let mut bytes = vec![0; geometry.reserved.0 as usize * BLOCK_BYTES];
+    let mut bytes = vec![0; blocks as usize * BLOCK_BYTES];
+    if let Some(layout) = store {
+        let store = NewStore::new(&super_block, layout, checksum);
+        let Ok(()) = store.lay_out(&mut [0; BLOCK_BYTES], |at, block| {
+            bytes[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(block);
+            Ok::<(), std::convert::Infallible>(())
+        });
+    }
     write_all(&super_block, &mut bytes);
     Volume { bytes, super_block }
 }

@@ -26,6 +26,7 @@ use super::options::Silence;
 use super::port::{Port, TurnEnd};
 use super::program::Program;
 use super::service::Adder;
+use super::store::Ends;
 use super::trace::note;
 use super::world::{Happening, World, stall};
 
@@ -254,7 +255,7 @@ impl World {
         let id = self.procs.len();
         let (voter, addr) = (machine.voter, machine.addr);
         let mount = match self.options.rules {
-            Rules::Ours => {
+            Rules::Ours | Rules::WithStore => {
                 let clients = match voter {
                     true if small => 1,
                     true => self.options.clients_max as usize,
@@ -265,7 +266,7 @@ impl World {
                     config,
                     seed,
                     Slots::new(clients),
-                    Adder::default(),
+                    Adder::new(self.options.store.map(Ends::new)),
                 ))
             }
             Rules::Electors => Machine::Elector(Elector::new(now, config, number)),
@@ -434,6 +435,7 @@ impl World {
         }
         self.count_round(host);
         let (id, now) = (process.id, self.hosts[host].clock.local(self.now));
+        let had_right = self.options.store.is_some() && process.mount.right(now).is_some();
         let mut port = Port {
             world: self,
             host,
@@ -445,6 +447,7 @@ impl World {
             end: TurnEnd::default(),
         };
         process.mount.turn(&mut port);
+        let had_right = had_right || port.guard.is_some();
         let TurnEnd {
             answers,
             held,
@@ -452,6 +455,7 @@ impl World {
         } = port.end;
         self.observe_elector(&process);
         self.check_process(&mut process, &answers);
+        self.check_store(&mut process, had_right);
         if process.mount.has_ended() {
             return self.end_process(host, *process);
         }

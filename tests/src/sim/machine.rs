@@ -12,6 +12,7 @@ use ostrakon_core::{Elector, ElectorPlatform, Mount, Platform};
 
 use super::of2019;
 use super::service::{Act, Adder};
+use super::store::Ends;
 
 /// The rules that a run follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -19,6 +20,8 @@ pub enum Rules {
     /// Our rules.
     #[default]
     Ours,
+    /// Our rules, on a volume with a store. The options of such a run say `Ours`, and have a store.
+    WithStore,
     /// Our rules, for hosts without a network.
     Electors,
     /// The rules of 2019.
@@ -179,6 +182,14 @@ impl Machine {
         match self {
             Self::Ours(mount) => mount.answer(id),
             Self::Elector(_) | Self::Of2019(_) => &[],
+        }
+    }
+
+    /// The store and its client, if the volume has a store.
+    pub(crate) fn store(&mut self) -> Option<&mut Ends> {
+        match self {
+            Self::Ours(mount) => mount.service().store.as_deref_mut(),
+            Self::Elector(_) | Self::Of2019(_) => None,
         }
     }
 

@@ -12,6 +12,7 @@
 //! - [`machine`]: the mount in the process. It is the real one, or one under the rules of 2019
 //!   ([`of2019`]) for comparison.
 //! - `electors`: runs in which the hosts have no network.
+//! - [`store`]: runs in which the volume has a store, with their requests and checks.
 //! - [`handicap`]: lasting faults of one host.
 //! - [`program`]: the program that runs while a host leads, and does not always stop in time.
 //!
@@ -56,6 +57,7 @@ pub mod runner;
 pub mod scenario;
 
 pub mod service;
+pub mod store;
 pub mod stories;
 pub mod trace;
 pub mod world;

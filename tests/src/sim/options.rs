@@ -12,6 +12,7 @@ use super::dice::Dice;
 use super::handicap::Handicap;
 use super::machine::Rules;
 use super::program::ProgramProfile;
+use super::store::StoreProfile;
 
 /// A range of times in microseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -302,6 +303,8 @@ pub struct Options {
     pub weak: Option<(usize, Handicap)>,
     /// Whether a process has one disk buffer, so that each request waits for the one before.
     pub one_buffer: bool,
+    /// How the store is used, if the volume has one.
+    pub store: Option<StoreProfile>,
 }
 
 impl Options {
@@ -381,6 +384,7 @@ impl Options {
             parted: Vec::new(),
             weak: None,
             one_buffer: false,
+            store: None,
         }
     }
 

@@ -59,7 +59,7 @@ impl Port<'_> {
         };
         let bytes = &buffer[..count as usize * BLOCK_BYTES];
         let area = self.world.device.area(first.0, count);
-        if matches!(area, Area::Super(_) | Area::Table { .. }) {
+        if matches!(area, Area::Super(_) | Area::Table { .. } | Area::Store) {
             let guarded = self.guard.is_some_and(|until| self.now < until);
             self.world.check_right_to_write(self.proc, guarded, area, bytes);
         }
@@ -117,6 +117,10 @@ impl Platform for Port<'_> {
         self.world.transmit(key, end, &message[..length]);
         self.world.message = message;
         Ok(())
+    }
+
+    fn has_room(&mut self, conn: ConnId) -> bool {
+        self.world.has_room(self.proc, conn)
     }
 
     fn entrust(&mut self, conn: ConnId, proof: &ProofOfDeath) {

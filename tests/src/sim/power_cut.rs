@@ -259,6 +259,7 @@ impl World {
                 world.hosts.iter().all(|host| host.process.is_some()) && world.is_converged()
             });
         }
+        self.expect_store_answers();
         self.forget_plans(|plan| !matches!(plan, Happening::Start(_)));
         self.expect_everybody_leaves();
         self.expect_nothing_wrong();

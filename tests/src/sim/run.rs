@@ -111,6 +111,11 @@ pub fn has_condition(seed: u64, name: &str) -> bool {
 }
 
 fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
+    if rules == Rules::WithStore {
+        let (mut options, dice) = random_options(Rules::Ours, seed);
+        options.draw_store(seed);
+        return (options, dice);
+    }
     let mut dice = Dice::new(seed);
     let mut options = Options {
         rules,
@@ -185,6 +190,7 @@ impl World {
         }
         self.chaos = true;
         self.at(0, Happening::Chaos);
+        self.begin_work();
     }
 
     /// Runs the second phase. Faults stop, in some runs for a core quorum first. A live quorum must
@@ -205,6 +211,7 @@ impl World {
                 return;
             }
             self.expect_calm();
+            self.expect_store_answers();
             self.expect_everybody_leaves();
         }
     }
@@ -242,6 +249,7 @@ impl World {
             }
         }
         self.chaos = false;
+        self.end_work();
         self.course.calm_at = self.now;
         self.options.disk = DiskProfile {
             split_ppm: self.options.disk.split_ppm,

@@ -190,6 +190,7 @@ fn plural(count: u64, what: &str) -> String {
 pub fn replay_line(rules: Rules, rules_off: Option<&str>, seed: u64) -> String {
     let rules = match rules {
         Rules::Ours => "",
+        Rules::WithStore => " --store",
         Rules::Electors => " --rules electors",
         Rules::Of2019 => " --rules 2019",
     };

@@ -29,6 +29,7 @@ use super::options::{
 };
 use super::power_cut;
 use super::program::ProgramProfile;
+use super::store::StoreProfile;
 use super::trace::Listen;
 use super::world::{Happening, World, Wrong};
 
@@ -83,6 +84,7 @@ pub fn voters(voters: usize) -> Scenario {
             parted: Vec::new(),
             weak: None,
             one_buffer: false,
+            store: None,
         },
         seeds: SEEDS,
         started: true,
@@ -105,6 +107,12 @@ impl Scenario {
     /// No host can fence, and every host has a lease of this many milliseconds.
     pub const fn lease(mut self, ms: u64) -> Self {
         self.options.silence = Silence::Lease(ms);
+        self
+    }
+
+    /// Gives the volume a store.
+    pub const fn store(mut self) -> Self {
+        self.options.store = Some(StoreProfile::STEADY);
         self
     }
 

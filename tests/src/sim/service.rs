@@ -3,6 +3,9 @@
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::format::wire::{Command, Status};
 use ostrakon_core::server::service::{Reply, Request, Service};
+use ostrakon_core::server::stream::{Backend, Caller};
+
+use super::store::Ends;
 
 /// The command that asks for `body + 1`.
 pub const ADD_ONE: Command = Command(Command::SERVICE.0 + 7);
@@ -24,9 +27,18 @@ pub struct Adder {
     running: Option<Ballot>,
     /// Actions since the last check.
     pub acts: Vec<Act>,
+    /// The store and its client, if the volume has a store.
+    pub(super) store: Option<Box<Ends>>,
 }
 
 impl Adder {
+    pub(super) fn new(store: Option<Box<Ends>>) -> Self {
+        Self {
+            store,
+            ..Self::default()
+        }
+    }
+
     /// The ballot under which the service runs. `None` if it was stopped.
     pub const fn running(&self) -> Option<Ballot> {
         self.running
@@ -58,4 +70,12 @@ impl Service for Adder {
     }
 
     fn client_gone(&mut self, _client: ostrakon_core::format::ids::Rid) {}
+
+    fn backend(&mut self) -> Option<&mut dyn Backend> {
+        Some(&mut self.store.as_mut()?.backend)
+    }
+
+    fn caller(&mut self) -> Option<&mut dyn Caller> {
+        Some(&mut self.store.as_mut()?.client)
+    }
 }

@@ -21,6 +21,7 @@ use super::host::{Host, Proc, ProcId};
 use super::net::{Net, NetStep};
 use super::options::Options;
 use super::power_cut::Supply;
+use super::store::{self, Users};
 use super::trace::{Listen, Trace, note};
 
 /// A future event.
@@ -46,6 +47,10 @@ pub enum Happening {
     TimeToHaveLeft(ProcId),
     /// A process that was cut off from the disk is killed.
     Reap(ProcId),
+    /// Some mounts make requests to the store.
+    Work,
+    /// A connection of this host has room again.
+    Room(usize),
     /// Nothing. A scenario waits for this moment.
     Nothing,
 }
@@ -157,6 +162,7 @@ pub struct World {
     pub(crate) chaos: bool,
     /// Power supply of the device and all hosts.
     pub(crate) supply: Supply,
+    pub(crate) users: Users,
     budget: Budget,
     queue: BinaryHeap<Reverse<Queued>>,
     /// Whether the first event of the queue has already happened. The next new event then takes its
@@ -173,7 +179,8 @@ const STEPS_MAX: u64 = 20_000_000;
 impl World {
     /// A newly formatted volume, and hosts without power.
     pub fn new(options: Options, mut dice: Dice, listen: Listen) -> Self {
-        let volume = format::format(&mut dice, options.quorum_count, options.clients_max);
+        let layout = options.store.map(|_| store::layout());
+        let volume = format::format(&mut dice, options.quorum_count, options.clients_max, layout);
         let mut hosts: Vec<Host> = (0..options.hosts())
             .map(|host| Host::new(host, host < options.voters))
             .collect();
@@ -202,6 +209,7 @@ impl World {
             disturbed: 0,
             chaos: false,
             supply: Supply::default(),
+            users: Users::default(),
             budget: Budget::default(),
             queue: BinaryHeap::new(),
             spent: false,
@@ -302,6 +310,8 @@ impl World {
             }
             Happening::TimeToHaveLeft(proc) => self.judge_leaving(proc),
             Happening::Reap(proc) => self.crash_process(proc),
+            Happening::Work => self.work(),
+            Happening::Room(host) => self.touch(host),
             Happening::Nothing => {}
         }
         self.settle();

@@ -249,11 +249,11 @@ impl World {
         }
     }
 
-    /// Whether a write of this process to the super block or the client table may still land.
+    /// Whether a write of this process to the super block, the client table or the store may still land.
     fn writes_super(&self, proc: ProcId) -> bool {
         self.flights.iter().any(|flight| {
             let area = self.device.area(flight.first, flight.count);
-            let counts = matches!(area, Area::Super(_) | Area::Table { .. });
+            let counts = matches!(area, Area::Super(_) | Area::Table { .. } | Area::Store);
             flight.proc == proc && flight.may_land() && counts && !self.is_refused_super(flight)
         })
     }

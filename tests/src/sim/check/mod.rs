@@ -95,6 +95,10 @@ pub struct Counts {
     pub evicted: u64,
     /// Mounts that ended by farewell or by the barrier.
     pub left: u64,
+    /// Requests that the store has answered.
+    pub answered: u64,
+    /// Records that recoveries of the store have applied.
+    pub replayed: u64,
 }
 
 /// Largest share of fences that may hit an innocent host, in percent. The measured share is four
@@ -138,6 +142,8 @@ impl Counts {
         self.innocent_fenced += other.innocent_fenced;
         self.evicted += other.evicted;
         self.left += other.left;
+        self.answered += other.answered;
+        self.replayed += other.replayed;
     }
 }
 
@@ -285,7 +291,7 @@ impl World {
                 Area::Super(copy) => self.super_landed(proc, copy, damaged),
                 Area::Region(index) => self.region_landed(proc, index, damaged),
                 Area::Table { block, copy } => self.table_landed(proc, block, copy, damaged),
-                Area::Doorbell | Area::Outside => {}
+                Area::Store | Area::Doorbell | Area::Outside => {}
             }
         }
     }
@@ -301,7 +307,7 @@ impl World {
             Area::Table { block, copy } => {
                 self.look_at_table(block, copy);
             }
-            Area::Doorbell | Area::Outside => {}
+            Area::Store | Area::Doorbell | Area::Outside => {}
         }
     }
 
@@ -336,7 +342,7 @@ impl World {
         let same_kind = |other: Area| match area {
             Area::Region(_) | Area::Doorbell => of_region(area) && of_region(other),
             Area::Super(_) => matches!(other, Area::Super(_)),
-            Area::Table { .. } | Area::Outside => false,
+            Area::Table { .. } | Area::Store | Area::Outside => false,
         };
         let overlaps = self.flights.iter().any(|flight| {
             flight.proc == proc && flight.is_write && {
@@ -357,6 +363,7 @@ impl World {
         match area {
             Area::Super(copy) => self.super_submitted(proc, copy, bytes),
             Area::Table { .. } => self.check_leads(proc, "the client table"),
+            Area::Store => self.check_leads(proc, "the store"),
             Area::Region(_) | Area::Doorbell if !self.procs[proc].voter => {
                 violate!(self, "{} is no voter and writes {area:?}", self.procs[proc].name);
             }

@@ -23,6 +23,9 @@ impl World {
         let Some(ballot) = state.server.filter(|ballot| ballot.rid == self.procs[proc].rid) else {
             return violate!(self, "{name} writes a super block that names {:?}", state.server);
         };
+        if state.silent_up_to.covers(ballot) {
+            self.check_store_is_quiet(proc);
+        }
         let Some(leader) = self.check.leaders.get_mut(&ballot) else {
             return violate!(
                 self,

@@ -27,6 +27,8 @@ pub enum Area {
         /// 0 or 1.
         copy: usize,
     },
+    /// A block of the store.
+    Store,
     /// A block that nobody may write.
     Outside,
 }
@@ -94,7 +96,7 @@ impl Device {
         let last = first + u64::from(count.max(1)) - 1;
         let (kind, end) = (self.kind(first), self.kind(last));
         let one_kind = match (kind, end) {
-            (Area::Region(_), Area::Region(_)) => true,
+            (Area::Region(_), Area::Region(_)) | (Area::Store, Area::Store) => true,
             (Area::Table { copy: a, .. }, Area::Table { copy: b, .. }) => a == b,
             _ => first == last,
         };
@@ -120,6 +122,9 @@ impl Device {
                 block: (index % blocks) as usize,
                 copy: (index / blocks) as usize,
             };
+        }
+        if within(layout.reserved.0, layout.reserved_blocks) {
+            return Area::Store;
         }
         Area::Outside
     }

@@ -98,8 +98,8 @@ impl World {
                 ..
             } => {
                 let bytes = &bytes[..count as usize * BLOCK_BYTES];
-                // The server flushes after it has written the table. Nothing else is flushed.
-                if !durable && !matches!(self.device.area(first.0, count), Area::Table { .. }) {
+                // Only writes of the table and of the store are flushed.
+                if !durable && !matches!(self.device.area(first.0, count), Area::Table { .. } | Area::Store) {
                     let name = &self.procs[proc].name;
                     violate!(
                         self,

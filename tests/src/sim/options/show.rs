@@ -196,6 +196,9 @@ impl Display for Options {
                 "hosts {voter} and {other} do not reach each other after the faults"
             )?;
         }
+        if let Some(store) = self.store {
+            writeln!(f, "the volume has a store: {store:?}")?;
+        }
         if self.one_buffer {
             writeln!(f, "each host has one disk buffer")?;
         }

@@ -1,0 +1,181 @@
+//! The store and the client of one mount.
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::Rid;
+use ostrakon_core::platform::disk::DiskOutcome;
+use ostrakon_core::platform::time::Instant;
+use ostrakon_core::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use ostrakon_core::store::{
+    Application, Areas, Block, CACHE_PAGES_MIN, CALLS_MIN, CallSlot, Client, Failure, Frame, LOG_BLOCKS_MIN,
+    Lane, Needs, Parallel, Piece, SeatSlot, Store, StoreMemory,
+};
+
+use super::ledger::Version;
+use super::{LANES, StoreProfile};
+
+/// Both ends of a stream.
+#[derive(Clone, Debug)]
+pub(crate) struct Ends {
+    pub(crate) backend: Watched,
+    pub(crate) client: Client<Desk, LANES>,
+}
+
+impl Ends {
+    pub(crate) fn new(profile: StoreProfile) -> Box<Self> {
+        let memory = Smallest {
+            calls: vec![CallSlot::EMPTY; CALLS_MIN + profile.more_calls],
+            ..Smallest::default()
+        };
+        let parallel = Parallel {
+            writes: profile.writes,
+            ..Parallel::ONE
+        };
+        Box::new(Self {
+            backend: Watched {
+                store: Store::new(memory, parallel),
+                was_driven: false,
+            },
+            client: Client::new(Desk::default()),
+        })
+    }
+
+    pub(super) fn begin(&mut self, lane: Lane, request: Vec<u8>) {
+        let (desk, index) = (&mut self.client.application, usize::from(lane.0));
+        (desk.requests[index], desk.items[index]) = (request, None);
+        self.client.begin(lane);
+    }
+}
+
+/// The least memory that the volume allows. It begins with garbage.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Smallest {
+    pages: Vec<Block>,
+    frames: Vec<Frame>,
+    log: Vec<Block>,
+    maps: Vec<u8>,
+    requests: Vec<u8>,
+    calls: Vec<CallSlot>,
+    seats: Vec<SeatSlot>,
+}
+
+impl StoreMemory for Smallest {
+    fn prepare(&mut self, needs: &Needs) {
+        self.pages.resize(CACHE_PAGES_MIN, [0xa5; BLOCK_BYTES]);
+        self.frames.resize(CACHE_PAGES_MIN, Frame::EMPTY);
+        self.log.resize(LOG_BLOCKS_MIN, [0xa5; BLOCK_BYTES]);
+        self.maps.resize(needs.map_bytes, 0xa5);
+        self.requests.resize(needs.request_bytes, 0xa5);
+        self.seats.resize(needs.seats, SeatSlot::EMPTY);
+    }
+
+    fn areas(&mut self) -> Areas<'_> {
+        Areas {
+            pages: &mut self.pages,
+            frames: &mut self.frames,
+            log: &mut self.log,
+            maps: &mut self.maps,
+            requests: &mut self.requests,
+            calls: &mut self.calls,
+            seats: &mut self.seats,
+        }
+    }
+}
+
+/// A store that notes the calls for which the server needs the right to act.
+#[derive(Clone, Debug)]
+pub(crate) struct Watched {
+    pub(super) store: Store<Smallest>,
+    pub(super) was_driven: bool,
+}
+
+impl Watched {
+    const fn drive(&mut self) -> &mut Store<Smallest> {
+        self.was_driven = true;
+        &mut self.store
+    }
+}
+
+impl Backend for Watched {
+    fn start(&mut self, site: &Site) {
+        self.store.start(site);
+    }
+    fn stop(&mut self) {
+        self.store.stop();
+    }
+    fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Phase {
+        self.drive().poll(now, is_mounted)
+    }
+    fn next_deadline(&self) -> Option<Instant> {
+        self.store.next_deadline()
+    }
+    fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
+        self.store.take(seat, client, frame)
+    }
+    fn end_stream(&mut self, seat: Seat) {
+        self.store.end_stream(seat);
+    }
+    fn client_gone(&mut self) {
+        self.store.client_gone();
+    }
+    fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
+        self.drive().choose_seat(has_room)
+    }
+    fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
+        self.drive().give(frame)
+    }
+    fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transfer> {
+        self.drive().poll_disk(now, buffer)
+    }
+    fn handle_disk(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) {
+        self.store.handle_disk(now, tag, outcome);
+    }
+}
+
+/// A part of an answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Heard {
+    /// The revision, and whether all compares held.
+    Outcome(u64, bool),
+    /// An item with its whole value.
+    Item(Version),
+    Through(u64),
+    Ended(Result<(), Failure>),
+}
+
+/// Keeps the requests of a client, and collects the answers until the world checks them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Desk {
+    requests: [Vec<u8>; LANES],
+    /// An item whose value is not complete: its length, and the bytes so far.
+    items: [Option<(Version, usize, Vec<u8>)>; LANES],
+    pub(super) heard: Vec<(Lane, Heard)>,
+}
+
+impl Application for Desk {
+    fn request(&self, lane: Lane) -> &[u8] {
+        &self.requests[usize::from(lane.0)]
+    }
+
+    fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
+        let open = &mut self.items[usize::from(lane.0)];
+        match (piece, &mut *open) {
+            (Piece::Value(bytes), Some((.., value))) => value.extend(bytes),
+            (Piece::Item(item), None) => {
+                *open = Some((Version::of(&item), item.value_bytes as usize, item.value.to_vec()));
+            }
+            (Piece::Outcome { revision, succeeded }, None) => {
+                self.heard.push((lane, Heard::Outcome(revision, succeeded)));
+            }
+            (Piece::Through(revision), None) => self.heard.push((lane, Heard::Through(revision))),
+            (Piece::Done { .. }, None) => {}
+            _ => panic!("{piece:?} does not belong here"),
+        }
+        if let Some((version, _, value)) = open.take_if(|(_, length, value)| value.len() >= *length) {
+            self.heard.push((lane, Heard::Item(version.with_value(&value))));
+        }
+    }
+
+    fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
+        self.heard.push((lane, Heard::Ended(result)));
+    }
+}

@@ -1,0 +1,252 @@
+//! Runs in which the volume has a store. Every voter can run the real
+//! [`Store`](ostrakon_core::store::Store) with the smallest memory, and every mount has a real
+//! [`Client`](ostrakon_core::store::Client).
+//!
+//! - `ends`: the store and the client of one mount.
+//! - `ledger`: what clients ask, and the checks of the answers.
+
+mod ends;
+mod ledger;
+
+use std::collections::BTreeMap;
+
+use ostrakon_core::platform::net::ConnId;
+use ostrakon_core::store::{Lane, Layout, LeaseId, Notice};
+
+use super::clock::Time;
+use super::dice::Dice;
+use super::disk::{Area, Flight};
+use super::host::{ProcId, Process};
+use super::options::{Options, Span};
+use super::trace::note;
+use super::world::{Happening, World, violate};
+pub(super) use ends::Ends;
+pub use ledger::Ask;
+use ledger::{KEYS, Ledger, VALUE_BYTES_MAX};
+
+/// Two lanes carry puts and reads. The lock and the watch have one lane each.
+const LANES: usize = 4;
+const LOCK: Lane = Lane(2);
+const WATCH: Lane = Lane(3);
+
+/// Makes a second seed from the seed of a run.
+const SEED: u64 = 0x73_74_6f_72_65;
+
+/// A small store, so that its rings wrap and its history is compacted in a short run.
+pub(super) fn layout() -> Layout {
+    Layout::plan_for(448, VALUE_BYTES_MAX + 256).expect("the store fits")
+}
+
+/// How the store is used.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StoreProfile {
+    /// Time between two bursts of requests.
+    pub every: Span,
+    /// How often a connection turns out to be full, in parts per million.
+    pub full_ppm: u32,
+    /// Call slots of a server, besides the fewest that it needs.
+    pub more_calls: usize,
+    /// Writes of a checkpoint at once.
+    pub writes: usize,
+}
+
+impl StoreProfile {
+    /// For scenarios.
+    pub const STEADY: Self = Self {
+        every: Span(5_000, 50_000),
+        full_ppm: 20_000,
+        more_calls: 4,
+        writes: 2,
+    };
+}
+
+impl Options {
+    /// Gives a random run a store. Its requests take events, so the faults get more of them.
+    pub(super) fn draw_store(&mut self, seed: u64) {
+        let mut dice = Dice::new(seed ^ SEED);
+        self.store = Some(StoreProfile {
+            every: Span(0, dice.scattered(10_000, 500_000)),
+            full_ppm: dice.pick(&[0, 10_000, 200_000]).unwrap_or(0),
+            more_calls: dice.pick(&[0, 2, 16]).unwrap_or(0),
+            writes: dice.between(1, 4) as usize,
+        });
+        self.chaos_events = self.chaos_events.saturating_mul(2);
+    }
+}
+
+/// The clients of the store, as the world sees them.
+#[derive(Default)]
+pub(crate) struct Users {
+    ledger: Ledger,
+    /// Whether random requests go on.
+    are_busy: bool,
+    /// Connections have no room before these times.
+    full_until: BTreeMap<(ProcId, ConnId), Time>,
+}
+
+impl World {
+    /// Lets random mounts make random requests, if the volume has a store.
+    pub fn begin_work(&mut self) {
+        if self.options.store.is_some() && !std::mem::replace(&mut self.users.are_busy, true) {
+            self.after(0, Happening::Work);
+        }
+    }
+
+    pub(super) const fn end_work(&mut self) {
+        self.users.are_busy = false;
+    }
+
+    /// One burst of requests.
+    pub(super) fn work(&mut self) {
+        let Some(profile) = self.options.store.filter(|_| self.users.are_busy) else {
+            return;
+        };
+        for _ in 0..self.dice.scattered(1, 6) {
+            let host = self.dice.below(self.hosts.len() as u64) as usize;
+            let key = self.dice.below(KEYS.into()) as u8;
+            let ask = match self.dice.below(12) {
+                0..=3 => Ask::Put(key),
+                4..=6 => Ask::Count(key),
+                7..=8 => Ask::Read(key),
+                9 => Ask::Watch,
+                _ => Ask::Lock,
+            };
+            self.ask_store(host, ask);
+        }
+        let pause = profile.every.draw(&mut self.dice);
+        self.after(pause, Happening::Work);
+    }
+
+    /// Lets the mount on this host begin a request. `false` if it does not run or has no free lane.
+    /// The holder of the lock gives it back instead of asking for it. A watch replaces the last one.
+    pub fn ask_store(&mut self, host: usize, ask: Ask) -> bool {
+        let Some(proc) = self.process_on(host).filter(|&proc| self.is_running(proc)) else {
+            return false;
+        };
+        let mut process = self.take_process(host);
+        let ends = process.mount.store().expect("the volume has a store");
+        let lanes = match ask {
+            Ask::Watch => &[WATCH][..],
+            Ask::Lock | Ask::Unlock => &[LOCK],
+            Ask::Put(_) | Ask::Count(_) | Ask::Read(_) => &[Lane(0), Lane(1)],
+        };
+        if ask == Ask::Watch {
+            ends.client.cancel(WATCH);
+        }
+        let lane = lanes.iter().copied().find(|&lane| !ends.client.is_busy(lane));
+        if let Some(lane) = lane {
+            note!(self, &self.procs[proc].name, "asks {ask:?} on {lane:?}");
+            ends.begin(lane, self.users.ledger.begin((self.procs[proc].rid, lane), ask));
+        }
+        self.put_process(host, process);
+        self.touch(host);
+        lane.is_some()
+    }
+
+    /// Whether a connection can take a frame. If not, the process gets a turn when it can.
+    pub(super) fn has_room(&mut self, proc: ProcId, conn: ConnId) -> bool {
+        let full_ppm = self.options.store.map_or(0, |profile| profile.full_ppm);
+        let until = self.users.full_until.entry((proc, conn)).or_default();
+        if self.now < *until {
+            return false;
+        }
+        if !self.dice.chance(full_ppm) {
+            return true;
+        }
+        let at = self.now + self.dice.scattered(100, 100_000);
+        *until = at;
+        self.at(at, Happening::Room(self.procs[proc].host));
+        false
+    }
+
+    /// Checks what the store and the client of a process did in its last turn.
+    pub(super) fn check_store(&mut self, process: &mut Process, had_right: bool) {
+        let Some(ends) = process.mount.store() else {
+            return;
+        };
+        let (name, rid) = (self.procs[process.id].name.clone(), self.procs[process.id].rid);
+        if std::mem::take(&mut ends.backend.was_driven) && !had_right {
+            violate!(self, "{name} drives its store without the right to act");
+        }
+        while let Some(notice) = ends.backend.store.poll_notice() {
+            note!(self, &name, "{notice:?}");
+            match notice {
+                Notice::Recovered { records, .. } => self.check.counts.replayed += records,
+                Notice::Superseded if self.procs[process.id].cut => {}
+                _ => violate!(self, "the store of {name} reports {notice:?}"),
+            }
+        }
+        for (lane, heard) in std::mem::take(&mut ends.client.application.heard) {
+            note!(self, &name, "hears {heard:?} on {lane:?}");
+            self.check.counts.answered += u64::from(heard == ends::Heard::Ended(Ok(())));
+            if let Err(wrong) = self.users.ledger.hear((rid, lane), heard) {
+                violate!(self, "{name} hears {heard:?} on {lane:?}: {wrong}");
+            }
+        }
+        let stays = |rid: &&_| self.check.record(**rid).is_some() && !self.procs[self.by_rid[rid]].unmounting;
+        if let [one, other, ..] = Vec::from_iter(self.users.ledger.holders.iter().filter(stays))[..] {
+            violate!(self, "{one} and {other} hold the lock, and both are mounted");
+        }
+    }
+
+    /// A leader may record its clean stop only when none of its writes to the store can land (R9).
+    pub(crate) fn check_store_is_quiet(&mut self, proc: ProcId) {
+        let in_store = |flight: &Flight| self.device.area(flight.first, flight.count) == Area::Store;
+        let may_land = |flight: &Flight| flight.proc == proc && flight.may_land() && in_store(flight);
+        if self.flights.iter().any(may_land) && !self.procs[proc].cut {
+            let name = &self.procs[proc].name;
+            violate!(
+                self,
+                "{name} stops cleanly, and its write to the store may still land (R9)"
+            );
+        }
+    }
+
+    /// Ends the random requests. Each connected mount must get all its answers, and its watch must
+    /// catch up. Then one mount reads every key, and takes the lock unless a mounted client has it.
+    pub fn expect_store_answers(&mut self) {
+        if self.options.store.is_none() || self.wrong.is_some() {
+            return;
+        }
+        self.end_work();
+        let reads = (0..KEYS).map(Ask::Read);
+        for ask in reads.chain([Ask::Lock]) {
+            if !self.run_until_holds("every answer of the store", Self::is_store_idle) {
+                return;
+            }
+            if let Some(host) = self.store_users().next() {
+                self.ask_store(host, ask);
+            }
+        }
+        self.run_until_so("a lock without a departed holder", |world| {
+            let owner = world.users.ledger.refused_by;
+            let is_mounted = |rid: &_| world.check.record(*rid).is_some();
+            let mut mounted = world.check.records.keys().copied().filter(is_mounted);
+            let is_stale = owner.is_some_and(|owner| !mounted.any(|rid| LeaseId::of_mount(rid) == owner));
+            let user = world.store_users().next();
+            if let Some(host) = user.filter(|_| is_stale && world.is_store_idle()) {
+                world.ask_store(host, Ask::Lock);
+            }
+            user.is_none() || !is_stale && world.is_store_idle()
+        });
+    }
+
+    /// The hosts whose requests the server must answer.
+    fn store_users(&self) -> impl Iterator<Item = usize> + use<> {
+        let stays = |proc: ProcId| !self.procs[proc].unmounting && !self.procs[proc].evicted;
+        let is_user = |&host: &usize| self.is_connected(host) && self.process_on(host).is_some_and(stays);
+        Vec::from_iter((0..self.hosts.len()).filter(is_user)).into_iter()
+    }
+
+    /// Whether there is a server, and no connected mount waits for it.
+    pub fn is_store_idle(&self) -> bool {
+        let mut procs = self.store_users().filter_map(|host| self.process_on(host));
+        self.server().is_some() && !procs.any(|proc| self.users.ledger.waits(self.procs[proc].rid))
+    }
+
+    /// Whether the mount on this host was told that it has the lock.
+    pub fn holds_lock(&self, host: usize) -> bool {
+        let rid = self.procs[self.newest_process_of(host)].rid;
+        self.users.ledger.holders.contains(&rid)
+    }
+}

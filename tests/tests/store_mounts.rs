@@ -1,0 +1,148 @@
+//! Whole mounts with a store. `src/sim/store/` checks every answer and every write.
+
+#![forbid(unsafe_code)]
+
+use ostrakon_tests::sim::disk::{Area, Plot};
+use ostrakon_tests::sim::machine::Rules;
+use ostrakon_tests::sim::options::FenceKind;
+use ostrakon_tests::sim::run::random_run_under;
+use ostrakon_tests::sim::runner::replay_line;
+use ostrakon_tests::sim::store::Ask;
+use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::{Scenario, World, voters};
+
+/// The plain client of [`cluster`].
+const CLIENT: usize = 3;
+
+fn cluster() -> Scenario {
+    voters(3).clients(1).store().seeds(4)
+}
+
+fn settled(world: &mut World) -> usize {
+    world.expect_connected_all();
+    world.run_for(100);
+    world.expect_server()
+}
+
+fn ask(world: &mut World, host: usize, ask: Ask) {
+    assert!(world.ask_store(host, ask));
+    world.expect("the answer", World::is_store_idle);
+}
+
+/// Returns when the leader has issued a write of the log, which lands 0.8 s later.
+fn begin_slow_write(world: &mut World, leader: usize, fails: bool) {
+    world.hosts[leader].plot = Some(Plot {
+        kind: |area| area == Area::Store,
+        lands_after: Some(800_000),
+        rest_later: None,
+        fails,
+    });
+    assert!(world.ask_store(CLIENT, Ask::Count(0)));
+    world.expect("the write", |world| world.hosts[leader].plot.is_none());
+}
+
+#[test]
+fn random_runs_with_a_store_end_well() {
+    let (mut answered, mut replayed) = (0, 0);
+    for seed in 0..40 {
+        let outcome = random_run_under(Rules::WithStore, seed, Listen::Nobody);
+        let replay = replay_line(Rules::WithStore, None, seed);
+        assert_eq!(outcome.verdict.failure(), None, "{replay}");
+        answered += outcome.counts.answered;
+        replayed += outcome.counts.replayed;
+    }
+    assert!(answered > 1_000 && replayed > 20, "{answered}, {replayed}");
+}
+
+#[test]
+fn the_clean_stop_waits_for_an_outstanding_write_of_the_store() {
+    cluster().play(|world| {
+        let leader = settled(world);
+        let ballot = world.serves(leader).expect("it serves");
+        begin_slow_write(world, leader, false);
+        world.unmount(leader);
+        world.expect_another_server_than(leader);
+        assert!(world.check.leaders[&ballot].stopped_at.is_some());
+        world.expect_connected(CLIENT);
+        world.expect_store_answers();
+    });
+}
+
+#[test]
+fn the_clean_stop_waits_until_a_failed_write_of_the_store_cannot_land() {
+    cluster().play(|world| {
+        let leader = settled(world);
+        let ballot = world.serves(leader).expect("it serves");
+        begin_slow_write(world, leader, true);
+        world.expect_newer_server_than(ballot);
+        assert!(world.check.leaders[&ballot].stopped_at.is_some());
+        world.expect_connected_all();
+        world.expect_store_answers();
+    });
+}
+
+#[test]
+fn the_store_does_nothing_while_the_lease_of_its_leader_is_over() {
+    cluster().lease(1_000).play(|world| {
+        let leader = settled(world);
+        let proc = world.newest_process_of(leader);
+        world.begin_work();
+        world.run_for(200);
+        world.pause(leader);
+        world.expect("the end of the lease", |world| world.may_act(proc).is_none());
+        world.resume(leader);
+        world.run_for(500);
+        world.expect_connected_all();
+        world.expect_store_answers();
+    });
+}
+
+#[test]
+fn no_request_fails_when_a_busy_leader_crashes() {
+    cluster().play(|world| {
+        let leader = settled(world);
+        world.begin_work();
+        world.run_for(1_000);
+        world.tear_next_write(leader);
+        world.crash_in_write(leader);
+        world.expect_another_server_than(leader);
+        world.run_for(500);
+        world.expect_store_answers();
+        assert!(world.check.counts.answered > 50);
+    });
+}
+
+#[test]
+fn a_leader_that_thaws_behind_its_fence_gives_no_old_answer() {
+    cluster().fence(FenceKind::CutDisk).play(|world| {
+        let leader = settled(world);
+        ask(world, CLIENT, Ask::Put(0));
+        world.pause(leader);
+        world.expect_another_server_than(leader);
+        world.expect_connected(CLIENT);
+        ask(world, CLIENT, Ask::Put(0));
+        world.resume(leader);
+        world.ask_store(leader, Ask::Read(0));
+        world.run_for(500);
+    });
+}
+
+#[test]
+fn a_lock_outlives_the_leader_and_ends_with_its_mount() {
+    cluster().play(|world| {
+        let leader = settled(world);
+        ask(world, CLIENT, Ask::Lock);
+        assert!(world.holds_lock(CLIENT));
+        world.crash(leader);
+        let next = world.expect_another_server_than(leader);
+        world.expect_connected_all();
+        ask(world, next, Ask::Lock);
+        assert!(!world.holds_lock(next));
+        let rid = world.procs[world.newest_process_of(CLIENT)].rid;
+        world.crash(CLIENT);
+        world.expect("the eviction", |world| world.check.record(rid).is_none());
+        world.run_for(100);
+        ask(world, next, Ask::Lock);
+        assert!(world.holds_lock(next));
+    });
+}
