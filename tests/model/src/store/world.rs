@@ -237,8 +237,12 @@ impl World<'_> {
         }
         let runs_on = |leader: &Leader| match config.predecessor {
             Predecessor::Dead => false,
-            Predecessor::Thawed => matches!(leader.stage, Stage::FirstRoot | Stage::Replay | Stage::Serving),
-            Predecessor::Unfenced => !matches!(leader.stage, Stage::Opening | Stage::Marker | Stage::Roots),
+            Predecessor::Thawed | Predecessor::Unfenced => {
+                matches!(leader.stage, Stage::FirstRoot | Stage::Replay | Stage::Serving)
+            }
+            Predecessor::UnfencedFromRoots => {
+                !matches!(leader.stage, Stage::Opening | Stage::Marker | Stage::Roots)
+            }
             Predecessor::UnfencedFromStart => true,
         };
         let survivors = [newest.filter(runs_on), earlier].into_iter().flatten();

@@ -11,8 +11,10 @@ pub enum Predecessor {
     Dead,
     /// It issues no more writes. But it sees its outstanding writes complete, looks, and answers.
     Thawed,
-    /// Everything, if it has taken its final number before the election.
+    /// Everything, if it has read the old log before the election.
     Unfenced,
+    /// Everything, if it has taken its final number before the election.
+    UnfencedFromRoots,
     /// Everything, whenever the election happens.
     UnfencedFromStart,
 }
@@ -38,9 +40,9 @@ pub struct Config {
     pub predecessor: Predecessor,
     /// Pages and maps stay in a volatile cache until their writer flushes.
     pub cache: bool,
-    /// A durable write that never completed may be read, and be lost afterwards.
+    /// A durable write that never completed may be read, and be lost afterwards. A2 excludes this.
     pub caches_durable_writes: bool,
-    /// A torn write spoils its block even if the block has the same bytes already.
+    /// A torn write spoils its block even if the block has the same bytes already. A1 excludes this.
     pub tears_equal_bytes: bool,
     /// A recovery may take a log that is still growing for a damaged one.
     pub may_get_stuck: bool,
@@ -105,17 +107,19 @@ pub const SMALL: &[(&str, Config)] = &[
     ("small, the turns wrap", world(4, 1, 0, 1)),
 ];
 
-/// Safe worlds that take minutes.
+/// Safe worlds that take about a minute together.
 pub const LARGE: &[(&str, Config)] = &[
-    ("the ring wraps", world(2, 5, 3, 4).thawed().cached().long_ring()),
-    ("thawed, cache", world(3, 2, 2, 2).thawed().cached()),
-    (
-        "durable writes in the cache",
-        world(3, 2, 1, 2).cached().caching_all(),
-    ),
+    ("the ring wraps", world(2, 4, 2, 2).thawed().cached().long_ring()),
+    ("thawed, cache", world(3, 2, 1, 2).thawed().cached()),
     ("unfenced, the ring wraps", world(2, 4, 3, 1).unfenced()),
-    ("unfenced, three leaders", world(3, 2, 1, 1).unfenced()),
-    ("the turns wrap", world(5, 1, 1, 1).thawed()),
+    ("unfenced, three leaders", world(3, 2, 2, 1).unfenced()),
+    ("unfenced, the turns wrap", world(5, 1, 1, 0).unfenced()),
+    (
+        "unfenced, the turns wrap, late writes",
+        world(5, 1, 0, 1).unfenced(),
+    ),
+    ("the turns wrap", world(5, 1, 0, 1).thawed()),
+    ("the turns wrap, checkpoints", world(5, 1, 1, 2).with_fleeting(2)),
 ];
 
 /// A world that is safe with all rules and not without this one, and what happens then.
@@ -155,6 +159,14 @@ pub const BEYOND: &[(&str, Config, Violation)] = &[
             ..world(2, 2, 0, 0).unfenced()
         },
         Violation::LogEndsEarly,
+    ),
+    (
+        "a predecessor is not fenced before it has read the old log",
+        Config {
+            predecessor: Predecessor::UnfencedFromRoots,
+            ..world(5, 1, 0, 0).unfenced()
+        },
+        Violation::Lost,
     ),
     (
         "a predecessor is not fenced before it has its number",
