@@ -42,7 +42,7 @@ pub struct Config {
     pub cache: bool,
     /// A durable write that never completed may be read, and be lost afterwards. A2 excludes this.
     pub caches_durable_writes: bool,
-    /// A torn write spoils its block even if the block has the same bytes already. A1 excludes this.
+    /// A torn write spoils its block even if the bytes are the same. A1 excludes this.
     pub tears_equal_bytes: bool,
     /// A recovery may take a log that is still growing for a damaged one.
     pub may_get_stuck: bool,

@@ -249,7 +249,7 @@ impl World {
         }
     }
 
-    /// Whether a write of this process to the super block, the client table or the store may still land.
+    /// Whether a write of this process to the super block, the table or the store may still land.
     fn writes_super(&self, proc: ProcId) -> bool {
         self.flights.iter().any(|flight| {
             let area = self.device.area(flight.first, flight.count);

@@ -118,7 +118,7 @@ impl World {
     }
 
     /// Lets the mount on this host begin a request. `false` if it does not run or has no free lane.
-    /// The holder of the lock gives it back instead of asking for it. A watch replaces the last one.
+    /// The holder of the lock gives it back instead. A watch replaces the last one.
     pub fn ask_store(&mut self, host: usize, ask: Ask) -> bool {
         let Some(proc) = self.process_on(host).filter(|&proc| self.is_running(proc)) else {
             return false;
