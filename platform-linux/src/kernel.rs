@@ -237,6 +237,18 @@ pub(crate) fn broadcast_arp(interface: u32, packet: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
+/// Makes a TCP socket refuse output while this many bytes wait to be sent (`TCP_NOTSENT_LOWAT`).
+/// Bytes that are sent and not yet acknowledged do not count.
+pub(crate) fn limit_unsent(socket: &impl AsRawFd, bytes: u32) -> io::Result<()> {
+    let (level, name) = (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT);
+    let (value, length) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
+    // SAFETY: the call reads one u32, which lives until it returns.
+    match unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, value, length) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
 /// `struct mount_attr` of linux/mount.h.
 #[repr(C)]
 struct MountAttributes {

@@ -13,6 +13,7 @@ mod mount;
 mod mount_args;
 mod narrate;
 mod narrate_program;
+mod narrate_store;
 mod notify;
 mod printer;
 mod reserve;

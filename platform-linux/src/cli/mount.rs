@@ -26,7 +26,7 @@ use crate::disk::{Access, DeviceFile, Hold, Stack};
 use crate::fence::Means;
 use crate::host::{
     Guard, HeapMemory, Heartbeat, HookCommands, Host, HostEvent, HostOptions, Notice, Order, Orders, Steer,
-    Watchdog,
+    StoreNews, Watchdog, with_store,
 };
 use crate::net::port;
 use crate::offline::{OfflineError, Volume};
@@ -287,7 +287,8 @@ fn mount_once(
             member.hear(&HostEvent::Notice(notice.clone()));
         }
     }
-    let mut host = Host::start(options, Board::default()).map_err(|error| Exit::Failed.because(error))?;
+    let mut host =
+        Host::start(options, with_store(Board::default())).map_err(|error| Exit::Failed.because(error))?;
     let hear = |event| {
         tell(&event, &mut narrator, ears);
         if event == HostEvent::Mount(Event::Started) {
@@ -298,8 +299,8 @@ fn mount_once(
         }
     };
     let ended = match &mut lasting.member {
-        Some(member) => host.run_steered(member, hear),
-        None => host.run(hear),
+        Some(member) => host.run_steered(&mut StoreNews(member), hear),
+        None => host.run_steered(&mut StoreNews(&mut ()), hear),
     };
     lasting.ending = host.program_ending().or(lasting.ending);
     if let (Some(reservation), Ok(how)) = (&reservation, &ended) {

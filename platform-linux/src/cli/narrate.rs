@@ -8,6 +8,7 @@ use ostrakon_core::platform::event::{Event, Fault, GaveUp, Silenced, Unmounted};
 use serde_json::{Map, Value, json};
 
 use super::narrate_program::describe_program;
+use super::narrate_store::describe_store;
 use crate::fence::coverage::Survives;
 use crate::fence::{FenceReport, How};
 use crate::host::{HostEvent, Notice};
@@ -506,6 +507,7 @@ fn describe_notice(notice: &Notice) -> Description {
         }
         Notice::Fence(report) => describe_report(report),
         Notice::Program(event) => describe_program(event),
+        Notice::Store(notice) => describe_store(*notice),
         Notice::Settling(time) => say(
             "settling",
             json!({ "wait_ms": time.as_millis_ceil() }),

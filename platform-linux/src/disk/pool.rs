@@ -23,6 +23,13 @@ const STUCK_MAX: usize = 16;
 /// turn, and a mount seldom has more than one request under way.
 const SPARE_BUFFERS_MAX: usize = 2;
 
+/// Blocks of a small buffer. While other requests are under way, a short request gets a small one.
+const SMALL_BLOCKS: usize = 4;
+
+/// A pool is busy if it has begun this many requests in this time.
+const BUSY_REQUESTS: u32 = 32;
+const BUSY_TIME: Duration = Duration::from_millis(250);
+
 /// An answered request.
 #[derive(Debug)]
 pub struct Completed {
@@ -93,6 +100,12 @@ pub struct Pool {
     replaced: usize,
     transfer_blocks: usize,
     spare: Vec<AlignedBuffer>,
+    spare_small: Vec<AlignedBuffer>,
+    /// Threads that were started beyond the usual ones, and their limit.
+    added: usize,
+    added_max: usize,
+    /// The number of requests that were submitted since this time.
+    lately: (u32, Instant),
 }
 
 impl Pool {
@@ -119,11 +132,21 @@ impl Pool {
             replaced: 0,
             transfer_blocks: transfer_blocks as usize,
             spare: Vec::new(),
+            spare_small: Vec::new(),
+            added: 0,
+            added_max: 0,
+            lately: (0, Instant(0)),
         };
         for _ in 0..WORKERS {
             pool.start_worker()?;
         }
         Ok(pool)
+    }
+
+    /// Allows this many more requests at once. Their threads start when they are needed. So the
+    /// election's requests never wait behind those of the store.
+    pub const fn allow_more(&mut self, requests: usize) {
+        self.added_max = requests;
     }
 
     fn start_worker(&self) -> io::Result<()> {
@@ -149,9 +172,16 @@ impl Pool {
 
     /// Takes back a buffer that was not needed.
     pub fn recycle(&mut self, buffer: AlignedBuffer) {
-        if self.spare.len() < SPARE_BUFFERS_MAX {
+        if buffer.bytes().len() < self.transfer_blocks * BLOCK_BYTES {
+            self.spare_small.push(buffer);
+        } else if self.spare.len() < SPARE_BUFFERS_MAX + self.added / 4 {
             self.spare.push(buffer);
         }
+    }
+
+    /// Whether requests follow one another so fast that the spare buffers are worth keeping.
+    pub fn is_busy(&self, now: Instant) -> bool {
+        self.lately.0 >= BUSY_REQUESTS && now.since(self.lately.1) < BUSY_TIME
     }
 
     /// Gives the memory of spare buffers back to the system, when nothing is to be done for a
@@ -162,6 +192,7 @@ impl Pool {
     /// has timed out long before.
     pub fn rest(&mut self) {
         self.spare.clear();
+        self.spare_small.clear();
     }
 
     /// Takes back the buffer of an answered request.
@@ -174,14 +205,40 @@ impl Pool {
     /// Queues a request, with the buffer that holds the bytes of a write.
     pub fn submit(&mut self, now: Instant, request: DiskRequest, buffer: AlignedBuffer) {
         let deadline = now + limit(&request);
+        let buffer = self.fit(&request, buffer);
+        if now.since(self.lately.1) >= BUSY_TIME {
+            self.lately = (0, now);
+        }
+        self.lately.0 += 1;
         self.serial += 1;
         self.pending.insert(self.serial, Pending { request, deadline });
+        let lacks_thread = self.pending.len() > WORKERS + self.added && self.added < self.added_max;
+        if lacks_thread && self.start_worker().is_ok() {
+            self.added += 1;
+        }
         self.queue.push(Job {
             serial: self.serial,
             request,
             buffer,
             deadline,
         });
+    }
+
+    /// Moves a short request to a small buffer, unless it is the only request.
+    fn fit(&mut self, request: &DiskRequest, buffer: AlignedBuffer) -> AlignedBuffer {
+        let (blocks, filled) = match *request {
+            DiskRequest::Read { count, .. } => (count as usize, 0),
+            DiskRequest::Write { count, .. } => (count as usize, count as usize * BLOCK_BYTES),
+            DiskRequest::Flush { .. } => (0, 0),
+        };
+        if self.pending.is_empty() || blocks > SMALL_BLOCKS || self.transfer_blocks <= SMALL_BLOCKS {
+            return buffer;
+        }
+        let small = self.spare_small.pop();
+        let mut small = small.unwrap_or_else(|| AlignedBuffer::blocks(SMALL_BLOCKS));
+        small.bytes_mut()[..filled].copy_from_slice(&buffer.bytes()[..filled]);
+        self.recycle(buffer);
+        small
     }
 
     /// The next answered request. Checks for answers first, and only then for time limits that have

@@ -259,3 +259,27 @@ fn an_injected_delay_longer_than_the_limit_times_out() {
     };
     assert_eq!(completed.outcome, Outcome::TimedOut { begun: true });
 }
+
+#[test]
+fn more_requests_get_threads_of_their_own_and_small_buffers() {
+    let mut bench = Bench::new();
+    bench.pool.transfer_blocks = 128;
+    bench.pool.allow_more(8);
+    bench.device.shut();
+    let all = WORKERS + 8;
+    (0..all).for_each(|id| bench.read(id as u32, id as u64, 20_000));
+    let begun = std::time::Instant::now();
+    while bench.device.begun.load(Ordering::SeqCst) < all {
+        assert!(begun.elapsed().as_secs() < 10, "a request waits behind others");
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+    bench.device.open();
+    let mut blocks = 0;
+    for _ in 0..all {
+        let completed = bench.next();
+        let expected = [completed.id().0 as u8; BLOCK_BYTES];
+        assert_eq!(completed.outcome(), DiskOutcome::Read(&expected));
+        blocks += completed.buffer.unwrap().bytes().len() / BLOCK_BYTES;
+    }
+    assert_eq!(blocks, 128 + (all - 1) * SMALL_BLOCKS);
+}

@@ -19,6 +19,7 @@ use ostrakon_core::server::service::Service;
 
 use super::duties::Duties;
 use super::hooks::environment;
+use super::store;
 use super::system::{EVENTS_MAX, LockedDevice, System, WAKER};
 use super::waits::{Situation, Waits};
 use super::{Guard, HeapMemory, HookCommands, Hooks, HostEvent, Notice, Order, Orders, Steer};
@@ -116,7 +117,7 @@ impl<S: Service> Host<S> {
     ///
     /// # Errors
     /// An error of the system, if it grants no threads or no event queue.
-    pub fn start(options: HostOptions, service: S) -> Result<Self, StartError> {
+    pub fn start(options: HostOptions, mut service: S) -> Result<Self, StartError> {
         let HostOptions {
             mut config,
             device,
@@ -177,7 +178,10 @@ impl<S: Service> Host<S> {
             guard: guard.clone(),
         });
         let io = Arc::clone(&device) as Arc<dyn BlockIo>;
-        let pool = Pool::start(io, config.transfer_blocks, Arc::clone(&wake)).map_err(StartError)?;
+        let mut pool = Pool::start(io, config.transfer_blocks, Arc::clone(&wake)).map_err(StartError)?;
+        if service.backend().is_some() {
+            pool.allow_more(store::DISK_REQUESTS_MAX);
+        }
         if let Some(reservation) = means.as_ref().and_then(|means| means.reservation.as_ref()) {
             reservation.watch(Arc::clone(&wake)).map_err(StartError)?;
         }
@@ -289,7 +293,7 @@ impl Platform for Driver<'_> {
         let system = &mut *self.system;
         system.net.flush();
         let wait = system.next_wait(deadline);
-        if wait >= REST_MIN {
+        if wait >= REST_MIN && !system.pool.is_busy(clock::now()) {
             system.buffer = None;
             system.pool.rest();
         }
@@ -373,6 +377,10 @@ impl Platform for Driver<'_> {
         let System { net, message, .. } = &mut *self.system;
         net.transmit(conn, &message[..length]);
         Ok(())
+    }
+
+    fn has_room(&mut self, conn: ConnId) -> bool {
+        self.system.net.has_room(conn)
     }
 
     fn entrust(&mut self, conn: ConnId, proof: &ProofOfDeath) {

@@ -75,6 +75,8 @@ pub enum Notice {
     Maintenance(bool),
     /// The service is handed over to the host with this name.
     HandOver(String),
+    /// An event of the store that this host runs.
+    Store(ostrakon_core::store::Notice),
     /// The mount has waited for something for a while.
     Waiting(Waiting),
 }

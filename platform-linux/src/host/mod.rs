@@ -9,6 +9,7 @@
 //! - `duties`: what this host runs while it leads.
 //! - [`Guard`], [`Watchdog`]: end this process or reset this host before it acts after its lease.
 //! - [`HeapMemory`]: memory for the clients of a server.
+//! - [`with_store`]: the key-value store of a server, and its memory.
 
 mod driver;
 mod duties;
@@ -19,6 +20,7 @@ mod keeper;
 mod memory;
 mod orders;
 mod steer;
+mod store;
 mod system;
 mod waits;
 mod watchdog;
@@ -30,5 +32,6 @@ pub use hooks::{HookCommands, HookReport, Hooks, Occasion};
 pub use memory::HeapMemory;
 pub use orders::{Order, Orders};
 pub use steer::{Course, Steer, Steering};
+pub use store::{StoreHeap, StoreNews, WithStore, with_store};
 pub use waits::{Wait, Waiting};
 pub use watchdog::{Watchdog, WatchdogError};

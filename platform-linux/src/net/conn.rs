@@ -6,7 +6,9 @@ use std::net::Shutdown;
 
 use mio::net::TcpStream;
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::platform::net::Closed;
+use ostrakon_core::platform::net::{Closed, ConnId};
+
+use crate::kernel;
 
 /// Size of one read, and the most unconsumed input of a connection. Core consumes whole messages,
 /// so one message is enough. More saves system calls.
@@ -16,6 +18,12 @@ pub(super) const INPUT_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
 /// [`MESSAGE_BYTES_MAX`] of output waits, so answers cannot pile up. If other messages reach this
 /// limit, the peer counts as dead.
 const OUTPUT_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
+
+/// A stream gets room while less output than this is queued. The rest is for short messages.
+const STREAM_BYTES_MAX: usize = OUTPUT_BYTES_MAX / 2;
+
+/// The most unsent output of a stream in the kernel. A ping or its answer waits behind it.
+const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 
 /// The most input that is discarded when a connection is closed. Closing a socket with unread input
 /// resets the connection, and the peer could lose the last answer.
@@ -39,6 +47,14 @@ pub(super) struct Conn {
     broken: bool,
     /// Whether the reporter has this connection too.
     pub(super) reported: bool,
+    /// Whether input pauses while output waits. A client always reads. Otherwise both ends of a
+    /// stream could wait for each other.
+    pauses: bool,
+    /// Whether the last flush has left output behind.
+    is_full: bool,
+    /// Whether a stream was refused room, and has had no turn since.
+    wants_room: bool,
+    has_stream: bool,
 }
 
 /// Result of looking at a connection's input.
@@ -53,7 +69,7 @@ pub(super) enum Look {
 }
 
 impl Conn {
-    pub(super) fn new(stream: TcpStream, connecting: bool) -> Self {
+    pub(super) fn new(id: ConnId, stream: TcpStream, connecting: bool) -> Self {
         // Without this, a small message could wait for an acknowledgement. If it fails, the
         // connection works, but slower.
         let _ = stream.set_nodelay(true);
@@ -67,6 +83,10 @@ impl Conn {
             relieved: false,
             broken: false,
             reported: false,
+            pauses: id != ConnId::CLIENT,
+            is_full: false,
+            wants_room: false,
+            has_stream: false,
         }
     }
 
@@ -90,7 +110,22 @@ impl Conn {
 
     /// Whether more output than one message waits. `Mount::handle_bytes` must not get input then.
     fn is_backed_up(&self) -> bool {
-        self.output.len() > MESSAGE_BYTES_MAX
+        self.pauses && self.output.len() > MESSAGE_BYTES_MAX
+    }
+
+    /// Whether a frame of a stream may be queued now.
+    pub(super) fn has_room(&mut self) -> bool {
+        if !std::mem::replace(&mut self.has_stream, true) {
+            // If this fails, pings wait longer on a slow network.
+            let _ = kernel::limit_unsent(&self.stream, UNSENT_BYTES_MAX);
+        }
+        self.wants_room = self.is_full || self.output.len() >= STREAM_BYTES_MAX;
+        !self.wants_room
+    }
+
+    /// Whether a stream that was refused has room after a flush. Says so only once.
+    pub(super) fn take_room(&mut self) -> bool {
+        !self.is_full && std::mem::take(&mut self.wants_room)
     }
 
     /// Offers the kept input, then reads once and offers that. `scratch` has [`INPUT_BYTES_MAX`]
@@ -183,6 +218,7 @@ impl Conn {
             }
         }
         self.relieved |= sent > 0;
+        self.is_full = sent < self.output.len();
         if sent == self.output.len() {
             self.output = Vec::new();
         } else {

@@ -338,3 +338,34 @@ fn a_turn_takes_a_bounded_part_of_a_flood_and_each_connection_has_its_turn() {
     }
     assert_eq!(heard.len(), PEERS as usize);
 }
+
+#[test]
+fn a_stream_stops_at_a_full_connection_whose_client_still_reads() {
+    let mut bench = Bench::new();
+    let (id, listener) = (ConnId::CLIENT, StdListener::bind("127.0.0.1:0").unwrap());
+    let connect = NetRequest::Connect(id, listener.local_addr().unwrap());
+    bench.net.request(connect).unwrap();
+    let (mut peer, _) = listener.accept().unwrap();
+    bench.expect(&format!("connected {}", id.0));
+    let mut sent = 0;
+    while bench.net.has_room(id) {
+        bench.turn(StdDuration::ZERO);
+        while bench.net.has_room(id) {
+            bench.net.transmit(id, &[0; MESSAGE_BYTES_MAX]);
+            sent += MESSAGE_BYTES_MAX;
+        }
+        bench.net.flush();
+        let is_turn_due = bench.net.has_work();
+        assert_eq!(is_turn_due, bench.net.has_room(id));
+    }
+    assert!(sent < 1 << 20, "a ping would wait behind {sent} bytes");
+    // Short messages still fit, and the output is backed up after them.
+    (0..2).for_each(|_| bench.net.transmit(id, &[0; MESSAGE_BYTES_MAX]));
+    peer.write_all(b"answer\n").unwrap();
+    bench.expect(&format!("{}: answer", id.0));
+    let reader = std::thread::spawn(move || peer.read_exact(&mut vec![0; sent]).map(|()| peer));
+    assert!((0..500).any(|_| {
+        bench.turn(StdDuration::from_millis(10));
+        bench.net.has_room(id) && reader.is_finished()
+    }));
+}

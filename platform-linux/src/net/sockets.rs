@@ -167,7 +167,7 @@ impl Net {
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.registry
             .register(&mut stream, Token(FIRST_CONN + id.0 as usize), interest)?;
-        self.conns.insert(id, Conn::new(stream, connecting));
+        self.conns.insert(id, Conn::new(id, stream, connecting));
         Ok(())
     }
 
@@ -214,11 +214,17 @@ impl Net {
         let Some(conn) = self.conns.get_mut(&id) else {
             return;
         };
-        if conn.queue(message) {
-            self.unsent.push(id);
-        } else {
+        if !conn.queue(message) {
             self.lose(id);
+        } else if self.unsent.last() != Some(&id) {
+            self.unsent.push(id);
         }
+    }
+
+    /// Whether a connection can take a frame of a stream. After `false`, a turn follows when there
+    /// is room again, or when the connection has closed.
+    pub fn has_room(&mut self, id: ConnId) -> bool {
+        self.conns.get_mut(&id).is_some_and(Conn::has_room)
     }
 
     /// Sends as much as the sockets accept.
@@ -233,7 +239,7 @@ impl Net {
             return;
         };
         conn.flush();
-        if conn.has_work() {
+        if conn.take_room() || conn.has_work() {
             self.looks.push(id);
         }
     }

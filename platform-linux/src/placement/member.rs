@@ -11,7 +11,7 @@ use super::exchange::Exchange;
 use super::surroundings::Surroundings;
 use super::{Activity, Board, Bulletin, HostReport, Message, Obstacle, StateDir};
 use crate::clock;
-use crate::host::{Course, HeapMemory, HostEvent, Notice, Orders, Steer, Steering};
+use crate::host::{Course, HeapMemory, HostEvent, Notice, Orders, Steer, Steering, WithStore};
 use crate::program::service::Service;
 use crate::program::{Condition, RunnerEvent};
 
@@ -184,11 +184,12 @@ impl Member {
     }
 
     /// Resigns if another host should run the service.
-    fn hand_over(&self, now: Instant, mount: &mut Mount<HeapMemory, Board>) -> Option<Notice> {
+    fn hand_over(&self, now: Instant, mount: &mut Mount<HeapMemory, WithStore<Board>>) -> Option<Notice> {
         // Without a link, this host may not hear of any other.
         let is_cut_off = matches!(self.own.obstacle, Some(Obstacle::NoLink(_)));
         let heir = mount
             .service()
+            .service
             .known_heir()
             .or(is_cut_off.then_some("any other host"))?;
         let notice = Notice::HandOver(heir.to_owned());
@@ -201,7 +202,7 @@ fn short(why: &str) -> String {
     why.chars().take(REASON_CHARS_MAX).collect()
 }
 
-impl Steer<Board> for Member {
+impl Steer<WithStore<Board>> for Member {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match event {
             HostEvent::Mount(Event::Started) => {
@@ -239,7 +240,12 @@ impl Steer<Board> for Member {
         self.exchange.hear(event)
     }
 
-    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, Board>, acts: bool) -> Steering {
+    fn turn(
+        &mut self,
+        now: Instant,
+        mount: &mut Mount<HeapMemory, WithStore<Board>>,
+        acts: bool,
+    ) -> Steering {
         let (id, mut notices) = (mount.rid().value(), Vec::new());
         if let Some(bulletin) = self.exchange.receive(now, mount) {
             let term = mount.connected_to().map_or(0, |(server, _)| server.term.0);
@@ -248,7 +254,7 @@ impl Steer<Board> for Member {
         self.follow_directives(&mut notices);
         self.look_for_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin.as_ref()));
-        let course = self.course(mount.service());
+        let course = self.course(&mount.service().service);
         let leads = matches!(mount.leadership(now), Leadership::Lead { .. });
         if leads && course != Course::Run && self.program == Activity::Settling {
             self.program = Activity::Idle;

@@ -1,0 +1,47 @@
+//! Describes the notices of the store.
+
+use ostrakon_core::store::{Failure, Notice};
+use serde_json::json;
+
+use super::narrate::{Description, say};
+
+pub(super) fn describe_store(notice: Notice) -> Description {
+    match notice {
+        Notice::Recovered {
+            generation,
+            revision,
+            records,
+        } => say(
+            "store_ready",
+            json!({ "generation": generation, "revision": revision, "records": records }),
+            format!("revision {revision}; records from the log: {records}"),
+        ),
+        Notice::LacksMemory(_) => say(
+            "store_off",
+            json!({ "why": "no_memory" }),
+            "the system refuses the 46 MiB of the store: raise the limits of memory and of locked memory, and \
+             restart this mount",
+        ),
+        Notice::NoLabel => say(
+            "store_off",
+            json!({ "why": "no_label" }),
+            "the label of the store is damaged, or is of another release: upgrade ostrakon, or import your last \
+             export into a new volume",
+        ),
+        Notice::Damaged(block) => say(
+            "store_damaged",
+            json!({ "block": block.0 }),
+            Failure::Damaged(block).to_string(),
+        ),
+        Notice::Stuck { block, revision } => say(
+            "store_stuck",
+            json!({ "block": block.0, "revision": revision }),
+            Failure::Stuck { block, revision }.to_string(),
+        ),
+        Notice::Superseded => say(
+            "store_superseded",
+            json!({}),
+            "another leader uses the store, or a marker block is damaged; this leader stops",
+        ),
+    }
+}
