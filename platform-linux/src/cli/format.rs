@@ -4,11 +4,12 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use ostrakon_core::bounds::{CLIENTS_DEFAULT, CLIENTS_LIMIT, VOTERS_MAX};
+use ostrakon_core::store::{Layout, REQUEST_BYTES_LIMIT};
 
 use super::Exit;
 use super::show::print_line;
 use super::size::parse_size;
-use crate::offline::format::{Exposed, FormatError, FormatOptions, format};
+use crate::offline::format::{Exposed, FormatError, FormatOptions, StoreOptions, format_with};
 
 /// Create a volume on a device or image file.
 ///
@@ -37,6 +38,27 @@ pub(super) struct Args {
     /// Overwrite the device, even if it holds something or is in use
     #[arg(long)]
     force: bool,
+    /// Put a key-value store on the volume, for `ostrakon kv` and `ostrakon lock`. It cannot be
+    /// added or resized later
+    #[arg(long)]
+    store: bool,
+    /// Largest size of the store [default: the rest of the device, up to 32G]
+    #[arg(long, value_name = "S", value_parser = parse_size, requires = "store")]
+    store_size: Option<u64>,
+    /// Longest request, with its keys and values [default: a 32nd of the store, up to 1600K]
+    #[arg(long, value_name = "S", value_parser = parse_request_size, requires = "store")]
+    store_request_max: Option<usize>,
+    /// Size of the history above which the store forgets old revisions [default: about an eighth of
+    /// the store, up to 256M]
+    #[arg(long, value_name = "S", value_parser = parse_size, requires = "store")]
+    store_history: Option<u64>,
+}
+
+fn parse_request_size(text: &str) -> Result<usize, String> {
+    let bytes = usize::try_from(parse_size(text)?).ok();
+    bytes
+        .filter(|&bytes| bytes <= REQUEST_BYTES_LIMIT)
+        .ok_or_else(|| format!("expected at most {}K", REQUEST_BYTES_LIMIT >> 10))
 }
 
 pub(super) fn run(args: &Args) -> Exit {
@@ -52,7 +74,15 @@ pub(super) fn run(args: &Args) -> Exit {
             args.device.display()
         ));
     }
-    match format(&args.device, &options) {
+    if args.store && args.clients_max == 0 {
+        return Exit::Usage.because("--store needs a server, and a volume with --clients-max 0 has none");
+    }
+    let store = args.store.then_some(StoreOptions {
+        bytes: args.store_size,
+        request_bytes: args.store_request_max,
+        history_bytes: args.store_history,
+    });
+    match format_with(&args.device, &options, store) {
         Ok(formatted) => {
             let (state, device) = (&formatted.state, args.device.display());
             let mut lines: Vec<_> = formatted
@@ -72,17 +102,30 @@ pub(super) fn run(args: &Args) -> Exit {
                 "{device}: volume {}, quorum count {}, room for {} clients",
                 state.volume, state.quorum_count, state.geometry.clients_max
             ));
+            lines.extend(
+                formatted
+                    .store
+                    .map(|layout| format!("{device}: {}", describe(&layout))),
+            );
             print_line(&lines.join("\n"))
         }
         Err(error) => exit_of(&error).because(error),
     }
 }
 
+fn describe(layout: &Layout) -> String {
+    format!(
+        "store with room for {} KiB, requests of up to {} bytes",
+        layout.capacity_bytes() >> 10,
+        layout.request_bytes()
+    )
+}
+
 fn exit_of(error: &FormatError) -> Exit {
     match error {
         FormatError::Create { error, .. } if error.kind() == ErrorKind::AlreadyExists => Exit::Refused,
         FormatError::Holds { .. } | FormatError::InUse { .. } => Exit::Refused,
-        FormatError::TooSmall { .. } => Exit::Usage,
+        FormatError::TooSmall { .. } | FormatError::StoreTooSmall { .. } => Exit::Usage,
         FormatError::Volume(_) | FormatError::Create { .. } => Exit::Failed,
     }
 }

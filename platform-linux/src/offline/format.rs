@@ -11,6 +11,7 @@ use ostrakon_core::format::ids::{BlockNo, Term, VolumeId};
 use ostrakon_core::format::{
     Doorbell, Geometry, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block, identify,
 };
+use ostrakon_core::store::{Layout, NewStore};
 
 use super::error::is_foreign;
 use super::volume::size_blocks;
@@ -31,11 +32,43 @@ pub struct FormatOptions {
     pub force: bool,
 }
 
+/// Options of the store of a new volume. `None` stands for the default.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct StoreOptions {
+    /// The most bytes of the device that the store takes. By default, all that the election leaves.
+    pub bytes: Option<u64>,
+    /// The longest request. It is kept within the fixed limits of the store.
+    pub request_bytes: Option<usize>,
+    /// Above this size, the store compacts its history by itself.
+    pub history_bytes: Option<u64>,
+}
+
+impl StoreOptions {
+    fn plan(&self, geometry: &Geometry) -> Result<Layout, FormatError> {
+        let wanted = self.bytes.map_or(u64::MAX, |bytes| bytes / BLOCK_BYTES as u64);
+        let blocks = wanted.min(geometry.reserved_blocks);
+        let planned = match self.request_bytes {
+            Some(bytes) => Layout::plan_for(blocks, bytes),
+            None => Layout::plan(blocks),
+        };
+        let layout = planned.map_err(|expected| FormatError::StoreTooSmall {
+            found: blocks,
+            expected,
+            others: geometry.reserved.0,
+        })?;
+        Ok(self
+            .history_bytes
+            .map_or(layout, |bytes| layout.with_history(bytes)))
+    }
+}
+
 /// A volume that was created.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Formatted {
     /// Content of its super block.
     pub state: SuperBlock,
+    /// The size and the limits of its store, if it has one.
+    pub store: Option<Layout>,
     /// Descriptions of what was overwritten.
     pub destroyed: Vec<String>,
     /// Set if users other than the owner could read the image file, which holds the volume's key.
@@ -79,6 +112,15 @@ pub enum FormatError {
         /// Blocks that the volume needs.
         expected: u64,
     },
+    /// The room for the store is too small.
+    StoreTooSmall {
+        /// Blocks that the store may take.
+        found: u64,
+        /// Blocks that the store needs.
+        expected: u64,
+        /// Blocks that the rest of the volume takes.
+        others: u64,
+    },
 }
 
 impl fmt::Display for FormatError {
@@ -110,6 +152,19 @@ impl fmt::Display for FormatError {
                  use a larger device or a smaller --clients-max",
                 expected * BLOCK_BYTES as u64 / 1024
             ),
+            Self::StoreTooSmall {
+                found,
+                expected,
+                others,
+            } => {
+                let [found, device, expected] =
+                    [*found, expected + others, *expected].map(|blocks| blocks * BLOCK_BYTES as u64 / 1024);
+                write!(
+                    f,
+                    "{found} KiB are left for the store, but it needs {expected} KiB: use a device of at least \
+                     {device} KiB, a larger --store-size or a smaller --store-request-max"
+                )
+            }
         }
     }
 }
@@ -122,14 +177,26 @@ impl From<OfflineError> for FormatError {
     }
 }
 
-/// Creates a volume on `path`.
+/// Creates a volume without a store on `path`.
 ///
 /// # Panics
 /// If `quorum_count` is 0.
 pub fn format(path: &Path, options: &FormatOptions) -> Result<Formatted, FormatError> {
+    format_with(path, options, None)
+}
+
+/// Like [`format()`], with a store if `store` is given.
+///
+/// # Panics
+/// If `quorum_count` is 0.
+pub fn format_with(
+    path: &Path,
+    options: &FormatOptions,
+    store: Option<StoreOptions>,
+) -> Result<Formatted, FormatError> {
     assert!(options.quorum_count > 0, "somebody has to vote");
     let Some(size) = options.size else {
-        return format_existing(path, options);
+        return format_existing(path, options, store);
     };
     let failed = |error| FormatError::Create {
         path: path.to_owned(),
@@ -142,7 +209,7 @@ pub fn format(path: &Path, options: &FormatOptions) -> Result<Formatted, FormatE
     let sized = file.set_len(size).and_then(|()| file.sync_all());
     let formatted = sized
         .map_err(failed)
-        .and_then(|()| format_existing(path, options));
+        .and_then(|()| format_existing(path, options, store));
     if formatted.is_err() {
         // Only a file that was just created is removed.
         let _ = fs::remove_file(path);
@@ -150,13 +217,18 @@ pub fn format(path: &Path, options: &FormatOptions) -> Result<Formatted, FormatE
     formatted
 }
 
-fn format_existing(path: &Path, options: &FormatOptions) -> Result<Formatted, FormatError> {
+fn format_existing(
+    path: &Path,
+    options: &FormatOptions,
+    store: Option<StoreOptions>,
+) -> Result<Formatted, FormatError> {
     let device = open(path, options.force)?;
     let blocks = size_blocks(&device)?;
     let geometry = Geometry::plan(blocks, options.clients_max).map_err(|expected| FormatError::TooSmall {
         found: blocks,
         expected,
     })?;
+    let store = store.map(|store| store.plan(&geometry)).transpose()?;
     let found = inspect(&device).map_err(|error| io_error(&device, error))?;
     if !found.is_empty() && !options.force {
         let path = path.to_owned();
@@ -176,9 +248,10 @@ fn format_existing(path: &Path, options: &FormatOptions) -> Result<Formatted, Fo
     if !found.is_empty() {
         content::erase(&device).map_err(|error| io_error(&device, error))?;
     }
-    lay_out(&device, &state).map_err(|error| io_error(&device, error))?;
+    lay_out(&device, &state, store).map_err(|error| io_error(&device, error))?;
     Ok(Formatted {
         state,
+        store,
         destroyed: found,
         exposed,
     })
@@ -262,7 +335,10 @@ fn describe_volume(device: &DeviceFile) -> String {
 }
 
 /// Writes all blocks, the super block last. If this is interrupted, the device holds no volume.
-fn lay_out(device: &DeviceFile, state: &SuperBlock) -> Result<(), IoError> {
+fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Result<(), IoError> {
+    if let Some(layout) = store {
+        lay_out_store(device, &NewStore::new(state, layout, checksum))?;
+    }
     let mut buffer = AlignedBuffer::blocks(1);
     let geometry = state.geometry;
     let volume = state.volume;
@@ -278,6 +354,15 @@ fn lay_out(device: &DeviceFile, state: &SuperBlock) -> Result<(), IoError> {
         device.write_at(at, buffer.bytes(), true)?;
     }
     device.flush()
+}
+
+/// The writes need no order and no flush, because the super block is written after a flush.
+fn lay_out_store(device: &DeviceFile, store: &NewStore) -> Result<(), IoError> {
+    let mut buffer = AlignedBuffer::blocks(1);
+    store.lay_out(&mut [0; BLOCK_BYTES], |at, bytes| {
+        buffer.bytes_mut().copy_from_slice(bytes);
+        device.write_at(at, buffer.bytes(), false)
+    })
 }
 
 fn lay_out_bell(
