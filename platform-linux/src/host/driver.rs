@@ -234,11 +234,21 @@ impl<S: Service> Host<S> {
     pub fn run_steered(
         &mut self,
         steer: &mut impl Steer<S>,
-        mut tell: impl FnMut(HostEvent),
+        tell: impl FnMut(HostEvent),
     ) -> io::Result<Unmounted> {
         // Without these privileges, other users can delay the leader until it is fenced.
         let _ = kernel::run_before_others(kernel::Priority::Loop);
         let _ = kernel::stay_in_memory(true);
+        self.run_unprivileged(steer, tell)
+    }
+
+    /// Like [`run_steered`](Self::run_steered), for a plain client in another program. The priority
+    /// of this thread stays as it is, and the memory of the process is not locked.
+    pub(crate) fn run_unprivileged(
+        &mut self,
+        steer: &mut impl Steer<S>,
+        mut tell: impl FnMut(HostEvent),
+    ) -> io::Result<Unmounted> {
         let Self { mount, system } = self;
         let mut driver = Driver {
             system,

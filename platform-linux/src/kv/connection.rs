@@ -1,0 +1,145 @@
+//! A plain client's mount, in a thread of its own.
+
+use std::path::Path;
+use std::sync::mpsc::{self, Sender};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::thread::JoinHandle;
+
+use ostrakon_core::format::ids::Rid;
+use ostrakon_core::platform::time::Duration;
+use ostrakon_core::store::{LeaseId, Request};
+
+use super::answer::Reading;
+use super::lanes::{Call, Caller, Dispatcher, caller};
+use super::lock::EVICTION_TIME_MIN;
+use super::{Answer, Error};
+use crate::disk::Access;
+use crate::host::{Host, HostOptions, Order, Orders};
+use crate::offline::Volume;
+
+/// How long a connection tries to leave cleanly. After that, the server evicts it later.
+const LEAVE_TIME: Duration = Duration::from_secs(1);
+
+/// A mount that gives up must not free its locks while their holders rely on them.
+const PATIENCE_MIN_MICROS: u128 = EVICTION_TIME_MIN.0 as u128;
+
+/// A longer patience could overflow, and means "for ever" too.
+const PATIENCE_MAX_MICROS: u128 = 1 << 62;
+
+/// What the loop shares with the other threads.
+#[derive(Debug, Default)]
+pub(super) struct Link {
+    pub(super) orders: Orders,
+    ended: OnceLock<Error>,
+}
+
+impl Link {
+    /// Makes the mount leave. The first reason counts.
+    pub(super) fn end(&self, why: Error) {
+        self.ended.get_or_init(|| why);
+        self.orders.give(Order::Unmount);
+    }
+
+    pub(super) fn why_ended(&self) -> Error {
+        let unexpected = || Error::system("the mount has ended by itself: check the device");
+        self.ended.get().cloned().unwrap_or_else(unexpected)
+    }
+}
+
+/// A connection to the store of a volume, whichever host leads. Many threads can share it.
+///
+/// Up to [`LANES_MAX`](ostrakon_core::store::LANES_MAX) requests are under way at once, watches
+/// included. Further requests wait.
+#[derive(Debug)]
+pub struct Connection {
+    rid: Rid,
+    calls: Sender<Call>,
+    link: Arc<Link>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl Connection {
+    /// Joins the cluster of the volume on `device`, and does not wait for a server. The connection
+    /// ends when it has had no server for as long as `patience`, which is at least a second.
+    ///
+    /// # Errors
+    /// [`Error::Volume`] or [`Error::System`].
+    pub fn open(device: &Path, patience: std::time::Duration) -> Result<Self, Error> {
+        let volume = Volume::open(device, Access::ReadWrite).map_err(|error| Error::Volume(error.into()))?;
+        let (link, (calls, waiting)) = (Arc::<Link>::default(), mpsc::channel());
+        let dispatcher = Dispatcher {
+            waiting,
+            link: Arc::clone(&link),
+            patience: Duration(
+                patience
+                    .as_micros()
+                    .clamp(PATIENCE_MIN_MICROS, PATIENCE_MAX_MICROS) as u64,
+            ),
+            alone_since: None,
+        };
+        let (tell, started) = mpsc::channel();
+        let thread = std::thread::Builder::new().name("ostrakon-kv".to_owned());
+        let thread = thread.spawn(move || run(volume, dispatcher, &tell));
+        let thread = thread.map_err(Error::system)?;
+        Ok(Self {
+            rid: started.recv().map_err(|_| link.why_ended())?,
+            calls,
+            link,
+            thread: Mutex::new(Some(thread)),
+        })
+    }
+
+    /// Sends any request, and does not wait. Requests that are under way together have no order.
+    pub fn send(&self, request: &Request<'_>) -> Answer {
+        let (Ok(length) | Err(length)) = request.encode(&mut []);
+        let mut bytes = vec![0; length];
+        request.encode(&mut bytes).expect("the length was measured");
+        let (reading, (tell, news)) = (Arc::<Reading>::default(), mpsc::channel());
+        // If the mount has ended, the call is dropped, and the answer says why.
+        let _ = self.calls.send(Call::new(bytes, tell, Arc::clone(&reading)));
+        self.link.orders.wake_up();
+        Answer {
+            news: Some(news),
+            reading,
+            link: Arc::clone(&self.link),
+        }
+    }
+
+    /// The lease that ends when this connection is closed or evicted.
+    pub const fn own_lease(&self) -> LeaseId {
+        LeaseId::of_mount(self.rid)
+    }
+
+    /// Leaves the cluster, which takes at most a second. Dropping the connection does the same.
+    pub fn close(&self) {
+        self.link.end(Error::Closed);
+        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        // A panic of the thread was printed already.
+        let _ = thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+fn run(volume: Volume, mut dispatcher: Dispatcher, started: &Sender<Rid>) {
+    let link = Arc::clone(&dispatcher.link);
+    let (rid, mut host) = match start(volume, link.orders.clone()) {
+        Ok(both) => both,
+        Err(error) => return link.end(error),
+    };
+    let _ = started.send(rid);
+    if let Err(error) = host.run_unprivileged(&mut dispatcher, drop) {
+        link.end(Error::system(error));
+    }
+}
+
+fn start(volume: Volume, orders: Orders) -> Result<(Rid, Host<Caller>), Error> {
+    let mut options = HostOptions::client(volume, orders).map_err(Error::system)?;
+    options.config.unmount_time_max = Some(LEAVE_TIME);
+    let rid = options.config.rid;
+    Ok((rid, Host::start(options, caller()).map_err(Error::system)?))
+}

@@ -1,0 +1,62 @@
+//! Why a request has failed.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ostrakon_core::store::Failure;
+
+use crate::offline::OfflineError;
+
+/// Why a connection or a request has failed.
+///
+/// After `NoServer`, `Evicted` and `Closed` the connection has ended. A request without an answer
+/// may or may not have been carried out.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Error {
+    /// The volume cannot be opened.
+    Volume(Arc<OfflineError>),
+    /// An error of the system, in words.
+    System(String),
+    /// The store has refused the request, or cannot answer it.
+    Store(Failure),
+    /// No server was reached for this long.
+    NoServer(Duration),
+    /// The server has evicted the mount, because it was away for too long.
+    Evicted,
+    /// The connection was closed.
+    Closed,
+    /// The answer does not fit the request.
+    BadAnswer,
+}
+
+impl Error {
+    pub(super) fn system(error: impl fmt::Display) -> Self {
+        Self::System(error.to_string())
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const UNKNOWN: &str = "a change without an answer may or may not have been made";
+        match self {
+            Self::Volume(error) => write!(f, "{error}"),
+            Self::System(words) => f.write_str(words),
+            Self::Store(failure) => write!(f, "{failure}"),
+            Self::NoServer(time) => write!(
+                f,
+                "no server has answered for {} ms; {UNKNOWN}. See `ostrakon status`",
+                time.as_millis()
+            ),
+            Self::Evicted => write!(
+                f,
+                "the server has evicted this client, because it was away for too long; {UNKNOWN}"
+            ),
+            Self::Closed => write!(f, "the connection was closed; {UNKNOWN}"),
+            Self::BadAnswer => f.write_str("the server's answer does not fit the request"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}

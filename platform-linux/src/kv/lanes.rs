@@ -1,0 +1,200 @@
+//! The side of a connection that runs in the loop of its mount. Nothing here blocks.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, Sender};
+
+use ostrakon_core::NoService;
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::store::{Application, Client, Failure, Item, LANES_MAX, Lane, Piece, Role, WithStreams};
+
+use super::answer::{News, Reading};
+use super::connection::Link;
+use super::{Entry, Error, Lease, Part};
+use crate::clock;
+use crate::host::{HeapMemory, HostEvent, Order, Steer, Steering};
+
+pub(super) type Caller = WithStreams<NoService, (), Client<Calls, LANES_MAX>>;
+
+pub(super) fn caller() -> Caller {
+    WithStreams {
+        service: NoService,
+        backend: (),
+        caller: Client::new(Calls([const { None }; LANES_MAX])),
+    }
+}
+
+/// A request, and the way to the reader of its answer.
+pub(super) struct Call {
+    request: Vec<u8>,
+    news: Sender<News>,
+    reading: Arc<Reading>,
+    holds: bool,
+    /// An entry whose value is not complete, and the length of that value.
+    open: Option<(Role, Entry, usize)>,
+}
+
+impl Call {
+    pub(super) const fn new(request: Vec<u8>, news: Sender<News>, reading: Arc<Reading>) -> Self {
+        Self {
+            request,
+            news,
+            reading,
+            holds: false,
+            open: None,
+        }
+    }
+
+    fn take(&mut self, piece: Piece<'_>) -> Option<Part> {
+        Some(match piece {
+            Piece::Item(item) => {
+                self.open = Some((item.role, entry(&item), item.value_bytes as usize));
+                return self.fill(item.value);
+            }
+            Piece::Value(bytes) => return self.fill(bytes),
+            Piece::Lost(block) => {
+                let key = self.open.take().map(|(_, entry, _)| entry.key);
+                Part::Lost { block, key }
+            }
+            Piece::Outcome { revision, succeeded } => Part::Outcome { revision, succeeded },
+            Piece::Done { count, more } => Part::Done { count, more },
+            Piece::Through(revision) => Part::Through(revision),
+            Piece::Lease { id, time_ms, left_ms } => Part::Lease(Lease { id, time_ms, left_ms }),
+            Piece::Usage(usage) => Part::Usage(usage),
+        })
+    }
+
+    fn fill(&mut self, bytes: &[u8]) -> Option<Part> {
+        self.open.as_mut()?.1.value.extend_from_slice(bytes);
+        let whole = self
+            .open
+            .take_if(|(_, entry, length)| entry.value.len() >= *length);
+        whole.map(|(role, entry, _)| Part::Entry(role, entry))
+    }
+}
+
+fn entry(item: &Item<'_>) -> Entry {
+    Entry {
+        key: item.key.to_vec(),
+        value: Vec::new(),
+        created: item.created,
+        modified: item.modified,
+        version: item.version,
+        lease: item.lease,
+    }
+}
+
+/// The call of each busy lane.
+pub(super) struct Calls([Option<Call>; LANES_MAX]);
+
+impl Calls {
+    fn on(&mut self, lane: Lane) -> &mut Option<Call> {
+        &mut self.0[usize::from(lane.0)]
+    }
+}
+
+// A send fails if the reader is gone. The next turn then cancels the call.
+impl Application for Calls {
+    fn request(&self, lane: Lane) -> &[u8] {
+        self.0[usize::from(lane.0)]
+            .as_ref()
+            .map_or(&[], |call| &call.request)
+    }
+
+    fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
+        if let Some(call) = self.on(lane)
+            && let Some(part) = call.take(piece)
+        {
+            call.reading
+                .unread_bytes
+                .fetch_add(part.bytes(), Ordering::SeqCst);
+            let _ = call.news.send(News::Part(part));
+        }
+    }
+
+    fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
+        if let Some(call) = self.on(lane).take() {
+            let _ = call.news.send(News::Ended(result));
+        }
+    }
+}
+
+/// Puts calls on free lanes, and ends the mount if there is no server for too long.
+pub(super) struct Dispatcher {
+    pub(super) waiting: Receiver<Call>,
+    pub(super) link: Arc<Link>,
+    pub(super) patience: Duration,
+    /// Since when the mount has had no server.
+    pub(super) alone_since: Option<Instant>,
+}
+
+impl Dispatcher {
+    /// Returns whether the mount has something new to send.
+    fn begin_calls(&self, client: &mut Client<Calls, LANES_MAX>) -> bool {
+        let mut has_begun = false;
+        while let Some(lane) = client.free_lane()
+            && let Ok(call) = self.waiting.try_recv()
+        {
+            *client.application.on(lane) = Some(call);
+            client.begin(lane);
+            has_begun = true;
+        }
+        has_begun
+    }
+
+    /// Returns when the patience ends.
+    fn watch_server(&mut self, now: Instant, is_connected: bool) -> Option<Instant> {
+        if is_connected {
+            self.alone_since = None;
+            return None;
+        }
+        let until = *self.alone_since.get_or_insert(now) + self.patience;
+        if now >= until && self.link.orders.standing() == Order::Stay {
+            self.link.end(Error::NoServer(clock::std_duration(self.patience)));
+        }
+        Some(until).filter(|&until| now < until)
+    }
+}
+
+/// Cancels a call or holds it back, as its reader needs. Returns whether anything has changed.
+fn follow_reader(client: &mut Client<Calls, LANES_MAX>, lane: Lane) -> bool {
+    let Some(call) = client.application.on(lane) else {
+        return false;
+    };
+    if call.reading.is_dropped.load(Ordering::SeqCst) {
+        *client.application.on(lane) = None;
+        client.cancel(lane);
+        return true;
+    }
+    let holds = call.reading.is_behind(call.holds);
+    let has_changed = std::mem::replace(&mut call.holds, holds) != holds;
+    if has_changed {
+        client.hold(lane, holds);
+    }
+    has_changed
+}
+
+impl Steer<Caller> for Dispatcher {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        if *event == HostEvent::Mount(Event::Evicted) {
+            self.link.end(Error::Evicted);
+        }
+        true
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, Caller>, _acts: bool) -> Steering {
+        let until = self.watch_server(now, mount.connected_to().is_some());
+        let client = &mut mount.service().caller;
+        let mut is_due = false;
+        for lane in (0..LANES_MAX as u8).map(Lane) {
+            is_due |= follow_reader(client, lane);
+        }
+        is_due |= self.link.orders.standing() == Order::Stay && self.begin_calls(client);
+        Steering {
+            next_turn: if is_due { Some(now) } else { until },
+            ..Steering::default()
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! A blocking client of the key-value store. `platform-linux/STORE.md` is the guide.
+//!
+//! A [`Connection`] joins the cluster as a plain client, in a thread of its own. Each request is
+//! carried out once, across any number of fail-overs.
+//!
+//! ```no_run
+//! use std::time::Duration;
+//!
+//! use ostrakon_linux::kv::{Compare, Connection, Field, Keys, Op, Relation};
+//!
+//! let store = Connection::open("volume.img".as_ref(), Duration::from_secs(30))?;
+//! store.put(b"town", b"Delphi")?;
+//! let town = store.get(b"town")?.expect("nobody deletes it");
+//! let is_unchanged = Compare {
+//!     keys: Keys::One(b"town"),
+//!     relation: Relation::Equal,
+//!     field: Field::Modified(town.modified),
+//! };
+//! let outcome = store.txn(&[is_unchanged], &[Op::put(b"town", b"Athens")], &[])?;
+//! println!("changed: {}", outcome.succeeded);
+//! # Ok::<(), ostrakon_linux::kv::Error>(())
+//! ```
+//!
+//! - `connection`: the mount, and its thread.
+//! - `lanes`: passes requests and answers through the loop of that thread.
+//! - `answer`: the parts of an answer.
+//! - `requests`: the usual requests, as methods.
+//! - `lock`: locks.
+
+mod answer;
+mod connection;
+mod error;
+mod lanes;
+mod lock;
+mod requests;
+
+pub use answer::{Answer, Entry, Lease, Part};
+pub use connection::Connection;
+pub use error::Error;
+pub use lock::{Lock, Tenure};
+pub use ostrakon_core::store::{
+    Compare, Control, Detail, Failure, Field, Keys, LeaseId, Op, Range, Relation, Request, Role, Usage, Watch,
+};
+pub use requests::Outcome;
