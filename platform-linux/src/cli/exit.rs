@@ -26,6 +26,12 @@ pub enum Exit {
     NotClean = 5,
     /// The service does not run, or is not healthy.
     Down = 6,
+    /// No key was found, a condition does not hold, or another client has the lock.
+    No = 7,
+    /// No server has answered in time.
+    NoServer = 8,
+    /// The lock was lost, and its program was killed.
+    LockLost = 9,
 }
 
 impl From<Exit> for ExitCode {

@@ -77,6 +77,8 @@ mod tests {
             "dump",
             "set-quorum-count",
             "fence-kill",
+            "kv",
+            "lock",
         ] {
             let page = read(&format!("usr/share/man/man1/ostrakon-{subcommand}.1"));
             assert!(
@@ -86,6 +88,7 @@ mod tests {
             assert!(read("usr/share/bash-completion/completions/ostrakon").contains(subcommand));
         }
         assert!(read("usr/share/man/man1/ostrakon-run.1").contains("on\\-exit"));
+        assert!(read("usr/share/man/man1/ostrakon-kv-lease-grant.1").contains("Exit codes"));
         assert!(read("usr/share/zsh/vendor-completions/_ostrakon").starts_with("#compdef"));
         assert!(read("usr/share/fish/vendor_completions.d/ostrakon.fish").contains("server-addr"));
         for (name, command) in [("ostrakon@", "mount"), ("ostrakon-run@", "run")] {

@@ -7,6 +7,7 @@ mod fence;
 mod fence_kill;
 mod format;
 mod generate;
+mod kv;
 mod metadata;
 mod metrics;
 mod mount;
@@ -76,6 +77,9 @@ enum Command {
     Status(status::Args),
     #[command(flatten)]
     Steer(service::commands::Command),
+    #[command(subcommand)]
+    Kv(kv::Command),
+    Lock(kv::lock::Args),
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
     Fence(fence::Args),
@@ -138,6 +142,8 @@ pub fn main() -> ExitCode {
         Command::Check(args) => run::check(*args, &file.unwrap_or_default()),
         Command::Steer(command) => service::commands::run(&command).unwrap_or_else(|exit| exit),
         Command::Status(args) => status::run(&args),
+        Command::Kv(command) => kv::run(&command),
+        Command::Lock(args) => return kv::lock::run(&args),
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
         Command::Fence(args) => fence::run(&args),
@@ -184,7 +190,8 @@ pub fn command() -> clap::Command {
     let for_service = |run: clap::Command| run.mut_args(explain_for_service);
     let cli = Cli::command()
         .mut_subcommand("run", for_service)
-        .mut_subcommand("check", for_service);
+        .mut_subcommand("check", for_service)
+        .mut_subcommand("kv", explain_kv_exits);
     cli.mut_subcommands(|subcommand| match subcommand.get_after_help() {
         // An agent's exit codes are defined by its protocol.
         Some(_) => subcommand,
@@ -193,6 +200,13 @@ pub fn command() -> clap::Command {
             .after_long_help(coverage.clone()),
         None => subcommand.after_help(EXIT_CODES),
     })
+}
+
+/// `kv` and all commands below it have their own exit codes.
+fn explain_kv_exits(command: clap::Command) -> clap::Command {
+    command
+        .after_help(kv::EXIT_CODES)
+        .mut_subcommands(explain_kv_exits)
 }
 
 /// Some arguments of `mount` need other words for `run`.

@@ -197,7 +197,7 @@ pub(super) fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guar
 }
 
 /// Whether this process was started with `nohup`, and is to go on when its terminal is closed.
-fn ignores_hangups() -> std::io::Result<bool> {
+pub(super) fn ignores_hangups() -> std::io::Result<bool> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

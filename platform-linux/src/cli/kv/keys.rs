@@ -1,0 +1,166 @@
+//! `ostrakon kv get`, `put`, `del` and `watch`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use super::lease::parse_lease;
+use super::print::{Output, Style};
+use super::session::{Stop, Target, read_value};
+use crate::cli::Exit;
+use crate::kv::{self, Detail, Keys, LeaseId, Op, Part, Range, Request, Role};
+
+// The keys of a command.
+#[derive(clap::Args, Debug)]
+struct Selection {
+    /// The key
+    key: OsString,
+    /// All keys that begin with KEY. An empty KEY means all keys
+    #[arg(long)]
+    prefix: bool,
+    /// All keys from KEY on, and below END
+    #[arg(long, value_name = "END", conflicts_with = "prefix")]
+    below: Option<OsString>,
+}
+
+impl Selection {
+    fn keys(&self) -> Keys<'_> {
+        match &self.below {
+            Some(end) => Keys::Between(self.key.as_bytes(), end.as_bytes()),
+            None if self.prefix => Keys::Prefix(self.key.as_bytes()),
+            None => Keys::One(self.key.as_bytes()),
+        }
+    }
+}
+
+/// Print the value of a key, or list keys in their order.
+///
+/// A single value is printed byte for byte, unless it goes to a terminal. A list has one line for
+/// each key: the key, a tab and the value, with control characters escaped.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Get {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    selection: Selection,
+    /// Read this revision, and not the newest one
+    #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
+    revision: Option<u64>,
+    /// Read at most this many keys
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Print no values
+    #[arg(long)]
+    keys_only: bool,
+    /// Print only the number of keys
+    #[arg(long, conflicts_with = "keys_only")]
+    count: bool,
+}
+
+pub(super) fn get(args: &Get) -> Result<Exit, Stop> {
+    let keys = args.selection.keys();
+    let (detail, style) = match keys {
+        _ if args.count => (Detail::Count, Style::Count),
+        _ if args.keys_only => (Detail::Keys, Style::Keys),
+        Keys::One(_) => (Detail::Values, Style::Value),
+        _ => (Detail::Values, Style::List),
+    };
+    let range = Range {
+        revision: args.revision.unwrap_or(0),
+        limit: args.limit.unwrap_or(0),
+        detail,
+        ..Range::of(keys)
+    };
+    let summary = args.target.ask(&Request::of(&[Op::Range(range)]), style)?;
+    Ok(if summary.count > 0 || args.count {
+        Exit::Done
+    } else {
+        Exit::No
+    })
+}
+
+/// Set a key, and print the new revision.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Put {
+    #[command(flatten)]
+    target: Target,
+    /// The key: 1 to 512 bytes
+    key: OsString,
+    /// The value. Without it, the value is read from standard input
+    #[arg(allow_negative_numbers = true)]
+    value: Option<OsString>,
+    /// Delete the key when this lease ends
+    #[arg(long, value_name = "ID", value_parser = parse_lease)]
+    lease: Option<LeaseId>,
+}
+
+pub(super) fn put(args: &Put) -> Result<Exit, Stop> {
+    let value = match &args.value {
+        Some(value) => value.as_bytes().to_vec(),
+        None => read_value()?,
+    };
+    let put = Op::Put {
+        key: args.key.as_bytes(),
+        value: &value,
+        lease: args.lease.unwrap_or_default(),
+        previous: false,
+    };
+    args.target.ask(&Request::of(&[put]), Style::Revision)?;
+    Ok(Exit::Done)
+}
+
+/// Delete keys, and print their number.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Del {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+pub(super) fn del(args: &Del) -> Result<Exit, Stop> {
+    let delete = Op::Delete {
+        keys: args.selection.keys(),
+        previous: false,
+    };
+    args.target.ask(&Request::of(&[delete]), Style::Count)?;
+    Ok(Exit::Done)
+}
+
+/// Print each change of some keys, in order, without gaps or repeats.
+///
+/// A line has the revision, `put` or `deleted`, the key and the value, with tabs between them.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Watch {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    selection: Selection,
+    /// Begin with this revision, and not with the next one
+    #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
+    from: Option<u64>,
+    /// Before each change, print the earlier version of the key
+    #[arg(long)]
+    previous: bool,
+    /// End after this many changes
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+}
+
+pub(super) fn watch(args: &Watch) -> Result<Exit, Stop> {
+    let watch = kv::Watch {
+        keys: args.selection.keys(),
+        from: args.from.unwrap_or(0),
+        previous: args.previous,
+    };
+    let session = args.target.volume.join()?;
+    let (mut output, mut changes) = (Output::new(args.target.json, Style::Changes), 0);
+    for part in session.send(&Request::Watch(watch)) {
+        let part = part?;
+        output.print(&part)?;
+        changes += u64::from(matches!(part, Part::Entry(Role::Put | Role::Deleted, _)));
+        if args.limit == Some(changes) {
+            break;
+        }
+    }
+    output.finish().map(|_| Exit::Done)
+}

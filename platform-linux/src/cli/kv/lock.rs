@@ -1,0 +1,208 @@
+//! `ostrakon lock`.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitCode, ExitStatus};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ostrakon_core::platform::time::{Duration, Instant};
+use rustix::process::{Pid, Signal};
+use signal_hook::consts::{SIGTSTP, SIGTTIN, SIGTTOU};
+
+use super::holder::Holder;
+use super::session::{Session, Stop, Volume};
+use crate::cli::Exit;
+use crate::cli::mount_args::milliseconds;
+use crate::complain::complain;
+use crate::kv::{Connection, Error, Lock, Tenure};
+use crate::{clock, kernel};
+
+/// The lock is confirmed this often within its safe time, but at least once a second.
+const CONFIRMATIONS: u64 = 9;
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The longest wait without a look at the clock. A wait does not count the time of a suspend.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+
+const EXIT_CODES: &str = "\
+Exit codes: that of PROGRAM, or 128 plus the signal that ended it. Otherwise:
+  1  an error of the system or the device, or PROGRAM cannot be started
+  2  the command line is wrong
+  3  refused: the store is full
+  4  there is no ostrakon volume, or it has no store
+  7  another client has the lock, with --no-wait
+  8  no server has answered in time, and PROGRAM was not started
+  9  the lock was lost or could not be confirmed, and PROGRAM was killed";
+
+/// Hold a lock of the store while a program runs.
+///
+/// The lock is the key NAME. PROGRAM gets the fencing token in OSTRAKON_LOCK_TOKEN: each later
+/// holder has a higher one. PROGRAM and its process group are killed before the lock could expire,
+/// and when the key is deleted. SIGTERM, SIGINT, SIGQUIT and SIGHUP are passed on to the group.
+///
+/// A frozen host kills nothing. When it wakes up, PROGRAM may run for a moment beside the next
+/// holder. Only a resource that checks the token is safe from that.
+#[derive(clap::Args, Debug)]
+#[command(after_help = EXIT_CODES)]
+pub(in crate::cli) struct Args {
+    #[command(flatten)]
+    volume: Volume,
+    /// The name of the lock
+    name: OsString,
+    /// Do not wait if another client has the lock
+    #[arg(long)]
+    no_wait: bool,
+    /// Give the lock a lease of this time. PROGRAM then survives a fail-over of up to three
+    /// quarters of this time, and the lock of a dead holder stays for all of it. Without this
+    /// option, the lock ends with the mount, and PROGRAM is killed after 0.9 s without an answer
+    #[arg(long, value_name = "MS", value_parser = milliseconds(1_000))]
+    lease_ms: Option<u64>,
+    /// The program and its arguments
+    #[arg(last = true, required = true)]
+    program: Vec<OsString>,
+}
+
+/// The process group of the program, while it runs.
+#[derive(Clone, Default)]
+struct Group(Arc<Mutex<Option<Pid>>>);
+
+impl Group {
+    fn slot(&self) -> MutexGuard<'_, Option<Pid>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether there is a program to take the signal. If not, none can start any more.
+    fn pass_on(&self, signal: i32) -> bool {
+        let slot = self.slot();
+        let Some((group, signal)) = slot.zip(Signal::from_named_raw(signal)) else {
+            // The mount now leaves, which frees the lock. The mutex stays locked until the end.
+            std::mem::forget(slot);
+            return false;
+        };
+        let _ = rustix::process::kill_process_group(group, signal);
+        true
+    }
+}
+
+enum News {
+    /// The result of [`Lock::confirm`].
+    Confirmed(Result<Option<Instant>, Error>),
+    Ended(io::Result<ExitStatus>),
+}
+
+pub(in crate::cli) fn run(args: &Args) -> ExitCode {
+    lock_and_run(args).unwrap_or_else(|stop| stop.exit().into())
+}
+
+fn lock_and_run(args: &Args) -> Result<ExitCode, Stop> {
+    let group = Group::default();
+    let receiver = group.clone();
+    let session = args.volume.join_with(move |signal| receiver.pass_on(signal))?;
+    let tenure = args.lease_ms.map_or(Tenure::Mount, Tenure::LeaseMs);
+    let Some((lock, until)) = take(&session, args, tenure)? else {
+        return Ok(Exit::No.into());
+    };
+    let ended = hold(&session, args, (&lock, tenure, until), &group);
+    *group.slot() = None;
+    // A lock that was lost is not released, because there may be no server. Its tenure ends it.
+    if !matches!(ended, Ok(Err(_)))
+        && let Err(error) = lock.release(&session)
+    {
+        complain(format_args!("the lock stays until it expires: {error}"));
+    }
+    let program = args.program[0].display();
+    match ended.map_err(|error| Stop::failed(&format!("cannot run {program}"), &error))? {
+        Ok(status) => Ok((status.code().unwrap_or(128 + status.signal().unwrap_or(0)) as u8).into()),
+        Err(why) => Err(Stop::Because(
+            Exit::LockLost,
+            format!("{program} was killed: {why}"),
+        )),
+    }
+}
+
+/// Takes the lock, and returns until when it is safe. `None` if the command does not wait for it.
+fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock, Instant)>, Error> {
+    let host = rustix::system::uname();
+    let value = format!(
+        "process {} on {}",
+        std::process::id(),
+        host.nodename().to_string_lossy()
+    );
+    let (key, value) = (args.name.as_bytes(), value.as_bytes());
+    loop {
+        let lock = match args.no_wait {
+            true => store.try_lock(key, value, tenure)?,
+            false => Some(store.lock(key, value, tenure)?),
+        };
+        let Some(lock) = lock else { return Ok(None) };
+        // An answer that took long leaves too little time.
+        while let Some(until) = lock.confirm(store)? {
+            if until.since(clock::now()).0 >= tenure.safe_time().0 / 2 {
+                return Ok(Some((lock, until)));
+            }
+        }
+    }
+}
+
+/// Runs the program. Nothing of it is left afterwards. The inner error says why it was killed.
+fn hold(
+    session: &Session,
+    args: &Args,
+    (lock, tenure, until): (&Lock, Tenure, Instant),
+    group: &Group,
+) -> io::Result<Result<ExitStatus, String>> {
+    // A terminal must not stop this process, because the program would go on.
+    for signal in [SIGTSTP, SIGTTIN, SIGTTOU] {
+        signal_hook::flag::register(signal, Arc::default())?;
+    }
+    let (tell, news) = mpsc::channel();
+    let (store, own, confirmed) = (session.share(), lock.clone(), tell.clone());
+    std::thread::Builder::new().spawn(move || keep_confirming(&store, &own, tenure, &confirmed))?;
+    let mut program = Command::new(&args.program[0]);
+    program.args(&args.program[1..]).env("OSTRAKON_LOCK", &args.name);
+    program.env("OSTRAKON_LOCK_TOKEN", lock.token().to_string());
+    let mut slot = group.slot();
+    let (holder, mut child) = Holder::start(&mut program)?;
+    *slot = Some(holder.group);
+    drop(slot);
+    std::thread::Builder::new().spawn(move || tell.send(News::Ended(child.wait())).is_ok())?;
+    // Without these privileges, a busy host can delay the kill.
+    let _ = kernel::run_before_others(kernel::Priority::Guard);
+    let _ = kernel::stay_in_memory(false);
+    follow(&news, until, tenure)
+}
+
+fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, tell: &Sender<News>) {
+    let pause = Duration(tenure.safe_time().0 / CONFIRMATIONS).min(PAUSE_MAX);
+    while tell.send(News::Confirmed(lock.confirm(store))).is_ok() {
+        std::thread::sleep(clock::std_duration(pause));
+    }
+}
+
+/// Waits until the program has ended, or must be killed.
+fn follow(
+    news: &Receiver<News>,
+    mut until: Instant,
+    tenure: Tenure,
+) -> io::Result<Result<ExitStatus, String>> {
+    while clock::now() < until {
+        match news.recv_timeout(clock::std_duration(until.since(clock::now()).min(WAIT_MAX))) {
+            Ok(News::Ended(status)) => return status.map(Ok),
+            Ok(News::Confirmed(Ok(Some(later)))) => until = until.max(later),
+            Ok(News::Confirmed(Ok(None))) => {
+                return Ok(Err("its lock was deleted, or has expired".to_owned()));
+            }
+            Ok(News::Confirmed(Err(error))) => {
+                return Ok(Err(format!("its lock cannot be confirmed: {error}")));
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(Err(format!(
+        "its lock was not confirmed within {} ms, and could expire. A longer --lease-ms survives a longer fail-over",
+        tenure.safe_time().as_millis_ceil()
+    )))
+}

@@ -1,0 +1,85 @@
+//! `ostrakon kv` and `ostrakon lock`: the commands of the store.
+//!
+//! - `session`: the connection of a command, its signals and its exit code.
+//! - `print`: answers as text or JSON.
+//! - `keys`, `txn`, `lease`: the commands that send one request.
+//! - `backup`, `archive`: export and import, and their file.
+//! - `lock`, `holder`: runs a program under a lock.
+
+mod archive;
+mod backup;
+mod holder;
+mod keys;
+mod lease;
+pub(super) mod lock;
+mod print;
+mod session;
+mod txn;
+
+use super::Exit;
+use crate::kv::{Control, Request};
+use session::{Stop, Target};
+
+/// Exit codes, at the end of each help text.
+pub(super) const EXIT_CODES: &str = "\
+Exit codes:
+  0  done
+  1  an error of the system or the device, or the store is damaged
+  2  the command line is wrong
+  3  refused: the store is full, the request is too long, or no such revision or lease exists
+  4  there is no ostrakon volume, or it has no store
+  7  no key was found, or a condition does not hold
+  8  no server has answered in time; a change may or may not have been made";
+
+/// Read and change the key-value store of a volume.
+///
+/// The volume must be formatted with --store, and a voter must lead. Each command joins the cluster
+/// as a plain client. Its request is carried out once, also if the leader dies meanwhile.
+#[derive(clap::Subcommand, Debug)]
+pub(super) enum Command {
+    Get(keys::Get),
+    Put(keys::Put),
+    Del(keys::Del),
+    Txn(txn::Args),
+    Watch(keys::Watch),
+    /// Forget the revisions below one, and free their space.
+    ///
+    /// The store also does this by itself when its history has reached its size.
+    Compact {
+        #[command(flatten)]
+        target: Target,
+        /// The oldest revision that stays
+        revision: u64,
+    },
+    /// Show the newest revision, the use of space and the limits.
+    Usage(Target),
+    #[command(subcommand)]
+    Lease(lease::Command),
+    Export(backup::Export),
+    Import(backup::Import),
+}
+
+pub(super) fn run(command: &Command) -> Exit {
+    let result = match command {
+        Command::Get(args) => keys::get(args),
+        Command::Put(args) => keys::put(args),
+        Command::Del(args) => keys::del(args),
+        Command::Txn(args) => txn::run(args),
+        Command::Watch(args) => keys::watch(args),
+        Command::Compact { target, revision } => control(target, Control::Compact(*revision)),
+        Command::Usage(target) => control(target, Control::Usage),
+        Command::Lease(command) => lease::run(command),
+        Command::Export(args) => backup::export(args),
+        Command::Import(args) => backup::import(args),
+    };
+    result.unwrap_or_else(Stop::exit)
+}
+
+fn control(target: &Target, control: Control) -> Result<Exit, Stop> {
+    let style = match control {
+        Control::Grant(_) => print::Style::LeaseId,
+        Control::Usage => print::Style::Everything,
+        _ => print::Style::Nothing,
+    };
+    target.ask(&Request::Control(control), style).map(|_| Exit::Done)
+}

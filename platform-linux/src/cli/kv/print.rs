@@ -1,0 +1,210 @@
+//! Prints answers, as text or as JSON.
+
+use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
+
+use serde_json::{Value, json};
+
+use super::archive::set_bytes;
+use super::session::Stop;
+use crate::cli::Exit;
+use crate::kv::{Entry, LeaseId, Part, Role, Usage};
+use crate::untrusted::{printable, printable_json};
+
+/// What a command prints as text. JSON has every part.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Style {
+    Nothing,
+    /// The value of a key, byte for byte. A terminal gets it escaped.
+    Value,
+    /// A line for each key.
+    Keys,
+    /// A line for each key with its value, or for each lease.
+    List,
+    /// A line for each change.
+    Changes,
+    /// The number of keys.
+    Count,
+    /// The new revision.
+    Revision,
+    /// The id of a lease.
+    LeaseId,
+    /// The revision, and the use of space.
+    Everything,
+}
+
+/// What an answer has said, for the exit code.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Summary {
+    pub(super) has_failed_compare: bool,
+    /// Keys that were read, put or deleted.
+    pub(super) count: u64,
+}
+
+impl Summary {
+    pub(super) const fn exit(self) -> Exit {
+        if self.has_failed_compare {
+            Exit::No
+        } else {
+            Exit::Done
+        }
+    }
+}
+
+/// Standard output. A write may block, because the mount has a thread of its own.
+pub(super) struct Output {
+    out: BufWriter<StdoutLock<'static>>,
+    json: bool,
+    style: Style,
+    summary: Summary,
+}
+
+impl Output {
+    pub(super) fn new(json: bool, style: Style) -> Self {
+        Self {
+            out: BufWriter::new(io::stdout().lock()),
+            json,
+            style,
+            summary: Summary::default(),
+        }
+    }
+
+    pub(super) fn print(&mut self, part: &Part) -> Result<(), Stop> {
+        match part {
+            Part::Outcome { succeeded, .. } => self.summary.has_failed_compare = !succeeded,
+            Part::Done { count, .. } => self.summary.count += count,
+            _ => {}
+        }
+        self.write(part).map_err(|error| self.stop(&error))
+    }
+
+    pub(super) fn finish(mut self) -> Result<Summary, Stop> {
+        self.out.flush().map_err(|error| self.stop(&error))?;
+        Ok(self.summary)
+    }
+
+    fn write(&mut self, part: &Part) -> io::Result<()> {
+        match part {
+            _ if self.json => writeln!(
+                self.out,
+                "{}",
+                printable_json(&json_of(part, self.style).to_string())
+            )?,
+            Part::Entry(_, entry) if self.style == Style::Value && !io::stdout().is_terminal() => {
+                self.out.write_all(&entry.value)?;
+            }
+            _ => text_of(part, self.style).map_or(Ok(()), |line| writeln!(self.out, "{line}"))?,
+        }
+        match part {
+            // The watch has caught up, so the next part may take long.
+            Part::Through(_) => self.out.flush(),
+            _ => Ok(()),
+        }
+    }
+
+    fn stop(&self, error: &io::Error) -> Stop {
+        match error.kind() {
+            io::ErrorKind::BrokenPipe => Stop::Unread(self.summary.exit()),
+            _ => Stop::failed("cannot write to standard output", error),
+        }
+    }
+}
+
+/// The id of a lease, in hexadecimal. A JSON number could not hold the id of a mount's lease.
+pub(super) fn lease_name(lease: LeaseId) -> String {
+    format!("{:x}", lease.0)
+}
+
+fn text_of(part: &Part, style: Style) -> Option<String> {
+    Some(match (style, part) {
+        (Style::Value, Part::Entry(_, entry)) => printable(&entry.value),
+        (Style::Keys, Part::Entry(_, entry)) => printable(&entry.key),
+        (Style::List, Part::Entry(_, entry)) => pair(entry),
+        (Style::Changes, Part::Entry(role, entry)) => {
+            format!("{}\t{}\t{}", entry.modified, role_name(*role), pair(entry))
+        }
+        (Style::Count, Part::Done { count, .. }) => count.to_string(),
+        (Style::Revision, Part::Outcome { revision, .. }) => revision.to_string(),
+        (Style::LeaseId, Part::Lease(lease)) => lease_name(lease.id),
+        (Style::List, Part::Lease(lease)) => {
+            format!(
+                "{}\t{} of {} ms left",
+                lease_name(lease.id),
+                lease.left_ms,
+                lease.time_ms
+            )
+        }
+        (Style::Everything, Part::Outcome { revision, .. }) => format!("newest revision  {revision}"),
+        (Style::Everything, Part::Usage(usage)) => usage_text(usage),
+        _ => return None,
+    })
+}
+
+fn pair(entry: &Entry) -> String {
+    format!("{}\t{}", printable(&entry.key), printable(&entry.value))
+}
+
+fn usage_text(usage: &Usage) -> String {
+    let [used, used_max, history, history_max] = [
+        usage.used_bytes,
+        usage.used_bytes_max,
+        usage.history_bytes,
+        usage.history_bytes_max,
+    ]
+    .map(|bytes| bytes.div_ceil(1024));
+    format!(
+        "oldest revision  {}\nused             {used} of {used_max} KiB\nhistory          {history} of {history_max} \
+         KiB\nlongest request  {} bytes",
+        usage.oldest, usage.request_bytes_max
+    )
+}
+
+const fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Found => "found",
+        Role::Previous => "previous",
+        Role::Put => "put",
+        Role::Deleted => "deleted",
+    }
+}
+
+fn json_of(part: &Part, style: Style) -> Value {
+    match part {
+        Part::Outcome { revision, succeeded } => {
+            json!({ "type": "outcome", "revision": revision, "succeeded": succeeded })
+        }
+        Part::Entry(role, entry) => entry_json(*role, entry, style != Style::Keys && *role != Role::Deleted),
+        Part::Done { count, more } => json!({ "type": "done", "count": count, "more": more }),
+        Part::Lost { block, .. } => json!({ "type": "lost", "block": block.0 }),
+        Part::Through(revision) => json!({ "type": "through", "revision": revision }),
+        Part::Lease(lease) => json!({
+            "type": "lease",
+            "lease": lease_name(lease.id),
+            "time_ms": lease.time_ms,
+            "left_ms": lease.left_ms,
+        }),
+        Part::Usage(usage) => json!({
+            "type": "usage",
+            "oldest": usage.oldest,
+            "used_bytes": usage.used_bytes,
+            "used_bytes_max": usage.used_bytes_max,
+            "history_bytes": usage.history_bytes,
+            "history_bytes_max": usage.history_bytes_max,
+            "request_bytes_max": usage.request_bytes_max,
+        }),
+    }
+}
+
+fn entry_json(role: Role, entry: &Entry, has_value: bool) -> Value {
+    let mut object = json!({ "type": role_name(role) });
+    set_bytes(&mut object, "key", &entry.key);
+    if has_value {
+        set_bytes(&mut object, "value", &entry.value);
+    }
+    object["created"] = entry.created.into();
+    object["modified"] = entry.modified.into();
+    object["version"] = entry.version.into();
+    object["lease"] = (entry.lease != LeaseId::NONE)
+        .then(|| lease_name(entry.lease))
+        .into();
+    object
+}

@@ -1,0 +1,166 @@
+//! The connection of a command, its signals and its exit code.
+
+use std::io::{self, Read};
+use std::ops::Deref;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ostrakon_core::store::REQUEST_BYTES_LIMIT;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use super::print::{Output, Style, Summary};
+use crate::cli::mount_args::milliseconds;
+use crate::cli::{Exit, mount};
+use crate::kv::{Connection, Error, Failure, Request};
+
+// The arguments of every command of the store. A doc comment would replace the commands' own.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Volume {
+    /// Block device or image file
+    device: PathBuf,
+    /// Give up after this time without a server. Choose more than a fail-over takes
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = milliseconds(1_000))]
+    timeout_ms: u64,
+}
+
+// The arguments of the commands that print an answer.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Target {
+    #[command(flatten)]
+    pub(super) volume: Volume,
+    /// Print the answer as JSON, one object a line
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+impl Target {
+    /// Sends one request, and prints its answer.
+    pub(super) fn ask(&self, request: &Request<'_>, style: Style) -> Result<Summary, Stop> {
+        let session = self.volume.join()?;
+        let mut output = Output::new(self.json, style);
+        for part in session.send(request) {
+            output.print(&part?)?;
+        }
+        output.finish()
+    }
+}
+
+impl Volume {
+    /// Joins the cluster. A signal makes this process leave the cluster, and then ends the process.
+    pub(super) fn join(&self) -> Result<Session, Stop> {
+        self.join_with(|_| false)
+    }
+
+    /// Like [`join`](Self::join), unless `takes` returns `true` for the signal.
+    pub(super) fn join_with(&self, takes: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, Stop> {
+        let connection = Connection::open(&self.device, Duration::from_millis(self.timeout_ms))?;
+        let session = Session(Arc::new(connection));
+        let listens = obey_signals(session.share(), takes);
+        listens.map_err(|error| Stop::failed("cannot listen to signals", &error))?;
+        Ok(session)
+    }
+}
+
+fn obey_signals(connection: Arc<Connection>, takes: impl Fn(i32) -> bool + Send + 'static) -> io::Result<()> {
+    let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT])?;
+    if !mount::ignores_hangups()? {
+        signals.add_signal(SIGHUP)?;
+    }
+    let obey = move || {
+        if let Some(signal) = signals.forever().find(|&signal| !takes(signal)) {
+            connection.close();
+            // A shell stops its script only if the command has died of the signal.
+            let _ = signal_hook::low_level::emulate_default_handler(signal);
+            std::process::exit(128 + signal);
+        }
+    };
+    let thread = std::thread::Builder::new().name("ostrakon-signal".to_owned());
+    thread.spawn(obey).map(drop)
+}
+
+/// A connection that is closed when this value is dropped, even if other threads share it.
+pub(super) struct Session(Arc<Connection>);
+
+impl Session {
+    pub(super) fn share(&self) -> Arc<Connection> {
+        Arc::clone(&self.0)
+    }
+}
+
+impl Deref for Session {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.0
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// Why a command ends early.
+#[derive(Debug)]
+pub(super) enum Stop {
+    Request(Error),
+    /// The reader of stdout is gone. The code says what the command has found out so far.
+    Unread(Exit),
+    Because(Exit, String),
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        Self::Request(error)
+    }
+}
+
+impl Stop {
+    pub(super) fn failed(what: &str, error: &io::Error) -> Self {
+        Self::Because(Exit::Failed, format!("{what}: {error}"))
+    }
+
+    /// Prints the reason, and returns the exit code.
+    pub(super) fn exit(self) -> Exit {
+        match self {
+            // Only the thread of the signals closes a connection early, and it ends the process.
+            Self::Request(Error::Closed) => loop {
+                std::thread::park();
+            },
+            Self::Request(error @ Error::Store(Failure::NoStore)) => Exit::NoVolume.because(format_args!(
+                "{error}. `ostrakon format --store` makes a volume with a store"
+            )),
+            Self::Request(error) => exit_of(&error).because(error),
+            Self::Unread(exit) => exit,
+            Self::Because(exit, why) => exit.because(why),
+        }
+    }
+}
+
+fn exit_of(error: &Error) -> Exit {
+    match error {
+        Error::Volume(error) => Exit::of(error),
+        Error::NoServer(_) | Error::Evicted => Exit::NoServer,
+        Error::Store(Failure::Malformed) => Exit::Usage,
+        Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }) => Exit::Failed,
+        Error::Store(_) => Exit::Refused,
+        Error::System(_) | Error::Closed | Error::BadAnswer => Exit::Failed,
+    }
+}
+
+/// Reads a value from stdin.
+pub(super) fn read_value() -> Result<Vec<u8>, Stop> {
+    let mut value = Vec::new();
+    let read = io::stdin()
+        .take(REQUEST_BYTES_LIMIT as u64)
+        .read_to_end(&mut value);
+    read.map_err(|error| Stop::failed("cannot read the value from standard input", &error))?;
+    if value.len() == REQUEST_BYTES_LIMIT {
+        let why = format!("the value is too long: no store takes {REQUEST_BYTES_LIMIT} bytes or more");
+        return Err(Stop::Because(Exit::Refused, why));
+    }
+    Ok(value)
+}
