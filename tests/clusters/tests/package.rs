@@ -12,11 +12,12 @@ use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::skipped;
 
 /// All files with their modes, except the man pages.
-const FILES: [&str; 20] = [
+const FILES: [&str; 21] = [
     "drwx------ ./etc/ostrakon/",
     "-rw-r--r-- ./etc/needrestart/conf.d/ostrakon.conf",
     "-rwxr-xr-x ./usr/bin/ostrakon",
     "-rw-r--r-- ./usr/share/doc/ostrakon/SERVICES.md",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/STORE.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/etcd.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/pg.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/samba.toml",
@@ -41,15 +42,16 @@ fn said_by(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The commands that `--help` names. Each must have a man page.
-fn subcommands(bench: &Bench) -> Vec<String> {
-    let help = bench.expect(0, &["--help"]).0;
-    let (_, list) = help.split_once("Commands:\n").unwrap();
+/// The commands that `--help` names below this one, as in `kv-get`. Each must have a man page.
+fn subcommands(bench: &Bench, above: &[&str]) -> Vec<String> {
+    let help = bench.expect(0, &[above, &["--help"]].concat()).0;
+    let (_, list) = help.split_once("Commands:\n").unwrap_or_default();
     list.lines()
         .take_while(|line| !line.is_empty())
         .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
         .filter(|name| !name.is_empty() && *name != "help")
-        .map(str::to_owned)
+        .map(|name| [above, &[name]].concat())
+        .flat_map(|path| subcommands(bench, &path).into_iter().chain([path.join("-")]))
         .collect()
 }
 
@@ -85,7 +87,7 @@ fn the_debian_package_holds_the_program_and_all_that_belongs_beside_it() {
         })
         .filter(|entry| !entry.starts_with("drwxr-xr-x "))
         .collect();
-    let pages = subcommands(&bench);
+    let pages = subcommands(&bench, &[]);
     assert!(pages.len() > 5, "{pages:?}");
     let pages = pages
         .iter()
