@@ -7,7 +7,7 @@
 
 use std::ffi::CStr;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -212,6 +212,18 @@ pub(crate) fn in_own_session(command: &mut Command) -> &mut Command {
     let leave = || Ok(rustix::process::setsid().map(drop)?);
     // SAFETY: between fork and exec only a system call is made, and nothing is allocated.
     unsafe { command.pre_exec(leave) }
+}
+
+/// Makes the process of `command` write its pid as a line to a pipe, before its program runs.
+pub(crate) fn announce_pid(command: &mut Command, pipe: OwnedFd) -> &mut Command {
+    let announce = move || {
+        let mut line = io::Cursor::new([0; 16]);
+        writeln!(line, "{}", rustix::process::getpid().as_raw_pid())?;
+        Ok(rustix::io::write(&pipe, &line.get_ref()[..line.position() as usize]).map(drop)?)
+    };
+    // SAFETY: between fork and exec only system calls are made, and nothing is allocated: the line
+    // is on the stack, and any pid fits.
+    unsafe { command.pre_exec(announce) }
 }
 
 /// Sends an ARP packet to all hosts at the Ethernet interface with this index.

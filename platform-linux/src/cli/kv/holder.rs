@@ -1,6 +1,6 @@
 //! The program of `ostrakon lock`, and the processes that it starts.
 
-use std::io::{self, Write};
+use std::io::{self, PipeWriter};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
@@ -19,27 +19,26 @@ kill -s KILL -- "-$group""#;
 #[derive(Debug)]
 pub(super) struct Holder {
     pub(super) group: Pid,
-    keeper: Child,
+    _keeper: Keeper,
 }
 
 impl Holder {
     /// Starts the program. The kernel kills it when the calling thread ends.
-    pub(super) fn start(program: &mut Command) -> io::Result<(Self, Child)> {
-        let mut keeper = Command::new("/bin/sh");
-        keeper.args(["-c", KEEPER_SCRIPT]).env_clear().process_group(0);
-        let keeper = keeper
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()?;
-        let child = kernel::kill_with_parent(kernel::in_own_session(program)).spawn()?;
-        let holder = Self {
-            group: Pid::from_child(&child),
-            keeper,
-        };
-        let mut input = holder.keeper.stdin.as_ref().expect("the keeper has a pipe");
-        input.write_all(format!("{}\n", child.id()).as_bytes())?;
-        Ok((holder, child))
+    pub(super) fn start(mut program: Command) -> io::Result<(Self, Child)> {
+        let keeper = Keeper::start()?;
+        // The keeper must know the group before the program can have children. This process could
+        // die before it has told the keeper.
+        kernel::in_own_session(&mut program);
+        kernel::announce_pid(&mut program, keeper.input.try_clone()?.into());
+        let child = kernel::kill_with_parent(&mut program).spawn()?;
+        let group = Pid::from_child(&child);
+        Ok((
+            Self {
+                group,
+                _keeper: keeper,
+            },
+            child,
+        ))
     }
 }
 
@@ -48,7 +47,30 @@ impl Drop for Holder {
         // The search for the members of the group takes time, so the kill comes first.
         let _ = rustix::process::kill_process_group(self.group, Signal::KILL);
         runtime::end_group(self.group.as_raw_pid() as u32);
-        let _ = self.keeper.kill();
-        let _ = self.keeper.wait();
+    }
+}
+
+/// Runs [`KEEPER_SCRIPT`]. If this value is dropped, the keeper ends without a kill.
+#[derive(Debug)]
+struct Keeper {
+    process: Child,
+    input: PipeWriter,
+}
+
+impl Keeper {
+    fn start() -> io::Result<Self> {
+        let (stdin, input) = io::pipe()?;
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", KEEPER_SCRIPT]).env_clear().process_group(0);
+        shell.stdin(stdin).stdout(Stdio::null()).stderr(Stdio::null());
+        let process = shell.spawn()?;
+        Ok(Self { process, input })
+    }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }

@@ -165,7 +165,7 @@ fn hold(
     program.args(&args.program[1..]).env("OSTRAKON_LOCK", &args.name);
     program.env("OSTRAKON_LOCK_TOKEN", lock.token().to_string());
     let mut slot = group.slot();
-    let (holder, mut child) = Holder::start(&mut program)?;
+    let (holder, mut child) = Holder::start(program)?;
     *slot = Some(holder.group);
     drop(slot);
     std::thread::Builder::new().spawn(move || tell.send(News::Ended(child.wait())).is_ok())?;
