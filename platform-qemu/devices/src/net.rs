@@ -103,6 +103,11 @@ fn time(now: Instant) -> smoltcp::time::Instant {
     smoltcp::time::Instant::from_micros(now.0 as i64)
 }
 
+/// Whether more output than one message waits.
+fn is_backed_up(socket: &Socket<'_>) -> bool {
+    socket.send_queue() > MESSAGE_BYTES_MAX
+}
+
 impl<const SOCKETS: usize> Net<SOCKETS> {
     /// Starts the interface. `seed` must come from the platform's entropy.
     ///
@@ -261,6 +266,18 @@ impl<const SOCKETS: usize> Net<SOCKETS> {
         Err(Closed)
     }
 
+    /// Whether a connection can take a frame of a stream. Room comes back with an acknowledgement
+    /// of the peer, and so with an interrupt.
+    ///
+    /// The limit is the one above which input waits. So a stream cannot keep the peer's messages
+    /// unread, and half of the buffer stays free for short messages.
+    pub fn has_room(&mut self, conn: ConnId) -> bool {
+        self.find(conn).is_some_and(|index| {
+            let socket = self.socket(index);
+            socket.may_send() && !is_backed_up(socket)
+        })
+    }
+
     /// Sends and receives frames, then tells core what has arrived.
     pub fn turn(&mut self, now: Instant, scratch: &mut [u8], sink: &mut impl NetSink) {
         let mut receive = || {
@@ -341,8 +358,9 @@ impl<const SOCKETS: usize> Net<SOCKETS> {
         sink: &mut impl NetSink,
     ) {
         let socket = self.sockets.get_mut::<Socket<'_>>(self.handles[index]);
-        // While more output than one message waits, `Mount::handle_bytes` must not get input.
-        while socket.can_recv() && socket.send_queue() <= MESSAGE_BYTES_MAX {
+        // A server gets no input while its output is backed up. A client always does, because both
+        // ends would otherwise wait for each other.
+        while socket.can_recv() && (conn == ConnId::CLIENT || !is_backed_up(socket)) {
             let Ok(offered) = socket.peek_slice(scratch) else {
                 break;
             };
