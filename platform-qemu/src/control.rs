@@ -3,7 +3,8 @@
 //!
 //! It carries lines of text. Outgoing: `hello RID NAME`, `event WORDS`, `fence TERM RID ADDRESS
 //! ATTEMPT`. Incoming: `done TERM RID`, `failed TERM RID`, `unmount` and `force`, and `panic` and
-//! `hang` to see what the other nodes do then.
+//! `hang` to see what the other nodes do then. The orders for the store are `put KEY VALUE`,
+//! `get KEY`, `watch PREFIX`, `lock KEY` and `unlock KEY`.
 
 use core::fmt::{self, Write};
 
@@ -12,6 +13,7 @@ use ostrakon_core::format::ids::{Ballot, Rid, Term};
 
 use crate::log::{Debug, warning};
 use crate::machine::port::Port;
+use crate::store::Job;
 
 const PORT: Port = Port(0x2f8);
 const INTERRUPTS: Port = PORT.offset(1);
@@ -35,7 +37,7 @@ const QUEUE_BYTES: usize = 4096;
 const LINE_BYTES: usize = 160;
 
 /// A message from the other end.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Order {
     /// The victim of a fence request is silent for good.
     Done(Ballot),
@@ -49,6 +51,8 @@ pub(crate) enum Order {
     Panic,
     /// Hang for good, like firmware that is stuck.
     Hang,
+    /// Use the store.
+    Store(Job),
 }
 
 /// The control line.
@@ -162,7 +166,7 @@ fn parse(line: &str) -> Option<Order> {
                 Order::Failed(victim)
             }
         }
-        _ => return None,
+        _ => Order::Store(Job::parse(verb, &mut words)?),
     };
     words.next().is_none().then_some(order)
 }

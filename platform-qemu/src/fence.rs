@@ -74,7 +74,7 @@ impl Fencer {
             // The victim's process has ended, and with it all its writes.
             Order::Done(victim) => (victim, FenceOutcome::Drained),
             Order::Failed(victim) => (victim, FenceOutcome::Failed),
-            Order::Unmount | Order::Force | Order::Panic | Order::Hang => return,
+            Order::Unmount | Order::Force | Order::Panic | Order::Hang | Order::Store(_) => return,
         };
         let asked = self.pending.iter().any(|pending| pending.victim == victim);
         self.pending.retain(|pending| pending.victim != victim);

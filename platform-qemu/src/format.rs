@@ -2,19 +2,23 @@
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::platform::checksum;
-use ostrakon_core::{Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
+use ostrakon_core::store::NewStore;
+use ostrakon_core::{BlockNo, Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
 use ostrakon_devices::{Exit, IdentityMapped, Plain};
 use virtio_drivers::device::blk::VirtIOBlk;
 
-use crate::log::{error, info};
-use crate::{Drawn, host, missing};
+use crate::log::{error, info, warning};
+use crate::{Drawn, host, missing, store};
 
 const SECTORS: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 
-/// Lays a volume out on which `quorum_count` votes elect a leader.
+/// Lays a volume out on which `quorum_count` votes elect a leader. The volume has a store if the
+/// disk has room for one.
 ///
 /// # Errors
 /// If the disk is missing, too small or not empty, or if a write fails.
+// Not inlined, so that its blocks are not on the stack of a mount.
+#[inline(never)]
 pub(crate) fn run(slot: Option<Plain>, quorum_count: u16, drawn: Drawn) -> Result<Exit, Exit> {
     let disk = slot.and_then(|slot| VirtIOBlk::<IdentityMapped, _>::new(slot).ok());
     let mut disk = disk.ok_or_else(|| missing("disk"))?;
@@ -37,9 +41,16 @@ pub(crate) fn run(slot: Option<Plain>, quorum_count: u16, drawn: Drawn) -> Resul
     let (id, key) = (VolumeId(drawn.boot.0), VolumeKey(drawn.seed));
     let state = SuperBlock::of_new_volume(id, key, quorum_count, geometry);
     // Every write is durable when it completes. See `Plain`.
-    let written = NewVolume { state }.lay_out(checksum::portable, &mut block, |at, block| {
-        disk.write_blocks((at.0 * SECTORS) as usize, block)
-    });
+    let mut write = |at: BlockNo, block: &[u8]| disk.write_blocks((at.0 * SECTORS) as usize, block);
+    let written = match store::plan(geometry.reserved_blocks) {
+        Ok(layout) => NewStore::new(&state, layout, checksum::portable).lay_out(&mut block, &mut write),
+        Err(needed) => {
+            let blocks = geometry.reserved.0 + needed;
+            warning!("the volume gets no store: that needs a disk of {} blocks", blocks);
+            Ok(())
+        }
+    };
+    let written = written.and_then(|()| NewVolume { state }.lay_out(checksum::portable, &mut block, write));
     if let Err(why) = written {
         error!("cannot write the new volume: {}", why);
         return Err(Exit::DiskLost);

@@ -9,6 +9,7 @@
 //! - [`control`], [`fence`]: the control line, and fencing with it.
 //! - [`command_line`]: the settings.
 //! - [`host`]: core's trait `Platform`, and the loop around the mount.
+//! - [`store`]: the key-value store, and its client.
 //! - [`conformance`]: core's test of the disk, in place of a mount.
 //! - [`format`]: a new volume, in place of a mount.
 //! - [`log`]: messages for people.
@@ -29,6 +30,7 @@ mod format;
 mod host;
 mod log;
 mod machine;
+mod store;
 mod virtio;
 
 use core::net::SocketAddr;
@@ -84,11 +86,12 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
     })?;
     crate::log::set_level(settings.level);
     info!(
-        "ostrakon {} for {}: counter {} MHz, core {} KiB, stack {} KiB",
+        "ostrakon {} for {}: counter {} MHz, core {} KiB, store {} KiB, stack {} KiB",
         env!("CARGO_PKG_VERSION"),
         settings.name,
         clock.counter_per_ms() / 1_000,
         host::CORE_BYTES / 1024,
+        store::BYTES / 1024,
         boot::STACK_BYTES / 1024
     );
     let mut devices = virtio::find();
@@ -134,7 +137,7 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
         .watchdog
         .map(|timeout| Watchdog::start(clock.now(), timeout).ok_or_else(|| missing("watchdog")))
         .transpose()?;
-    let board = Board {
+    let mut board = Board {
         clock,
         disk,
         write_time_max: config.write_time_max,
@@ -143,9 +146,10 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
         control,
         fencer,
         watchdog,
+        jobs: heapless::Deque::new(),
         ended: None,
     };
-    Ok(Host::start(config, drawn.seed, board).run())
+    Ok(Host::start(config, drawn.seed, &mut board).run())
 }
 
 fn missing(device: &str) -> Exit {

@@ -3,6 +3,7 @@
 
 mod words;
 
+use heapless::Deque;
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
 use ostrakon_core::platform::config::Config;
@@ -11,7 +12,7 @@ use ostrakon_core::platform::event::{Event, Unmounted};
 use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
-use ostrakon_core::server::service::{NoService, Service};
+use ostrakon_core::server::service::Service;
 use ostrakon_core::server::{ClientSlot, ConnSlot, Memory};
 use ostrakon_core::session::handshake::SEED_BYTES;
 use ostrakon_devices::{Exit, Net, Room, TakeOnce};
@@ -25,6 +26,7 @@ use crate::machine::clock::Clock;
 use crate::machine::exit::reset;
 use crate::machine::interrupts;
 use crate::machine::watchdog::Watchdog;
+use crate::store::{self, Ends, Job};
 
 /// Largest number of clients. An appliance has few.
 pub(crate) const CLIENTS: usize = 64;
@@ -46,7 +48,7 @@ const LAST_WORDS_ATTEMPTS: u32 = 100_000;
 
 static CLIENT_SLOTS: TakeOnce<[ClientSlot; CLIENTS]> = TakeOnce::new();
 static CONN_SLOTS: TakeOnce<[ConnSlot; CONNS]> = TakeOnce::new();
-static MOUNT: TakeOnce<Mount<StaticMemory, NoService>> = TakeOnce::new();
+static MOUNT: TakeOnce<Mount<StaticMemory, Ends>> = TakeOnce::new();
 
 /// Static memory of a server.
 struct StaticMemory {
@@ -60,15 +62,16 @@ impl Memory for StaticMemory {
     }
 }
 
-/// Static memory that core needs here: for its mount and for the slots of its server.
-pub(crate) const CORE_BYTES: usize = size_of::<Mount<StaticMemory, NoService>>()
+/// Static memory that core needs here: for its mount and for the slots of its server. The store
+/// is counted in [`store::BYTES`].
+pub(crate) const CORE_BYTES: usize = size_of::<Mount<StaticMemory, Ends>>() - size_of::<Ends>()
     + size_of::<[ClientSlot; CLIENTS]>()
     + size_of::<[ConnSlot; CONNS]>();
 
-/// One mount on this machine.
-pub(crate) struct Host {
-    mount: &'static mut Mount<StaticMemory, NoService>,
-    board: Board,
+/// One mount on this machine. The board is borrowed, because each move takes room on the stack.
+pub(crate) struct Host<'a> {
+    mount: &'static mut Mount<StaticMemory, Ends>,
+    board: &'a mut Board,
 }
 
 /// Devices and lines that carry out the mount's requests.
@@ -84,19 +87,21 @@ pub(crate) struct Board {
     pub(crate) fencer: Fencer,
     /// Resets this machine if the main loop hangs.
     pub(crate) watchdog: Option<Watchdog>,
+    /// Orders for the store. `wait` cannot begin them, because it does not know the service.
+    pub(crate) jobs: Deque<Job, { store::LANES }>,
     pub(crate) ended: Option<Unmounted>,
 }
 
-impl Host {
+impl<'a> Host<'a> {
     /// Creates the mount, which starts with [`run`](Self::run). `seed` must be random.
-    pub(crate) fn start(config: Config, seed: [u8; SEED_BYTES], board: Board) -> Self {
+    pub(crate) fn start(config: Config, seed: [u8; SEED_BYTES], board: &'a mut Board) -> Self {
         let memory = StaticMemory {
             clients: CLIENT_SLOTS.fill_each(ClientSlot::default),
             conns: CONN_SLOTS.fill_each(ConnSlot::default),
         };
-        let now = board.clock.now();
+        let (now, areas) = (board.clock.now(), store::take_areas());
         Self {
-            mount: MOUNT.fill(|| Mount::new(now, config, seed, memory, NoService)),
+            mount: MOUNT.fill(|| Mount::new(now, config, seed, memory, store::ends(areas, config.rid))),
             board,
         }
     }
@@ -107,7 +112,9 @@ impl Host {
         let mut deadline = Some(board.clock.now());
         loop {
             board.wait(mount, deadline);
-            mount.turn(board);
+            mount.turn(*board);
+            let jobs = core::iter::from_fn(|| board.jobs.pop_front());
+            let is_due = store::turn(mount.service(), jobs, &mut board.control);
             if let Some(exit) = board.over(mount.has_ended()) {
                 let stack = stack_used();
                 board.control.say(format_args!("event exit {exit:?} {stack}"));
@@ -119,7 +126,11 @@ impl Host {
                 );
                 return exit;
             }
-            deadline = mount.next_deadline();
+            deadline = if is_due {
+                Some(board.clock.now())
+            } else {
+                mount.next_deadline()
+            };
         }
     }
 }
@@ -182,6 +193,10 @@ impl Platform for Board {
         self.net.transmit(conn, &self.message[..length])
     }
 
+    fn has_room(&mut self, conn: ConnId) -> bool {
+        self.net.has_room(conn)
+    }
+
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         self.fencer.begin(self.clock.now(), request, &mut self.control);
         None
@@ -209,6 +224,12 @@ impl Board {
                     warning!("stands still: ordered on the control line");
                     loop {
                         interrupts::halt_for_good();
+                    }
+                }
+                Order::Store(job) => {
+                    if let Err(job) = self.jobs.push_back(job) {
+                        self.control
+                            .say(format_args!("event store failed {} Busy", job.key()));
                     }
                 }
                 answer => self.fencer.hear(answer),

@@ -1,0 +1,258 @@
+//! The application of the store's client. It turns orders into requests, and answers into lines.
+
+use core::fmt::{self, Display, Write};
+
+use heapless::{Deque, String, Vec};
+use ostrakon_core::format::ids::Rid;
+use ostrakon_core::store::{
+    Application, Client, Compare, Failure, Field, Item, Keys, Lane, LeaseId, Op, Piece, Relation, Request,
+    Role, Watch,
+};
+
+use crate::log::warning;
+
+/// Jobs that can be under way.
+pub(crate) const LANES: usize = 4;
+
+/// The longest key or value on the control line.
+const WORD_BYTES: usize = 40;
+
+/// Room for the longest request. That is a lock, which has its key twice.
+const REQUEST_BYTES: usize = 2 * WORD_BYTES + 48;
+
+/// Room for a report: a key, a value, a verb and a revision.
+type Report = String<{ 2 * WORD_BYTES + 32 }>;
+
+/// Reports of one turn. A frame has about 20 items at most.
+const REPORTS_MAX: usize = 24;
+
+/// An order for the store.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Job {
+    key: Vec<u8, WORD_BYTES>,
+    step: Step,
+}
+
+/// The request that a job is at.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Step {
+    Put(Vec<u8, WORD_BYTES>),
+    Get,
+    Watch {
+        is_announced: bool,
+    },
+    Lock,
+    /// Another mount holds the lock. Watches the key from this revision on, until it is deleted.
+    AwaitLock(u64),
+    Unlock,
+}
+
+impl Job {
+    /// Reads the words of an order that follow its verb.
+    pub(crate) fn parse<'a>(verb: &str, words: &mut impl Iterator<Item = &'a str>) -> Option<Self> {
+        let mut word = || Vec::from_slice(words.next()?.as_bytes()).ok();
+        let key = word()?;
+        let step = match verb {
+            "put" => Step::Put(word()?),
+            "get" => Step::Get,
+            "watch" => Step::Watch { is_announced: false },
+            "lock" => Step::Lock,
+            "unlock" => Step::Unlock,
+            _ => return None,
+        };
+        Some(Self { key, step })
+    }
+
+    /// The key, as the control line shows it.
+    pub(crate) fn key(&self) -> impl Display {
+        Word(&self.key)
+    }
+
+    /// Writes the request of this step, and returns its length. `lease` is that of this mount.
+    fn encode(&self, lease: LeaseId, buffer: &mut [u8]) -> Result<usize, usize> {
+        let (key, previous) = (&self.key[..], false);
+        let keys = Keys::One(key);
+        let watch = |keys, from| Request::Watch(Watch { keys, from, previous });
+        let mut only_if = |field, op| {
+            let relation = Relation::Equal;
+            let request = Request::Txn {
+                compares: &[Compare {
+                    keys,
+                    relation,
+                    field,
+                }],
+                then: &[op],
+                otherwise: &[],
+            };
+            request.encode(buffer)
+        };
+        match self.step {
+            Step::Put(ref value) => Request::of(&[Op::put(key, value)]).encode(buffer),
+            Step::Get => Request::of(&[Op::get(key)]).encode(buffer),
+            Step::Watch { .. } => watch(Keys::Prefix(key), 0).encode(buffer),
+            Step::Lock => {
+                let put = Op::Put {
+                    key,
+                    value: b"held",
+                    lease,
+                    previous,
+                };
+                only_if(Field::Version(0), put)
+            }
+            Step::AwaitLock(from) => watch(keys, from).encode(buffer),
+            Step::Unlock => only_if(Field::Lease(lease), Op::Delete { keys, previous }),
+        }
+    }
+}
+
+/// A job on its lane.
+struct Running {
+    job: Job,
+    /// The step that replaces the lane's request. Only [`begin_due`] can reach the client.
+    next: Option<Step>,
+    request: [u8; REQUEST_BYTES],
+    length: usize,
+}
+
+/// The jobs under way, and their reports.
+pub(crate) struct Jobs {
+    lease: LeaseId,
+    lanes: [Option<Running>; LANES],
+    reports: Reports,
+}
+
+impl Jobs {
+    /// No jobs yet, for the mount `rid`.
+    pub(super) const fn new(rid: Rid) -> Self {
+        Self {
+            lease: LeaseId::of_mount(rid),
+            lanes: [const { None }; LANES],
+            reports: Reports(Deque::new()),
+        }
+    }
+
+    /// Gives the job a lane, or reports that all lanes are busy.
+    pub(super) fn add(&mut self, job: Job) {
+        let Some(free) = self.lanes.iter_mut().find(|lane| lane.is_none()) else {
+            return self.reports.add("failed", &job.key, "Busy");
+        };
+        *free = Some(Running {
+            next: Some(job.step.clone()),
+            job,
+            request: [0; REQUEST_BYTES],
+            length: 0,
+        });
+    }
+
+    /// The oldest report that was not taken yet.
+    pub(super) fn next_report(&mut self) -> Option<Report> {
+        self.reports.0.pop_front()
+    }
+}
+
+/// Begins the next step of each job that has one. Returns whether a request has begun.
+pub(super) fn begin_due(client: &mut Client<Jobs, LANES>) -> bool {
+    let mut has_begun = false;
+    for lane in (0..LANES as u8).map(Lane) {
+        let Jobs { lease, lanes, .. } = &mut client.application;
+        if let Some(running) = &mut lanes[usize::from(lane.0)]
+            && let Some(step) = running.next.take()
+        {
+            running.job.step = step;
+            let encoded = running.job.encode(*lease, &mut running.request);
+            running.length = encoded.expect("the request of every job fits");
+            // A watch for a lock does not end by itself.
+            client.cancel(lane);
+            client.begin(lane);
+            has_begun = true;
+        }
+    }
+    has_begun
+}
+
+impl Application for Jobs {
+    fn request(&self, lane: Lane) -> &[u8] {
+        let running = self.lanes[usize::from(lane.0)].as_ref();
+        running.map_or(&[], |running| &running.request[..running.length])
+    }
+
+    fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
+        let Some(Running { job, next, .. }) = &mut self.lanes[usize::from(lane.0)] else {
+            return;
+        };
+        let (key, reports) = (&job.key, &mut self.reports);
+        match (&mut job.step, piece) {
+            (Step::Put(_), Piece::Outcome { revision, .. }) => reports.add("put", key, revision),
+            (Step::Get, Piece::Done { count: 0, .. }) => reports.add("missing", key, 0),
+            (Step::Get | Step::Watch { .. }, Piece::Item(item)) => reports.add_item(&item),
+            (Step::Watch { is_announced }, Piece::Through(revision)) if !*is_announced => {
+                *is_announced = true;
+                reports.add("watching", key, revision);
+            }
+            (Step::Lock, Piece::Outcome { revision, succeeded }) => {
+                // The revision that has created the key is the fencing token.
+                reports.add(if succeeded { "locked" } else { "waiting" }, key, revision);
+                *next = (!succeeded).then_some(Step::AwaitLock(revision + 1));
+            }
+            (Step::AwaitLock(_), Piece::Item(item)) if item.role == Role::Deleted => *next = Some(Step::Lock),
+            (Step::Unlock, Piece::Outcome { revision, succeeded }) => {
+                reports.add(if succeeded { "unlocked" } else { "not_held" }, key, revision);
+            }
+            _ => {}
+        }
+    }
+
+    fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
+        let place = &mut self.lanes[usize::from(lane.0)];
+        let Some(Running { job, next, .. }) = place else {
+            return;
+        };
+        match (&job.step, result) {
+            // The deletion may be among the revisions that are gone.
+            (Step::AwaitLock(_), Err(Failure::Compacted(_))) => *next = Some(Step::Lock),
+            (_, Err(failure)) => {
+                self.reports.add("failed", &job.key, format_args!("{failure:?}"));
+                *next = None;
+            }
+            (_, Ok(())) => {}
+        }
+        if next.is_none() {
+            *place = None;
+        }
+    }
+}
+
+/// Lines that wait for the control line.
+struct Reports(Deque<Report, REPORTS_MAX>);
+
+impl Reports {
+    fn add(&mut self, verb: &str, key: &[u8], rest: impl Display) {
+        let mut report = Report::new();
+        // Only the text of a failure can be too long, and its beginning is enough.
+        let _ = write!(report, "{verb} {} {rest}", Word(key));
+        if let Err(report) = self.0.push_back(report) {
+            warning!("store: no room to report: {}", report);
+        }
+    }
+
+    fn add_item(&mut self, item: &Item<'_>) {
+        let (key, revision, value) = (item.key, item.modified, Word(item.value));
+        match item.role {
+            Role::Found => self.add("found", key, format_args!("{revision} {value}")),
+            Role::Put => self.add("changed", key, format_args!("{revision} {value}")),
+            Role::Deleted => self.add("deleted", key, revision),
+            Role::Previous => {}
+        }
+    }
+}
+
+/// Shows the beginning of a key or a value as one word. Other hosts may have put any bytes.
+struct Word<'a>(&'a [u8]);
+
+impl Display for Word<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = |&byte: &u8| if byte.is_ascii_graphic() { byte.into() } else { '?' };
+        let mut letters = self.0.iter().take(WORD_BYTES).map(shown);
+        letters.try_for_each(|letter| f.write_char(letter))
+    }
+}

@@ -1,0 +1,113 @@
+//! Core's store in static memory, and a client that the control line drives.
+
+mod jobs;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::Rid;
+use ostrakon_core::server::service::NoService;
+use ostrakon_core::store::{
+    Areas, Block, CACHE_PAGES_MIN, CallSlot, Client, Frame, Layout, Notice, Parallel, SeatSlot, Store,
+    WithStreams,
+};
+use ostrakon_devices::TakeOnce;
+
+use crate::control::Control;
+use crate::host::CLIENTS;
+use crate::log::{Debug, info, warning};
+use jobs::Jobs;
+pub(crate) use jobs::{Job, LANES};
+
+const PAGES: usize = CACHE_PAGES_MIN;
+const LOG_BLOCKS: usize = 4;
+const CALLS: usize = 8;
+
+/// The longest request on a volume that this image formats.
+const REQUEST_BYTES: usize = 8 * 1024;
+
+/// The largest store that this image formats: 64 MiB.
+const STORE_BLOCKS_MAX: u64 = (64 << 20) / BLOCK_BYTES as u64;
+
+/// Room for both maps of a store with [`STORE_BLOCKS_MAX`] blocks.
+const MAP_BYTES: usize = 12 * 1024;
+
+/// The service of the mount: both ends of the store.
+pub(crate) type Ends = WithStreams<NoService, Store<Areas<'static>>, Client<Jobs, LANES>>;
+
+/// The store's memory outside the mount.
+struct Room {
+    pages: TakeOnce<[Block; PAGES]>,
+    frames: TakeOnce<[Frame; PAGES]>,
+    log: TakeOnce<[Block; LOG_BLOCKS]>,
+    maps: TakeOnce<[u8; MAP_BYTES]>,
+    requests: TakeOnce<[u8; REQUEST_BYTES]>,
+    calls: TakeOnce<[CallSlot; CALLS]>,
+    seats: TakeOnce<[SeatSlot; CLIENTS]>,
+}
+
+static ROOM: Room = Room {
+    pages: TakeOnce::new(),
+    frames: TakeOnce::new(),
+    log: TakeOnce::new(),
+    maps: TakeOnce::new(),
+    requests: TakeOnce::new(),
+    calls: TakeOnce::new(),
+    seats: TakeOnce::new(),
+};
+
+/// All memory of the store and of its client.
+pub(crate) const BYTES: usize = size_of::<Room>() + size_of::<Ends>();
+
+const _: () = assert!(BYTES <= 256 * 1024, "the budget of the store in a bare image");
+
+/// Takes the static memory.
+///
+/// # Panics
+/// If the memory was taken before.
+pub(crate) fn take_areas() -> Areas<'static> {
+    Areas {
+        pages: ROOM.pages.fill_each(|| [0; BLOCK_BYTES]),
+        frames: ROOM.frames.fill_each(|| Frame::EMPTY),
+        log: ROOM.log.fill_each(|| [0; BLOCK_BYTES]),
+        maps: ROOM.maps.fill_each(|| 0),
+        requests: ROOM.requests.fill_each(|| 0),
+        calls: ROOM.calls.fill_each(|| CallSlot::EMPTY),
+        seats: ROOM.seats.fill_each(|| SeatSlot::EMPTY),
+    }
+}
+
+/// Both ends of the store for the mount `rid`.
+pub(crate) fn ends(areas: Areas<'static>, rid: Rid) -> Ends {
+    WithStreams {
+        service: NoService,
+        // The disk has few buffers, and the election needs some of them.
+        backend: Store::new(areas, Parallel::ONE),
+        caller: Client::new(Jobs::new(rid)),
+    }
+}
+
+/// Lays out a store that fits into this image's memory, and into `blocks` blocks.
+///
+/// # Errors
+/// The number of blocks needed, if there are fewer.
+pub(crate) fn plan(blocks: u64) -> Result<Layout, u64> {
+    let layout = Layout::plan_for(blocks.min(STORE_BLOCKS_MAX), REQUEST_BYTES)?;
+    assert!(2 * layout.map_bytes() <= MAP_BYTES, "the maps fit into memory");
+    Ok(layout)
+}
+
+/// Begins the `ordered` jobs, and reports the news of both ends. Call it after each turn of the
+/// mount. Returns whether the next turn is due at once.
+pub(crate) fn turn(ends: &mut Ends, ordered: impl Iterator<Item = Job>, control: &mut Control) -> bool {
+    while let Some(notice) = ends.backend.poll_notice() {
+        match notice {
+            Notice::Recovered { revision, .. } => info!("store: serves from revision {}", revision),
+            trouble => warning!("store: {}", Debug(&trouble)),
+        }
+    }
+    ordered.for_each(|job| ends.caller.application.add(job));
+    let has_begun = jobs::begin_due(&mut ends.caller);
+    while let Some(report) = ends.caller.application.next_report() {
+        control.say(format_args!("event store {report}"));
+    }
+    has_begun
+}
