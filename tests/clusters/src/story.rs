@@ -232,11 +232,22 @@ impl Story {
     /// the successor must have known before that its predecessor is silent. One that could stop
     /// cleanly needs no proof.
     pub(crate) fn fail_over(&mut self, fault: Fault, silenced: bool) -> Result<Lost> {
+        self.fail_over_with(fault, silenced, |_| Ok(()))
+    }
+
+    /// Like [`fail_over`](Self::fail_over), and calls `meanwhile` as soon as the leader has failed.
+    pub(crate) fn fail_over_with(
+        &mut self,
+        fault: Fault,
+        silenced: bool,
+        meanwhile: impl FnOnce(&Self) -> Result<()>,
+    ) -> Result<Lost> {
         let [title, done] = fault.words();
         self.act(title);
         let (host, ballot) = self.leader()?;
         let (from, moment) = (self.cluster.log().mark(), Instant::now());
         self.strike(host, fault)?;
+        meanwhile(self)?;
         let (name, term) = (&self.hosts[host].name, ballot.term);
         self.say(moment, &format!("{name}, server of term {term}, {done}"));
         let mount = self.hosts[host].mount.take();

@@ -258,7 +258,7 @@ fn event(rid: &str, name: &str, words: &[&str]) -> Result<Event> {
     // The message is the rest of the line.
     let message = words.join(" ");
     let (fields, words): (&[&str], &[&str]) = match name {
-        "error" => (&["message"], &[&message]),
+        "error" | "store" => (&["message"], &[&message]),
         "connected" => (&["term", "server_rid", "server_addr"], words),
         "disconnected" | "following" => (&["term", "server_rid"], words),
         "serving" => (&["term", "server_addr"], words),

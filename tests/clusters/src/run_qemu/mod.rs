@@ -2,6 +2,7 @@
 
 pub(crate) mod guest;
 mod pair;
+mod store;
 mod switch;
 mod table;
 
@@ -30,8 +31,9 @@ use switch::Switch;
 ///
 /// Without a terminal, or with --script, it runs a script. One leader is switched off, the next is
 /// paused by QEMU, and the next frozen by SIGSTOP. Others panic, lose their disk or lose their
-/// network. At the end all unmount. `ostrakon status` and `ostrakon dump` verify each step on the
-/// device. The exit code is 0 only if every step held.
+/// network. If all hosts are images, they also put, get, watch and lock keys of the store. At the
+/// end all unmount. `ostrakon status` and `ostrakon dump` verify each step on the device. The exit
+/// code is 0 only if every step held.
 #[derive(Parser, Clone, Copy)]
 pub(crate) struct Options {
     /// Images that vote
@@ -78,7 +80,10 @@ enum Fence {
 }
 
 /// Size of a disk that only images use.
-const DISK_BYTES: usize = 1 << 20;
+const DISK_BYTES: usize = 4 << 20;
+
+/// Size of a disk that has room for a volume, but not for a store.
+const SMALL_DISK_BYTES: usize = 1 << 20;
 
 /// A program for a bare machine.
 struct Bare {
@@ -174,6 +179,11 @@ impl Options {
         !self.script && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
     }
 
+    /// Whether all hosts are x86_64 images. An image then formats the disk, with a store.
+    const fn has_only_images(self) -> bool {
+        !self.pair && self.linux + self.linux_clients + self.boards == 0
+    }
+
     /// The hosts: the start of their names, their number, their kind, and whether they serve.
     fn hosts(self) -> Vec<(&'static str, usize, Machine, bool)> {
         if self.pair {
@@ -223,7 +233,7 @@ fn show(options: Options) -> Result<()> {
 
 /// Makes a cluster with a formatted disk.
 fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
-    let only_images = !options.pair && options.linux + options.linux_clients + options.boards == 0;
+    let only_images = options.has_only_images();
     // The program `ostrakon` takes as long to build as all the rest. A live table of images works
     // without that program.
     let ostrakon = (!options.is_live() || !only_images).then(|| build("ostrakon", false));
@@ -255,7 +265,11 @@ fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
 fn script(story: &mut Story, options: Options) -> Result<()> {
     story.elect("All hosts are switched on", 0..story.hosts.len())?;
     if !options.only_election && options.voters + options.linux + options.boards > 1 {
-        let lost = story.fail_over(Fault::Kill, true)?;
+        let (lost, ledger) = if options.has_only_images() {
+            store::across_power_cut(story).map(|(lost, ledger)| (lost, Some(ledger)))?
+        } else {
+            (story.fail_over(Fault::Kill, true)?, None)
+        };
         story.comes_back(&lost)?;
         if options.fence == Fence::Lease {
             hang(story)?;
@@ -276,6 +290,10 @@ fn script(story: &mut Story, options: Options) -> Result<()> {
             ] {
                 break_down(story, fault, status, words)?;
             }
+        }
+        if let Some(ledger) = ledger {
+            story.act("The store has survived all these leaders");
+            ledger.verify_values(story)?;
         }
     }
     story.all_leave()
@@ -394,7 +412,7 @@ fn conformance(image: &Path) -> Result<()> {
     let folder = target_folder().join("qemu");
     let disks = ["one.img", "another.img"].map(|name| folder.join(name));
     for disk in &disks {
-        std::fs::write(disk, vec![0; DISK_BYTES]).during("making a disk")?;
+        std::fs::write(disk, vec![0; SMALL_DISK_BYTES]).during("making a disk")?;
     }
     let [one, another] = disks.each_ref().map(PathBuf::as_path);
     let runs: [(&[&Path], &str, i32); 10] = [

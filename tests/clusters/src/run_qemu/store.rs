@@ -1,0 +1,181 @@
+//! The store in the script: images put, get, watch and lock, before and after a fail-over.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::event::Record;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::failure::{During, Failure, Result, ensure};
+
+use crate::story::{Fault, Lost, Story};
+
+/// The watch is for the keys that begin with this text. These are all keys of the script.
+const PREFIX: &str = "app/";
+const LOCK: &str = "app/lock";
+
+/// What the store has answered so far.
+pub(super) struct Ledger {
+    /// The host that watches, and waits for the lock.
+    watcher: usize,
+    /// The revision at which the watch began.
+    watched_from: u64,
+    /// For each revision, the line that the watch must report.
+    changes: BTreeMap<u64, String>,
+    /// For each key, the line that a get must report.
+    values: BTreeMap<String, String>,
+}
+
+/// Uses the store, cuts the power of the leader while it holds a lock, and checks the store again.
+pub(super) fn across_power_cut(story: &mut Story) -> Result<(Lost, Ledger)> {
+    let (leader, _) = story.leader()?;
+    let others: Vec<usize> = (0..story.hosts.len()).filter(|&host| host != leader).collect();
+    let watcher = *others.last().ok_or_else(|| Failure::new("no second host"))?;
+    let mut ledger = Ledger::begin(story, leader, watcher)?;
+
+    // These puts wait for the next leader. Some arrive there before the watcher does.
+    let from = story.cluster.log().mark();
+    let key = |story: &Story, host: usize| format!("{PREFIX}{}", story.hosts[host].name);
+    let lost = story.fail_over_with(Fault::Kill, true, |story| {
+        let put = |&host: &usize| story.order(host, &format!("put {} meanwhile", key(story, host)));
+        others.iter().try_for_each(put)
+    })?;
+
+    story.act("The store has survived its leader");
+    for &host in &others {
+        let key = key(story, host);
+        let revision = hear(story, host, from, &format!("put {key}"))?;
+        ledger.note_put(&key, revision, "meanwhile");
+    }
+    ledger.pass_lock_on(story, from)?;
+    ledger.verify_watch(story)?;
+    ledger.verify_values(story)?;
+    Ok((lost, ledger))
+}
+
+impl Ledger {
+    fn begin(story: &mut Story, leader: usize, watcher: usize) -> Result<Self> {
+        story.act("The images use the store: put, get, watch and lock");
+        let mut ledger = Self {
+            watcher,
+            watched_from: ask(story, watcher, &format!("watch {PREFIX}"), "watching")?,
+            changes: BTreeMap::new(),
+            values: BTreeMap::new(),
+        };
+        let key = format!("{PREFIX}color");
+        ask(story, watcher, &format!("get {key}"), "missing")?;
+        for (host, value) in [(leader, "red"), (watcher, "green")] {
+            let revision = ask(story, host, &format!("put {key} {value}"), "put")?;
+            ledger.note_put(&key, revision, value);
+        }
+        ledger.verify_values(story)?;
+        let token = ask(story, leader, &format!("lock {LOCK}"), "locked")?;
+        ledger.note_change(LOCK, token, "held");
+        ask(story, watcher, &format!("unlock {LOCK}"), "not_held")?;
+        ask(story, watcher, &format!("lock {LOCK}"), "waiting")?;
+        let [holder, waiter] = [leader, watcher].map(|host| &story.hosts[host].name);
+        let sentence = format!("{holder} holds a lock with token {token}, and {waiter} waits for it");
+        story.say(Instant::now(), &sentence);
+        Ok(ledger)
+    }
+
+    fn note_change(&mut self, key: &str, revision: u64, value: &str) {
+        let line = format!("changed {key} {revision} {value}");
+        self.changes.insert(revision, line);
+    }
+
+    fn note_put(&mut self, key: &str, revision: u64, value: &str) {
+        self.note_change(key, revision, value);
+        let line = format!("found {key} {revision} {value}");
+        self.values.insert(key.to_owned(), line);
+    }
+
+    /// The watcher gets the lock of the dead leader, and gives it back.
+    fn pass_lock_on(&mut self, story: &Story, from: Mark) -> Result<()> {
+        let freed = hear(story, self.watcher, from, &format!("deleted {LOCK}"))?;
+        let token = hear(story, self.watcher, from, &format!("locked {LOCK}"))?;
+        ensure(freed < token, || {
+            format!("the lock was taken in revision {token}, but freed only in {freed}")
+        })?;
+        self.note_change(LOCK, token, "held");
+        let unlocked = ask(story, self.watcher, &format!("unlock {LOCK}"), "unlocked")?;
+        for revision in [freed, unlocked] {
+            self.changes
+                .insert(revision, format!("deleted {LOCK} {revision}"));
+        }
+        let name = &story.hosts[self.watcher].name;
+        let sentence = format!("the dead leader's lock was freed, and {name} took it with token {token}");
+        story.say(Instant::now(), &sentence);
+        Ok(())
+    }
+
+    /// Checks that the watch has reported each revision once, in order, and as it was answered.
+    fn verify_watch(&self, story: &Story) -> Result<()> {
+        let (first, last) = (self.watched_from + 1, self.changes.last_key_value());
+        let (&last, last_line) = last.ok_or_else(|| Failure::new("nothing has changed"))?;
+        wait_line(story, self.watcher, Mark::START, last_line)?;
+        let records = story.cluster.log().since(Mark::START);
+        let reported: Vec<Option<&str>> = records
+            .iter()
+            .filter_map(|record| line_of(story, self.watcher, record))
+            .filter(|line| line.starts_with("changed ") || line.starts_with("deleted "))
+            .map(Some)
+            .collect();
+        let expected: Vec<Option<&str>> = (first..=last)
+            .map(|revision| self.changes.get(&revision).map(String::as_str))
+            .collect();
+        ensure(reported == expected, || {
+            format!("the watch has reported {reported:?}, expected {expected:?}")
+        })?;
+        let sentence = format!("the watch has reported revisions {first} to {last}, each once");
+        story.say(Instant::now(), &sentence);
+        Ok(())
+    }
+
+    /// Reads each key that was put. It must have its value and its revision.
+    pub(super) fn verify_values(&self, story: &Story) -> Result<()> {
+        for (key, expected) in &self.values {
+            let from = story.cluster.log().mark();
+            story.order(self.watcher, &format!("get {key}"))?;
+            let found = wait_line(story, self.watcher, from, &format!("found {key} "))?;
+            ensure(found == *expected, || {
+                format!("the store has answered {found:?}, expected {expected:?}")
+            })?;
+        }
+        story.say(
+            Instant::now(),
+            "each key in the store has the value that was put last",
+        );
+        Ok(())
+    }
+}
+
+/// Gives an order for a key, and waits for the `answer`. Returns the revision in the answer.
+fn ask(story: &Story, host: usize, order: &str, answer: &str) -> Result<u64> {
+    let from = story.cluster.log().mark();
+    story.order(host, order)?;
+    let key = order.split(' ').nth(1).unwrap_or_default();
+    hear(story, host, from, &format!("{answer} {key}"))
+}
+
+/// Waits for a line that has these words and a revision. Returns the revision.
+fn hear(story: &Story, host: usize, from: Mark, words: &str) -> Result<u64> {
+    let line = wait_line(story, host, from, &format!("{words} "))?;
+    let revision = line[words.len()..].trim().parse();
+    revision.during(format!("reading the revision in {line:?}"))
+}
+
+/// Waits for a line of this host's store client that has this beginning.
+fn wait_line(story: &Story, host: usize, from: Mark, beginning: &str) -> Result<String> {
+    let what = format!("{} to say {beginning:?}", story.hosts[host].name);
+    story.cluster.wait(from, PATIENCE, &what, |record| {
+        let line = line_of(story, host, record)?;
+        line.starts_with(beginning).then(|| line.to_owned())
+    })
+}
+
+/// The line in this record, if it comes from this host's store client.
+fn line_of<'a>(story: &Story, host: usize, record: &'a Record) -> Option<&'a str> {
+    let fits = Some(record.mount) == story.hosts[host].mount && record.event.text("event") == Some("store");
+    record.event.text("message").filter(|_| fits)
+}
