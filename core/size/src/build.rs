@@ -32,15 +32,21 @@ pub(crate) enum Variant {
     Elector,
     /// The same, called from C.
     ElectorFromC,
+    /// A voter that runs the store, and has a client of it.
+    VoterWithStore,
+    /// A plain client with a client of the store.
+    ClientWithStore,
 }
 
 impl Variant {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Voter,
         Self::VoterFromC,
         Self::Client,
         Self::Elector,
         Self::ElectorFromC,
+        Self::VoterWithStore,
+        Self::ClientWithStore,
     ];
     /// The variants that `--check` measures. The third needs no further build of core.
     pub(crate) const CHECKED: [Self; 3] = [Self::Elector, Self::Voter, Self::VoterFromC];
@@ -53,7 +59,14 @@ impl Variant {
             Self::Client => "plain client",
             Self::Elector => "elector",
             Self::ElectorFromC => "elector from C",
+            Self::VoterWithStore => "voter with store",
+            Self::ClientWithStore => "plain client with store",
         }
+    }
+
+    /// Whether the table has a row for this target. The store is slow to build, and has one target.
+    pub(crate) fn is_listed_for(self, target: &str) -> bool {
+        target == BUDGETED || !matches!(self, Self::VoterWithStore | Self::ClientWithStore)
     }
 
     const fn features(self) -> &'static str {
@@ -63,6 +76,8 @@ impl Variant {
             Self::Client => "firmware,client",
             Self::Elector => "firmware",
             Self::ElectorFromC => "firmware,c",
+            Self::VoterWithStore => "firmware,voter,store",
+            Self::ClientWithStore => "firmware,store",
         }
     }
 }

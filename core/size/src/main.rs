@@ -19,7 +19,8 @@ use table::Row;
 const HELP: &str = "\
 cargo xtask size [--write [TARGET...] | --check | --parts TARGET]
 
-Measures a voter, a plain client and an elector on each bare target that is installed.
+Measures a voter, a plain client and an elector on each bare target that is installed. On
+thumbv7em it also measures the voter and the plain client with the store.
 
                      print the table
   --write [TARGET..] keep it in core/SIZE.md: of all targets, or of those named
@@ -81,7 +82,7 @@ fn measure(targets: &[&str], variants: &[Variant]) -> Result<Vec<Row>> {
             println!("SKIPPED {reason}");
             continue;
         }
-        for &variant in variants {
+        for &variant in variants.iter().filter(|variant| variant.is_listed_for(target)) {
             let library = build::probe(target, variant)?;
             let size = program::measure(&std::fs::read(&library)?)
                 .map_err(|error| format!("{}: {error}", library.display()))?;

@@ -12,6 +12,8 @@ pub mod c_mount;
 pub mod elector;
 #[cfg(all(not(feature = "c"), feature = "client"))]
 pub mod mount;
+#[cfg(all(not(feature = "c"), feature = "store"))]
+pub mod store;
 
 #[cfg(feature = "firmware")]
 #[panic_handler]

@@ -13,8 +13,13 @@ use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::Memory;
-use ostrakon_core::server::service::{NoService, Service};
+use ostrakon_core::server::service::Service;
 use ostrakon_core::session::handshake::SEED_BYTES;
+
+#[cfg(feature = "store")]
+use crate::store::{self, Ends};
+#[cfg(not(feature = "store"))]
+use ostrakon_core::server::service::NoService as Ends;
 
 /// Slots for eight clients and four unauthenticated connections.
 #[cfg(feature = "voter")]
@@ -70,13 +75,21 @@ pub trait Board {
     fn disk(&mut self, request: DiskRequest, buffer: &mut [u8]);
     /// Whether the one buffer is free.
     fn disk_is_idle(&self) -> bool;
+    /// Whether a connection can take a frame.
+    #[cfg(feature = "store")]
+    fn has_room(&mut self, conn: ConnId) -> bool;
+    /// The user of the store.
+    #[cfg(feature = "store")]
+    fn user(&mut self) -> &mut dyn store::User;
 }
 
 /// Memory of one mount, all buffers counted.
 pub struct Firmware {
-    mount: Mount<Slots, NoService>,
+    mount: Mount<Slots, Ends>,
     block: [u8; BLOCK_BYTES],
     message: [u8; MESSAGE_BYTES_MAX],
+    #[cfg(feature = "store")]
+    _room: store::Room,
 }
 
 /// As large as all RAM needed. `ostrakon-size` reads the length of this symbol.
@@ -85,13 +98,12 @@ pub static OSTRAKON_PROBE_RAM: [u8; size_of::<Firmware>()] = [0; size_of::<Firmw
 
 /// As large as the mount.
 #[unsafe(no_mangle)]
-pub static OSTRAKON_PROBE_MOUNT: [u8; size_of::<Mount<Slots, NoService>>()] =
-    [0; size_of::<Mount<Slots, NoService>>()];
+pub static OSTRAKON_PROBE_MOUNT: [u8; size_of::<Mount<Slots, Ends>>()] = [0; size_of::<Mount<Slots, Ends>>()];
 
 /// Begins a mount.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub fn ostrakon_probe_start(platform: &mut dyn Board, place: &mut MaybeUninit<Mount<Slots, NoService>>) {
+pub fn ostrakon_probe_start(platform: &mut dyn Board, place: &mut MaybeUninit<Mount<Slots, Ends>>) {
     let (mut config, seed) = platform.config();
     config.transfer_blocks = 1;
     config.checksum = checksum::compact;
@@ -103,7 +115,11 @@ pub fn ostrakon_probe_start(platform: &mut dyn Board, place: &mut MaybeUninit<Mo
         };
     }
     let now = platform.now();
-    Mount::new_in(place, now, config, seed, NoService);
+    #[cfg(feature = "store")]
+    let ends = store::ends(platform.user());
+    #[cfg(not(feature = "store"))]
+    let ends = Ends;
+    Mount::new_in(place, now, config, seed, ends);
 }
 
 /// The loop.
@@ -114,12 +130,21 @@ pub fn ostrakon_probe_loop(board: &mut dyn Board, firmware: &mut Firmware) {
         mount,
         block,
         message,
+        ..
     } = firmware;
-    mount.run(&mut Port {
+    let mut port = Port {
         board,
         block,
         message,
-    });
+    };
+    #[cfg(not(feature = "store"))]
+    mount.run(&mut port);
+    #[cfg(feature = "store")]
+    while mount.turn(&mut port).is_none() {
+        let deadline = mount.next_deadline();
+        port.wait(mount, deadline);
+        store::serve(port.board.user(), mount.service());
+    }
 }
 
 /// The platform: a board and its two buffers.
@@ -172,6 +197,11 @@ impl Platform for Port<'_> {
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         self.board.send(conn, &self.message[..length])
+    }
+
+    #[cfg(feature = "store")]
+    fn has_room(&mut self, conn: ConnId) -> bool {
+        self.board.has_room(conn)
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
