@@ -10,6 +10,8 @@
  * thread at a time may use a mount. The library allocates nothing and has no global state.
  *
  * A port without a network uses ostrakon_elector_platform and the calls ostrakon_elector_...
+ *
+ * Define OSTRAKON_STORE before you include this file if the library has the feature `store`.
  */
 
 #ifndef OSTRAKON_H
@@ -83,18 +85,38 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 // Alignment of a mount's memory.
 #define OSTRAKON_MOUNT_ALIGN 8
 
+#if defined(OSTRAKON_STORE)
+// Bytes that the client of the store adds to a mount.
+#define OSTRAKON_MOUNT_STORE_BYTES 768
+#endif
+
+#if !defined(OSTRAKON_STORE)
+// A library without the feature `store` has no client of the store.
+#define OSTRAKON_MOUNT_STORE_BYTES 0
+#endif
+
 #if defined(OSTRAKON_POINTERS_OF_64_BITS)
 // Bytes of a mount without clients where pointers have 64 bits. See `OSTRAKON_MOUNT_BYTES`.
-#define OSTRAKON_MOUNT_BASE_BYTES 16384
+#define OSTRAKON_MOUNT_BASE_BYTES (16384 + OSTRAKON_MOUNT_STORE_BYTES)
 #endif
 
 #if !defined(OSTRAKON_POINTERS_OF_64_BITS)
 // Bytes of a mount without clients where pointers are shorter. See `OSTRAKON_MOUNT_BYTES`.
-#define OSTRAKON_MOUNT_BASE_BYTES 16128
+#define OSTRAKON_MOUNT_BASE_BYTES (16128 + OSTRAKON_MOUNT_STORE_BYTES)
 #endif
 
 // Bytes that each client of the volume adds.
 #define OSTRAKON_MOUNT_CLIENT_BYTES 512
+
+#if defined(OSTRAKON_STORE)
+// Requests to the store that a mount can have under way. Each takes a lane, counted from 0.
+#define OSTRAKON_STORE_LANES 8
+#endif
+
+#if defined(OSTRAKON_STORE)
+// The most compares of a transaction, and the most operations in each of its two lists.
+#define OSTRAKON_STORE_LIST_LENGTH 8
+#endif
 
 // Outcome of a call. All values except NONE, NOTHING, NOT_NOW and DISK_... report a mistake of the
 // caller. The call has then changed nothing.
@@ -406,6 +428,84 @@ typedef uint32_t ostrakon_net_kind;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
+#if defined(OSTRAKON_STORE)
+// The kind of a piece. A transaction gets OUTCOME, and then for each operation its items and DONE.
+// A watch gets items, and THROUGH. A request about a lease gets OUTCOME, and LEASE if it lives.
+enum ostrakon_store_piece_kind
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // The request was carried out. The store is at `revision`. `flag` is 1 if all compares held.
+    OSTRAKON_STORE_PIECE_KIND_OUTCOME = 0,
+    // An item that a get has found.
+    OSTRAKON_STORE_PIECE_KIND_FOUND = 1,
+    // An item that was replaced or deleted. In a watch, that change is the next item.
+    OSTRAKON_STORE_PIECE_KIND_PREVIOUS = 2,
+    // An item that a watch reports as put.
+    OSTRAKON_STORE_PIECE_KIND_PUT = 3,
+    // An item that a watch reports as deleted.
+    OSTRAKON_STORE_PIECE_KIND_DELETED = 4,
+    // `value` has the next bytes of the last item's value.
+    OSTRAKON_STORE_PIECE_KIND_VALUE = 5,
+    // The end of an operation on `number` keys. `flag` is 1 if a limit has cut it short.
+    OSTRAKON_STORE_PIECE_KIND_DONE = 6,
+    // A watch has reported every change up to `revision`.
+    OSTRAKON_STORE_PIECE_KIND_THROUGH = 7,
+    // `lease` ends in `number` milliseconds.
+    OSTRAKON_STORE_PIECE_KIND_LEASE = 8,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_store_piece_kind ostrakon_store_piece_kind;
+#else
+typedef uint32_t ostrakon_store_piece_kind;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
+
+#if defined(OSTRAKON_STORE)
+// How a request has ended. If the piece OUTCOME came before a failure, the request was carried
+// out. Otherwise a failed request has changed nothing, unless the value says so.
+enum ostrakon_store_end
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // The answer is complete.
+    OSTRAKON_STORE_END_COMPLETE = 0,
+    // The volume has no store, or the leader cannot run it. An earlier leader may have carried the
+    // request out.
+    OSTRAKON_STORE_END_NO_STORE = 1,
+    // The request breaks a fixed limit, or is invalid.
+    OSTRAKON_STORE_END_MALFORMED = 2,
+    // The request is longer than `number` bytes.
+    OSTRAKON_STORE_END_TOO_LONG = 3,
+    // The store has no room for more data.
+    OSTRAKON_STORE_END_FULL = 4,
+    // The revision was compacted. `number` is the oldest one that is left.
+    OSTRAKON_STORE_END_COMPACTED = 5,
+    // The revision does not exist yet. `number` is the newest one.
+    OSTRAKON_STORE_END_FUTURE = 6,
+    // The lease has ended, never existed, or belongs to another mount.
+    OSTRAKON_STORE_END_NO_SUCH_LEASE = 7,
+    // The server has no room for another watch.
+    OSTRAKON_STORE_END_TOO_MANY_WATCHES = 8,
+    // The request needs block `number`, which is damaged.
+    OSTRAKON_STORE_END_DAMAGED = 9,
+    // The store needs the damaged block `number` to go on. The request may still be carried out if
+    // the block becomes readable.
+    OSTRAKON_STORE_END_STUCK = 10,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_store_end ostrakon_store_end;
+#else
+typedef uint32_t ostrakon_store_end;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
+
 // How a disk request ended.
 enum ostrakon_disk_outcome
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
@@ -520,6 +620,129 @@ typedef enum ostrakon_side ostrakon_side;
 typedef uint32_t ostrakon_side;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
+
+#if defined(OSTRAKON_STORE)
+// A request about a lease, or about the whole store. Each takes one number.
+enum ostrakon_store_control
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // Makes a lease that ends this many milliseconds after the last KEEP_ALIVE.
+    OSTRAKON_STORE_CONTROL_GRANT = 0,
+    // Begins the time of this lease anew.
+    OSTRAKON_STORE_CONTROL_KEEP_ALIVE = 1,
+    // Ends this lease, and deletes its keys.
+    OSTRAKON_STORE_CONTROL_REVOKE = 2,
+    // Gives up the revisions below this one.
+    OSTRAKON_STORE_CONTROL_COMPACT = 3,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_store_control ostrakon_store_control;
+#else
+typedef uint32_t ostrakon_store_control;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
+
+#if defined(OSTRAKON_STORE)
+// The field of a key that a compare looks at. Each number of a missing key counts as 0.
+enum ostrakon_store_field
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // The number of puts since the key was created.
+    OSTRAKON_STORE_FIELD_VERSION = 0,
+    // The revision that created the key.
+    OSTRAKON_STORE_FIELD_CREATED = 1,
+    // The revision of the last put.
+    OSTRAKON_STORE_FIELD_MODIFIED = 2,
+    // The lease.
+    OSTRAKON_STORE_FIELD_LEASE = 3,
+    // The value. The compare does not hold for a missing key.
+    OSTRAKON_STORE_FIELD_VALUE = 4,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_store_field ostrakon_store_field;
+#else
+typedef uint32_t ostrakon_store_field;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
+
+#if defined(OSTRAKON_STORE)
+// Which keys a set has. Keys are ordered by their bytes.
+enum ostrakon_store_keys_kind
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // Only `key`.
+    OSTRAKON_STORE_KEYS_KIND_ONE = 0,
+    // The keys that begin with `key`.
+    OSTRAKON_STORE_KEYS_KIND_PREFIX = 1,
+    // The keys from `key` on.
+    OSTRAKON_STORE_KEYS_KIND_FROM = 2,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_store_keys_kind ostrakon_store_keys_kind;
+#else
+typedef uint32_t ostrakon_store_keys_kind;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
+
+#if defined(OSTRAKON_STORE)
+// The kind of an operation.
+enum ostrakon_store_op_kind
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // Reads keys, in their order.
+    OSTRAKON_STORE_OP_KIND_GET = 0,
+    // Sets the value and the lease of one key.
+    OSTRAKON_STORE_OP_KIND_PUT = 1,
+    // Deletes keys.
+    OSTRAKON_STORE_OP_KIND_DELETE = 2,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_store_op_kind ostrakon_store_op_kind;
+#else
+typedef uint32_t ostrakon_store_op_kind;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
+
+#if defined(OSTRAKON_STORE)
+// How a field must relate to the operand.
+enum ostrakon_store_relation
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // The field is equal to the operand.
+    OSTRAKON_STORE_RELATION_EQUAL = 0,
+    // The field differs from the operand.
+    OSTRAKON_STORE_RELATION_NOT_EQUAL = 1,
+    // The field is less than the operand.
+    OSTRAKON_STORE_RELATION_LESS = 2,
+    // The field is greater than the operand.
+    OSTRAKON_STORE_RELATION_GREATER = 3,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_store_relation ostrakon_store_relation;
+#else
+typedef uint32_t ostrakon_store_relation;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
 
 // A voter without a network, in the caller's memory. The type is opaque. Its volume is formatted
 // for 0 clients.
@@ -861,6 +1084,121 @@ typedef struct ostrakon_platform {
     void (*disk)(void *context, const struct ostrakon_disk_request *request);
 } ostrakon_platform;
 
+#if defined(OSTRAKON_STORE)
+// A part of an answer. Fields that its kind does not use are 0.
+typedef struct ostrakon_store_piece {
+    // The kind of the piece.
+    ostrakon_store_piece_kind kind;
+    // See the kind.
+    uint32_t flag;
+    // For an item, the revision that made this version. Otherwise see the kind.
+    uint64_t revision;
+    // For an item, the length of its whole value. Otherwise see the kind.
+    uint64_t number;
+    // The revision that created the key. For a lock, this is the fencing token.
+    uint64_t created;
+    // The number of puts since the key was created.
+    uint64_t version;
+    // The lease, or 0.
+    uint64_t lease;
+    // The key.
+    const uint8_t *key;
+    // Bytes of `key`.
+    size_t key_length;
+    // The beginning of an item's value. Pieces of the kind VALUE bring the rest.
+    const uint8_t *value;
+    // Bytes of `value`.
+    size_t value_length;
+} ostrakon_store_piece;
+#endif
+
+#if defined(OSTRAKON_STORE)
+// The functions that a user of the store provides. All are required. None may call the mount: note
+// what to do, and do it in `wait`.
+typedef struct ostrakon_store_user {
+    // Handed to every function; may be null.
+    void *context;
+    // Takes the next piece of an answer. The piece and its bytes are valid only during the call.
+    void (*piece)(void *context, uint32_t lane, const struct ostrakon_store_piece *piece);
+    // The answer is complete, or the request has failed. The lane is free again. `end` says what
+    // `number` means.
+    void (*ended)(void *context, uint32_t lane, ostrakon_store_end end, uint64_t number);
+    // Returns 1 if `send` can take a long message on `conn` now, and a few short ones after it.
+    // Otherwise returns 0. Then a turn is due when there is room again.
+    uint32_t (*has_room)(void *context, uint32_t conn);
+} ostrakon_store_user;
+#endif
+
+#if defined(OSTRAKON_STORE)
+// A set of keys.
+typedef struct ostrakon_store_keys {
+    // At most 512 bytes.
+    const uint8_t *key;
+    // Bytes of `key`.
+    size_t length;
+    // An `ostrakon_store_keys_kind`.
+    uint32_t kind;
+} ostrakon_store_keys;
+#endif
+
+#if defined(OSTRAKON_STORE)
+// A condition of a transaction. It must hold for each of its keys.
+typedef struct ostrakon_store_compare {
+    // The keys.
+    struct ostrakon_store_keys keys;
+    // An `ostrakon_store_field`.
+    uint32_t field;
+    // An `ostrakon_store_relation`.
+    uint32_t relation;
+    // The operand of every field but VALUE.
+    uint64_t number;
+    // The operand of VALUE.
+    const uint8_t *value;
+    // Bytes of `value`.
+    size_t value_length;
+} ostrakon_store_compare;
+#endif
+
+#if defined(OSTRAKON_STORE)
+// An operation of a transaction. Fields that its kind does not use are ignored.
+typedef struct ostrakon_store_op {
+    // The keys.
+    struct ostrakon_store_keys keys;
+    // An `ostrakon_store_op_kind`.
+    uint32_t kind;
+    // PUT and DELETE: 1 if the answer shall have the earlier versions.
+    uint32_t previous;
+    // GET: the revision to read, or 0 for the newest.
+    uint64_t revision;
+    // GET: the most keys to read, or 0 for all.
+    uint64_t limit;
+    // PUT: the lease, or 0.
+    uint64_t lease;
+    // PUT: the value.
+    const uint8_t *value;
+    // Bytes of `value`.
+    size_t value_length;
+} ostrakon_store_op;
+#endif
+
+#if defined(OSTRAKON_STORE)
+// A transaction. It carries out `then` if all compares hold, and `otherwise` if one does not.
+typedef struct ostrakon_store_txn {
+    // The conditions.
+    const struct ostrakon_store_compare *compares;
+    // Elements of `compares`.
+    size_t compares_count;
+    // The operations if all conditions hold.
+    const struct ostrakon_store_op *then;
+    // Elements of `then`.
+    size_t then_count;
+    // The operations if a condition does not hold.
+    const struct ostrakon_store_op *otherwise;
+    // Elements of `otherwise`.
+    size_t otherwise_count;
+} ostrakon_store_txn;
+#endif
+
 // A volume to be laid out.
 typedef struct ostrakon_new_volume {
     // Identity of the volume: random bytes.
@@ -1157,6 +1495,84 @@ ostrakon_error ostrakon_turn(struct ostrakon_mount *mount,
 ostrakon_error ostrakon_read_status(struct ostrakon_mount *mount,
                                     uint64_t now_us,
                                     struct ostrakon_status *status);
+
+#if defined(OSTRAKON_STORE)
+// Copies the functions of `user` into the mount. Call it before the first request. Returns
+// PLATFORM_FUNCTION if a function is null.
+//
+// `mount` is null or comes from `ostrakon_start`; `user` is null or points to an
+// `ostrakon_store_user`.
+ostrakon_error ostrakon_store_attach(struct ostrakon_mount *mount,
+                                     const struct ostrakon_store_user *user);
+#endif
+
+#if defined(OSTRAKON_STORE)
+// Sends an encoded request on a free lane. The store carries it out once, across any number of
+// fail-overs. A turn is due at once. Returns NOT_NOW if the lane is busy, and PLATFORM_FUNCTION
+// without `ostrakon_store_attach`.
+//
+// If the mount ends first, `ended` is not called, and the request may have been carried out.
+//
+// `mount` is null or comes from `ostrakon_start`; `request` is null or points to `length` bytes.
+// These bytes are not copied. They must stay unchanged until `ended`, `ostrakon_store_cancel` or
+// `ostrakon_release`.
+ostrakon_error ostrakon_store_begin(struct ostrakon_mount *mount,
+                                    uint32_t lane,
+                                    const uint8_t *request,
+                                    size_t length);
+#endif
+
+#if defined(OSTRAKON_STORE)
+// Frees a lane at once, without a call of `ended`. This is how a watch ends. Any other request may
+// still be carried out. A turn is due at once.
+//
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_store_cancel(struct ostrakon_mount *mount, uint32_t lane);
+#endif
+
+#if defined(OSTRAKON_STORE)
+// The lease that ends when this mount leaves or is evicted. A lock is a key with this lease.
+//
+// `mount` is null or comes from `ostrakon_start`; `lease` is null or points to a `uint64_t`.
+ostrakon_error ostrakon_store_mount_lease(struct ostrakon_mount *mount, uint64_t *lease);
+#endif
+
+#if defined(OSTRAKON_STORE)
+// Writes the request for an `ostrakon_store_control` into `buffer`, and sets `*length`. After
+// BUFFER_TOO_SMALL, `*length` is the room that is needed.
+//
+// `buffer` is null or points to `room` bytes; `length` is null or points to a `size_t`.
+ostrakon_error ostrakon_store_encode_control(uint32_t control,
+                                             uint64_t number,
+                                             uint8_t *buffer,
+                                             size_t room,
+                                             size_t *length);
+#endif
+
+#if defined(OSTRAKON_STORE)
+// Like `ostrakon_store_encode_control`, for a watch. The watch reports each change of `keys` from
+// revision `from` on; 0 means the next one. With `previous` 1, the earlier version of a key comes
+// before each change.
+//
+// `keys` is null or points to valid keys, whose bytes lie outside `buffer`.
+ostrakon_error ostrakon_store_encode_watch(const struct ostrakon_store_keys *keys,
+                                           uint64_t from,
+                                           uint32_t previous,
+                                           uint8_t *buffer,
+                                           size_t room,
+                                           size_t *length);
+#endif
+
+#if defined(OSTRAKON_STORE)
+// Like `ostrakon_store_encode_control`, for a transaction. Returns UNKNOWN_VALUE if a list is
+// longer than `OSTRAKON_STORE_LIST_LENGTH`, or if a PUT does not name one key.
+//
+// `txn` is null or points to a valid transaction, whose keys and values lie outside `buffer`.
+ostrakon_error ostrakon_store_encode_txn(const struct ostrakon_store_txn *txn,
+                                         uint8_t *buffer,
+                                         size_t room,
+                                         size_t *length);
+#endif
 
 // Formats a volume. The old content of the device is lost, so check first that it is not needed.
 //

@@ -22,6 +22,7 @@
 //!   knows.
 //! - `service`: callbacks of a service. `volume`: laying a volume out. `conformance`: testing a
 //!   disk.
+//! - `store`: the client of the key-value store, with the feature of that name.
 
 #![no_std]
 #![allow(unsafe_code, reason = "C passes raw pointers")]
@@ -42,6 +43,8 @@ mod panic;
 mod platform;
 mod service;
 mod status;
+#[cfg(feature = "store")]
+mod store;
 mod types;
 mod volume;
 
@@ -58,12 +61,14 @@ pub use input::*;
 pub use leadership::*;
 pub use lifecycle::*;
 pub use memory::{
-    OSTRAKON_MOUNT_ALIGN, OSTRAKON_MOUNT_BASE_BYTES, OSTRAKON_MOUNT_CLIENT_BYTES, OSTRAKON_SPARE_CONNS,
-    ostrakon_mount,
+    OSTRAKON_MOUNT_ALIGN, OSTRAKON_MOUNT_BASE_BYTES, OSTRAKON_MOUNT_CLIENT_BYTES, OSTRAKON_MOUNT_STORE_BYTES,
+    OSTRAKON_SPARE_CONNS, ostrakon_mount,
 };
 pub use platform::*;
 pub use service::{ostrakon_request, ostrakon_service};
 pub use status::*;
+#[cfg(feature = "store")]
+pub use store::*;
 pub use types::*;
 pub use volume::{ostrakon_format, ostrakon_new_volume};
 

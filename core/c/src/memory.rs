@@ -13,6 +13,10 @@ use crate::convert::Outcome;
 use crate::guard::{self, Inside, Opaque, enter_body};
 use crate::ostrakon_error;
 use crate::service::Callbacks;
+#[cfg(feature = "store")]
+use crate::store::{Ends, ends};
+#[cfg(not(feature = "store"))]
+use {Callbacks as Ends, core::convert::identity as ends};
 
 /// Extra slots for unauthenticated connections. Further connections wait for their turn.
 const STRANGERS: usize = 4;
@@ -26,13 +30,21 @@ const _: () = assert!(OSTRAKON_SPARE_CONNS as usize == STRANGERS - 1);
 /// Alignment of a mount's memory.
 pub const OSTRAKON_MOUNT_ALIGN: usize = 8;
 
+/// Bytes that the client of the store adds to a mount.
+#[cfg(feature = "store")]
+pub const OSTRAKON_MOUNT_STORE_BYTES: usize = 768;
+
+/// A library without the feature `store` has no client of the store.
+#[cfg(not(feature = "store"))]
+pub const OSTRAKON_MOUNT_STORE_BYTES: usize = 0;
+
 /// Bytes of a mount without clients where pointers have 64 bits. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(target_pointer_width = "64")]
-pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16384;
+pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16384 + OSTRAKON_MOUNT_STORE_BYTES;
 
 /// Bytes of a mount without clients where pointers are shorter. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(not(target_pointer_width = "64"))]
-pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16128;
+pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16128 + OSTRAKON_MOUNT_STORE_BYTES;
 
 /// Bytes that each client of the volume adds.
 pub const OSTRAKON_MOUNT_CLIENT_BYTES: usize = 512;
@@ -54,7 +66,7 @@ impl Opaque for ostrakon_mount {
 
 /// The part that is borrowed by one call at a time.
 pub(crate) struct Body {
-    pub(crate) mount: Mount<Slots, Callbacks>,
+    pub(crate) mount: Mount<Slots, Ends>,
     /// The message that `send` is given.
     pub(crate) message: [u8; MESSAGE_BYTES_MAX],
     /// Bytes of one disk buffer.
@@ -100,7 +112,8 @@ const _: () = assert!(
 const SMALL_RAM_BYTES: usize = 24 * 1024;
 const _: () = assert!(
     size_of::<usize>() == 8
-        || OSTRAKON_MOUNT_BASE_BYTES + 8 * OSTRAKON_MOUNT_CLIENT_BYTES + BLOCK_BYTES <= SMALL_RAM_BYTES
+        || OSTRAKON_MOUNT_BASE_BYTES + 8 * OSTRAKON_MOUNT_CLIENT_BYTES + BLOCK_BYTES
+            <= SMALL_RAM_BYTES + OSTRAKON_MOUNT_STORE_BYTES
 );
 const _: () = assert!(size_of::<ClientSlot>() + size_of::<ConnSlot>() == OSTRAKON_MOUNT_CLIENT_BYTES);
 
@@ -161,7 +174,7 @@ pub(crate) unsafe fn start(
             };
             (&raw mut (*body).transfer_bytes).write(config.transfer_blocks as usize * BLOCK_BYTES);
             (&raw mut (*body).message).write_bytes(0, 1);
-            (&raw mut (*body).mount).write(Mount::new(now, config, seed, slots, service));
+            (&raw mut (*body).mount).write(Mount::new(now, config, seed, slots, ends(service)));
         }
         Ok(())
     };
@@ -175,7 +188,7 @@ pub(crate) unsafe fn start(
 /// As for [`enter_body`].
 pub(crate) unsafe fn enter(
     mount: *mut ostrakon_mount,
-    act: impl FnOnce(&mut Mount<Slots, Callbacks>) -> Outcome,
+    act: impl FnOnce(&mut Mount<Slots, Ends>) -> Outcome,
 ) -> ostrakon_error {
     // SAFETY: the caller guarantees the pointers.
     let outcome = unsafe { enter_body(mount, |body| act(&mut body.mount)) };

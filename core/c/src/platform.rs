@@ -108,7 +108,11 @@ impl ostrakon_platform {
         // SAFETY: the caller guarantees the pointers.
         unsafe {
             enter_body(mount, |body| {
+                #[cfg(feature = "store")]
+                let user = body.mount.service().caller.application.user;
                 let ended = body.mount.turn(&mut Port {
+                    #[cfg(feature = "store")]
+                    user,
                     platform: self,
                     message: &mut body.message,
                     shared: elector::Port {
@@ -130,6 +134,8 @@ struct Port<'a> {
     message: &'a mut [u8],
     /// The functions that an elector has too.
     shared: elector::Port<'a>,
+    #[cfg(feature = "store")]
+    user: Option<crate::ostrakon_store_user>,
 }
 
 fn done(gone: u32) -> Result<(), Closed> {
@@ -169,6 +175,14 @@ impl Platform for Port<'_> {
         let message = &self.message[..length];
         // SAFETY: see `Port`.
         done(unsafe { (self.platform.send)(self.platform.context, conn.0, message.as_ptr(), message.len()) })
+    }
+
+    /// Without a user of the store, there is no frame to send.
+    #[cfg(feature = "store")]
+    fn has_room(&mut self, conn: ConnId) -> bool {
+        // SAFETY: the function takes this context.
+        let ask = |user: crate::ostrakon_store_user| unsafe { (user.has_room)(user.context, conn.0) };
+        self.user.is_some_and(|user| ask(user) != 0)
     }
 
     fn entrust(&mut self, conn: ConnId, proof: &ProofOfDeath) {

@@ -19,7 +19,21 @@ fn generate() -> String {
         .write(&mut header);
     let header = String::from_utf8(header).expect("a header of plain text");
     // Rust's heading above what a caller must see to; in C that goes without saying.
-    header.replace("// # Safety\n", "")
+    without_inner_conditions(&header.replace("// # Safety\n", ""))
+}
+
+/// cbindgen repeats the condition of an enumeration around each of its enumerators.
+fn without_inner_conditions(header: &str) -> String {
+    const CONDITION: &str = "#if defined(OSTRAKON_STORE)\n";
+    let mut parts = header.split(CONDITION);
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |text, part| {
+        if part.starts_with("    ") {
+            text + &part.replacen("#endif\n", "", 1)
+        } else {
+            text + CONDITION + part
+        }
+    })
 }
 
 #[test]
@@ -74,6 +88,16 @@ fn compiles(text: &str, compiler: &str, arguments: &[&str]) {
 #[test]
 fn c99_takes_the_header() {
     compiles(LOOK, "gcc", &["-std=c99"]);
+}
+
+#[test]
+fn c99_takes_the_header_with_the_store() {
+    let begin = "int begin(ostrakon_mount *mount) { return ostrakon_store_begin(mount, 0, 0, 0); }\n";
+    compiles(
+        &format!("{LOOK}{begin}"),
+        "gcc",
+        &["-std=c99", "-DOSTRAKON_STORE"],
+    );
 }
 
 #[test]

@@ -7,3 +7,4 @@ mod choices;
 mod electors;
 mod misuse;
 mod platform;
+mod store;

@@ -1,0 +1,339 @@
+//! Requests as structures of C, and their encoding.
+
+use ostrakon_core::store::{Compare, Control, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch};
+
+use crate::convert::{Outcome, buffer, bytes, check_pointer, put};
+use crate::ostrakon_error;
+
+/// The most compares of a transaction, and the most operations in each of its two lists.
+pub const OSTRAKON_STORE_LIST_LENGTH: usize = 8;
+
+/// Which keys a set has. Keys are ordered by their bytes.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ostrakon_store_keys_kind {
+    /// Only `key`.
+    One = 0,
+    /// The keys that begin with `key`.
+    Prefix = 1,
+    /// The keys from `key` on.
+    From = 2,
+}
+
+/// A set of keys.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_store_keys {
+    /// At most 512 bytes.
+    pub key: *const u8,
+    /// Bytes of `key`.
+    pub length: usize,
+    /// An `ostrakon_store_keys_kind`.
+    pub kind: u32,
+}
+
+/// The field of a key that a compare looks at. Each number of a missing key counts as 0.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ostrakon_store_field {
+    /// The number of puts since the key was created.
+    Version = 0,
+    /// The revision that created the key.
+    Created = 1,
+    /// The revision of the last put.
+    Modified = 2,
+    /// The lease.
+    Lease = 3,
+    /// The value. The compare does not hold for a missing key.
+    Value = 4,
+}
+
+/// How a field must relate to the operand.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ostrakon_store_relation {
+    /// The field is equal to the operand.
+    Equal = 0,
+    /// The field differs from the operand.
+    NotEqual = 1,
+    /// The field is less than the operand.
+    Less = 2,
+    /// The field is greater than the operand.
+    Greater = 3,
+}
+
+/// A condition of a transaction. It must hold for each of its keys.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_store_compare {
+    /// The keys.
+    pub keys: ostrakon_store_keys,
+    /// An `ostrakon_store_field`.
+    pub field: u32,
+    /// An `ostrakon_store_relation`.
+    pub relation: u32,
+    /// The operand of every field but VALUE.
+    pub number: u64,
+    /// The operand of VALUE.
+    pub value: *const u8,
+    /// Bytes of `value`.
+    pub value_length: usize,
+}
+
+/// The kind of an operation.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ostrakon_store_op_kind {
+    /// Reads keys, in their order.
+    Get = 0,
+    /// Sets the value and the lease of one key.
+    Put = 1,
+    /// Deletes keys.
+    Delete = 2,
+}
+
+/// An operation of a transaction. Fields that its kind does not use are ignored.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_store_op {
+    /// The keys.
+    pub keys: ostrakon_store_keys,
+    /// An `ostrakon_store_op_kind`.
+    pub kind: u32,
+    /// PUT and DELETE: 1 if the answer shall have the earlier versions.
+    pub previous: u32,
+    /// GET: the revision to read, or 0 for the newest.
+    pub revision: u64,
+    /// GET: the most keys to read, or 0 for all.
+    pub limit: u64,
+    /// PUT: the lease, or 0.
+    pub lease: u64,
+    /// PUT: the value.
+    pub value: *const u8,
+    /// Bytes of `value`.
+    pub value_length: usize,
+}
+
+/// A transaction. It carries out `then` if all compares hold, and `otherwise` if one does not.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_store_txn {
+    /// The conditions.
+    pub compares: *const ostrakon_store_compare,
+    /// Elements of `compares`.
+    pub compares_count: usize,
+    /// The operations if all conditions hold.
+    pub then: *const ostrakon_store_op,
+    /// Elements of `then`.
+    pub then_count: usize,
+    /// The operations if a condition does not hold.
+    pub otherwise: *const ostrakon_store_op,
+    /// Elements of `otherwise`.
+    pub otherwise_count: usize,
+}
+
+/// A request about a lease, or about the whole store. Each takes one number.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ostrakon_store_control {
+    /// Makes a lease that ends this many milliseconds after the last KEEP_ALIVE.
+    Grant = 0,
+    /// Begins the time of this lease anew.
+    KeepAlive = 1,
+    /// Ends this lease, and deletes its keys.
+    Revoke = 2,
+    /// Gives up the revisions below this one.
+    Compact = 3,
+}
+
+/// The choice for an enumerator. `choices` has the order of the enumeration.
+fn choose<T: Copy>(enumerator: u32, choices: &[T]) -> Outcome<T> {
+    let choice = usize::try_from(enumerator).ok().and_then(|at| choices.get(at));
+    choice.copied().ok_or(ostrakon_error::UnknownValue)
+}
+
+impl ostrakon_store_keys {
+    /// # Safety
+    /// `key` is null or points to `length` bytes.
+    unsafe fn read(&self) -> Outcome<Keys<'_>> {
+        // SAFETY: the caller guarantees the pointers.
+        let key = unsafe { bytes(self.key, self.length) }?;
+        choose(self.kind, &[Keys::One(key), Keys::Prefix(key), Keys::From(key)])
+    }
+}
+
+impl ostrakon_store_compare {
+    /// # Safety
+    /// Each pointer that is used is null, or points to as many bytes as its length says.
+    unsafe fn read(&self) -> Outcome<Compare<'_>> {
+        use Relation::{Equal, Greater, Less, NotEqual};
+        let number = self.number;
+        let numbers = [
+            Field::Version(number),
+            Field::Created(number),
+            Field::Modified(number),
+            Field::Lease(LeaseId(number)),
+        ];
+        let field = if self.field == ostrakon_store_field::Value as u32 {
+            // SAFETY: the caller guarantees the pointers.
+            Field::Value(unsafe { bytes(self.value, self.value_length) }?)
+        } else {
+            choose(self.field, &numbers)?
+        };
+        Ok(Compare {
+            // SAFETY: the caller guarantees the pointers.
+            keys: unsafe { self.keys.read() }?,
+            relation: choose(self.relation, &[Equal, NotEqual, Less, Greater])?,
+            field,
+        })
+    }
+}
+
+impl ostrakon_store_op {
+    /// # Safety
+    /// Each pointer that is used is null, or points to as many bytes as its length says.
+    unsafe fn read(&self) -> Outcome<Op<'_>> {
+        use ostrakon_store_op_kind::{Delete, Get, Put};
+        // SAFETY: the caller guarantees the pointers.
+        let (keys, previous) = (unsafe { self.keys.read() }?, self.previous != 0);
+        Ok(match (choose(self.kind, &[Get, Put, Delete])?, keys) {
+            (Get, _) => Op::Range(Range {
+                revision: self.revision,
+                limit: self.limit,
+                ..Range::of(keys)
+            }),
+            (Put, Keys::One(key)) => Op::Put {
+                key,
+                // SAFETY: the caller guarantees the pointers.
+                value: unsafe { bytes(self.value, self.value_length) }?,
+                lease: LeaseId(self.lease),
+                previous,
+            },
+            (Put, _) => return Err(ostrakon_error::UnknownValue),
+            (Delete, _) => Op::Delete { keys, previous },
+        })
+    }
+}
+
+/// Converts a list of C into the beginning of `room`.
+///
+/// # Safety
+/// `list` is null or points to `count` elements.
+unsafe fn read_list<'a, 'r, C: 'a, T>(
+    list: *const C,
+    count: usize,
+    room: &'r mut [T; OSTRAKON_STORE_LIST_LENGTH],
+    read: impl Fn(&'a C) -> Outcome<T>,
+) -> Outcome<&'r [T]> {
+    let room = room.get_mut(..count).ok_or(ostrakon_error::UnknownValue)?;
+    for (index, place) in room.iter_mut().enumerate() {
+        check_pointer(list)?;
+        // SAFETY: not null, aligned, and as long as the caller promises.
+        *place = read(unsafe { &*list.add(index) })?;
+    }
+    Ok(room)
+}
+
+/// # Safety
+/// As for `ostrakon_store_encode_control`.
+unsafe fn encode(request: &Request<'_>, to: *mut u8, room: usize, length: *mut usize) -> Outcome {
+    check_pointer(length)?;
+    // SAFETY: the caller guarantees the pointers.
+    let encoded = request.encode(unsafe { buffer(to, room, room) }?);
+    // SAFETY: the caller guarantees the pointers.
+    unsafe { put(length, encoded.unwrap_or_else(|needed| needed)) }?;
+    encoded.map(drop).map_err(|_| ostrakon_error::BufferTooSmall)
+}
+
+/// Writes the request for an `ostrakon_store_control` into `buffer`, and sets `*length`. After
+/// BUFFER_TOO_SMALL, `*length` is the room that is needed.
+///
+/// # Safety
+/// `buffer` is null or points to `room` bytes; `length` is null or points to a `size_t`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_store_encode_control(
+    control: u32,
+    number: u64,
+    buffer: *mut u8,
+    room: usize,
+    length: *mut usize,
+) -> ostrakon_error {
+    let lease = LeaseId(number);
+    let controls = [
+        Control::Grant(number),
+        Control::KeepAlive(lease),
+        Control::Revoke(lease),
+        Control::Compact(number),
+    ];
+    // SAFETY: the caller guarantees the pointers.
+    let write = || unsafe {
+        encode(
+            &Request::Control(choose(control, &controls)?),
+            buffer,
+            room,
+            length,
+        )
+    };
+    write().err().unwrap_or(ostrakon_error::None)
+}
+
+/// Like `ostrakon_store_encode_control`, for a watch. The watch reports each change of `keys` from
+/// revision `from` on; 0 means the next one. With `previous` 1, the earlier version of a key comes
+/// before each change.
+///
+/// # Safety
+/// `keys` is null or points to valid keys, whose bytes lie outside `buffer`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_store_encode_watch(
+    keys: *const ostrakon_store_keys,
+    from: u64,
+    previous: u32,
+    buffer: *mut u8,
+    room: usize,
+    length: *mut usize,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    let write = || unsafe {
+        check_pointer(keys)?;
+        let (keys, previous) = ((*keys).read()?, previous != 0);
+        encode(
+            &Request::Watch(Watch { keys, from, previous }),
+            buffer,
+            room,
+            length,
+        )
+    };
+    write().err().unwrap_or(ostrakon_error::None)
+}
+
+/// Like `ostrakon_store_encode_control`, for a transaction. Returns UNKNOWN_VALUE if a list is
+/// longer than `OSTRAKON_STORE_LIST_LENGTH`, or if a PUT does not name one key.
+///
+/// # Safety
+/// `txn` is null or points to a valid transaction, whose keys and values lie outside `buffer`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_store_encode_txn(
+    txn: *const ostrakon_store_txn,
+    buffer: *mut u8,
+    room: usize,
+    length: *mut usize,
+) -> ostrakon_error {
+    let any = Compare {
+        keys: Keys::One(&[]),
+        relation: Relation::Equal,
+        field: Field::Version(0),
+    };
+    // SAFETY: the caller guarantees the pointers.
+    let write = || unsafe {
+        check_pointer(txn)?;
+        let (txn, mut compares) = (&*txn, [any; _]);
+        let (mut then, mut otherwise) = ([Op::get(&[]); _], [Op::get(&[]); _]);
+        let request = Request::Txn {
+            compares: read_list(txn.compares, txn.compares_count, &mut compares, |one| one.read())?,
+            then: read_list(txn.then, txn.then_count, &mut then, |op| op.read())?,
+            otherwise: read_list(txn.otherwise, txn.otherwise_count, &mut otherwise, |op| op.read())?,
+        };
+        encode(&request, buffer, room, length)
+    };
+    write().err().unwrap_or(ostrakon_error::None)
+}
