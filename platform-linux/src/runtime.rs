@@ -576,7 +576,7 @@ fn start_of(pid: i32) -> Option<u64> {
 
 /// Fields of a process from its `stat` file in `/proc`, from the third on. The second is the name
 /// in parentheses, which may contain anything.
-fn stat_of(pid: i32) -> Option<String> {
+pub(crate) fn stat_of(pid: i32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     Some(stat.rsplit_once(')')?.1.to_owned())
 }

@@ -8,14 +8,20 @@ use rustix::process::{Pid, Signal};
 
 use crate::{kernel, runtime};
 
-/// The keeper kills the program's group if ostrakon dies. It is a shell, so that a kill of all
+/// The keeper kills the program's session if ostrakon dies. It is a shell, so that a kill of all
 /// processes named ostrakon misses it. Its input has the group, and ends when ostrakon does.
 const KEEPER_SCRIPT: &str = r#"trap '' HUP INT QUIT TERM
 read -r group || exit
 read -r nothing
-kill -s KILL -- "-$group""#;
+kill -s KILL -- "-$group"
+for round in 1 2 3; do
+    for file in /proc/[0-9]*/stat; do
+        read -r stat <"$file" && set -- ${stat##*) } && [ "$4" = "$group" ] && kill -s KILL -- "-$3"
+    done
+done"#;
 
-/// The process group of the program. It has ended when this value was dropped.
+/// The session of the program. It has ended when this value was dropped. A session may have further
+/// process groups: `timeout` makes one, and so does a shell with job control.
 #[derive(Debug)]
 pub(super) struct Holder {
     pub(super) group: Pid,
@@ -46,8 +52,28 @@ impl Drop for Holder {
     fn drop(&mut self) {
         // The search for the members of the group takes time, so the kill comes first.
         let _ = rustix::process::kill_process_group(self.group, Signal::KILL);
-        runtime::end_group(self.group.as_raw_pid() as u32);
+        let session = self.group.as_raw_pid();
+        while let groups @ [_, ..] = &groups_of(session)[..] {
+            for &group in groups {
+                let _ = rustix::process::kill_process_group(group, Signal::KILL);
+            }
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
     }
+}
+
+/// The process group of each process of this session. Zombies count as ended.
+fn groups_of(session: i32) -> Vec<Pid> {
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let group_of = |process: std::fs::DirEntry| {
+        let stat = runtime::stat_of(process.file_name().to_str()?.parse().ok()?)?;
+        let [state, _, group, own_session, ..] = Vec::from_iter(stat.split_whitespace())[..] else {
+            return None;
+        };
+        let lives = !["Z", "X"].contains(&state) && own_session.parse() == Ok(session);
+        Pid::from_raw(group.parse().ok().filter(|_| lives)?)
+    };
+    processes.filter_map(group_of).collect()
 }
 
 /// Runs [`KEEPER_SCRIPT`]. If this value is dropped, the keeper ends without a kill.

@@ -40,11 +40,12 @@ Exit codes: that of PROGRAM, or 128 plus the signal that ended it. Otherwise:
 /// Hold a lock of the store while a program runs.
 ///
 /// The lock is the key NAME. PROGRAM gets the fencing token in OSTRAKON_LOCK_TOKEN: each later
-/// holder has a higher one. PROGRAM and its process group are killed before the lock could expire,
-/// and when the key is deleted. SIGTERM, SIGINT, SIGQUIT and SIGHUP are passed on to the group.
+/// holder has a higher one. PROGRAM and its session are killed before the lock could expire,
+/// and when the key is deleted. SIGTERM, SIGINT, SIGQUIT and SIGHUP are passed on to its group.
 ///
 /// A frozen host kills nothing. When it wakes up, PROGRAM may run for a moment beside the next
-/// holder. Only a resource that checks the token is safe from that.
+/// holder. If only this command is stopped, PROGRAM runs beside the next holder until it ends. Only
+/// a resource that checks the token is safe from that.
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXIT_CODES)]
 pub(in crate::cli) struct Args {
@@ -56,8 +57,9 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     no_wait: bool,
     /// Give the lock a lease of this time. PROGRAM then survives a fail-over of up to three
-    /// quarters of this time, and the lock of a dead holder stays for all of it. Without this
-    /// option, the lock ends with the mount, and PROGRAM is killed after 0.9 s without an answer
+    /// quarters of this time, but none beyond --timeout-ms. The lock of a dead holder stays for all
+    /// of this time. Without this option, the lock ends with the mount, and PROGRAM is killed after
+    /// 0.9 s without an answer
     #[arg(long, value_name = "MS", value_parser = milliseconds(1_000))]
     lease_ms: Option<u64>,
     /// The program and its arguments
@@ -147,7 +149,7 @@ fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock,
     }
 }
 
-/// Runs the program. Nothing of it is left afterwards. The inner error says why it was killed.
+/// Runs the program, and ends its session afterwards. The inner error says why it was killed.
 fn hold(
     session: &Session,
     args: &Args,
