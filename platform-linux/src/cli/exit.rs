@@ -32,6 +32,8 @@ pub enum Exit {
     NoServer = 8,
     /// The lock was lost, and its program was killed.
     LockLost = 9,
+    /// An export is whole, but has left out damaged blocks.
+    Salvaged = 10,
 }
 
 impl From<Exit> for ExitCode {

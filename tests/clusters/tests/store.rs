@@ -25,11 +25,13 @@ struct Site {
 
 impl Site {
     fn new() -> Self {
+        Self::of_size("64M")
+    }
+
+    fn of_size(size: &str) -> Self {
         let bench = Bench::empty();
-        bench.expect(
-            0,
-            &words("format IMAGE --size 64M --clients-max 100 --quorum-count 1 --store"),
-        );
+        let format = format!("format IMAGE --size {size} --clients-max 100 --quorum-count 1 --store");
+        bench.expect(0, &words(&format));
         let mut leader = bench.voter(&[]);
         assert_eq!(leader.wait("store_ready")["records"], 0);
         Self { leader, bench }
@@ -367,6 +369,17 @@ fn an_export_brings_one_revision_to_a_new_volume() {
 }
 
 #[test]
+fn an_export_fits_into_a_small_store_of_the_same_size() {
+    let (old, new) = (Site::of_size("4M"), Site::of_size("4M"));
+    let store = old.connect();
+    for key in 0..300_u16 {
+        store.put(&key.to_be_bytes(), &[b'v'; 1000]).unwrap();
+    }
+    let imported = new.feed("kv import IMAGE", old.says(0, "kv export IMAGE").as_bytes());
+    assert!(imported.status.success(), "{imported:?}");
+}
+
+#[test]
 fn a_damaged_value_fails_an_export_and_the_other_keys_are_salvaged() {
     let mut site = Site::new();
     let store = site.connect();
@@ -394,7 +407,7 @@ fn a_damaged_value_fails_an_export_and_the_other_keys_are_salvaged() {
     });
     site.complains(1, "kv export IMAGE", "is damaged");
     site.leader.wait("store_damaged");
-    let (export, said) = site.bench.expect(1, &words("kv export IMAGE --salvage"));
+    let (export, said) = site.bench.expect(10, &words("kv export IMAGE --salvage"));
     assert!(said.contains("key hit is left out"), "{said}");
     assert!(
         export.contains("\n{\"key\":\"spared\",\"value\":\"1\"}\n{\"keys\":2,\"lost_blocks\":1,"),
@@ -427,7 +440,8 @@ fn a_program_and_its_children_end_before_their_lock_can() {
     let start = |name: &str, options: &str| {
         let locker = site.lock(
             &format!("{name}{options}"),
-            "sleep 100 & echo $! >$OSTRAKON_LOCK; wait",
+            // `timeout` makes a process group of its own.
+            "timeout 100 sh -c 'echo $$ >$OSTRAKON_LOCK; exec sleep 100' & wait",
         );
         (locker, site.lines_of(name, 1))
     };

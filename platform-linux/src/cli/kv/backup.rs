@@ -12,7 +12,7 @@ use super::archive::{Reader, Record, Writer};
 use super::session::{Stop, Target, Volume};
 use crate::cli::Exit;
 use crate::cli::show::print_line;
-use crate::kv::{Connection, Detail, Keys, Op, Part, Range, Request};
+use crate::kv::{Connection, Detail, Error, Failure, Keys, Op, Part, Range, Request};
 use crate::untrusted::printable;
 
 /// A transaction of an import ends at this length, so that other clients get their turns.
@@ -31,7 +31,7 @@ pub(in crate::cli) struct Export {
     /// Export this revision, and not the newest one
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
-    /// Leave damaged blocks out, and name them. The exit code is then 1, but the export can be
+    /// Leave damaged blocks out, and name them. The exit code is then 10, and the export can be
     /// imported
     #[arg(long)]
     salvage: bool,
@@ -64,7 +64,11 @@ pub(super) fn export(args: &Export) -> Result<Exit, Stop> {
         }
     }
     writer.finish(lost.len()).map_err(failed)?;
-    Ok(if lost.is_empty() { Exit::Done } else { Exit::Failed })
+    Ok(if lost.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Salvaged
+    })
 }
 
 /// Put the keys of an export into an empty store.
@@ -170,5 +174,11 @@ fn put_all(store: &Connection, file: &File, batch_bytes: usize) -> Result<(), St
 
 fn put_batch(store: &Connection, batch: &[Record]) -> Result<(), Stop> {
     let puts = Vec::from_iter(batch.iter().map(|record| Op::put(&record.key, &record.value)));
-    Ok(store.txn(&[], &puts, &[]).map(drop)?)
+    match (store.txn(&[], &puts, &[]), batch.split_at(batch.len() / 2)) {
+        // The store reserves room for the worst case of each put, so fewer puts may still fit.
+        (Err(Error::Store(Failure::Full)), (first @ [_, ..], second)) => {
+            put_batch(store, first).and_then(|()| put_batch(store, second))
+        }
+        (result, _) => Ok(result.map(drop)?),
+    }
 }

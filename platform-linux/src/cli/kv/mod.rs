@@ -29,7 +29,8 @@ Exit codes:
   3  refused: the store is full, the request is too long, or no such revision or lease exists
   4  there is no ostrakon volume, or it has no store
   7  no key was found, or a condition does not hold
-  8  no server has answered in time; a change may or may not have been made";
+  8  no server has answered in time; a change may or may not have been made
+  10 export --salvage has left out damaged blocks";
 
 /// Read and change the key-value store of a volume.
 ///
