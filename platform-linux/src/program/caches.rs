@@ -120,7 +120,7 @@ impl Disks {
     }
 
     /// Describes a part of a named disk that the kernel still uses, whoever has mounted it, or that
-    /// has a [writer](Self::writer). After `umount --lazy` no mount table shows such a part.
+    /// has a writer. After `umount --lazy` no mount table shows such a part.
     pub fn busy(&self, volume: &Path) -> Option<String> {
         let mut parts = self.parts(volume, Disk::uppermost);
         parts.retain(|&part| name(part).is_some_and(|node| is_busy(&node)));
@@ -133,7 +133,7 @@ impl Disks {
         writers::of(&self.parts(volume, Disk::with_all_above))
     }
 
-    /// A warning if this process cannot find each [writer](Self::writer).
+    /// A warning if this process cannot find each writer.
     pub fn blind_spot(&self) -> Option<&'static str> {
         let has_any = matches!(self, Self::Named(named) if !named.is_empty());
         (has_any && !writers::may_inspect_all()).then_some(
