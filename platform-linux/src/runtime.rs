@@ -191,10 +191,10 @@ impl RuntimeDir {
         Ok(make_own(self.0.join("ostrakon"))?.join(format!("watchdog{number}")))
     }
 
-    /// The note that names the volume of a logical unit, by a hash of the unit's name. Its folder
-    /// is made if it does not exist.
-    pub(crate) fn unit_note(&self, hash: u64) -> io::Result<PathBuf> {
-        Ok(make_own(self.0.join("ostrakon"))?.join(format!("disk-{hash:016x}")))
+    /// A note of this kind about a disk, by a hash of the disk's name. Its folder is made if it
+    /// does not exist.
+    pub(crate) fn disk_note(&self, kind: &str, hash: u64) -> io::Result<PathBuf> {
+        Ok(make_own(self.0.join("ostrakon"))?.join(format!("{kind}-{hash:016x}")))
     }
 
     /// Notes that a leader is silent for good. An operator or a fence agent has confirmed it.

@@ -204,6 +204,24 @@ fn a_named_disk_is_checked_although_its_link_has_vanished() {
     assert_eq!(voter.end().code(), Some(5));
 }
 
+/// No event tells udev that the path is back, so the link would stay away until a reboot.
+#[test]
+fn a_mount_asks_udev_for_a_link_that_has_vanished() {
+    let Some(host) = Host::new("a link that stays away") else {
+        return;
+    };
+    let start = |before| {
+        let mut voter = host.command(before, "mount");
+        voter.args(["--disk", "disk"]);
+        Mount::start(voter).wait("started");
+    };
+    start("");
+    start(
+        "node=$(readlink disk); rm disk; touch uevent; mount --bind uevent /sys/block/${node#/dev/}/uevent; \
+         timeout 20 sh -c \"until grep -q change uevent; do sleep 0.01; done; ln -s $node disk\" >/dev/null &",
+    );
+}
+
 #[test]
 fn a_mount_that_cannot_search_for_writers_says_so() {
     for (bounding, warns) in [("+all", false), ("-sys_ptrace", true)] {

@@ -64,6 +64,7 @@ pub(super) fn run_with(
         Ok(plan) => plan,
         Err(why) => return (Exit::Usage.because(why), None),
     };
+    args.restore_links();
     if let Err(why) = plan.look_at_host(args) {
         return (Exit::Failed.because(why), None);
     }

@@ -13,7 +13,7 @@ use crate::disk::is_block_device;
 use crate::fence::coverage::Silencing;
 use crate::fence::{FenceAgent, FenceMap, fence_param};
 use crate::host::{Guard, HookCommands, Watchdog, WatchdogError};
-use crate::program::Disks;
+use crate::program::{Disks, restore_link};
 use crate::runtime::RuntimeDir;
 use crate::{clock, machine, offline};
 
@@ -297,6 +297,12 @@ impl Args {
             true => Disks::All,
             false => Disks::Named(self.named_disks().chain(&self.more_disks).cloned().collect()),
         }
+    }
+
+    /// Has udev make the links of the volume and the disks again, if a loss of their path removed them.
+    pub(super) fn restore_links(&self) {
+        restore_link(&self.device);
+        self.disks().restore_links();
     }
 
     fn named_disks(&self) -> impl Iterator<Item = &PathBuf> {

@@ -11,7 +11,7 @@ use crate::disk::{Access, is_block_device};
 use crate::fence::Covered;
 use crate::offline::Volume;
 use crate::program::service::{Address, Launch, Service};
-use crate::program::{Disks, OnExit, ProgramOptions, namespace};
+use crate::program::{Disks, OnExit, ProgramOptions, namespace, restore_link};
 
 /// Run a service on exactly one host: the host that leads, and only while it leads.
 ///
@@ -65,6 +65,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(mut args: Args, file: &ServiceFile) -> ExitCode {
+    args.restore_links();
     let options = match args.program(file) {
         Ok(options) => options,
         Err(exit) => return exit.into(),
@@ -102,6 +103,19 @@ pub(super) fn check(mut args: Args, file: &ServiceFile) -> Exit {
 }
 
 impl Args {
+    /// Must run before the checks of this host, which refuse a missing disk.
+    fn restore_links(&self) {
+        self.mount.restore_links();
+        for filesystem in self
+            .service
+            .service()
+            .iter()
+            .flat_map(|service| &service.filesystems)
+        {
+            restore_link(filesystem.device.as_ref());
+        }
+    }
+
     /// Checks the arguments and this host, and prints what is wrong.
     fn program(&mut self, file: &ServiceFile) -> Result<ProgramOptions, Exit> {
         let usage = |why: String| Exit::Usage.because(file.locate(&why));

@@ -91,6 +91,7 @@ impl Disks {
     /// If a read of a disk does not end in time, or if a disk does not count its reads. The kernel
     /// does not drop a page while it reads it.
     pub fn refresh(&self) -> Result<(), String> {
+        self.restore_links();
         let disks = FreeDisks::among(self);
         disks.uncounted().map_or(Ok(()), Err)?;
         let deadline = Instant::now() + REFRESH_TIME;
@@ -149,6 +150,13 @@ impl Disks {
         let loops = Vec::from_iter(named.iter().flat_map(Disk::loops));
         let parts = named.iter().chain(&loops).flat_map(choose);
         &parts.collect() - &names::devices_of(volume)
+    }
+
+    /// Calls [`names::restore_link`] for each named disk.
+    pub fn restore_links(&self) {
+        if let Self::Named(named) = self {
+            named.iter().for_each(|name| names::restore_link(name));
+        }
     }
 
     /// Remembers the devices of these disks and of the `volume`, because their names may vanish.

@@ -64,6 +64,7 @@ pub use added::Added;
 pub use caches::Disks;
 pub(crate) use disk_errors::DiskErrors;
 pub(crate) use disk_sockets::DiskSockets;
+pub use names::restore_link;
 pub use remains::unmount;
 pub(crate) use remains::{added_since_note, held, name as device_path};
 pub use runner::{End, Limit, Runner, RunnerEvent};

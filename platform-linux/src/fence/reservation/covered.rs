@@ -47,7 +47,7 @@ impl Covered {
     /// If a unit belongs to another volume, or an error of the system.
     pub fn assign(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
         for unit in &self.units {
-            let note = runtime.unit_note(key::hash(&unit.id));
+            let note = runtime.disk_note("disk", key::hash(&unit.id));
             let note = note.map_err(|error| error.to_string())?;
             let owner = match std::os::unix::fs::symlink(volume.to_string(), &note) {
                 Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
