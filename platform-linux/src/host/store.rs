@@ -12,7 +12,7 @@ use ostrakon_core::store::{
 use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
 
 const CACHE_PAGES: usize = 8_192;
-const LOG_BYTES: usize = 4 << 20;
+const LOG_BYTES: usize = 1 << 20;
 const REQUESTS_BYTES: usize = 4 << 20;
 const CALLS: usize = 2_048;
 
@@ -36,7 +36,7 @@ pub fn with_store<S>(service: S) -> WithStore<S> {
     }
 }
 
-/// The memory of the store: about 46 MiB while it runs, and none otherwise.
+/// The memory of the store: about 43 MiB while it runs, and none otherwise.
 #[derive(Debug, Default)]
 pub struct StoreHeap {
     /// Cache, log, requests and maps. The kernel provides each page at its first use, also in a
