@@ -299,7 +299,7 @@ impl Args {
         }
     }
 
-    /// Has udev make the links of the volume and the disks again, if a loss of their path removed them.
+    /// Calls [`restore_link`] for the volume and for each named disk.
     pub(super) fn restore_links(&self) {
         restore_link(&self.device);
         self.disks().restore_links();

@@ -143,8 +143,8 @@ impl Disks {
         )
     }
 
-    /// The chosen parts of each named disk, and of each loop device on one. The `volume` may be among
-    /// them, and is left out.
+    /// The chosen parts of each named disk, and of each loop device on one. The `volume` may be
+    /// among them, and is left out.
     fn parts(&self, volume: &Path, choose: fn(&Disk) -> Vec<Device>) -> BTreeSet<Device> {
         let named = Vec::from_iter(self.resolve().into_iter().map(Disk::of));
         let loops = Vec::from_iter(named.iter().flat_map(Disk::loops));
@@ -152,7 +152,7 @@ impl Disks {
         &parts.collect() - &names::devices_of(volume)
     }
 
-    /// Calls [`names::restore_link`] for each named disk.
+    /// Calls [`restore_link`](super::restore_link) for each named disk.
     pub fn restore_links(&self) {
         if let Self::Named(named) = self {
             named.iter().for_each(|name| names::restore_link(name));

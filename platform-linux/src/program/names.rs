@@ -1,7 +1,8 @@
 //! Remembers the devices to which the name of a disk has led.
 //!
 //! udev removes or moves the links of a disk that has lost its path. A process that has the disk
-//! open can still write to it when the path returns. udev gets no event then, so the links stay away.
+//! open can still write to it when the path returns. udev gets no event then, so the links stay
+//! away.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -33,8 +34,8 @@ pub(super) fn devices_of(name: &Path) -> BTreeSet<Device> {
     devices.keys().copied().collect()
 }
 
-/// Notes the device of this name for later processes. If the name has vanished, asks udev to examine
-/// the noted device again, and waits a moment for the name. Only udev decides where the name leads.
+/// Notes the device of this name for later processes. If the name has vanished, asks udev to
+/// examine the noted device again, and waits a moment. Only udev decides where the name leads.
 pub fn restore_link(name: &Path) {
     // The caller reports a name that is still missing.
     let _ = match namespace::block_device(name) {
