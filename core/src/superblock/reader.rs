@@ -26,7 +26,7 @@ pub enum SuperError {
     Unsettled,
 }
 
-/// What the read of one copy found; `None` if the medium is bad there.
+/// The content of one copy, or its fault. `None` if the medium is bad there.
 type Found = Option<Result<SuperBlock, BlockError>>;
 
 const fn valid(found: &Found) -> Option<&SuperBlock> {

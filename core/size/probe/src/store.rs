@@ -27,7 +27,7 @@ pub type Room = (
 #[cfg(not(feature = "voter"))]
 pub type Room = ();
 
-/// What the user of the store wants.
+/// The wishes of the store's user.
 pub enum Wish<'a> {
     /// Encodes a request into a buffer, and sends it.
     Begin(Lane, Request<'a>, &'a mut [u8]),

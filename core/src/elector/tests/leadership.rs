@@ -98,7 +98,7 @@ fn a_replaced_leader_has_no_time_left_and_takes_no_ballot_before_its_platform_ha
     );
 }
 
-/// Its beats would erase those of the successor, which would then be fenced.
+/// The old leader's beats would erase those of the successor, which would then be fenced.
 #[test]
 fn a_leader_that_steps_down_beats_only_until_it_is_replaced() {
     let mut world = leader(|_| {});

@@ -1,7 +1,7 @@
 //! Decides how much history to remove.
 //!
-//! History is due when a client has compacted it, or when it is larger than the volume allows. The
-//! less space there is, the less the sweep cares for the answers that still need it.
+//! History is due when a client has compacted it, or when it is larger than the volume allows.
+//! Open answers keep the history that they need, unless space is short.
 //!
 //! | space | what stays |
 //! |---|---|
