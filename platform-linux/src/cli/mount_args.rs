@@ -164,7 +164,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "FOLDER", hide = true)]
     pub(super) pretend_sysfs: Option<PathBuf>,
     /// Make each disk operation hang while this file exists. If its text is "writes", only writes
-    /// hang
+    /// hang. If it is "one write", only the next write hangs
     #[arg(long, value_name = "FILE", hide = true)]
     pub(super) io_stall_file: Option<PathBuf>,
 }

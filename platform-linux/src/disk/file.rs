@@ -2,6 +2,7 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
@@ -104,6 +105,7 @@ pub struct DeviceFile {
     caching: Caching,
     delay: Duration,
     stall: Option<PathBuf>,
+    has_stalled_one: AtomicBool,
 }
 
 /// Whether a path is that of a block device.
@@ -167,6 +169,7 @@ impl DeviceFile {
             caching,
             delay: Duration::ZERO,
             stall: None,
+            has_stalled_one: AtomicBool::new(false),
         })
     }
 
@@ -176,7 +179,7 @@ impl DeviceFile {
     }
 
     /// Stalls every operation while a file exists at `path`, for tests. If its text is "writes",
-    /// only writes stall.
+    /// only writes stall. If it is "one write", only the next write does.
     pub fn set_stall(&mut self, path: Option<PathBuf>) {
         self.stall = path;
     }
@@ -184,8 +187,14 @@ impl DeviceFile {
     /// Waits for the delay and the stall that tests have set.
     fn hold_back(&self, writes: bool) {
         std::thread::sleep(self.delay);
-        let stalls = |path: &PathBuf| std::fs::read(path).is_ok_and(|what| writes || what != b"writes");
-        while self.stall.as_ref().is_some_and(stalls) {
+        let Some(path) = &self.stall else { return };
+        let stalls = |what: Vec<u8>| match &what[..] {
+            b"writes" => writes,
+            b"one write" => writes && !self.has_stalled_one.swap(true, Ordering::Relaxed),
+            _ => true,
+        };
+        let is_held = std::fs::read(path).is_ok_and(stalls);
+        while is_held && path.exists() {
             std::thread::sleep(STALL_INTERVAL);
         }
     }

@@ -8,6 +8,7 @@
 mod buffer;
 mod error;
 mod file;
+mod hung;
 mod pool;
 pub(crate) mod stack;
 mod worker;

@@ -8,6 +8,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use ostrakon_core::platform::time::{Duration, Instant};
 
+use super::hung::HungWrites;
 use super::worker::{Finished, Job, Queue, Worker};
 use super::{AlignedBuffer, BlockIo, IoError};
 
@@ -83,7 +84,8 @@ struct Pending {
 ///
 /// A request that hangs is answered with [`Outcome::TimedOut`] at the end of its time limit. Its
 /// thread is replaced, and the device's late answer is ignored. At most 16 threads are replaced.
-/// Later requests wait in the queue, time out there and are never begun.
+/// Later requests wait in the queue, time out there and are never begun. While a write hangs,
+/// no other write begins.
 ///
 /// Each request that is under way or stuck needs one buffer. A few spare buffers are kept.
 pub struct Pool {
@@ -98,6 +100,7 @@ pub struct Pool {
     /// replaced.
     stuck: usize,
     replaced: usize,
+    hung: HungWrites,
     transfer_blocks: usize,
     spare: Vec<AlignedBuffer>,
     spare_small: Vec<AlignedBuffer>,
@@ -130,6 +133,7 @@ impl Pool {
             serial: 0,
             stuck: 0,
             replaced: 0,
+            hung: HungWrites::default(),
             transfer_blocks: transfer_blocks as usize,
             spare: Vec::new(),
             spare_small: Vec::new(),
@@ -216,12 +220,15 @@ impl Pool {
         if lacks_thread && self.start_worker().is_ok() {
             self.added += 1;
         }
-        self.queue.push(Job {
+        let job = Job {
             serial: self.serial,
             request,
             buffer,
             deadline,
-        });
+        };
+        if let Some(job) = self.hung.admit(now, job) {
+            self.queue.push(job);
+        }
     }
 
     /// Moves a short request to a small buffer, unless it is the only request.
@@ -245,16 +252,20 @@ impl Pool {
     /// passed.
     pub fn next_completed(&mut self, now: Instant) -> Option<Completed> {
         while let Ok(finished) = self.finished.try_recv() {
-            if let Some(completed) = self.take(finished) {
+            if let Some(completed) = self.take(now, finished) {
                 return Some(completed);
             }
+        }
+        while let Some(job) = self.hung.release(now) {
+            self.queue.push(job);
         }
         self.give_up_one(now)
     }
 
-    /// When the next time limit passes.
+    /// When [`next_completed`](Self::next_completed) is due without a call of `wake`.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.pending.values().map(|pending| pending.deadline).min()
+        let limits = self.pending.values().map(|pending| pending.deadline);
+        limits.chain(self.hung.next_deadline()).min()
     }
 
     /// Requests not answered yet.
@@ -267,9 +278,10 @@ impl Pool {
         self.stuck
     }
 
-    fn take(&mut self, finished: Finished) -> Option<Completed> {
+    fn take(&mut self, now: Instant, finished: Finished) -> Option<Completed> {
         let Some(pending) = self.pending.remove(&finished.serial) else {
             self.came_back();
+            self.hung.returned(now, &finished);
             self.recycle(finished.buffer);
             return None;
         };
@@ -288,10 +300,11 @@ impl Pool {
     fn give_up_one(&mut self, now: Instant) -> Option<Completed> {
         let (&serial, _) = self.pending.iter().find(|(_, pending)| pending.deadline <= now)?;
         let request = self.pending.remove(&serial)?.request;
-        let withdrawn = self.queue.withdraw(serial);
+        let withdrawn = self.hung.withdraw(serial).or_else(|| self.queue.withdraw(serial));
         let begun = withdrawn.is_none();
         if begun {
             self.replace_stuck();
+            self.hung.timed_out(serial, &request);
         }
         Some(Completed {
             request,

@@ -472,3 +472,28 @@ fn a_program_and_its_children_end_before_their_lock_can() {
     assert_eq!(locker.end(), Some(9));
     site.says(0, "lock IMAGE unconfirmed --lease-ms 30000 -- true");
 }
+
+/// The write could land when a later generation has the same turn.
+#[test]
+fn a_leader_with_a_write_that_hangs_does_not_stop_cleanly_and_is_fenced() {
+    let bench = Bench::empty();
+    bench.expect(0, &words("format IMAGE --size 64M --quorum-count 1 --store"));
+    let stall = bench.image().with_file_name("stall");
+    let options = [
+        "--io-timeout-ms",
+        "1000",
+        "--io-stall-file",
+        stall.to_str().unwrap(),
+    ];
+    let mut leader = bench.voter(&options);
+    leader.wait("store_ready");
+    let mut next = bench.voter(&options[..2]);
+    next.wait("connected");
+    let connection = Connection::open(&bench.image(), PATIENCE).unwrap();
+    connection.put(b"early", b"1").unwrap();
+    fs::write(&stall, "one write").unwrap();
+    connection.put(b"late", b"2").unwrap();
+    next.wait("store_ready");
+    let fenced = next.so_far().iter().any(|event| event["event"] == "fenced");
+    assert!(fenced, "{:?}", next.so_far());
+}
