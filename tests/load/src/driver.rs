@@ -124,7 +124,7 @@ impl Driver {
             }
             for event in &*events {
                 let Token(index) = event.token();
-                self.units[index].ready(bytes);
+                self.units[index].ready(event.is_read_closed() || event.is_error(), bytes);
                 self.touch(index);
             }
             if events.iter().count() < EVENTS_MAX {

@@ -65,7 +65,7 @@ impl Unit {
     }
 
     /// Reads and writes as the socket allows.
-    pub(super) fn ready(&mut self, scratch: &mut [u8]) {
+    pub(super) fn ready(&mut self, is_ending: bool, scratch: &mut [u8]) {
         if self.socket.connecting {
             let Some(stream) = &self.socket.stream else { return };
             match (stream.take_error(), stream.peer_addr()) {
@@ -81,10 +81,10 @@ impl Unit {
         // Core must hear of the connection before it gets a message from it.
         self.tell_news(clock::now());
         self.socket.flush();
-        self.read(scratch);
+        self.read(is_ending, scratch);
     }
 
-    fn read(&mut self, scratch: &mut [u8]) {
+    fn read(&mut self, is_ending: bool, scratch: &mut [u8]) {
         while let Some(stream) = &mut self.socket.stream {
             match stream.read(scratch) {
                 Ok(0) => self.socket.lose(),
@@ -94,6 +94,10 @@ impl Unit {
                         .mount
                         .handle_bytes(clock::now(), ConnId::CLIENT, &mut self.socket.input);
                     self.socket.input.drain(..used);
+                    if count < scratch.len() && !is_ending {
+                        // The system reports later input, so a second read is not needed.
+                        return;
+                    }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
