@@ -46,7 +46,7 @@ use crate::format::ids::{BlockNo, Rid};
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::Instant;
 use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
-use disk::{Context, Opening};
+use disk::{Context, Opening, Wave};
 use rules::{Generation, Rules};
 use serve::{Parts, Run};
 
@@ -55,13 +55,19 @@ use serve::{Parts, Run};
 pub struct Parallel {
     /// Reads of pages: up to [`READS_LIMIT`], and one for each 32 pages of the cache.
     pub reads: usize,
-    /// Writes of a checkpoint. Many of them delay the election's requests.
+    /// Writes of a checkpoint. The next ones begin when all of them have ended.
     pub writes: usize,
+    /// The blocks of those writes together. Many blocks delay the log, and the election's requests.
+    pub write_blocks: usize,
 }
 
 impl Parallel {
     /// For a platform with one disk buffer.
-    pub const ONE: Self = Self { reads: 1, writes: 1 };
+    pub const ONE: Self = Self {
+        reads: 1,
+        writes: 1,
+        write_blocks: usize::MAX,
+    };
 }
 
 /// News of the store, for the platform's log.
@@ -181,7 +187,10 @@ impl<M: StoreMemory> Store<M> {
                 term: opening.site.term.0,
             },
             rules: self.rules,
-            writes_max: self.parallel.writes.max(1),
+            wave: Wave {
+                writes: self.parallel.writes.max(1),
+                blocks: self.parallel.write_blocks.max(1),
+            },
         };
         Life::Running(Run::new(context, self.memory.areas(), self.parallel.reads))
     }

@@ -10,7 +10,7 @@ use crate::store::disk::RecordHead;
 use crate::store::limits::CHUNK_BYTES;
 use crate::store::protocol::bytes::Output;
 use crate::store::protocol::request::{Chore, Control, Keys, LeaseId, Op, Parsed};
-use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
+use crate::store::tree::{End, Flow, RowKey, Scanned, Stall, pass};
 
 /// The change of one key.
 #[derive(Clone, Copy, Debug)]
@@ -73,12 +73,14 @@ impl KeyChange {
                 Row::History
             }
             Row::History => {
-                if put_versions(data, &stamp.history(key), &[new, old])? {
+                if put_versions(data, End::High, &stamp.history(key), &[new, old])? {
                     data.counters.history_bytes += Change { key, new, old }.history_bytes();
                 }
                 Row::Key
             }
-            Row::Key => put_versions(data, &Table::Keys.key(&[key]), &[new]).map(|_| Row::Detach)?,
+            Row::Key => {
+                put_versions(data, End::Low, &Table::Keys.key(&[key]), &[new]).map(|_| Row::Detach)?
+            }
             Row::Detach => {
                 if old.lease != LeaseId::NONE && old.lease != new.lease {
                     data.tree.remove(&attachment(old.lease))?;
@@ -125,12 +127,17 @@ fn successor<'a>(old: &Version<'_>, stamp: Stamp, deed: Deed<'a>) -> (Version<'a
     (version, value)
 }
 
-fn put_versions(data: &mut Data<'_, '_>, row: &[u8], versions: &[Version<'_>]) -> Result<bool, Stall> {
+fn put_versions(
+    data: &mut Data<'_, '_>,
+    end: End,
+    row: &[u8],
+    versions: &[Version<'_>],
+) -> Result<bool, Stall> {
     let mut value = [0; 2 * VERSION_BYTES_MAX];
     let mut out = Output::new(&mut value);
     versions.iter().for_each(|version| version.encode(&mut out));
     let length = out.length;
-    data.tree.put(row, &value[..length])
+    data.tree.put_at(end, row, &value[..length])
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -101,11 +101,9 @@ impl From<Failure> for Halt {
     }
 }
 
-/// Begins to read the leaf that a request needs first.
-pub(super) fn read_ahead(tree: &mut Tree<'_>, request: &[u8]) {
-    if let Some(key) = Parsed::first_key(request).filter(|_| tree.cache.state.reads_left() > 0) {
-        let _ = tree.get(&Table::Keys.key(&[key]));
-    }
+/// Begins to read the leaf that a request needs first. Returns whether nothing is left to do for it.
+pub(super) fn read_ahead(tree: &mut Tree<'_>, request: &[u8]) -> bool {
+    Parsed::first_key(request).is_none_or(|key| tree.read_ahead(&Table::Keys.key(&[key])))
 }
 
 impl<'a, 'b> Data<'a, 'b> {

@@ -26,6 +26,13 @@ enum Stage {
     Looking,
 }
 
+/// The writes that a checkpoint has under way together. The log has the device between two waves.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::store) struct Wave {
+    pub(in crate::store) writes: usize,
+    pub(in crate::store) blocks: usize,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Checkpoint {
     stage: Stage,
@@ -33,6 +40,8 @@ pub(in crate::store) struct Checkpoint {
     pub(super) root: Root,
     /// Transfers that are under way.
     writes: usize,
+    /// What is left of the wave.
+    wave: Wave,
     /// The first block of the last transfer.
     pub(super) last_at: u64,
 }
@@ -100,11 +109,13 @@ impl Disk<'_> {
                 .may_write_root(pages_are_durable, self.log.state.durable, log_until)
         };
         let is_idle = self.checkpoint.writes == 0;
+        if is_idle {
+            self.checkpoint.wave = self.context.wave;
+        }
         let transfer = match self.checkpoint.stage {
-            Stage::Pages { .. } if self.checkpoint.writes >= self.context.writes_max => return None,
-            Stage::Pages { map_next } if map_next < self.context.layout.map_blocks() => self
-                .write_pages(out)
-                .unwrap_or_else(|| self.write_map(map_next, out)),
+            Stage::Pages { map_next } if map_next < self.context.layout.map_blocks() => {
+                self.write_in_wave(map_next, out)?
+            }
             Stage::Pages { .. } if is_idle && may_write_root(false) => {
                 self.tree.cache.thaw();
                 self.write_root(0, out)
@@ -118,6 +129,19 @@ impl Disk<'_> {
         };
         self.checkpoint.writes += 1;
         self.checkpoint.last_at = transfer.first;
+        Some(transfer)
+    }
+
+    fn write_in_wave(&mut self, map_next: u64, out: &mut [Block]) -> Option<Transfer> {
+        let Wave { writes, blocks } = self.checkpoint.wave;
+        let writes = writes.checked_sub(1).filter(|_| blocks > 0)?;
+        let length = out.len().min(blocks);
+        let out = &mut out[..length];
+        let transfer = self
+            .write_pages(out)
+            .unwrap_or_else(|| self.write_map(map_next, out));
+        let blocks = blocks - transfer.count as usize;
+        self.checkpoint.wave = Wave { writes, blocks };
         Some(transfer)
     }
 

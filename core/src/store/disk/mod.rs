@@ -16,7 +16,7 @@ mod recovery;
 mod replay;
 
 pub(super) use blocks::Headers;
-pub(super) use checkpoint::Checkpoint;
+pub(super) use checkpoint::{Checkpoint, Wave};
 pub use layout::Layout;
 pub(super) use log::{Log, LogState, RecordHead};
 pub use new_store::NewStore;
@@ -41,8 +41,7 @@ pub(super) struct Context {
     pub(super) layout: Layout,
     pub(super) generation: Generation,
     pub(super) rules: Rules,
-    /// The most writes of a checkpoint at once.
-    pub(super) writes_max: usize,
+    pub(super) wave: Wave,
 }
 
 impl Context {

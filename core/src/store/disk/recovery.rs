@@ -208,6 +208,7 @@ impl Disk<'_> {
         if rest.len() > MAP_BYTES {
             return Stage::Map { next: index + 1 };
         }
+        self.tree.space.resume_search(self.old_turn());
         if !self.context.rules.hold(Rule::KeepZones) {
             self.tree.space.forget_zones();
         }

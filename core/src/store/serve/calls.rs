@@ -55,6 +55,8 @@ pub struct CallSlot {
     pub(super) is_invited: bool,
     pub(super) is_held: bool,
     pub(super) is_watch: bool,
+    /// The leaf that the request needs first was asked for.
+    pub(super) is_read_ahead: bool,
     /// The client has the outcome already.
     pub(super) resumes: bool,
     /// The answer shows this revision, and records from the log blocks below this one.
@@ -83,6 +85,7 @@ impl CallSlot {
         is_invited: false,
         is_held: false,
         is_watch: false,
+        is_read_ahead: false,
         resumes: false,
         shows: (0, 0),
         failure: None,
@@ -265,6 +268,7 @@ impl Calls<'_> {
         let slot = self.slot(call);
         (slot.seat, slot.sibling, slot.asker.lane) = (seat, sibling, lane);
         (slot.extent, slot.is_watch, slot.is_held) = (None, false, false);
+        slot.is_read_ahead = false;
         slot.answer.reset(None);
         Some(call)
     }

@@ -216,7 +216,10 @@ impl Parts<'_> {
 
     /// While one request waits for a page, begins to read the leaves of the next ones.
     pub(super) fn read_ahead(&mut self) {
-        let requests = 2 * self.disk.tree.cache.state.reads_left();
+        let requests = self.disk.tree.cache.state.requests_ahead();
+        if self.disk.tree.cache.state.reads_left() == 0 {
+            return;
+        }
         if self.work.mode == Mode::Recovering {
             return self.disk.read_ahead(requests);
         }
@@ -224,10 +227,9 @@ impl Parts<'_> {
         for _ in 0..requests {
             next = next.and_then(|call| self.calls.behind(call));
             let Some(call) = next else { return };
-            read_ahead(
-                &mut self.disk.tree,
-                self.calls.slots[call as usize].open(self.calls.long).0,
-            );
+            let slot = &mut self.calls.slots[call as usize];
+            slot.is_read_ahead =
+                slot.is_read_ahead || read_ahead(&mut self.disk.tree, slot.open(self.calls.long).0);
         }
     }
 }

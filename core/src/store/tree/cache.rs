@@ -1,11 +1,14 @@
 //! The pages in memory. Each has a *frame* that says what it is.
 
-use super::Stall;
 use super::page::{Link, Page};
+use super::{End, Stall};
 use crate::store::limits::{Block, NONE, READS_LIMIT};
 
 /// Frames that changes leave to readers.
 const FRAMES_FOR_READERS: usize = 8;
+
+/// An inner page that is not used stays up to this many times as long as a leaf.
+const INNER_PASSES_MAX: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
@@ -31,8 +34,8 @@ enum State {
 pub struct Frame {
     link: Link,
     state: State,
-    /// The page was used since the search for a frame to evict passed it.
-    is_recent: bool,
+    /// How often the search for a frame to evict still passes it. Each use of the page renews this.
+    passes: u8,
     /// The first frame whose place hashes to this frame, and the next frame with the same hash.
     bucket: u32,
     chain: u32,
@@ -45,14 +48,15 @@ impl Frame {
     pub const EMPTY: Self = Self {
         link: Link { place: 0, birth: 0 },
         state: State::Empty,
-        is_recent: false,
+        passes: 0,
         bucket: 0,
         chain: 0,
         next: 0,
     };
 }
 
-/// Frames in the order in which they got their places.
+/// Frames whose places come from the high end of the zone, and then the others. Each part is in the
+/// order of the zone.
 #[derive(Clone, Copy, Debug)]
 struct List {
     head: u32,
@@ -115,6 +119,11 @@ impl CacheState {
         self.dirty.count > 0
     }
 
+    /// The number of requests whose leaves are read ahead.
+    pub(in crate::store) const fn requests_ahead(&self) -> usize {
+        2 * self.reads_max
+    }
+
     /// Further pages that may be read now.
     pub(in crate::store) const fn reads_left(&self) -> usize {
         self.reads_max - self.loading
@@ -158,7 +167,7 @@ impl Cache<'_> {
         let mut index = self.frames[self.bucket(link.place)].bucket;
         while let Some(frame) = self.frames.get_mut(index as usize) {
             if frame.link.place == link.place {
-                frame.is_recent = true;
+                frame.passes = frame.passes.max(1);
                 return match frame.state {
                     State::Loading => Err(Stall::Wait),
                     State::Clean | State::Dirty | State::Frozen if frame.link == link => Ok(index),
@@ -169,6 +178,12 @@ impl Cache<'_> {
         }
         self.load(link);
         Err(Stall::Wait)
+    }
+
+    /// Keeps an inner page longer than the leaves, because all keys below it need it. In a small
+    /// cache, the leaves of one change would then evict each other.
+    pub(super) fn favour(&mut self, frame: u32) {
+        self.frames[frame as usize].passes = (self.frames.len() / 64).clamp(1, INNER_PASSES_MAX) as u8;
     }
 
     fn load(&mut self, link: Link) {
@@ -246,9 +261,9 @@ impl Cache<'_> {
     }
 
     /// Makes a dirty frame for a new page. It evicts a clean page if no frame is empty.
-    pub(super) fn add(&mut self, link: Link) -> u32 {
+    pub(super) fn add(&mut self, link: Link, end: End) -> u32 {
         let frame = self.evict();
-        self.enter_dirty(frame, link);
+        self.enter_dirty(frame, link, end);
         frame
     }
 
@@ -257,12 +272,12 @@ impl Cache<'_> {
         let mut moved = frame;
         if self.is_frozen(frame) {
             self.drop_page(frame);
-            moved = self.add(link);
+            moved = self.add(link, End::Low);
             self.pages
                 .copy_within(frame as usize..=frame as usize, moved as usize);
         } else {
             self.unhash(frame);
-            self.enter_dirty(frame, link);
+            self.enter_dirty(frame, link, End::Low);
         }
         self.page_mut(moved).birth = link.birth.into();
         moved
@@ -331,18 +346,21 @@ impl Cache<'_> {
         let bucket = self.bucket(link.place);
         let chain = core::mem::replace(&mut self.frames[bucket].bucket, index);
         let frame = &mut self.frames[index as usize];
-        (frame.link, frame.state, frame.is_recent) = (link, state, true);
+        (frame.link, frame.state, frame.passes) = (link, state, 1);
         (frame.chain, frame.next) = (chain, NONE);
     }
 
-    fn enter_dirty(&mut self, frame: u32, link: Link) {
+    fn enter_dirty(&mut self, frame: u32, link: Link, end: End) {
         self.enter(frame, link, State::Dirty);
         let dirty = &mut self.state.dirty;
-        match self.frames.get_mut(dirty.tail as usize) {
-            Some(last) => last.next = frame,
-            None => dirty.head = frame,
+        match (self.frames.get_mut(dirty.tail as usize), end) {
+            (None, _) => (dirty.head, dirty.tail) = (frame, frame),
+            (Some(last), End::Low) => (last.next, dirty.tail) = (frame, frame),
+            (Some(_), End::High) => {
+                self.frames[frame as usize].next = core::mem::replace(&mut dirty.head, frame)
+            }
         }
-        (dirty.tail, dirty.count) = (frame, dirty.count + 1);
+        dirty.count += 1;
     }
 
     fn unhash(&mut self, index: u32) {
@@ -377,10 +395,12 @@ impl Cache<'_> {
             let index = self.state.hand;
             self.state.hand = (index + 1) % self.frames.len();
             let frame = &mut self.frames[index];
-            if matches!(frame.state, State::Clean | State::Damaged) && !core::mem::take(&mut frame.is_recent)
-            {
-                self.unhash(index as u32);
-                return index as u32;
+            if matches!(frame.state, State::Clean | State::Damaged) {
+                let Some(passes) = frame.passes.checked_sub(1) else {
+                    self.unhash(index as u32);
+                    return index as u32;
+                };
+                frame.passes = passes;
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Inserts and removes rows. A change first checks that it has all pages and all room that it needs.
 
 use super::page::{ROOM, ROW_BYTES_MAX, row_bytes};
-use super::{Hop, Link, Path, RowKey, Stall, Tree, set_key};
+use super::{End, Hop, Link, Path, RowKey, Stall, Tree, set_key};
 
 /// A leaf with fewer bytes is merged with a neighbour, if both together have at most
 /// [`MERGED_BYTES_MAX`].
@@ -11,6 +11,11 @@ const MERGED_BYTES_MAX: usize = ROOM * 7 / 8;
 impl Tree<'_> {
     /// Sets the value of a row. Returns whether the row is new.
     pub(in crate::store) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Stall> {
+        self.put_at(End::Low, key, value)
+    }
+
+    /// Like [`put`](Self::put). New pages get places from this end of the zone.
+    pub(in crate::store) fn put_at(&mut self, end: End, key: &[u8], value: &[u8]) -> Result<bool, Stall> {
         let bytes = row_bytes(key.len(), value.len());
         assert!(bytes <= ROW_BYTES_MAX, "long values are cut into chunks");
         let mut path = Path::new();
@@ -25,7 +30,7 @@ impl Tree<'_> {
             Some(old_bytes) if old_bytes == bytes => page.value_mut(index).copy_from_slice(value),
             _ => {
                 old_bytes.inspect(|_| page.remove(index));
-                self.insert_upwards(&path, key, value);
+                self.insert_upwards(&path, end, key, value);
             }
         }
         Ok(old_bytes.is_none())
@@ -66,7 +71,7 @@ impl Tree<'_> {
                 for hop in path.iter_mut() {
                     if !self.cache.is_dirty(hop.frame) && self.cache.is_frozen(hop.frame) == frozen {
                         self.space.release(self.cache.link(hop.frame).place);
-                        let link = self.new_link();
+                        let link = self.new_link(End::Low);
                         hop.frame = self.cache.relocate(hop.frame, link);
                     }
                 }
@@ -80,16 +85,16 @@ impl Tree<'_> {
         Ok(path[path.len() - 1])
     }
 
-    fn new_link(&mut self) -> Link {
+    fn new_link(&mut self, end: End) -> Link {
         Link {
-            place: self.space.take(),
+            place: self.space.take(end),
             birth: *self.birth,
         }
     }
 
-    fn new_page(&mut self, level: u8) -> u32 {
-        let link = self.new_link();
-        let frame = self.cache.add(link);
+    fn new_page(&mut self, level: u8, end: End) -> u32 {
+        let link = self.new_link(end);
+        let frame = self.cache.add(link, end);
         self.cache.page_mut(frame).clear(level, link.birth);
         frame
     }
@@ -100,11 +105,11 @@ impl Tree<'_> {
     }
 
     /// Inserts a row into the leaf of a dirty path, and splits pages as far up as needed.
-    fn insert_upwards(&mut self, path: &[Hop], key: &[u8], value: &[u8]) {
+    fn insert_upwards(&mut self, path: &[Hop], end: End, key: &[u8], value: &[u8]) {
         let Some((leaf, above)) = path.split_last() else {
             return;
         };
-        let Some(mut right) = self.insert(*leaf, key, value) else {
+        let Some(mut right) = self.insert(*leaf, end, key, value) else {
             return;
         };
         let (left, first) = (self.cache.page(leaf.frame), self.cache.page(right).key(0));
@@ -119,28 +124,28 @@ impl Tree<'_> {
         set_key(&mut separator, &[&first[..=common]]);
         for &Hop { frame, index } in above.iter().rev() {
             let (index, link) = (index + 1, self.cache.link(right).to_bytes());
-            let Some(next) = self.insert(Hop { frame, index }, &separator, &link) else {
+            let Some(next) = self.insert(Hop { frame, index }, end, &separator, &link) else {
                 return;
             };
             right = next;
             set_key(&mut separator, &[self.cache.page(right).key(0)]);
         }
         let (old_root, right) = (self.root.to_bytes(), self.cache.link(right).to_bytes());
-        let frame = self.new_page(path.len() as u8);
+        let frame = self.new_page(path.len() as u8, end);
         *self.root = self.cache.link(frame);
         self.cache.page_mut(frame).insert(0, &[], &old_root);
         self.cache.page_mut(frame).insert(1, &separator, &right);
     }
 
     /// Inserts a row into a dirty page. Returns the new page if there was a split.
-    fn insert(&mut self, Hop { frame, index }: Hop, key: &[u8], value: &[u8]) -> Option<u32> {
+    fn insert(&mut self, Hop { frame, index }: Hop, end: End, key: &[u8], value: &[u8]) -> Option<u32> {
         let page = self.cache.page_mut(frame);
         if page.used() + row_bytes(key.len(), value.len()) <= ROOM {
             page.insert(index, key, value);
             return None;
         }
         let level = page.level;
-        let new = self.new_page(level);
+        let new = self.new_page(level, end);
         let [left, right] = self.cache.two_pages(frame, new);
         left.split(right, index, key, value);
         Some(new)

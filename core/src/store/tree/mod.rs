@@ -15,7 +15,7 @@ mod space;
 pub use cache::Frame;
 pub(super) use cache::{Cache, CacheState};
 pub(super) use page::{Link, Page, ROW_BYTES_MAX, row_bytes};
-pub(super) use space::{Space, SpaceState, map_bytes};
+pub(super) use space::{End, Space, SpaceState, map_bytes};
 
 use super::limits::{DEPTH_LIMIT, ROW_KEY_BYTES_MAX};
 
@@ -53,7 +53,7 @@ pub(super) enum Scanned {
 }
 
 /// A page on the way from the root, and the index of the row that the way takes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Hop {
     frame: u32,
     index: usize,
@@ -116,7 +116,9 @@ impl Tree<'_> {
             let Some(level) = page.level.checked_sub(1) else {
                 return Ok(hop);
             };
-            frame = self.fetch(page.link(hop.index), Some(level))?;
+            let link = page.link(hop.index);
+            self.cache.favour(frame);
+            frame = self.fetch(link, Some(level))?;
         }
     }
 
@@ -125,6 +127,16 @@ impl Tree<'_> {
         let Hop { frame, index } = self.descend(key, &mut Path::new())?;
         let leaf = self.cache.page(frame);
         Ok(leaf.has(index, key).then(|| leaf.value(index)))
+    }
+
+    /// Begins to read the pages of a key. Returns whether its leaf is there or under way.
+    pub(super) fn read_ahead(&mut self, key: &[u8]) -> bool {
+        let mut path = Path::new();
+        self.cache.state.reads_left() > 0
+            && (self.descend(key, &mut path) != Err(Stall::Wait)
+                || path
+                    .last()
+                    .is_some_and(|hop| self.cache.page(hop.frame).level == 1))
     }
 
     /// Visits the rows of one leaf, from the cursor on.

@@ -13,6 +13,14 @@ pub(in crate::store) const fn map_bytes(pages: u32, zone_pages: u32) -> usize {
     TURNS as usize * zone_pages as usize * ENTRY_BYTES + pages.div_ceil(8) as usize
 }
 
+/// An end of the zone. History is freed in the order in which it was written. Its pages come from
+/// their own end, so that they leave long runs of free places.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::store) enum End {
+    Low,
+    High,
+}
+
 #[derive(Clone, Debug)]
 pub(in crate::store) struct SpaceState {
     pages: u32,
@@ -58,8 +66,12 @@ impl Space<'_> {
     }
 
     /// Takes a place from the own zone.
-    pub(super) fn take(&mut self) -> u32 {
-        let entry = self.state.left.next().expect("a change checks its room first");
+    pub(super) fn take(&mut self, end: End) -> u32 {
+        let entry = match end {
+            End::Low => self.state.left.next(),
+            End::High => self.state.left.next_back(),
+        };
+        let entry = entry.expect("a change checks its room first");
         self.state.used += 1;
         u32::from_le_bytes(core::mem::take(&mut self.split().0[entry]))
     }
@@ -77,6 +89,13 @@ impl Space<'_> {
             let place = u32::from_le_bytes(core::mem::take(entry));
             bits[place as usize / 8] &= !(u8::from(place != 0) << (place % 8));
         }
+    }
+
+    /// Goes on with the search for free places where the generation of this turn has left it. Most
+    /// places are free there, because the search has not passed them for the longest time.
+    pub(in crate::store) fn resume_search(&mut self, turn: u64) {
+        let last = (turn as usize + 1) * self.state.zone_pages as usize - 1;
+        self.state.cursor = u32::from_le_bytes(self.split().0[last]) % self.state.pages;
     }
 
     /// Fills the zone of this turn with free places. The new places may be written when a root with

@@ -42,7 +42,11 @@ impl Machine {
         log_blocks: 32,
         calls: 32,
         transfer_blocks: 16,
-        parallel: Parallel { reads: 8, writes: 3 },
+        parallel: Parallel {
+            reads: 8,
+            writes: 3,
+            write_blocks: 7,
+        },
     };
 }
 
