@@ -133,7 +133,8 @@ impl Guard {
     /// is left.
     pub fn acting(&self, until: Option<Instant>) {
         if let Some(mut watchdog) = self.shared.watchdog() {
-            watchdog.acts(until.is_some());
+            // A write can outlive this process. No later process may then feed the watchdog.
+            watchdog.acts(until.is_some() || !self.shared.writes().is_empty());
         }
         let until = until.map_or(NONE, |until| until.0.max(1));
         self.shared.acting_until.store(until, Ordering::SeqCst);
@@ -249,6 +250,26 @@ mod tests {
         assert!(!guard.is_quiet() && guard.shared.has_hung(late));
         drop(hangs);
         assert!(guard.is_quiet() && guard.shared.is_well(late));
+    }
+
+    /// A write in an io_uring outlives its process.
+    #[test]
+    fn no_later_process_feeds_the_watchdog_if_a_write_was_left() {
+        let (file, folder) = (
+            tempfile::NamedTempFile::new().unwrap(),
+            tempfile::tempdir().unwrap(),
+        );
+        let runtime = crate::runtime::RuntimeDir::at(folder.path());
+        let start = || Watchdog::pretend(file.path(), &runtime, W, W.times(2), Instant(0));
+        let guard = Guard {
+            shared: Arc::new(Shared::new(W, Some(start().unwrap()))),
+        };
+        guard.acting(Some(Instant::NEVER));
+        let writing = guard.writing();
+        guard.acting(None);
+        drop((writing, guard));
+        let error = start().unwrap_err().to_string();
+        assert!(error.contains("reboot"), "{error}");
     }
 
     #[test]
