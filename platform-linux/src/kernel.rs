@@ -1,7 +1,7 @@
 //! System calls that rustix has only as `unsafe` functions, or not at all.
 //!
-//! The only other `unsafe` of this crate is in `fence/reservation/generic.rs`. Each block says what
-//! must hold, and why it does.
+//! The only other `unsafe` of this crate is in `fence/reservation/generic.rs` and `disk/ring.rs`.
+//! Each block says what must hold, and why it does.
 
 #![allow(unsafe_code)]
 

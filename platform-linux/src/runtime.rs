@@ -1,9 +1,9 @@
 //! Locks by which the processes of one host know which mounts have died.
 //!
 //! Each mount holds an exclusive `flock` on `<runtime dir>/ostrakon/<volume>/<rid>.lock` while it
-//! may do I/O. The kernel drops the lock when the last thread of the process is gone, and with it
-//! the last system call. So if the lock is free, no write of that mount can come from this host any
-//! more.
+//! may do I/O. The kernel drops the lock when the last thread of the process is gone, and the last
+//! request of its io_uring. So if the lock is free, no write of that mount can come from this host
+//! any more.
 //!
 //! The file has four lines: the mount's pid, its pid namespace, its start time, and the boot of
 //! this machine. The pid alone is not enough, because another process may get it. A file from
@@ -51,6 +51,12 @@ pub struct MountLock {
     file: File,
     /// Length of the file without the supervisor's line.
     own_bytes: u64,
+}
+
+impl std::os::fd::AsFd for MountLock {
+    fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
+        self.file.as_fd()
+    }
 }
 
 /// A fact about a mount that matters if it is killed.

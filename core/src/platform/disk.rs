@@ -8,7 +8,7 @@
 //!   `durable: false` may wait for the next [`DiskRequest::Flush`].
 //! - Every request is answered within its `limit`. If it hangs, the answer is
 //!   [`DiskError::TimedOut`]. The write may then still take effect until W has passed.
-//! - If a write can hang for longer, no further write begins until it has ended. The mount then
+//! - While a write of the store hangs beyond its limit, no further write begins. The mount then
 //!   cannot stop cleanly, and its successor fences it.
 //!
 //! Requests may complete in any order.

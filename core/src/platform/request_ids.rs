@@ -27,6 +27,15 @@ impl Owner {
     }
 }
 
+#[cfg(feature = "store")]
+impl IoId {
+    /// Whether the request is of the service's backend, such as the store. A platform may give the
+    /// election's requests a path of their own, so that they never wait behind these.
+    pub const fn is_of_backend(self) -> bool {
+        matches!(Owner::of(self), Some(Owner::Backend))
+    }
+}
+
 /// Generates the request ids of one owner.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct IoIds {

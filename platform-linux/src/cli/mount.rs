@@ -450,7 +450,7 @@ fn options(
     Ok(HostOptions {
         config,
         device: volume.into_device(),
-        lock,
+        lock: Some(lock),
         memory: match config.voter {
             Some(_) => HeapMemory::clients(geometry.clients_max),
             None => HeapMemory::none(),

@@ -21,7 +21,11 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Another mount of this volume on this host.
 pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
     let dirs = RuntimeDir::candidates();
-    dirs.iter().find_map(|dir| dir.neighbour(volume, rid))
+    let look = || dirs.iter().find_map(|dir| dir.neighbour(volume, rid));
+    look()?;
+    // The io_uring of a killed mount holds its lock for some more milliseconds.
+    std::thread::sleep(LOOK_INTERVAL);
+    look()
 }
 
 /// The newest leader that has not stopped.
@@ -62,8 +66,8 @@ pub(super) fn register(means: &Means, orders: &Orders, is_first: bool) -> Result
 fn obstacle(means: &Means, covered: &Covered) -> Option<String> {
     if let Some(neighbour) = neighbour(means.volume, means.own.ballot.rid) {
         return Some(format!(
-            "mount {neighbour} of this volume, or its program, still runs on this host; expected one mount for each \
-             host. End that one first"
+            "mount {neighbour} of this volume, its program or its last write still runs on this host; expected one \
+             mount for each host. End that one first"
         ));
     }
     let left = covered.remains(means.write_time_max)?;

@@ -1,6 +1,6 @@
 //! A block device or image file, opened without a cache.
 
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -184,6 +184,12 @@ impl DeviceFile {
         self.stall = path;
     }
 
+    /// The file, unless a read or write needs more than one system call.
+    pub(crate) fn plain_file(&self) -> Option<BorrowedFd<'_>> {
+        let is_plain = self.caching == Caching::Direct && self.delay.is_zero() && self.stall.is_none();
+        is_plain.then(|| self.file.as_fd())
+    }
+
     /// Waits for the delay and the stall that tests have set.
     fn hold_back(&self, writes: bool) {
         std::thread::sleep(self.delay);
@@ -341,7 +347,7 @@ fn read_and_judge(
     }
 }
 
-fn whole(found: usize, expected: usize) -> Result<(), IoError> {
+pub(super) fn whole(found: usize, expected: usize) -> Result<(), IoError> {
     if found == expected {
         Ok(())
     } else {

@@ -1,15 +1,18 @@
-//! Holds back every write while an earlier one hangs in the kernel.
+//! Forbids every write while a write of the store hangs in the kernel.
 //!
-//! Core takes a write that has timed out for over after W (A3). The kernel may try it for minutes.
-//! A mount that cannot write can neither stop cleanly nor give up its ballot. So its successor
-//! fences it, and the fence ends the hung write.
+//! Core takes a write that has timed out for over after W (A3). The kernel may try it for minutes,
+//! and a later generation of the store uses the same blocks. A mount that cannot write can neither
+//! stop cleanly nor give up its ballot. So its successor fences it, which ends the hung write.
+//!
+//! A hung write of the election or the server forbids nothing. Those blocks have two copies or many,
+//! and the leader must reach the other copy of a bad block.
 
 use std::collections::BTreeMap;
 
 use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use super::worker::{Finished, Job};
+use super::worker::Finished;
 
 #[derive(Default)]
 pub(super) struct HungWrites {
@@ -17,13 +20,14 @@ pub(super) struct HungWrites {
     limits: BTreeMap<u64, Duration>,
     /// A hung write has returned with an error, and may land until this time.
     quiet_at: Instant,
-    held: Vec<Job>,
 }
 
 impl HungWrites {
     /// A request was begun, and has timed out.
     pub(super) fn timed_out(&mut self, serial: u64, request: &DiskRequest) {
-        if let DiskRequest::Write { limit, .. } = *request {
+        if let DiskRequest::Write { id, limit, .. } = *request
+            && id.is_of_backend()
+        {
             self.limits.insert(serial, limit);
         }
     }
@@ -35,30 +39,7 @@ impl HungWrites {
         }
     }
 
-    fn is_quiet(&self, now: Instant) -> bool {
-        self.limits.is_empty() && now >= self.quiet_at
-    }
-
-    /// Gives the job back if it may begin.
-    pub(super) fn admit(&mut self, now: Instant, job: Job) -> Option<Job> {
-        if self.is_quiet(now) || !matches!(job.request, DiskRequest::Write { .. }) {
-            return Some(job);
-        }
-        self.held.push(job);
-        None
-    }
-
-    /// A write that was held back, and may begin now.
-    pub(super) fn release(&mut self, now: Instant) -> Option<Job> {
-        (!self.held.is_empty() && self.is_quiet(now)).then(|| self.held.remove(0))
-    }
-
-    /// Takes back a write that is held back.
-    pub(super) fn withdraw(&mut self, serial: u64) -> Option<Job> {
-        self.held.extract_if(.., |job| job.serial == serial).next()
-    }
-
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
-        (!self.held.is_empty() && self.limits.is_empty()).then_some(self.quiet_at)
+    pub(super) fn forbids(&self, now: Instant, request: &DiskRequest) -> bool {
+        matches!(request, DiskRequest::Write { .. }) && (!self.limits.is_empty() || now < self.quiet_at)
     }
 }

@@ -4,12 +4,14 @@
 //! - [`DeviceFile`]: blocking system calls.
 //! - [`Pool`]: threads that carry out core's requests, and answer each of them within its time
 //!   limit.
+//! - `ring`: io_uring, for the requests of the store.
 
 mod buffer;
 mod error;
 mod file;
 mod hung;
 mod pool;
+mod ring;
 pub(crate) mod stack;
 mod worker;
 
@@ -18,6 +20,8 @@ pub use error::IoError;
 pub use file::{Access, Caching, DeviceFile, DeviceKind, Hold, OpenError, is_block_device};
 pub use pool::{Completed, Outcome, Pool};
 pub use stack::{Disk, Stack};
+
+use std::os::fd::BorrowedFd;
 
 use ostrakon_core::format::ids::BlockNo;
 
@@ -29,7 +33,27 @@ pub trait BlockIo: Send + Sync {
     fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError>;
     /// Makes every completed write durable.
     fn flush(&self) -> Result<(), IoError>;
+    /// `None` unless a plain read or write of a file has the same effect as these methods.
+    fn plain(&self) -> Option<Plain<'_>> {
+        None
+    }
+    /// A value to keep while the kernel has a write of the plain file.
+    fn writing(&self) -> Option<Writing> {
+        None
+    }
 }
+
+/// The files of a device that io_uring may use.
+#[derive(Clone, Copy, Debug)]
+pub struct Plain<'a> {
+    /// The device.
+    pub file: BorrowedFd<'a>,
+    /// A file that must stay open until the last write has ended, even if the process dies.
+    pub lock: BorrowedFd<'a>,
+}
+
+/// See [`BlockIo::writing`].
+pub type Writing = Box<dyn Send>;
 
 impl BlockIo for DeviceFile {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, mpsc};
 
+use mio::{Registry, Token};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::hung::HungWrites;
+use super::ring::Ring;
 use super::worker::{Finished, Job, Queue, Worker};
 use super::{AlignedBuffer, BlockIo, IoError};
 
@@ -24,12 +26,18 @@ const STUCK_MAX: usize = 16;
 /// turn, and a mount seldom has more than one request under way.
 const SPARE_BUFFERS_MAX: usize = 2;
 
+/// One more buffer is kept for this many further requests. Most of those need only a small one.
+const SPARE_SHARE: usize = 8;
+
 /// Blocks of a small buffer. While other requests are under way, a short request gets a small one.
 const SMALL_BLOCKS: usize = 4;
 
 /// A pool is busy if it has begun this many requests in this time.
 const BUSY_REQUESTS: u32 = 32;
 const BUSY_TIME: Duration = Duration::from_millis(250);
+
+/// A volume without a store makes fewer requests for it, and so gets no ring.
+const REQUESTS_BEFORE_RING: u32 = 32;
 
 /// An answered request.
 #[derive(Debug)]
@@ -51,7 +59,7 @@ pub enum Outcome {
     /// The time limit passed without an answer. If the request was `begun`, the device may still
     /// carry it out.
     TimedOut {
-        /// Whether a thread had begun it.
+        /// Whether the kernel had got it.
         begun: bool,
     },
 }
@@ -78,14 +86,18 @@ impl Completed {
 struct Pending {
     request: DiskRequest,
     deadline: Instant,
+    /// The request is never begun, because a write hangs. It only waits for its time limit.
+    is_forbidden: bool,
 }
 
 /// Carries out core's disk requests.
 ///
 /// A request that hangs is answered with [`Outcome::TimedOut`] at the end of its time limit. Its
 /// thread is replaced, and the device's late answer is ignored. At most 16 threads are replaced.
-/// Later requests wait in the queue, time out there and are never begun. While a write hangs,
-/// no other write begins.
+/// Later requests wait in the queue, time out there and are never begun. While a write of the
+/// store hangs, no other write begins.
+///
+/// The requests of the store go through io_uring, where the system allows it.
 ///
 /// Each request that is under way or stuck needs one buffer. A few spare buffers are kept.
 pub struct Pool {
@@ -109,6 +121,9 @@ pub struct Pool {
     added_max: usize,
     /// The number of requests that were submitted since this time.
     lately: (u32, Instant),
+    ring: Option<Ring>,
+    /// The store's requests until the ring is made. `None` once that was tried.
+    until_ring: Option<u32>,
 }
 
 impl Pool {
@@ -140,6 +155,8 @@ impl Pool {
             added: 0,
             added_max: 0,
             lately: (0, Instant(0)),
+            ring: None,
+            until_ring: Some(REQUESTS_BEFORE_RING),
         };
         for _ in 0..WORKERS {
             pool.start_worker()?;
@@ -178,7 +195,7 @@ impl Pool {
     pub fn recycle(&mut self, buffer: AlignedBuffer) {
         if buffer.bytes().len() < self.transfer_blocks * BLOCK_BYTES {
             self.spare_small.push(buffer);
-        } else if self.spare.len() < SPARE_BUFFERS_MAX + self.added / 4 {
+        } else if self.spare.len() < SPARE_BUFFERS_MAX + self.added_max / SPARE_SHARE {
             self.spare.push(buffer);
         }
     }
@@ -191,9 +208,9 @@ impl Pool {
     /// Gives the memory of spare buffers back to the system, when nothing is to be done for a
     /// while.
     ///
-    /// The device uses none of them. The buffer of a request belongs to the thread that carries it
-    /// out, until the system call has returned. Only then is the buffer spare, also if the request
-    /// has timed out long before.
+    /// The device uses none of them. The buffer of a request belongs to its thread or to the ring,
+    /// until the kernel has answered. Only then is the buffer spare, also if the request has timed
+    /// out long before.
     pub fn rest(&mut self) {
         self.spare.clear();
         self.spare_small.clear();
@@ -215,10 +232,17 @@ impl Pool {
         }
         self.lately.0 += 1;
         self.serial += 1;
-        self.pending.insert(self.serial, Pending { request, deadline });
-        let lacks_thread = self.pending.len() > WORKERS + self.added && self.added < self.added_max;
-        if lacks_thread && self.start_worker().is_ok() {
-            self.added += 1;
+        let is_forbidden = self.hung.forbids(now, &request);
+        self.pending.insert(
+            self.serial,
+            Pending {
+                request,
+                deadline,
+                is_forbidden,
+            },
+        );
+        if is_forbidden {
+            return self.recycle(buffer);
         }
         let job = Job {
             serial: self.serial,
@@ -226,9 +250,42 @@ impl Pool {
             buffer,
             deadline,
         };
-        if let Some(job) = self.hung.admit(now, job) {
-            self.queue.push(job);
+        if let Some(job) = self.offer_to_ring(job) {
+            self.give_to_thread(job);
         }
+    }
+
+    /// Gives the job back if the ring does not take it.
+    fn offer_to_ring(&mut self, job: Job) -> Option<Job> {
+        if !job.request.id().is_of_backend() {
+            return Some(job);
+        }
+        self.until_ring = self.until_ring.map(|requests| requests.saturating_sub(1));
+        match &mut self.ring {
+            Some(ring) => ring.offer(job),
+            None => Some(job),
+        }
+    }
+
+    fn give_to_thread(&mut self, job: Job) {
+        let in_ring = self.ring.as_ref().map_or(0, Ring::len);
+        let lacks_thread = self.pending.len() + self.stuck > in_ring + WORKERS + self.added;
+        if lacks_thread && self.added < self.added_max && self.start_worker().is_ok() {
+            self.added += 1;
+        }
+        self.queue.push(job);
+    }
+
+    /// Begins the requests that go through io_uring. Call it before each wait. Their ends are events
+    /// with this token.
+    pub fn begin(&mut self, now: Instant, registry: &Registry, token: Token) {
+        if self.until_ring.take_if(|requests| *requests == 0).is_some() {
+            self.ring = Ring::new(Arc::clone(&self.device), registry, token).ok();
+        }
+        let left = self.ring.as_mut().map(|ring| ring.begin(now));
+        left.into_iter()
+            .flatten()
+            .for_each(|job| self.give_to_thread(job));
     }
 
     /// Moves a short request to a small buffer, unless it is the only request.
@@ -251,21 +308,26 @@ impl Pool {
     /// The next answered request. Checks for answers first, and only then for time limits that have
     /// passed.
     pub fn next_completed(&mut self, now: Instant) -> Option<Completed> {
-        while let Ok(finished) = self.finished.try_recv() {
+        while let Some(finished) = self.finished.try_recv().ok().or_else(|| self.reap()) {
             if let Some(completed) = self.take(now, finished) {
                 return Some(completed);
             }
         }
-        while let Some(job) = self.hung.release(now) {
-            self.queue.push(job);
-        }
         self.give_up_one(now)
     }
 
-    /// When [`next_completed`](Self::next_completed) is due without a call of `wake`.
+    fn reap(&mut self) -> Option<Finished> {
+        loop {
+            match self.ring.as_mut()?.reap()? {
+                Ok(finished) => return Some(finished),
+                Err(job) => self.give_to_thread(job),
+            }
+        }
+    }
+
+    /// When the next time limit passes.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let limits = self.pending.values().map(|pending| pending.deadline);
-        limits.chain(self.hung.next_deadline()).min()
+        self.pending.values().map(|pending| pending.deadline).min()
     }
 
     /// Requests not answered yet.
@@ -273,7 +335,7 @@ impl Pool {
         self.pending.len()
     }
 
-    /// Threads that hang in requests which have timed out.
+    /// Requests that have timed out, and still hang in the kernel.
     pub const fn stuck(&self) -> usize {
         self.stuck
     }
@@ -299,9 +361,13 @@ impl Pool {
 
     fn give_up_one(&mut self, now: Instant) -> Option<Completed> {
         let (&serial, _) = self.pending.iter().find(|(_, pending)| pending.deadline <= now)?;
-        let request = self.pending.remove(&serial)?.request;
-        let withdrawn = self.hung.withdraw(serial).or_else(|| self.queue.withdraw(serial));
-        let begun = withdrawn.is_none();
+        let Pending {
+            request,
+            is_forbidden,
+            ..
+        } = self.pending.remove(&serial)?;
+        let withdrawn = self.queue.withdraw(serial);
+        let begun = !is_forbidden && withdrawn.is_none();
         if begun {
             self.replace_stuck();
             self.hung.timed_out(serial, &request);

@@ -284,48 +284,53 @@ fn more_requests_get_threads_of_their_own_and_small_buffers() {
     assert_eq!(blocks, 128 + (all - 1) * SMALL_BLOCKS);
 }
 
-/// Makes a write to this block hang, and then begins a second write.
-fn write_behind_a_hung_one(first: u64) -> Bench {
+/// The id of a request of the store.
+const OF_STORE: u32 = 4 << 24;
+
+/// A pool in which a write to this block hangs.
+fn with_hung_write(id: u32, first: u64) -> Bench {
+    assert!(IoId(OF_STORE).is_of_backend());
     let mut bench = Bench::new();
     bench.device.shut();
-    bench.write(1, first);
+    bench.write(id, first);
     bench.settle(|bench| bench.device.begun.load(Ordering::SeqCst) == 1);
     let completed = bench.pool.next_completed(clock::now() + LONG).unwrap();
     assert_eq!(completed.outcome, Outcome::TimedOut { begun: true });
-    bench.write(2, 0);
     bench
 }
 
-#[test]
-fn no_write_begins_while_an_earlier_one_hangs() {
-    let mut bench = write_behind_a_hung_one(0);
-    // The queue keeps its order, so the write would begin before this read.
-    bench.read(3, 0, 1_000_000);
-    bench.settle(|bench| bench.device.begun.load(Ordering::SeqCst) >= 2);
-    let completed = bench.pool.next_completed(clock::now() + LONG).unwrap();
-    assert_eq!(completed.outcome, Outcome::TimedOut { begun: false });
-    bench.write(4, 0);
-    bench.device.open();
-    assert_eq!(
-        [bench.next().id(), bench.next().id()]
-            .map(|id| id.0)
-            .iter()
-            .sum::<u32>(),
-        3 + 4
-    );
+impl Bench {
+    fn forbids_writes(&mut self) -> bool {
+        self.write(2, 0);
+        self.pool.pending.values().all(|pending| pending.is_forbidden)
+    }
+
+    fn end_hung_write(&mut self) {
+        self.device.open();
+        while self.pool.stuck() > 0 {
+            assert!(self.pool.next_completed(clock::now()).is_none());
+        }
+    }
 }
 
 #[test]
-fn a_hung_write_that_fails_holds_the_others_back_for_its_time_limit() {
-    let mut bench = write_behind_a_hung_one(1);
-    bench.device.open();
-    while bench.pool.stuck() > 0 {
-        assert!(bench.pool.next_completed(clock::now()).is_none());
-    }
-    let withdrawn = bench.pool.give_up_one(clock::now() + LONG).unwrap();
-    assert_eq!(withdrawn.outcome, Outcome::TimedOut { begun: false });
+fn no_write_begins_while_one_of_the_store_hangs() {
+    assert!(!with_hung_write(1, 0).forbids_writes());
+    let mut bench = with_hung_write(OF_STORE, 0);
+    assert!(bench.forbids_writes());
+    bench.end_hung_write();
+    let completed = bench.pool.next_completed(clock::now() + LONG).unwrap();
+    assert_eq!(completed.outcome, Outcome::TimedOut { begun: false });
+    assert_eq!(bench.device.begun.load(Ordering::SeqCst), 1);
     bench.write(3, 0);
-    let quiet_at = bench.pool.hung.next_deadline().unwrap();
-    assert!(bench.pool.next_completed(quiet_at).is_none());
     assert_eq!(bench.next().outcome, Outcome::Done);
+}
+
+#[test]
+fn a_hung_write_that_fails_may_still_land_within_its_time_limit() {
+    let mut bench = with_hung_write(OF_STORE, 1);
+    bench.end_hung_write();
+    assert!(bench.forbids_writes());
+    let request = bench.pool.next_completed(clock::now() + LONG).unwrap().request;
+    assert!(!bench.pool.hung.forbids(clock::now() + LONG, &request));
 }

@@ -21,6 +21,26 @@ pub(super) struct Job {
     pub(super) deadline: Instant,
 }
 
+impl Job {
+    /// The length of the transfer.
+    pub(super) const fn bytes(&self) -> usize {
+        match self.request {
+            DiskRequest::Read { count, .. } | DiskRequest::Write { count, .. } => {
+                count as usize * BLOCK_BYTES
+            }
+            DiskRequest::Flush { .. } => 0,
+        }
+    }
+
+    pub(super) fn finish(self, result: Option<Result<(), IoError>>) -> Finished {
+        Finished {
+            serial: self.serial,
+            buffer: self.buffer,
+            result,
+        }
+    }
+}
+
 /// A job that the device has answered.
 pub(super) struct Finished {
     pub(super) serial: u64,
@@ -123,33 +143,19 @@ impl Worker {
     }
 
     fn give_back(&self, job: Job, result: Option<Result<(), IoError>>) {
-        let finished = Finished {
-            serial: job.serial,
-            buffer: job.buffer,
-            result,
-        };
         // The receiver is gone once the pool was dropped.
-        if self.finished.send(finished).is_ok() {
+        if self.finished.send(job.finish(result)).is_ok() {
             (self.wake)();
         }
     }
 }
 
 fn execute(device: &dyn BlockIo, job: &mut Job) -> Result<(), IoError> {
+    let length = job.bytes();
+    let bytes = &mut job.buffer.bytes_mut()[..length];
     match job.request {
-        DiskRequest::Read { first, count, .. } => {
-            device.read(first, &mut job.buffer.bytes_mut()[..count as usize * BLOCK_BYTES])
-        }
-        DiskRequest::Write {
-            first,
-            count,
-            durable,
-            ..
-        } => device.write(
-            first,
-            &job.buffer.bytes()[..count as usize * BLOCK_BYTES],
-            durable,
-        ),
+        DiskRequest::Read { first, .. } => device.read(first, bytes),
+        DiskRequest::Write { first, durable, .. } => device.write(first, bytes, durable),
         DiskRequest::Flush { .. } => device.flush(),
     }
 }

@@ -102,8 +102,8 @@ fn unknown(dirs: &[RuntimeDir], rid: Rid) -> KillError {
     KillError::Unknown { rid, distrusted }
 }
 
-/// Kills the process that holds the lock of `rid`. Waits until its last thread is gone, and with it
-/// its last I/O.
+/// Kills the process that holds the lock of `rid`. Waits until the lock is free, and so its last
+/// I/O has ended.
 pub fn kill(
     dirs: &[RuntimeDir],
     volume: Option<VolumeId>,

@@ -26,7 +26,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// Knowledge about a victim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Known {
-    /// A process of this boot. Its last thread is gone.
+    /// A process of this boot. Its last thread and its last I/O are gone.
     Dead,
     /// A process of this boot that still lives.
     Alive,

@@ -20,7 +20,7 @@ use ostrakon_core::server::service::Service;
 use super::duties::Duties;
 use super::hooks::environment;
 use super::store;
-use super::system::{EVENTS_MAX, LockedDevice, System, WAKER};
+use super::system::{DISK, EVENTS_MAX, LockedDevice, System, WAKER};
 use super::waits::{Situation, Waits};
 use super::{Guard, HeapMemory, HookCommands, Hooks, HostEvent, Notice, Order, Orders, Steer};
 use crate::disk::{BlockIo, Caching, DeviceFile, Hold, Pool};
@@ -28,7 +28,7 @@ use crate::fence::{Fencer, Means, Trial};
 use crate::net::Net;
 use crate::offline::Volume;
 use crate::program::{Ending, ProgramOptions, Runner};
-use crate::runtime::{MountLock, Note, RuntimeDir};
+use crate::runtime::{MountLock, Note};
 use crate::{clock, entropy, kernel, machine};
 
 /// A wait of this length or longer counts as rest. Nothing urgent is going on then, and spare
@@ -42,8 +42,9 @@ pub struct HostOptions {
     /// The device, open for reading and writing.
     pub device: DeviceFile,
     /// The lock by which other mounts of this host know that this one lives. It is released when
-    /// the last disk request has ended, even if that outlives the host.
-    pub lock: MountLock,
+    /// the last disk request has ended, even if that outlives the host. A plain client needs none,
+    /// because it writes nothing. Without a lock, no program runs.
+    pub lock: Option<MountLock>,
     /// Memory for the clients, if this mount is a voter.
     pub memory: HeapMemory,
     /// The ways in which a voter fences.
@@ -64,21 +65,20 @@ impl HostOptions {
     /// The options of a plain client with a new rid, and without hooks.
     ///
     /// # Errors
-    /// If a tool is changing the volume, or if the lock of the mount cannot be taken.
+    /// If a tool is changing the volume.
     pub fn client(volume: Volume, orders: Orders) -> io::Result<Self> {
         if !volume.device().hold(Hold::Shared).map_err(io::Error::other)? {
             return Err(io::Error::other(
                 "a tool is changing the volume: wait until that has ended",
             ));
         }
-        let rid = entropy::rid();
         Ok(Self {
             config: Config {
                 host: machine::host_id(),
                 boot: machine::boot_id(),
-                ..Config::client(rid)
+                ..Config::client(entropy::rid())
             },
-            lock: RuntimeDir::default_dir().lock(volume.state().volume, rid)?,
+            lock: None,
             device: volume.into_device(),
             orders,
             hooks: HookCommands::default(),
@@ -155,19 +155,19 @@ impl<S: Service> Host<S> {
         config.step_down_time = config.step_down_time + more;
         if writers > 0 {
             hooks.disks.remember(&hooks.volume);
-            lock.set_note(Note::Duties, true);
+            lock.iter().for_each(|lock| lock.set_note(Note::Duties, true));
         }
         let woken = Arc::clone(&wake);
         let hooks = Hooks::start(hooks, environment.clone(), hooked, write_time_max, woken);
         let hooks = hooks.map_err(StartError)?;
-        let lock = Arc::new(lock);
+        let lock = lock.map(Arc::new);
         let lease = config.voter.and_then(|voter| voter.lease);
-        let runner = program.map(|program| {
+        let runner = program.zip(lock.clone()).map(|(program, lock)| {
             Runner::new(
                 program,
                 lease,
                 write_time_max,
-                Arc::clone(&lock),
+                lock,
                 environment,
                 Arc::clone(&wake),
             )
@@ -301,6 +301,7 @@ impl Platform for Driver<'_> {
 
     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
         let system = &mut *self.system;
+        system.pool.begin(clock::now(), system.poll.registry(), DISK);
         system.net.flush();
         let wait = system.next_wait(deadline);
         if wait >= REST_MIN && !system.pool.is_busy(clock::now()) {

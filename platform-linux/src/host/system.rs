@@ -1,6 +1,7 @@
 //! The disk, network, fences and duties of a host. Passes their input to the mount.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use mio::{Events, Poll, Token};
@@ -16,13 +17,14 @@ use super::duties::{Duties, Wants};
 use super::waits::Waits;
 use super::{Guard, Heartbeat, HostEvent, Notice, Order, Orders};
 use crate::clock;
-use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Pool};
+use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool, Writing};
 use crate::fence::{Fencer, Trial};
 use crate::net::{NET_TOKENS, Net};
 use crate::runtime::MountLock;
 
 pub(super) const WAKER: Token = Token(0);
-const _: () = assert!(WAKER.0 < NET_TOKENS);
+pub(super) const DISK: Token = Token(1);
+const _: () = assert!(DISK.0 < NET_TOKENS);
 
 /// The most socket events that the system returns at once.
 pub(super) const EVENTS_MAX: usize = 1024;
@@ -44,7 +46,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// The device of a mount, with the lock that is held while any thread may use the device.
 pub(super) struct LockedDevice {
     pub(super) device: DeviceFile,
-    pub(super) lock: Arc<MountLock>,
+    pub(super) lock: Option<Arc<MountLock>>,
     pub(super) guard: Option<Guard>,
 }
 
@@ -53,11 +55,18 @@ impl BlockIo for LockedDevice {
         self.device.read_at(first, bytes)
     }
     fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
-        let _writing = self.guard.as_ref().and_then(Guard::writing);
+        let _writing = self.writing();
         self.device.write_at(first, bytes, durable)
     }
     fn flush(&self) -> Result<(), IoError> {
         self.device.flush()
+    }
+    fn plain(&self) -> Option<Plain<'_>> {
+        let (file, lock) = (self.device.plain_file()?, self.lock.as_ref()?.as_fd());
+        Some(Plain { file, lock })
+    }
+    fn writing(&self) -> Option<Writing> {
+        Some(Box::new(self.guard.as_ref()?.writing()?))
     }
 }
 
@@ -110,7 +119,7 @@ impl System {
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
                 _ => {}
             }
-            let ours = events.iter().filter(|event| event.token() != WAKER);
+            let ours = events.iter().filter(|event| event.token().0 >= NET_TOKENS);
             ours.for_each(|event| self.net.ready(event));
             if events.iter().count() < EVENTS_MAX {
                 break;
@@ -230,8 +239,8 @@ impl System {
             how,
             Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted
         );
-        if over && clean {
-            self.device.lock.remove();
+        if let Some(lock) = self.device.lock.as_ref().filter(|_| over && clean) {
+            lock.remove();
         }
         over.then_some(how)
     }

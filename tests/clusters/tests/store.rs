@@ -497,3 +497,15 @@ fn a_leader_with_a_write_that_hangs_does_not_stop_cleanly_and_is_fenced() {
     let fenced = next.so_far().iter().any(|event| event["event"] == "fenced");
     assert!(fenced, "{:?}", next.so_far());
 }
+
+/// With `--fence scsi`, a voter does not start beside another mount that has a lock.
+#[test]
+fn a_client_of_the_store_takes_no_lock_of_a_mount() {
+    let site = Site::new();
+    let _holder = site.lock("name", "echo > held; exec sleep 1000");
+    site.lines_of("held", 1);
+    let volumes = fs::read_dir(site.bench.image().with_file_name("ostrakon")).unwrap();
+    let files = volumes.flat_map(|volume| fs::read_dir(volume.unwrap().path()).unwrap());
+    let locks = files.filter(|file| file.as_ref().unwrap().path().extension() == Some("lock".as_ref()));
+    assert_eq!(locks.count(), 1, "the leader's");
+}

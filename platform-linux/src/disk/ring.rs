@@ -1,0 +1,197 @@
+//! The store's reads and writes through io_uring. The loop begins and reaps them itself, which saves
+//! two thread switches for each.
+//!
+//! A write in a ring can outlive its process. So the ring holds the lock of the mount, as a
+//! registered file. The kernel closes that file only when the last request of the ring has ended.
+
+#![allow(unsafe_code)]
+
+use std::collections::BTreeMap;
+use std::io;
+use std::mem::ManuallyDrop;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::sync::Arc;
+
+use io_uring::{IoUring, opcode, squeue, types};
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::platform::disk::DiskRequest;
+use ostrakon_core::platform::time::Instant;
+use rustix::event::{PollFd, PollFlags};
+use rustix::io::{Errno, ReadWriteFlags};
+
+use super::file::whole;
+use super::worker::{Finished, Job};
+use super::{BlockIo, IoError, Plain, Writing};
+
+/// The most requests in the ring. Hung ones count too.
+const REQUESTS_MAX: usize = 64;
+
+/// The highest level of the ordinary class. The loop's own class is real-time, and would hold up the
+/// kernel's requests that complete a durable write. The election's requests still go first.
+const IO_PRIORITY: u16 = 2 << 13;
+
+pub(super) struct Ring {
+    device: Arc<dyn BlockIo>,
+    queued: Vec<Job>,
+    /// `None` only while the ring is dropped.
+    kernel: Option<Kernel>,
+    /// The kernel has left a request in the queue. It must never get it later, after its time limit.
+    is_broken: bool,
+}
+
+/// The ring, and the jobs whose buffers the kernel may use, by their serial numbers.
+struct Kernel {
+    uring: IoUring,
+    begun: BTreeMap<u64, (Job, Option<Writing>)>,
+}
+
+impl Ring {
+    /// Makes a ring whose completions are events with this token. Fails before Linux 5.19, and
+    /// where io_uring is forbidden.
+    pub(super) fn new(device: Arc<dyn BlockIo>, registry: &Registry, token: Token) -> io::Result<Self> {
+        let Plain { lock, .. } = device.plain().ok_or(io::ErrorKind::Unsupported)?;
+        let mut builder = IoUring::builder();
+        let uring = builder
+            .dontfork()
+            .setup_coop_taskrun()
+            .build(REQUESTS_MAX as u32)?;
+        uring.submitter().register_files(&[lock.as_raw_fd()])?;
+        registry.register(&mut SourceFd(&uring.as_raw_fd()), token, Interest::READABLE)?;
+        let begun = BTreeMap::new();
+        Ok(Self {
+            device,
+            queued: Vec::new(),
+            kernel: Some(Kernel { uring, begun }),
+            is_broken: false,
+        })
+    }
+
+    /// Requests that are queued or under way.
+    pub(super) fn len(&self) -> usize {
+        self.queued.len() + self.kernel.as_ref().map_or(0, |kernel| kernel.begun.len())
+    }
+
+    /// Queues a job for the next [`begin`](Self::begin), or gives it back.
+    pub(super) fn offer(&mut self, job: Job) -> Option<Job> {
+        if self.is_broken || self.len() == REQUESTS_MAX || matches!(job.request, DiskRequest::Flush { .. }) {
+            return Some(job);
+        }
+        self.queued.push(job);
+        None
+    }
+
+    /// Begins the queued jobs, and returns those that it has not begun. This does not wait for a
+    /// block device. The filesystem of an image may wait while the queue of its disk is full.
+    pub(super) fn begin(&mut self, now: Instant) -> Vec<Job> {
+        let mut left = Vec::from_iter(self.queued.extract_if(.., |job| now >= job.deadline));
+        let (Some(kernel), Some(Plain { file, .. }), false) =
+            (&mut self.kernel, self.device.plain(), self.queued.is_empty())
+        else {
+            left.append(&mut self.queued);
+            return left;
+        };
+        let mut serials = Vec::new();
+        for mut job in self.queued.drain(..) {
+            let entry = entry(file, &mut job);
+            // SAFETY: the buffer is a mapping, which stays in place when the job moves. `begun` keeps
+            // it untouched until its completion is reaped, or until it is certain that the kernel
+            // never takes the entry. `device` keeps the file open.
+            if unsafe { kernel.uring.submission().push(&entry) }.is_err() {
+                left.push(job);
+                continue;
+            }
+            let is_write = matches!(job.request, DiskRequest::Write { .. });
+            serials.push(job.serial);
+            let writing = is_write.then(|| self.device.writing()).flatten();
+            kernel.begun.insert(job.serial, (job, writing));
+        }
+        let _ = kernel.uring.submit();
+        let refused = kernel.uring.submission().len();
+        self.is_broken = refused > 0;
+        let refused = serials.iter().rev().take(refused);
+        left.extend(refused.filter_map(|serial| Some(kernel.begun.remove(serial)?.0)));
+        left
+    }
+
+    /// The next job that has ended. `Err` if a thread must carry it out.
+    pub(super) fn reap(&mut self) -> Option<Result<Finished, Job>> {
+        let (job, result) = self.kernel.as_mut()?.reap()?;
+        Some(match (job.request, result) {
+            // A thread finds out what the error of a read means.
+            (DiskRequest::Read { .. }, Err(_)) => Err(job),
+            // No other write is repeated, because the first one may still land.
+            (_, Err(IoError::Os(Errno::AGAIN | Errno::OPNOTSUPP))) => Err(job),
+            (_, result) => Ok(job.finish(Some(result))),
+        })
+    }
+}
+
+impl Kernel {
+    fn reap(&mut self) -> Option<(Job, Result<(), IoError>)> {
+        let completion = self.uring.completion().next()?;
+        let (job, _) = self.begun.remove(&completion.user_data())?;
+        let result = match usize::try_from(completion.result()) {
+            Ok(found) => whole(found, job.bytes()),
+            Err(_) => Err(Errno::from_raw_os_error(-completion.result()).into()),
+        };
+        Some((job, result))
+    }
+
+    /// Waits for all requests, and releases the lock. Closing the ring would do that some
+    /// milliseconds later.
+    fn end(mut self) {
+        while !self.begun.is_empty() {
+            if self.reap().is_none() {
+                let _ = rustix::event::poll(&mut [PollFd::new(&self.uring, PollFlags::IN)], None);
+            }
+        }
+        let _ = self.uring.submitter().unregister_files();
+    }
+}
+
+impl Drop for Ring {
+    fn drop(&mut self) {
+        let Some(kernel) = self.kernel.take() else { return };
+        if kernel.begun.is_empty() {
+            return kernel.end();
+        }
+        // A request may hang. Without a thread to wait for it, its buffer must stay for ever.
+        let kernel = ManuallyDrop::new(kernel);
+        let waiter = std::thread::Builder::new().name("ostrakon-disk".to_owned());
+        let _ = waiter.spawn(move || ManuallyDrop::into_inner(kernel).end());
+    }
+}
+
+/// Without `NOWAIT`, the kernel would queue a write that it cannot begin, and ignore its time limit.
+fn write_flags(durable: bool) -> ReadWriteFlags {
+    match durable {
+        true => ReadWriteFlags::NOWAIT | ReadWriteFlags::DSYNC,
+        false => ReadWriteFlags::NOWAIT,
+    }
+}
+
+fn entry(file: BorrowedFd<'_>, job: &mut Job) -> squeue::Entry {
+    let (file, length) = (types::Fd(file.as_raw_fd()), job.bytes());
+    let bytes = job.buffer.bytes_mut()[..length].as_mut_ptr();
+    // An offset of -1 would mean the position of the file.
+    let offset = |block: u64| block.saturating_mul(BLOCK_BYTES as u64).min(i64::MAX as u64);
+    let entry = match job.request {
+        DiskRequest::Read { first, .. } => opcode::Read::new(file, bytes, length as u32)
+            .offset(offset(first.0))
+            .ioprio(IO_PRIORITY)
+            .build(),
+        DiskRequest::Write { first, durable, .. } => opcode::Write::new(file, bytes, length as u32)
+            .offset(offset(first.0))
+            .ioprio(IO_PRIORITY)
+            .rw_flags(write_flags(durable).bits() as _)
+            .build(),
+        DiskRequest::Flush { .. } => opcode::Fsync::new(file).build(),
+    };
+    entry.user_data(job.serial)
+}
+
+#[cfg(test)]
+#[path = "ring_tests.rs"]
+mod tests;

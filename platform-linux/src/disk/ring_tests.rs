@@ -1,0 +1,133 @@
+//! Tests of the ring with a real file.
+
+use std::fs::File;
+use std::os::fd::AsFd;
+
+use mio::Poll;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::platform::disk::IoId;
+use ostrakon_core::platform::time::Duration;
+use tempfile::NamedTempFile;
+
+use super::*;
+use crate::clock;
+use crate::disk::AlignedBuffer;
+
+const LIMIT: Duration = Duration::from_secs(20);
+
+struct Files {
+    file: File,
+    lock: File,
+}
+
+impl BlockIo for Files {
+    fn read(&self, _: BlockNo, _: &mut [u8]) -> Result<(), IoError> {
+        unreachable!("a ring uses the file");
+    }
+    fn write(&self, _: BlockNo, _: &[u8], _: bool) -> Result<(), IoError> {
+        unreachable!("a ring uses the file");
+    }
+    fn flush(&self) -> Result<(), IoError> {
+        unreachable!("a ring uses the file");
+    }
+    fn plain(&self) -> Option<Plain<'_>> {
+        let (file, lock) = (self.file.as_fd(), self.lock.as_fd());
+        Some(Plain { file, lock })
+    }
+}
+
+/// `None` if the system has no io_uring for us.
+fn ring(file: File, lock: File) -> Option<Ring> {
+    let made = Ring::new(
+        Arc::new(Files { file, lock }),
+        Poll::new().unwrap().registry(),
+        Token(1),
+    );
+    made.inspect_err(|error| ostrakon_harness::skipped::note("io_uring", &error.to_string()))
+        .ok()
+}
+
+fn job(first: u64, writes: bool) -> Job {
+    let (id, first, count, limit, durable) = (IoId(1), BlockNo(first), 1, LIMIT, true);
+    let mut buffer = AlignedBuffer::blocks(1);
+    buffer.bytes_mut().fill(u8::from(writes));
+    Job {
+        serial: 1,
+        request: match writes {
+            true => DiskRequest::Write {
+                id,
+                first,
+                count,
+                durable,
+                limit,
+            },
+            false => DiskRequest::Read {
+                id,
+                first,
+                count,
+                limit,
+            },
+        },
+        buffer,
+        deadline: clock::now() + LIMIT,
+    }
+}
+
+fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
+    let deadline = clock::now() + LIMIT;
+    loop {
+        if let Some(found) = found() {
+            return found;
+        }
+        assert!(clock::now() < deadline, "waited in vain");
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+}
+
+/// `None` if the job is left to a thread.
+fn carry_out(ring: &mut Ring, job: Job) -> Option<Finished> {
+    assert!(ring.offer(job).is_none() && ring.begin(clock::now()).is_empty());
+    until(|| ring.reap()).ok()
+}
+
+#[test]
+fn a_write_is_read_back_and_a_short_read_is_left_to_a_thread() {
+    let file = || tempfile::tempfile().unwrap();
+    let Some(mut ring) = ring(file(), file()) else {
+        return;
+    };
+    assert_eq!(carry_out(&mut ring, job(2, true)).unwrap().result, Some(Ok(())));
+    let read = carry_out(&mut ring, job(2, false)).unwrap();
+    assert_eq!(read.buffer.bytes(), [1; BLOCK_BYTES]);
+    assert!(carry_out(&mut ring, job(3, false)).is_none());
+}
+
+#[test]
+fn a_failed_write_is_not_repeated_and_a_late_one_is_not_begun() {
+    let image = NamedTempFile::new().unwrap();
+    let read_only = || File::open(image.path()).unwrap();
+    let Some(mut ring) = ring(read_only(), read_only()) else {
+        return;
+    };
+    let failed = carry_out(&mut ring, job(0, true)).unwrap();
+    assert_eq!(failed.result, Some(Err(IoError::Os(Errno::BADF))));
+    assert!(ring.offer(job(0, true)).is_none());
+    assert_eq!((ring.begin(clock::now() + LIMIT).len(), ring.len()), (1, 0));
+}
+
+#[test]
+fn the_lock_is_held_until_the_last_request_has_ended() {
+    // A read of an empty pipe hangs.
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    let name = NamedTempFile::new().unwrap();
+    let [lock, other] = [(); 2].map(|()| File::open(name.path()).unwrap());
+    lock.lock().unwrap();
+    let Some(mut ring) = ring(std::os::fd::OwnedFd::from(reader).into(), lock) else {
+        return;
+    };
+    assert!(ring.offer(job(0, false)).is_none() && ring.begin(clock::now()).is_empty());
+    drop(ring);
+    assert!(other.try_lock().is_err());
+    io::Write::write_all(&mut writer, b"end").unwrap();
+    until(|| other.try_lock().ok());
+}
