@@ -108,13 +108,14 @@ fn run_guarded(
             return (exit, None);
         }
     };
+    let orders = Orders::default();
     let mut ears = Ears {
+        orders: orders.clone(),
         json: args.json,
         printer,
         notify: Notify::from_environment(),
         metrics,
     };
-    let orders = Orders::default();
     if let Err(error) = obey_signals(orders.clone(), program.is_some(), plan.guard.clone()) {
         let exit = Exit::Failed.because(format_args!("cannot listen to signals: {error}"));
         return (exit, None);
@@ -263,7 +264,7 @@ fn mount_once(
     };
     let is_first = !std::mem::replace(&mut lasting.has_mounted, true);
     if let (true, Some(means), Some(voter)) = (plan.scsi, &mut options.means, &mut options.config.voter) {
-        let reservation = reserve::register(means, orders, is_first)?;
+        let reservation = reserve::register(means, orders, is_first, &ears.notify)?;
         voter.fence_param = reservation.param();
         let mismatch = leader.and_then(|leader| reservation.mismatch(&leader));
         notices.extend(mismatch.map(Notice::NotFenceable));
@@ -321,6 +322,7 @@ fn heartbeat() -> Option<Heartbeat> {
 
 /// Where events are written.
 struct Ears {
+    orders: Orders,
     json: bool,
     printer: Printer,
     notify: Notify,
@@ -329,7 +331,8 @@ struct Ears {
 
 fn tell(event: &HostEvent, narrator: &mut Narrator, ears: &mut Ears) {
     let description = narrator.describe(event);
-    ears.notify.event(description.event, &description.text);
+    let is_ending = ears.orders.standing() != Order::Stay;
+    ears.notify.event(description.event, &description.text, is_ending);
     if let Some(metrics) = &mut ears.metrics {
         metrics.count(&description);
     }

@@ -32,8 +32,8 @@ impl Notify {
             .is_some_and(|socket| socket.send(text.as_bytes()).is_err_and(full))
     }
 
-    /// Reports an event.
-    pub(super) fn event(&self, event: &str, text: &str) {
+    /// Reports an event. `is_ending` says that the process will not mount again.
+    pub(super) fn event(&self, event: &str, text: &str, is_ending: bool) {
         if self.0.is_none() {
             return;
         }
@@ -48,7 +48,8 @@ impl Notify {
             // Ready as soon as the volume was found. A server needs a quorum of hosts, and these
             // may boot only after this host is ready.
             "started" => format!("READY=1\n{status}"),
-            "unmounting" => format!("STOPPING=1\n{status}"),
+            // The manager kills a process that goes on after this.
+            "unmounting" if is_ending => format!("STOPPING=1\n{status}"),
             _ => status,
         };
         let mut tries = 0..if event == "started" { READY_TRIES } else { 0 };
@@ -97,21 +98,26 @@ mod tests {
             (format!("@{name}").into(), by_name),
         ] {
             let notify = Notify(connect(named));
-            let heard = |event: &str| {
-                notify.event(event, "server 1");
+            let heard = |event: &str, is_ending| {
+                notify.event(event, "server 1", is_ending);
                 let mut bytes = [0; 100];
                 let length = socket.recv(&mut bytes).unwrap();
                 String::from_utf8(bytes[..length].to_vec()).unwrap()
             };
-            assert_eq!(heard("started"), "READY=1\nSTATUS=started server 1");
-            assert_eq!(heard("connected"), "STATUS=connected server 1");
-            assert_eq!(heard("unmounting"), "STOPPING=1\nSTATUS=unmounting server 1");
-            assert_eq!(heard("stopped_serving"), "STATUS=stopped serving server 1");
-            assert_eq!(heard("fence_report"), "STATUS=fence report (see the log)");
+            assert_eq!(heard("started", false), "READY=1\nSTATUS=started server 1");
+            assert_eq!(heard("connected", false), "STATUS=connected server 1");
+            assert_eq!(heard("unmounting", false), "STATUS=unmounting server 1");
+            assert_eq!(
+                heard("unmounting", true),
+                "STOPPING=1\nSTATUS=unmounting server 1"
+            );
+            assert_eq!(heard("stopped_serving", false), "STATUS=stopped serving server 1");
+            assert_eq!(heard("fence_report", false), "STATUS=fence report (see the log)");
         }
         assert!(connect("/nonexistent/notify".into()).is_none());
-        Notify(None).event("started", "nobody listens");
+        Notify(None).event("started", "nobody listens", false);
     }
+
     #[test]
     fn what_a_full_queue_refuses_is_known_to_be_lost() {
         let name = format!("ostrakon-full-{}", std::process::id());

@@ -8,6 +8,7 @@ use ostrakon_core::platform::event::Unmounted;
 
 use super::Exit;
 use super::mount_args::Args;
+use super::notify::Notify;
 use crate::complain::complain;
 use crate::disk::Access;
 use crate::fence::{Covered, Means, Reservation};
@@ -39,7 +40,12 @@ pub(super) fn leader(volume: &Volume) -> Option<LogEntry> {
 ///
 /// The first mount of a process is refused if something is left of an earlier mount. A later one
 /// waits for that, until it has the order to leave.
-pub(super) fn register(means: &Means, orders: &Orders, is_first: bool) -> Result<Reservation, Exit> {
+pub(super) fn register(
+    means: &Means,
+    orders: &Orders,
+    is_first: bool,
+    notify: &Notify,
+) -> Result<Reservation, Exit> {
     let failed = |why: String| Exit::Failed.because(format_args!("--fence scsi: {why}"));
     let mut told = None;
     loop {
@@ -55,6 +61,7 @@ pub(super) fn register(means: &Means, orders: &Orders, is_first: bool) -> Result
             complain(format_args!("--fence scsi: waiting to register again: {why}"));
             told = Some(why);
         }
+        notify.tell("WATCHDOG=1");
         std::thread::sleep(LOOK_INTERVAL);
         if orders.standing() != Order::Stay {
             return Err(Exit::NotClean);
