@@ -410,15 +410,19 @@ pub(crate) fn noted_process(path: &Path) -> Option<i32> {
     (!is_another && group_lives(process.pid)).then_some(process.pid)
 }
 
-/// Whether a process of this group has not ended. Zombies count as ended.
-fn group_lives(group: i32) -> bool {
+/// The group and the session of each process that has not ended. Zombies count as ended.
+pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut pids = processes.filter_map(|process| process.file_name().to_str()?.parse().ok());
-    pids.any(|pid: i32| {
-        let stat = stat_of(pid).unwrap_or_default();
+    processes.filter_map(|process| {
+        let stat = stat_of(process.file_name().to_str()?.parse().ok()?)?;
         let mut fields = stat.split_whitespace();
-        !matches!(fields.next(), None | Some("Z" | "X")) && fields.nth(1) == Some(&group.to_string())
+        fields.next().filter(|state| !["Z", "X"].contains(state))?;
+        Some((fields.nth(1)?.parse().ok()?, fields.next()?.parse().ok()?))
     })
+}
+
+fn group_lives(group: i32) -> bool {
+    groups_and_sessions().any(|(found, _)| found == group)
 }
 
 /// Kills all processes of a group, and waits until they have ended. That can take for ever if one
@@ -582,7 +586,7 @@ fn start_of(pid: i32) -> Option<u64> {
 
 /// Fields of a process from its `stat` file in `/proc`, from the third on. The second is the name
 /// in parentheses, which may contain anything.
-pub(crate) fn stat_of(pid: i32) -> Option<String> {
+fn stat_of(pid: i32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     Some(stat.rsplit_once(')')?.1.to_owned())
 }

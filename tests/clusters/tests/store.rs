@@ -417,11 +417,15 @@ fn a_damaged_value_fails_an_export_and_the_other_keys_are_salvaged() {
 
 #[test]
 fn two_lockers_take_turns_across_a_fail_over() {
-    let mut site = Site::new();
+    let site = Site::new();
     let script = "echo begin $OSTRAKON_LOCK_TOKEN >>log; until [ -e go ]; do sleep 0.02; done; echo end >>log; exit 42";
-    let mut lockers = [(); 2].map(|()| site.lock("job --lease-ms 30000", script));
+    let mut lockers = [(); 2].map(|()| site.lock("job", script));
     site.lines_of("log", 1);
-    site.kill_leader(|| {});
+    // The election cannot begin before the leader is missed, which takes more than a second.
+    let mut next = site.bench.voter(&[]);
+    next.wait("connected");
+    site.leader.signal(Signal::STOP);
+    next.wait("store_ready");
     site.says(7, "lock IMAGE job --no-wait -- true");
     File::create(site.bench.image().with_file_name("go")).unwrap();
     assert_eq!(lockers.each_mut().map(Running::end), [Some(42); 2]);
@@ -445,21 +449,27 @@ fn a_program_and_its_children_end_before_their_lock_can() {
         );
         (locker, site.lines_of(name, 1))
     };
-    let (mut locker, child) = start("deleted", " --lease-ms 9000");
+    let (mut locker, child) = start("deleted", "");
     site.says(0, "kv del IMAGE deleted");
     assert!(locker.end() == Some(9) && !runs(&child));
 
-    let (mut locker, child) = start("signalled", " --lease-ms 30000");
+    let (mut locker, child) = start("signalled", "");
     locker.signal(Signal::TERM);
     assert!(locker.end() == Some(128 + 15) && !runs(&child));
     site.says(7, "kv get IMAGE signalled");
 
-    let (locker, child) = start("orphaned", " --lease-ms 30000");
+    let (locker, child) = start("orphaned", "");
     locker.signal(Signal::KILL);
     until("the end of the orphan", || !runs(&child));
 
-    // The earliest eviction by a server with default options comes after two seconds.
-    let (mut locker, child) = start("unconfirmed", "");
+    let (mut locker, child) = start("stopped", " --lease-ms 2000");
+    locker.signal(Signal::STOP);
+    let next = format!("! grep -qs ') [^Z] ' /proc/{}/stat", child.trim());
+    assert_eq!(site.lock("stopped", &next).end(), Some(0));
+    locker.signal(Signal::CONT);
+    assert_eq!(locker.end(), Some(9));
+
+    let (mut locker, child) = start("unconfirmed", " --lease-ms 1500");
     site.leader.signal(Signal::STOP);
     let stopped = Instant::now();
     until("the kill", || !runs(&child));
@@ -470,7 +480,18 @@ fn a_program_and_its_children_end_before_their_lock_can() {
     );
     site.leader.signal(Signal::CONT);
     assert_eq!(locker.end(), Some(9));
-    site.says(0, "lock IMAGE unconfirmed --lease-ms 30000 -- true");
+    site.says(0, "lock IMAGE unconfirmed -- true");
+}
+
+#[test]
+fn a_locker_says_that_it_waits_for_a_key_without_a_lease() {
+    let site = Site::new();
+    site.says(0, "kv put IMAGE job mine");
+    let said = File::create(site.bench.image().with_file_name("said")).unwrap();
+    let mut locker = Running::start(site.bench.command(&words("lock IMAGE job -- true")).stderr(said));
+    assert!(site.lines_of("said", 1).contains("job has no lease"));
+    site.says(0, "kv del IMAGE job");
+    assert_eq!(locker.end(), Some(0));
 }
 
 /// The write could land when a later generation has the same turn.

@@ -1,50 +1,60 @@
 //! The program of `ostrakon lock`, and the processes that it starts.
 
 use std::io::{self, PipeWriter};
+use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
+use ostrakon_core::platform::time::Instant;
 use rustix::process::{Pid, Signal};
+use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 
-use crate::{kernel, runtime};
+use crate::{clock, kernel, runtime};
 
-/// The keeper kills the program's session if ostrakon dies. It is a shell, so that a kill of all
-/// processes named ostrakon misses it. Its input has the group, and ends when ostrakon does.
+/// The keeper kills the program's session if ostrakon dies, or is stopped beyond the deadline. It
+/// is a shell, so that a kill of all processes named ostrakon misses it. Its input has the group,
+/// and ends when ostrakon does. Its descriptor 1 is a timer, which gives 8 bytes at the deadline.
 const KEEPER_SCRIPT: &str = r#"trap '' HUP INT QUIT TERM
 read -r group || exit
-read -r nothing
-kill -s KILL -- "-$group"
-for round in 1 2 3; do
-    for file in /proc/[0-9]*/stat; do
-        read -r stat <"$file" && set -- ${stat##*) } && [ "$4" = "$group" ] && kill -s KILL -- "-$3"
+end() {
+    kill -s KILL -- "-$group"
+    for round in 1 2 3; do
+        for file in /proc/[0-9]*/stat; do
+            read -r stat <"$file" && set -- ${stat##*) } && [ "$4" = "$group" ] && kill -s KILL -- "-$3"
+        done
     done
-done"#;
+    kill -s KILL 0
+}
+{ command -p head -c 8 <&1 >/dev/null; end; } &
+read -r nothing
+end"#;
 
 /// The session of the program. It has ended when this value was dropped. A session may have further
 /// process groups: `timeout` makes one, and so does a shell with job control.
 #[derive(Debug)]
 pub(super) struct Holder {
     pub(super) group: Pid,
-    _keeper: Keeper,
+    keeper: Keeper,
 }
 
 impl Holder {
-    /// Starts the program. The kernel kills it when the calling thread ends.
-    pub(super) fn start(mut program: Command) -> io::Result<(Self, Child)> {
+    /// Starts the program. The keeper kills it at `until`, and the kernel when the calling thread
+    /// ends.
+    pub(super) fn start(mut program: Command, until: Instant) -> io::Result<(Self, Child)> {
         let keeper = Keeper::start()?;
+        keeper.set_deadline(until)?;
         // The keeper must know the group before the program can have children. This process could
         // die before it has told the keeper.
         kernel::in_own_session(&mut program);
         kernel::announce_pid(&mut program, keeper.input.try_clone()?.into());
         let child = kernel::kill_with_parent(&mut program).spawn()?;
         let group = Pid::from_child(&child);
-        Ok((
-            Self {
-                group,
-                _keeper: keeper,
-            },
-            child,
-        ))
+        Ok((Self { group, keeper }, child))
+    }
+
+    /// Lets the program run until a later time. Returns `false` if the old deadline has passed.
+    pub(super) fn extend(&self, until: Instant) -> io::Result<bool> {
+        Ok(self.keeper.set_deadline(until)? != Timespec::default())
     }
 }
 
@@ -52,8 +62,8 @@ impl Drop for Holder {
     fn drop(&mut self) {
         // The search for the members of the group takes time, so the kill comes first.
         let _ = rustix::process::kill_process_group(self.group, Signal::KILL);
-        let session = self.group.as_raw_pid();
-        while let groups @ [_, ..] = &groups_of(session)[..] {
+        let own = |(group, session)| Pid::from_raw(group).filter(|_| session == self.group.as_raw_pid());
+        while let groups @ [_, ..] = &Vec::from_iter(runtime::groups_and_sessions().filter_map(own))[..] {
             for &group in groups {
                 let _ = rustix::process::kill_process_group(group, Signal::KILL);
             }
@@ -62,41 +72,47 @@ impl Drop for Holder {
     }
 }
 
-/// The process group of each process of this session. Zombies count as ended.
-fn groups_of(session: i32) -> Vec<Pid> {
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let group_of = |process: std::fs::DirEntry| {
-        let stat = runtime::stat_of(process.file_name().to_str()?.parse().ok()?)?;
-        let [state, _, group, own_session, ..] = Vec::from_iter(stat.split_whitespace())[..] else {
-            return None;
-        };
-        let lives = !["Z", "X"].contains(&state) && own_session.parse() == Ok(session);
-        Pid::from_raw(group.parse().ok().filter(|_| lives)?)
-    };
-    processes.filter_map(group_of).collect()
-}
-
 /// Runs [`KEEPER_SCRIPT`]. If this value is dropped, the keeper ends without a kill.
 #[derive(Debug)]
 struct Keeper {
     process: Child,
     input: PipeWriter,
+    timer: OwnedFd,
 }
 
 impl Keeper {
     fn start() -> io::Result<Self> {
         let (stdin, input) = io::pipe()?;
+        let timer = rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", KEEPER_SCRIPT]).env_clear().process_group(0);
-        shell.stdin(stdin).stdout(Stdio::null()).stderr(Stdio::null());
+        shell
+            .stdin(stdin)
+            .stdout(timer.try_clone()?)
+            .stderr(Stdio::null());
         let process = shell.spawn()?;
-        Ok(Self { process, input })
+        Ok(Self {
+            process,
+            input,
+            timer,
+        })
+    }
+
+    /// Returns the time that was left until the old deadline.
+    fn set_deadline(&self, until: Instant) -> io::Result<Timespec> {
+        let deadline = Itimerspec {
+            it_interval: Timespec::default(),
+            it_value: clock::std_duration(until.since(Instant(0)))
+                .try_into()
+                .map_err(io::Error::other)?,
+        };
+        Ok(rustix::time::timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &deadline)?.it_value)
     }
 }
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        let _ = self.process.kill();
+        let _ = rustix::process::kill_process_group(Pid::from_child(&self.process), Signal::KILL);
         let _ = self.process.wait();
     }
 }

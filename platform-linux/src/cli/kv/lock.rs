@@ -1,7 +1,7 @@
 //! `ostrakon lock`.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitCode, ExitStatus};
@@ -17,7 +17,8 @@ use super::session::{Session, Stop, Volume};
 use crate::cli::Exit;
 use crate::cli::mount_args::milliseconds;
 use crate::complain::complain;
-use crate::kv::{Connection, Error, Lock, Tenure};
+use crate::kv::{Connection, Error, LeaseId, Lock, Tenure};
+use crate::untrusted::printable;
 use crate::{clock, kernel};
 
 /// The lock is confirmed this often within its safe time, but at least once a second.
@@ -44,8 +45,7 @@ Exit codes: that of PROGRAM, or 128 plus the signal that ended it. Otherwise:
 /// and when the key is deleted. SIGTERM, SIGINT, SIGQUIT and SIGHUP are passed on to its group.
 ///
 /// A frozen host kills nothing. When it wakes up, PROGRAM may run for a moment beside the next
-/// holder. If only this command is stopped, PROGRAM runs beside the next holder until it ends. Only
-/// a resource that checks the token is safe from that.
+/// holder. Only a resource that checks the token is safe from that.
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXIT_CODES)]
 pub(in crate::cli) struct Args {
@@ -56,12 +56,10 @@ pub(in crate::cli) struct Args {
     /// Do not wait if another client has the lock
     #[arg(long)]
     no_wait: bool,
-    /// Give the lock a lease of this time. PROGRAM then survives a fail-over of up to three
-    /// quarters of this time, but none beyond --timeout-ms. The lock of a dead holder stays for all
-    /// of this time. Without this option, the lock ends with the mount, and PROGRAM is killed after
-    /// 0.9 s without an answer
-    #[arg(long, value_name = "MS", value_parser = milliseconds(1_000))]
-    lease_ms: Option<u64>,
+    /// The lease of the lock. PROGRAM survives a fail-over of up to three quarters of this time,
+    /// but none beyond --timeout-ms. The lock of a dead holder stays for all of this time
+    #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = milliseconds(1_000))]
+    lease_ms: u64,
     /// The program and its arguments
     #[arg(last = true, required = true)]
     program: Vec<OsString>,
@@ -103,7 +101,7 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, Stop> {
     let group = Group::default();
     let receiver = group.clone();
     let session = args.volume.join_with(move |signal| receiver.pass_on(signal))?;
-    let tenure = args.lease_ms.map_or(Tenure::Mount, Tenure::LeaseMs);
+    let tenure = Tenure::LeaseMs(args.lease_ms);
     let Some((lock, until)) = take(&session, args, tenure)? else {
         return Ok(Exit::No.into());
     };
@@ -135,11 +133,14 @@ fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock,
     );
     let (key, value) = (args.name.as_bytes(), value.as_bytes());
     loop {
-        let lock = match args.no_wait {
-            true => store.try_lock(key, value, tenure)?,
-            false => Some(store.lock(key, value, tenure)?),
+        let lock = match store.try_lock(key, value, tenure)? {
+            Some(lock) => lock,
+            None if args.no_wait => return Ok(None),
+            None => {
+                explain_wait(store, key)?;
+                store.lock(key, value, tenure)?
+            }
         };
-        let Some(lock) = lock else { return Ok(None) };
         // An answer that took long leaves too little time.
         while let Some(until) = lock.confirm(store)? {
             if until.since(clock::now()).0 >= tenure.safe_time().0 / 2 {
@@ -149,6 +150,24 @@ fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock,
     }
 }
 
+/// An ordinary wait is told only to a terminal, because cron mails all output.
+fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
+    let name = printable(key);
+    match store.get(key)? {
+        Some(entry) if entry.lease == LeaseId::NONE => complain(format_args!(
+            "the key {name} has no lease, so it is no lock: waiting until `ostrakon kv del` deletes it"
+        )),
+        Some(entry) if io::stderr().is_terminal() => {
+            complain(format_args!(
+                "waiting for the lock {name} of {}",
+                printable(&entry.value)
+            ));
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
 /// Runs the program, and ends its session afterwards. The inner error says why it was killed.
 fn hold(
     session: &Session,
@@ -156,7 +175,7 @@ fn hold(
     (lock, tenure, until): (&Lock, Tenure, Instant),
     group: &Group,
 ) -> io::Result<Result<ExitStatus, String>> {
-    // A terminal must not stop this process, because the program would go on.
+    // A terminal must not stop this process, because the keeper would kill the program.
     for signal in [SIGTSTP, SIGTTIN, SIGTTOU] {
         signal_hook::flag::register(signal, Arc::default())?;
     }
@@ -167,14 +186,14 @@ fn hold(
     program.args(&args.program[1..]).env("OSTRAKON_LOCK", &args.name);
     program.env("OSTRAKON_LOCK_TOKEN", lock.token().to_string());
     let mut slot = group.slot();
-    let (holder, mut child) = Holder::start(program)?;
+    let (holder, mut child) = Holder::start(program, until)?;
     *slot = Some(holder.group);
     drop(slot);
     std::thread::Builder::new().spawn(move || tell.send(News::Ended(child.wait())).is_ok())?;
     // Without these privileges, a busy host can delay the kill.
     let _ = kernel::run_before_others(kernel::Priority::Guard);
     let _ = kernel::stay_in_memory(false);
-    follow(&news, until, tenure)
+    follow(&news, &holder, until, tenure)
 }
 
 fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, tell: &Sender<News>) {
@@ -187,13 +206,21 @@ fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, tell: &Sende
 /// Waits until the program has ended, or must be killed.
 fn follow(
     news: &Receiver<News>,
+    holder: &Holder,
     mut until: Instant,
     tenure: Tenure,
 ) -> io::Result<Result<ExitStatus, String>> {
     while clock::now() < until {
         match news.recv_timeout(clock::std_duration(until.since(clock::now()).min(WAIT_MAX))) {
+            // The keeper may have ended the program.
+            Ok(News::Ended(_)) if clock::now() >= until => break,
             Ok(News::Ended(status)) => return status.map(Ok),
-            Ok(News::Confirmed(Ok(Some(later)))) => until = until.max(later),
+            Ok(News::Confirmed(Ok(Some(later)))) => {
+                until = until.max(later);
+                if !holder.extend(until)? {
+                    break;
+                }
+            }
             Ok(News::Confirmed(Ok(None))) => {
                 return Ok(Err("its lock was deleted, or has expired".to_owned()));
             }
