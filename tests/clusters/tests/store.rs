@@ -175,6 +175,11 @@ fn keys_are_put_read_compared_watched_deleted_and_leased() {
     assert_eq!(site.says(0, txn), "");
     assert_eq!(site.says(7, txn), "town/a\tAthens\n");
     site.complains(2, "kv txn IMAGE --then put town/a", "no whole operation");
+    let halves = "kv txn IMAGE --then put town/a --then get get town/a";
+    site.complains(2, halves, "no whole operation");
+    let mut unread = site.bench.command(&words("kv get IMAGE missing --json"));
+    let status = unread.stdout(std::io::pipe().unwrap().1).status().unwrap();
+    assert_eq!(status.code(), Some(7));
     let old = format!("kv get IMAGE town/a --revision {first}");
     assert_eq!(site.says(0, &old), "Delphi");
     let third = second + 1;
@@ -412,6 +417,12 @@ fn a_damaged_value_fails_an_export_and_the_other_keys_are_salvaged() {
     assert!(
         export.contains("\n{\"key\":\"spared\",\"value\":\"1\"}\n{\"keys\":2,\"lost_blocks\":1,"),
         "{export}"
+    );
+    let imported = Site::new().feed("kv import IMAGE", export.as_bytes());
+    let said = String::from_utf8_lossy(&imported.stderr);
+    assert!(
+        imported.status.success() && said.contains("damaged blocks: 1"),
+        "{said}"
     );
 }
 

@@ -103,6 +103,8 @@ pub(super) struct Reader<R> {
     input: R,
     lines: u64,
     checksum: u32,
+    /// The damaged blocks that the export has left out. Its last line has this number.
+    pub(super) lost_blocks: u64,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -110,6 +112,7 @@ impl<R: BufRead> Reader<R> {
         let mut reader = Self {
             input,
             lines: 0,
+            lost_blocks: 0,
             checksum: 0,
         };
         match reader.line()?["ostrakon_export"].as_u64() {
@@ -122,6 +125,7 @@ impl<R: BufRead> Reader<R> {
     pub(super) fn next_record(&mut self) -> io::Result<Option<Record>> {
         let (checksum, object) = (self.checksum, self.line()?);
         if object.get("crc32c").is_some() {
+            self.lost_blocks = object["lost_blocks"].as_u64().unwrap_or(0);
             let is_whole = object["crc32c"] == checksum && self.input.fill_buf()?.is_empty();
             return match is_whole {
                 true => Ok(None),

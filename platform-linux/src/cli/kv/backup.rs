@@ -89,11 +89,14 @@ pub(in crate::cli) struct Import {
 pub(super) fn import(args: &Import) -> Result<Exit, Stop> {
     let file = open(args.file.as_ref()).map_err(unreadable)?;
     let (mut keys, mut leased, mut longest) = (0_u64, 0_u64, 0);
-    each_record(&file, |record| {
+    let lost_blocks = each_record(&file, |record| {
         *(if record.has_lease { &mut leased } else { &mut keys }) += 1;
         longest = longest.max(request_bytes(&record));
         Ok(())
     })?;
+    if lost_blocks > 0 {
+        eprintln!("ostrakon: this export was salvaged, and may lack keys; damaged blocks: {lost_blocks}");
+    }
     let session = args.target.volume.join()?;
     let bytes_max = session.usage()?.request_bytes_max as usize;
     check_store(&session, args.force, (longest, bytes_max))?;
@@ -122,13 +125,14 @@ fn open(path: Option<&PathBuf>) -> io::Result<File> {
     Ok(copy)
 }
 
-fn each_record(mut file: &File, mut take: impl FnMut(Record) -> Result<(), Stop>) -> Result<(), Stop> {
+/// Returns the number of damaged blocks that the export has left out.
+fn each_record(mut file: &File, mut take: impl FnMut(Record) -> Result<(), Stop>) -> Result<u64, Stop> {
     file.rewind().map_err(unreadable)?;
     let mut reader = Reader::open(BufReader::new(file)).map_err(unreadable)?;
     while let Some(record) = reader.next_record().map_err(unreadable)? {
         take(record)?;
     }
-    Ok(())
+    Ok(reader.lost_blocks)
 }
 
 /// The length of a request that puts only this record.

@@ -78,8 +78,11 @@ impl Output {
     }
 
     pub(super) fn finish(mut self) -> Result<Summary, Stop> {
-        self.out.flush().map_err(|error| self.stop(&error))?;
-        Ok(self.summary)
+        match self.out.flush() {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(self.stop(&error)),
+            // The answer is whole, so it decides the exit code even if nobody reads it.
+            _ => Ok(self.summary),
+        }
     }
 
     fn write(&mut self, part: &Part) -> io::Result<()> {

@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
 use super::lease::parse_lease;
 use super::print::Style;
 use super::session::{Stop, Target, read_value};
@@ -23,33 +25,70 @@ pub(in crate::cli) struct Args {
     /// gt. A key that does not exist has version 0. May be repeated
     #[arg(long = "if", num_args = 4, value_names = ["FIELD", "KEY", "RELATION", "OPERAND"], allow_hyphen_values = true)]
     compares: Vec<OsString>,
-    /// An operation if all conditions hold: put KEY VALUE, put-stdin KEY, get KEY, get-prefix KEY,
-    /// del KEY or del-prefix KEY. May be repeated
-    #[arg(long, num_args = 2..=3, value_names = ["OPERATION", "KEY", "VALUE"], allow_negative_numbers = true)]
-    then: Vec<OsString>,
-    /// An operation if a condition does not hold. May be repeated
-    #[arg(long = "else", num_args = 2..=3, value_names = ["OPERATION", "KEY", "VALUE"], allow_negative_numbers = true)]
-    otherwise: Vec<OsString>,
+    #[command(flatten)]
+    lists: Lists,
+}
+
+/// The words of each `--then`, and of each `--else`. A derived parser would join them.
+#[derive(Debug)]
+struct Lists([Vec<Vec<OsString>>; 2]);
+
+const LISTS: [(&str, &str); 2] = [
+    (
+        "then",
+        "An operation if all conditions hold: put KEY VALUE, put-stdin KEY, get KEY, get-prefix KEY, del KEY \
+         or del-prefix KEY. May be repeated",
+    ),
+    (
+        "else",
+        "An operation if a condition does not hold. May be repeated",
+    ),
+];
+
+impl clap::Args for Lists {
+    fn augment_args(command: Command) -> Command {
+        command.args(LISTS.map(|(name, help)| {
+            let option = Arg::new(name).long(name).help(help).action(ArgAction::Append);
+            let option = option.value_names(["OPERATION", "KEY", "VALUE"]).num_args(2..=3);
+            option
+                .allow_negative_numbers(true)
+                .value_parser(clap::value_parser!(OsString))
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for Lists {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(LISTS.map(|(name, _)| {
+            let options = matches.get_occurrences(name).into_iter().flatten();
+            options.map(|words| words.cloned().collect()).collect()
+        })))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|lists| *self = lists)
+    }
 }
 
 pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
     let wrong = |why| Stop::Because(Exit::Usage, why);
-    let (compares, then, otherwise) = (words(&args.compares), words(&args.then), words(&args.otherwise));
+    let (compares, [then, otherwise]) = (words(&args.compares), &args.lists.0);
     let compares = compares.as_chunks().0.iter().map(compare);
     let compares = compares.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
-    let mut reads_stdin = false;
-    for list in [&then, &otherwise] {
-        operations(list, &mut || {
-            reads_stdin = true;
-            &[]
-        })
+    // A wrong operation is refused before standard input is read.
+    operations(then, &[])
+        .and(operations(otherwise, &[]))
         .map_err(wrong)?;
-    }
+    let reads_stdin = then.iter().chain(otherwise).any(|words| words[0] == "put-stdin");
     let input = if reads_stdin { read_value()? } else { Vec::new() };
     let request = Request::Txn {
         compares: &compares,
-        then: &operations(&then, &mut || &input).map_err(wrong)?,
-        otherwise: &operations(&otherwise, &mut || &input).map_err(wrong)?,
+        then: &operations(then, &input).map_err(wrong)?,
+        otherwise: &operations(otherwise, &input).map_err(wrong)?,
     };
     Ok(args.target.ask(&request, Style::List)?.exit())
 }
@@ -82,34 +121,24 @@ fn compare<'a>(&[field, key, relation, operand]: &[&'a [u8]; 4]) -> Result<Compa
     })
 }
 
-/// `input` gives the value of `put-stdin`.
-fn operations<'a>(
-    mut words: &[&'a [u8]],
-    input: &mut dyn FnMut() -> &'a [u8],
-) -> Result<Vec<Op<'a>>, String> {
+/// `input` is the value of `put-stdin`.
+fn operations<'a>(list: &'a [Vec<OsString>], input: &'a [u8]) -> Result<Vec<Op<'a>>, String> {
     let delete = |keys| Op::Delete {
         keys,
         previous: false,
     };
-    let mut ops = Vec::new();
-    while let Some(first) = words.first() {
-        let (op, length) = match *words {
-            [b"put", key, value, ..] => (Op::put(key, value), 3),
-            [b"put-stdin", key, ..] => (Op::put(key, input()), 2),
-            [b"get", key, ..] => (Op::get(key), 2),
-            [b"get-prefix", key, ..] => (Op::Range(Range::of(Keys::Prefix(key))), 2),
-            [b"del", key, ..] => (delete(Keys::One(key)), 2),
-            [b"del-prefix", key, ..] => (delete(Keys::Prefix(key)), 2),
-            _ => {
-                return Err(format!(
-                    "`{}` begins no whole operation; expected put KEY VALUE, or put-stdin, get, get-prefix, del or \
-                     del-prefix with a KEY",
-                    printable(first)
-                ));
-            }
-        };
-        ops.push(op);
-        words = &words[length..];
-    }
-    Ok(ops)
+    let operation = |words: Vec<&'a [u8]>| match words[..] {
+        [b"put", key, value] => Ok(Op::put(key, value)),
+        [b"put-stdin", key] => Ok(Op::put(key, input)),
+        [b"get", key] => Ok(Op::get(key)),
+        [b"get-prefix", key] => Ok(Op::Range(Range::of(Keys::Prefix(key)))),
+        [b"del", key] => Ok(delete(Keys::One(key))),
+        [b"del-prefix", key] => Ok(delete(Keys::Prefix(key))),
+        _ => Err(format!(
+            "`{}` is no whole operation; expected put KEY VALUE, or put-stdin, get, get-prefix, del or \
+             del-prefix with a KEY",
+            printable(words.join(&b' '))
+        )),
+    };
+    list.iter().map(|option| operation(words(option))).collect()
 }
