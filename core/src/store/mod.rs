@@ -50,7 +50,8 @@ use disk::{Context, Opening, Wave};
 use rules::{Generation, Rules};
 use serve::{Parts, Run};
 
-/// How many disk requests the store has under way, besides one write of the log and one look.
+/// How many disk requests the store has under way, besides one write of the log, one look, and one
+/// read that checks a page in the background.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Parallel {
     /// Reads of pages: up to [`READS_LIMIT`], and one for each 32 pages of the cache.
@@ -87,7 +88,7 @@ pub enum Notice {
     /// The volume has a store, but both copies of its label are damaged, or are of another version.
     /// The store stays off.
     NoLabel,
-    /// A page is damaged. Requests that need it fail.
+    /// A page on the device is damaged. Requests that need it fail, unless the cache still has it.
     Damaged(BlockNo),
     /// See [`Failure::Stuck`].
     Stuck {

@@ -63,7 +63,7 @@ impl Checkpoint {
 }
 
 /// The birth of the pages that first appear in this root. It has the low bits of both numbers.
-const fn birth(root: RootName) -> u32 {
+pub(super) const fn birth(root: RootName) -> u32 {
     (root.generation.number as u32) << 22 ^ root.seq as u32
 }
 

@@ -4,6 +4,7 @@
 //! - `opening`, `recovery`, `replay`: how a generation begins.
 //! - `log`, `checkpoint`: how changes become durable.
 //! - `reader`: reads for the recovery.
+//! - `patrol`: checks all pages, slowly.
 
 mod blocks;
 mod checkpoint;
@@ -11,6 +12,7 @@ mod layout;
 mod log;
 mod new_store;
 mod opening;
+mod patrol;
 mod reader;
 mod recovery;
 mod replay;
@@ -63,15 +65,17 @@ enum Tag {
     Look,
     Marker,
     Recovery,
+    Patrol,
 }
 
 impl Tag {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Log,
         Self::Checkpoint,
         Self::Look,
         Self::Marker,
         Self::Recovery,
+        Self::Patrol,
     ];
 
     const fn transfer(self, action: Action, first: u64, count: u64) -> Transfer {
@@ -99,6 +103,7 @@ pub(super) struct Reads {
     look: Look,
     /// After an error, no page and no marker is read before this time.
     retry_at: Option<Instant>,
+    pub(super) patrol: patrol::Patrol,
 }
 
 /// The meaning of a completed transfer for the rest of the store.
@@ -129,7 +134,11 @@ pub(super) struct Disk<'a> {
 
 impl Reads {
     pub(super) fn next_deadline(&self, recovery: &Recovery) -> Option<Instant> {
-        earliest(&[self.retry_at, recovery.reader.retry_at])
+        earliest(&[
+            self.retry_at,
+            recovery.reader.retry_at,
+            self.patrol.next_deadline(),
+        ])
     }
 }
 
@@ -159,6 +168,7 @@ impl Disk<'_> {
             .or_else(|| self.poll_read())
             .or_else(|| self.poll_recovery(now, out))
             .or_else(|| self.poll_checkpoint(out))
+            .or_else(|| self.poll_patrol())
     }
 
     fn next_marker(&self) -> u64 {
@@ -195,6 +205,10 @@ impl Disk<'_> {
         let at = match purpose {
             Tag::Look => return self.looked(now, outcome),
             Tag::Recovery => return self.handle_recovery(now, outcome, counters).map(News::Renumbered),
+            Tag::Patrol => {
+                self.patrol_read(outcome);
+                return None;
+            }
             Tag::Log => {
                 self.context
                     .layout

@@ -222,11 +222,20 @@ impl Parts<'_> {
         });
         // The last requests may have made work for the sweep, or for a walk.
         self.work.is_busy |= self.sweep() | is_mounted.is_some_and(|is_mounted| self.walk(is_mounted));
+        self.patrol();
         self.work.is_busy |= self.checkpoint_if_due();
         self.read_ahead();
         self.calls.invite_refused();
         self.calls.invite_long();
         self.calls.move_all(Queue::Blocked, Queue::Ready);
+    }
+
+    fn patrol(&mut self) {
+        if self.work.mode != Mode::Serving {
+            self.disk.reads.patrol.stop();
+        } else if let Some(place) = self.disk.patrol(self.work.times.now) {
+            self.tell(Notice::Damaged(self.disk.context.page_block(place)));
+        }
     }
 
     /// Returns whether the recovery has reached a new stage.

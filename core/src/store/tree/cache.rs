@@ -227,8 +227,7 @@ impl Cache<'_> {
             return true;
         };
         self.state.loading -= 1;
-        let birth = self.link(frame).birth;
-        let block = block.filter(|block| Page::of(block).birth == birth && Page::of(block).is_valid());
+        let block = block.filter(|block| Page::of(block).is_page_of(self.link(frame)));
         if let Some(block) = block {
             self.pages[frame as usize] = *block;
         }

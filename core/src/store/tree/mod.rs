@@ -178,6 +178,30 @@ impl Tree<'_> {
         self.leave(&path, cursor)
     }
 
+    /// Finds the link to the cursor's page of this level, or to the root if that is no higher. Moves
+    /// the cursor behind that page, or behind the page above it that is missing.
+    pub(super) fn pass_page(&mut self, level: u8, cursor: &mut RowKey) -> (Result<Link, Stall>, Scanned) {
+        let mut path = Path::new();
+        let link = self.link_at(level, cursor, &mut path);
+        (link, self.leave(&path, cursor))
+    }
+
+    /// Reads no page of this level, apart from the root.
+    fn link_at(&mut self, level: u8, key: &[u8], path: &mut Path) -> Result<Link, Stall> {
+        let (mut link, top) = (*self.root, self.depth()? as u8 - 1);
+        for above in (level + 1..=top).rev() {
+            let frame = self.fetch(link, Some(above))?;
+            let index = self.cache.page(frame).search(key);
+            path.push(Hop { frame, index })
+                .expect("a valid page has a level below the limit");
+            link = self.cache.page(frame).link(index);
+        }
+        self.space
+            .has_place(link.place)
+            .then_some(link)
+            .ok_or(Stall::Damaged(link.place))
+    }
+
     /// The stall for a row that is invalid or missing, although its leaf is valid.
     pub(super) fn blame(&mut self, key: &[u8]) -> Stall {
         let leaf = self.descend(key, &mut Path::new());

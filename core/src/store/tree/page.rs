@@ -218,8 +218,13 @@ impl Page {
         kept.count().clamp(1, self.count())
     }
 
+    /// Whether this is the page that a link names, and is valid.
+    pub(in crate::store) fn is_page_of(&self, link: Link) -> bool {
+        self.birth == link.birth && self.is_valid()
+    }
+
     /// Whether every other method can work with this page. A checksum does not show that.
-    pub(super) fn is_valid(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let (count, from) = (self.count(), usize::from(self.rows_from.get()));
         let inner = usize::from(self.level > 0);
         let head_fits = usize::from(self.level) < DEPTH_LIMIT && (count * SLOT_BYTES..=ROOM).contains(&from);

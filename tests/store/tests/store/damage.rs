@@ -35,7 +35,7 @@ fn read_all(world: &mut World, revision: u64, salvage: bool) -> Call {
     world.ask(0, &Request::of(&[Op::Range(range)]))
 }
 
-fn is_of(block: &[u8], kind: Kind) -> bool {
+pub(crate) fn is_of(block: &[u8], kind: Kind) -> bool {
     block[10] == kind as u8
 }
 
@@ -119,7 +119,7 @@ fn a_page_whose_write_was_lost_is_not_believed() {
 }
 
 /// The leaves that have these bytes.
-fn leaves_with(world: &World, bytes: &[u8]) -> Vec<u64> {
+pub(crate) fn leaves_with(world: &World, bytes: &[u8]) -> Vec<u64> {
     let has = |block: &[u8]| {
         is_of(block, Kind::StorePage)
             && block[68] == 0

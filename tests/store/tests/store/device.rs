@@ -27,6 +27,7 @@ pub(crate) struct Device {
     before_flush: BTreeMap<u64, Vec<u8>>,
     pub(crate) unreadable: BTreeSet<u64>,
     pub(crate) reads: u64,
+    pub(crate) read_blocks: BTreeSet<u64>,
 }
 
 impl Device {
@@ -46,6 +47,7 @@ impl Device {
             }
             Action::Read => {
                 self.reads += u64::from(count);
+                self.read_blocks.extend(blocks.clone());
                 blocks.for_each(|at| flight.bytes.extend_from_slice(self.block(at)));
                 return DiskOutcome::Read(&flight.bytes);
             }

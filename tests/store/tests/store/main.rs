@@ -4,12 +4,13 @@
 //! - `world`: servers, clients and their streams.
 //! - `oracle`: a plain map that every answer is compared with.
 //! - `random`: random requests under random faults.
-//! - `scenarios`, `calls`, `damage`: single properties.
+//! - `scenarios`, `calls`, `damage`, `patrol`: single properties.
 
 mod calls;
 mod damage;
 mod device;
 mod oracle;
+mod patrol;
 mod random;
 mod scenarios;
 mod world;

@@ -338,6 +338,11 @@ impl World {
         self.elect();
     }
 
+    /// The transfers of the leader that are under way.
+    pub(crate) fn flights(&mut self) -> &mut Vec<Flight> {
+        &mut self.servers.last_mut().expect("a leader").flights
+    }
+
     /// Whether the leader has recovered, and no earlier one runs.
     pub(crate) fn has_one_leader(&self) -> bool {
         matches!(&self.servers[..], [one] if one.term == self.recovered_term)

@@ -1,0 +1,152 @@
+//! The background check of all pages.
+
+use std::collections::BTreeSet;
+
+use ostrakon_core::format::Kind;
+use ostrakon_core::store::*;
+use ostrakon_core::{BlockNo, Duration};
+
+use crate::damage::{is_of, leaves_with};
+use crate::scenarios::{exists, key, put, world};
+use crate::world::{Machine, World};
+
+/// Keys of this length make a tree of several levels.
+fn long_key(number: u64) -> Vec<u8> {
+    [vec![b'k'; 400], key(number)].concat()
+}
+
+/// A store whose pages are all on the device, and are many more than its cache has.
+fn filled() -> World {
+    let mut world = world(2000, Machine::SMALLEST);
+    (0..300).for_each(|number| _ = put(&mut world, &long_key(number), &[1; 300]));
+    world.run_for(Duration::from_secs(6));
+    world
+}
+
+/// Lets time pass in leaps.
+fn idle(world: &mut World, seconds: u64) {
+    let until = world.now + Duration::from_secs(seconds);
+    while world.now < until {
+        world.now += Duration::from_secs(1);
+        (0..4).for_each(|_| world.step());
+    }
+}
+
+fn pages(world: &mut World) -> u64 {
+    world
+        .ask(0, &Request::Control(Control::Usage))
+        .usage
+        .unwrap()
+        .used_bytes
+        / 4096
+}
+
+fn reported(world: &World) -> Vec<BlockNo> {
+    let block = |notice: &Notice| match *notice {
+        Notice::Damaged(block) => Some(block),
+        _ => None,
+    };
+    world.notices.iter().filter_map(block).collect()
+}
+
+#[test]
+fn each_page_is_checked_without_a_request() {
+    let mut world = filled();
+    let pages = pages(&mut world);
+    world.device.read_blocks.clear();
+    idle(&mut world, 2 * pages * 13 + 3600);
+    let mut read = world.device.read_blocks.clone();
+    read.retain(|&at| is_of(world.device.block(at), Kind::StorePage));
+    assert_eq!((read.len() as u64, reported(&world)), (pages, vec![]));
+
+    // The leaves are damaged in three ways. The cache has some of them.
+    read.retain(|&at| world.device.block(at)[68] == 0);
+    for &at in &read {
+        let block = world.device.block(at);
+        match at % 3 {
+            0 => block[2000] ^= 1,
+            1 => _ = world.device.unreadable.insert(at),
+            _ => {
+                // Another birth, as after a lost write.
+                block[64] ^= 1;
+                let crc = crc32c::crc32c(&block[4..]);
+                block[..4].copy_from_slice(&crc.to_le_bytes());
+            }
+        }
+    }
+    idle(&mut world, pages * 13 + 3600);
+    let expected = BTreeSet::from_iter(read.iter().map(|&at| world.block_number(at)));
+    assert!(expected.len() > 100 && BTreeSet::from_iter(reported(&world)) == expected);
+}
+
+#[test]
+fn the_patrol_goes_on_behind_a_damaged_inner_page() {
+    let mut world = filled();
+    let (pages, last) = (pages(&mut world), leaves_with(&world, &long_key(299)));
+    let has_early_key = |block: &[u8]| block.windows(9).any(|part| part.starts_with(b"kkey0000"));
+    let inner = world.device.blocks.iter();
+    let inner =
+        inner.filter(|(_, block)| is_of(block, Kind::StorePage) && block[68] == 1 && has_early_key(block));
+    let inner = Vec::from_iter(inner.map(|(&at, _)| at));
+    world.device.unreadable.extend(inner.iter().chain(&last));
+    idle(&mut world, pages * 13);
+    for damaged in [inner, last] {
+        assert!(
+            damaged
+                .iter()
+                .any(|&at| reported(&world).contains(&world.block_number(at)))
+        );
+    }
+}
+
+#[test]
+fn the_patrol_is_slow_and_leaves_the_cache_to_the_clients() {
+    let mut world = world(8000, Machine::LARGE);
+    (0..200).for_each(|number| _ = put(&mut world, &key(number), &[1; 12_000]));
+    idle(&mut world, 10);
+    let pages = pages(&mut world);
+    let read_hot_keys = |world: &mut World| (0..20).all(|number| exists(world, &key(number)));
+    assert!(pages > 2 * Machine::LARGE.pages as u64 && read_hot_keys(&mut world));
+    let (reads, writes) = (world.device.reads, world.writes);
+    idle(&mut world, pages * 13);
+    assert!((pages..pages + 20).contains(&(world.device.reads - reads + 1)) && world.writes == writes);
+    world.device.read_blocks.clear();
+    assert!(read_hot_keys(&mut world));
+    assert_eq!(world.device.read_blocks.len(), 1, "only a marker is read");
+}
+
+/// The read of the patrol is so slow that its page leaves the tree, and another page gets the place.
+#[test]
+fn a_page_that_changes_is_not_reported() {
+    let mut world = world(600, Machine::LARGE);
+    let change_all =
+        |world: &mut World| (0..300).for_each(|number| _ = put(world, &key(number * 7 % 50), &[1; 1000]));
+    for _ in 0..3 {
+        change_all(&mut world);
+        idle(&mut world, 30);
+        world.run_for(Duration::from_millis(100));
+        while world.flights().is_empty() {
+            world.step();
+        }
+        let read = std::mem::take(world.flights());
+        assert_eq!(read.len(), 1);
+        let at = read[0].transfer.first;
+        let page = world.device.block(at).clone();
+        while *world.device.block(at) == page {
+            change_all(&mut world);
+        }
+        world.flights().extend(read);
+    }
+    // The patrol now meets pages that are not written yet.
+    for number in 0..600 {
+        world.now += Duration::from_secs(60);
+        world.ask(
+            0,
+            &Request::of(&[Op::put(
+                &key(number * 7 % 50),
+                &[1; 20_000][..number as usize * 20],
+            )]),
+        );
+    }
+    assert_eq!(reported(&world), []);
+}
