@@ -80,6 +80,11 @@ impl Disk<'_> {
             && (frees_log || cache.lacks_room && cache.has_changes())
     }
 
+    /// Whether a checkpoint could begin now, after which a recovery would need less of the log.
+    pub(in crate::store) fn can_free_log(&self, log_from: u64) -> bool {
+        self.checkpoint.is_settled() && log_from > self.log.state.from
+    }
+
     pub(in crate::store) fn begin_checkpoint(&mut self, counters: &Counters, log_from: u64) {
         let (generation, seq) = (self.context.generation, self.checkpoint.root.name.seq + 1);
         self.tree.cut(

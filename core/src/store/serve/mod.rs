@@ -34,6 +34,10 @@ const ROUNDS_PER_POLL: usize = 1024;
 /// A damaged page is read again after this time, if it is needed.
 const DAMAGE_TIME: Duration = Duration::from_secs(10);
 
+/// A checkpoint follows a record after this time at the latest. Until then, damage to the last write
+/// of the log looks like a crash.
+const LOG_TIME_MAX: Duration = Duration::from_secs(5);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Mode {
     Recovering,
@@ -57,6 +61,7 @@ struct Work {
     /// Records of the replay.
     replayed: u64,
     forget_damage_at: Option<Instant>,
+    checkpoint_at: Option<Instant>,
     sweep: Sweep,
     chores: Chores,
     job: Job,
@@ -112,6 +117,7 @@ impl Run {
                 oldest_told: 0,
                 replayed: 0,
                 forget_damage_at: None,
+                checkpoint_at: None,
                 sweep: Sweep::default(),
                 chores: Chores::new(),
                 job: Job::None,
@@ -187,6 +193,7 @@ impl Run {
             work.is_busy.then_some(work.times.now),
             work.sweep.retry_at,
             work.forget_damage_at,
+            work.checkpoint_at.filter(|_| work.mode == Mode::Serving),
             work.chores.next_walk().filter(|_| work.may_walk),
             self.reads.next_deadline(&self.recovery),
         ])
@@ -264,11 +271,20 @@ impl Parts<'_> {
             Job::Log(record, _) | Job::Apply(record, _) => record.begins,
             Job::None | Job::Decide(_) => self.disk.log_position(),
         };
-        let is_due = !matches!(self.work.mode, Mode::Stuck(_)) && self.disk.is_checkpoint_due(log_from);
+        let is_due = !matches!(self.work.mode, Mode::Stuck(_))
+            && (self.is_log_old(log_from) || self.disk.is_checkpoint_due(log_from));
         if is_due {
             self.disk.begin_checkpoint(self.counters, log_from);
         }
         is_due
+    }
+
+    /// Whether the log has waited for a checkpoint for [`LOG_TIME_MAX`].
+    fn is_log_old(&mut self, log_from: u64) -> bool {
+        let waits = self.work.mode == Mode::Serving && self.disk.can_free_log(log_from);
+        let (now, at) = (self.work.times.now, &mut self.work.checkpoint_at);
+        *at = waits.then(|| at.unwrap_or(now + LOG_TIME_MAX));
+        at.take_if(|at| now >= *at).is_some()
     }
 
     /// One step of the search for a chore. Returns whether more can be done at once.

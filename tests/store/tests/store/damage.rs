@@ -92,6 +92,27 @@ fn no_damaged_block_changes_an_answer() {
     assert!(failed > 0 && stuck > 5, "{failed} {stuck}");
 }
 
+/// The log and the first root of a generation matter only until a checkpoint, which needs no load.
+#[test]
+fn a_quiet_store_survives_the_loss_of_its_log_and_of_any_root() {
+    let mut world = world(1000, Machine::LARGE);
+    put(&mut world, b"k", b"");
+    world.run_for(Duration::from_secs(6));
+    let (whole, writes) = (world.device.clone(), world.writes);
+    world.run_for(Duration::from_secs(20));
+    assert_eq!(world.writes, writes);
+    let blocks_of = |kind| {
+        let blocks = whole.blocks.iter().filter(|(_, block)| is_of(block, kind));
+        Vec::from_iter(blocks.map(|(&at, _)| at))
+    };
+    let (log, roots) = (blocks_of(Kind::StoreLog), blocks_of(Kind::StoreRoot));
+    for lost in roots.chunks(2).chain([&log[..]]) {
+        restart_on(&mut world, &whole);
+        world.device.unreadable.extend(lost);
+        assert!(exists(&mut world, b"k"), "{lost:?}");
+    }
+}
+
 #[test]
 fn a_page_whose_write_was_lost_is_not_believed() {
     let mut world = filled();
