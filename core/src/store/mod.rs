@@ -88,6 +88,8 @@ pub enum Notice {
     /// The volume has a store, but both copies of its label are damaged, or are of another version.
     /// The store stays off.
     NoLabel,
+    /// The store has a mirror on a second device, which this release cannot use. The store stays off.
+    HasMirror,
     /// A page on the device is damaged. Requests that need it fail, unless the cache still has it.
     Damaged(BlockNo),
     /// See [`Failure::Stuck`].
@@ -169,6 +171,10 @@ impl<M: StoreMemory> Store<M> {
             opening.marker.inspect(|_| self.notices.tell(Notice::NoLabel));
             return Life::Off;
         };
+        if opening.has_mirror() {
+            self.notices.tell(Notice::HasMirror);
+            return Life::Off;
+        }
         let needs = Needs {
             map_bytes: 2 * layout.map_bytes(),
             request_bytes: layout.request_bytes(),

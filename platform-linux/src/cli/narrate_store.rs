@@ -28,6 +28,11 @@ pub(super) fn describe_store(notice: Notice) -> Description {
             "the label of the store is damaged, or is of another release: upgrade ostrakon, or import your last \
              export into a new volume",
         ),
+        Notice::HasMirror => say(
+            "store_off",
+            json!({ "why": "mirror" }),
+            "the store has a mirror on a second device, but this release can use only one: upgrade ostrakon",
+        ),
         Notice::Damaged(block) => say(
             "store_damaged",
             json!({ "block": block.0 }),

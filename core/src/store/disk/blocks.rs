@@ -24,6 +24,9 @@ pub(super) const MAP_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 24;
 /// The version of all blocks of the store. It stands in the label.
 const STORE_VERSION: u32 = 1;
 
+/// The id of the device that `format` has laid out, among the members of a mirror.
+const FIRST_MEMBER: u64 = 1;
+
 /// Completes and verifies the headers of the store's blocks.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Headers {
@@ -114,6 +117,8 @@ impl Headers {
                 .u64(compacted)
                 .u64(swept)
                 .u64(history_bytes);
+            // The members: each has an id, and the last record that it is synced to.
+            out.u64(FIRST_MEMBER).u64(applied).u64(0).u64(0);
         });
     }
 
@@ -136,6 +141,10 @@ impl Headers {
                     compacted: counter(input)?,
                     swept: counter(input)?,
                     history_bytes: counter(input)?,
+                },
+                has_mirror: {
+                    let (_first, second) = (input.bytes(16)?, input.bytes(16)?);
+                    !all_zero(second)
                 },
             })
         })
@@ -193,6 +202,8 @@ pub(super) struct Root {
     /// The log blocks below this one were durable before the root was written.
     pub(super) log_until: u64,
     pub(super) counters: Counters,
+    /// The root names a second device. This release cannot keep that up to date.
+    pub(super) has_mirror: bool,
 }
 
 /// A block of the log. Records run from one block into the next.

@@ -103,6 +103,7 @@ impl Disk<'_> {
             log_from,
             log_until: self.log.state.end,
             counters: *counters,
+            has_mirror: false,
         };
     }
 

@@ -1,13 +1,14 @@
 //! Finds out whether a volume has a store. This needs none of the store's memory.
 
-use super::blocks::Headers;
-use super::layout::{Layout, MARKERS, ROOTS};
+use super::blocks::{Headers, Root};
+use super::layout::{Layout, MAPS, MARKERS, ROOTS};
 use super::reader::BlockReader;
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::Instant;
 use crate::server::stream::{Site, Transfer};
+use crate::store::rules::Rules;
 
-/// Reads the label and the markers.
+/// Reads the label, the markers and the roots. It writes nothing.
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Opening {
     pub(in crate::store) site: Site,
@@ -17,6 +18,8 @@ pub(in crate::store) struct Opening {
     pub(in crate::store) layout: Option<Layout>,
     /// The highest generation in a valid marker.
     pub(in crate::store) marker: Option<u64>,
+    /// The newest root. The recovery reads the roots again, when its marker is durable (S1).
+    root: Option<Root>,
 }
 
 impl Opening {
@@ -35,15 +38,29 @@ impl Opening {
                 checksum,
             },
             reader: BlockReader::default(),
-            next: if site.blocks < ROOTS { ROOTS } else { 0 },
+            next: if site.blocks < MAPS { MAPS } else { 0 },
             layout: None,
             marker: None,
+            root: None,
         }
     }
 
     pub(in crate::store) fn is_done(&mut self, now: Instant) -> bool {
         self.reader.wake(now);
-        self.next == ROOTS
+        self.next >= self.end()
+    }
+
+    /// A volume without a label has no roots to read.
+    const fn end(&self) -> u64 {
+        if self.next >= MARKERS && self.layout.is_none() {
+            ROOTS
+        } else {
+            MAPS
+        }
+    }
+
+    pub(in crate::store) fn has_mirror(&self) -> bool {
+        self.root.is_some_and(|root| root.has_mirror)
     }
 
     pub(in crate::store) const fn next_deadline(&self) -> Option<Instant> {
@@ -51,8 +68,11 @@ impl Opening {
     }
 
     pub(in crate::store) fn poll_disk(&mut self, now: Instant, blocks_max: u64) -> Option<Transfer> {
-        self.reader
-            .read(now, self.next, (ROOTS - self.next).min(blocks_max))
+        self.reader.read(
+            now,
+            self.next,
+            self.end().saturating_sub(self.next).min(blocks_max),
+        )
     }
 
     pub(in crate::store) fn handle_disk(&mut self, now: Instant, outcome: DiskOutcome<'_>) {
@@ -62,8 +82,14 @@ impl Opening {
                 self.layout = self
                     .layout
                     .or(layout.filter(|layout| layout.blocks() <= self.site.blocks));
-            } else {
+            } else if at < ROOTS {
                 self.marker = self.marker.max(self.headers.read_marker(bytes, at));
+            } else {
+                let is_newer = |root: &Root| {
+                    self.root
+                        .is_none_or(|old| Rules::ALL.is_newer(root.name, old.name))
+                };
+                self.root = self.headers.read_root(bytes, at).filter(is_newer).or(self.root);
             }
             self.next = at + 1;
         }

@@ -180,7 +180,8 @@ impl Disk<'_> {
     }
 
     fn take_root(&mut self, newest: Option<Root>, counters: &mut Counters) -> Option<u64> {
-        let Some(root) = newest else {
+        // The opening has refused a mirror, unless its root has landed late.
+        let Some(root) = newest.filter(|root| !root.has_mirror) else {
             self.recovery.stage = Stage::Stuck(ROOTS);
             return None;
         };

@@ -229,6 +229,39 @@ fn a_volume_without_a_label_has_no_store_and_is_not_written() {
     assert_eq!((world.writes, &world.notices[..]), (0, &[Notice::NoLabel][..]));
 }
 
+pub(crate) fn mend_checksum(block: &mut [u8]) {
+    let crc = crc32c::crc32c(&block[4..]);
+    block[..4].copy_from_slice(&crc.to_le_bytes());
+}
+
+#[test]
+fn a_store_whose_newest_root_has_a_second_member_is_not_written() {
+    let mut world = filled();
+    let whole = world.device.clone();
+    let roots = whole
+        .blocks
+        .iter()
+        .filter(|(_, block)| is_of(block, Kind::StoreRoot));
+    let number = |block: &[u8], at: usize| u64::from_le_bytes(block[at..at + 8].try_into().unwrap());
+    let newest = roots.clone().map(|(_, root)| number(root, 80)).max().unwrap();
+    for (has_mirror, offset) in [(false, 172), (true, 172), (true, 180)] {
+        restart_on(&mut world, &whole);
+        for (&at, root) in roots
+            .clone()
+            .filter(|(_, root)| (number(root, 80) == newest) == has_mirror)
+        {
+            let members = [156, 164, 172, 180].map(|at| number(root, at));
+            assert_eq!(members, [1, number(root, 116), 0, 0]);
+            world.device.block(at)[offset] = 2;
+            mend_checksum(world.device.block(at));
+        }
+        let writes = world.writes;
+        let result = read_all(&mut world, 0, false).result.unwrap();
+        assert_eq!(result.err(), has_mirror.then_some(Failure::NoStore));
+        assert!(!has_mirror || (world.writes == writes && world.notices == [Notice::HasMirror]));
+    }
+}
+
 /// The checksums are right, so the store may answer anything.
 #[test]
 fn forged_blocks_cause_no_panic() {
@@ -245,8 +278,7 @@ fn forged_blocks_cause_no_panic() {
                 [64..130, 64..4096, 3900..4096].map(|range| world.rng.usize(range))[world.rng.usize(..3)];
             let block = world.device.block(at);
             block[offset] = [0, 0xff, block[offset] ^ 1, world.rng.u8(..)][world.rng.usize(..4)];
-            let crc = crc32c::crc32c(&block[4..]);
-            block[..4].copy_from_slice(&crc.to_le_bytes());
+            mend_checksum(block);
         }
         let delete = Op::Delete {
             keys: Keys::Prefix(b"key0000"),

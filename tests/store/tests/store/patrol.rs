@@ -6,7 +6,7 @@ use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
 use ostrakon_core::{BlockNo, Duration};
 
-use crate::damage::{is_of, leaves_with};
+use crate::damage::{is_of, leaves_with, mend_checksum};
 use crate::scenarios::{exists, key, put, world};
 use crate::world::{Machine, World};
 
@@ -69,8 +69,7 @@ fn each_page_is_checked_without_a_request() {
             _ => {
                 // Another birth, as after a lost write.
                 block[64] ^= 1;
-                let crc = crc32c::crc32c(&block[4..]);
-                block[..4].copy_from_slice(&crc.to_le_bytes());
+                mend_checksum(block);
             }
         }
     }
