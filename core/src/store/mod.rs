@@ -26,7 +26,7 @@ mod serve;
 mod tree;
 
 pub use client::{Application, Client, Lane};
-pub use disk::{Layout, NewStore};
+pub use disk::{HeadBlock, Layout, NewStore, RootSummary};
 pub use limits::{
     Block, CACHE_PAGES_MIN, CALLS_MIN, KEY_BYTES_MAX, LANES_MAX, LIST_LENGTH_MAX, LOG_BLOCKS_MIN,
     PAGES_LIMIT, READS_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES,

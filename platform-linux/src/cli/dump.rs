@@ -4,11 +4,14 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
+use ostrakon_core::store::HeadBlock;
 use serde_json::{Map, Value, json};
 
 use super::{Exit, show};
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
-use crate::offline::{CopyState, OfflineError, Region, RegionState, Table, TableState, Volume, checksum};
+use crate::offline::{
+    CopyState, OfflineError, Region, RegionState, StoreHead, Table, TableState, Volume, checksum,
+};
 use crate::untrusted::printable_json;
 
 /// Show the content of each block of a volume, and say what is wrong with invalid ones.
@@ -33,6 +36,8 @@ enum Part {
     Quorum,
     /// Both copies of the mounted-client table
     Clients,
+    /// The label, the markers and the roots of the store, if the volume has one
+    Store,
 }
 
 pub(super) fn run(args: &Args) -> Exit {
@@ -53,6 +58,11 @@ pub(super) fn run(args: &Args) -> Exit {
             }
             if wanted(Part::Clients) {
                 parts.insert("clients".to_owned(), clients(&Table::read(&volume)));
+            }
+            if wanted(Part::Store)
+                && let Some(head) = StoreHead::read(&volume)
+            {
+                parts.insert("store".to_owned(), store(&head));
             }
             None
         }
@@ -122,6 +132,21 @@ fn table_copies(block: &TableState) -> Vec<Value> {
         CopyState::Damaged(damage) => json!({ "block": at.0, "invalid": damage.to_string() }),
     });
     copies.collect()
+}
+
+fn store(head: &StoreHead) -> Value {
+    let blocks = head.blocks.iter().map(|(at, block)| {
+        let content = match block {
+            Ok(None) => json!({ "empty": true }),
+            Ok(Some(HeadBlock::Label(layout))) => json!({ "label": show::store_label(layout) }),
+            Ok(Some(HeadBlock::Marker(generation))) => json!({ "marker": { "generation": generation } }),
+            Ok(Some(HeadBlock::Root(root))) => json!({ "root": show::store_root(root) }),
+            Ok(Some(HeadBlock::Unknown)) => json!({ "invalid": "this release cannot read its fields" }),
+            Err(damage) => json!({ "invalid": damage.to_string() }),
+        };
+        with_block(at.0, content)
+    });
+    blocks.collect()
 }
 
 fn with_block(at: u64, mut value: Value) -> Value {

@@ -1,7 +1,9 @@
 //! Parts of volumes as JSON, the same for every command.
 
+use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::{Ballot, Mark};
 use ostrakon_core::format::{ClientRecord, FenceParam, LogEntry, QuorumHead, SuperBlock, VoteKind};
+use ostrakon_core::store::{Layout, RootSummary};
 use ostrakon_core::superblock::Copies;
 use serde_json::{Value, json};
 
@@ -124,6 +126,26 @@ pub(super) fn print_line(text: &str) -> super::Exit {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => super::Exit::Done,
         Err(error) => super::Exit::Failed.because(format_args!("cannot write to standard output: {error}")),
     }
+}
+
+/// The label of a store.
+pub(super) fn store_label(layout: &Layout) -> Value {
+    json!({
+        "size_bytes": layout.blocks() * BLOCK_BYTES as u64,
+        "used_bytes_max": layout.capacity_bytes(),
+        "request_bytes_max": layout.request_bytes(),
+    })
+}
+
+/// A root of a store.
+pub(super) fn store_root(root: &RootSummary) -> Value {
+    json!({
+        "generation": root.generation,
+        "seq": root.seq,
+        "revision": root.revision,
+        "used_bytes": root.used_bytes,
+        "mirror": root.has_mirror,
+    })
 }
 
 /// Whether the reader of stdout is gone.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::service::file::ServiceFile;
 use super::{Exit, service, show};
 use crate::disk::Access;
-use crate::offline::{Region, Table, Volume};
+use crate::offline::{Region, StoreHead, Table, Volume};
 use crate::untrusted::printable_json;
 
 /// Show where a service runs, or who serves a volume.
@@ -73,15 +73,12 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
         .map(|record| show::client(&record))
         .collect();
     let log = region.live_entries(volume.view().silent_up_to());
-    let mut damaged: Vec<Value> = region
-        .damaged()
+    let store = StoreHead::read(volume);
+    let damaged = region.damaged().chain(table.damaged());
+    let damaged: Vec<Value> = damaged
+        .chain(store.iter().flat_map(StoreHead::damaged))
         .map(|(at, damage)| json!({ "block": at.0, "reason": damage.to_string() }))
         .collect();
-    damaged.extend(
-        table
-            .damaged()
-            .map(|(at, damage)| json!({ "block": at.0, "reason": damage.to_string() })),
-    );
     json!({
         "device": volume.device().path().display().to_string(),
         "volume": state.volume.to_string(),
@@ -103,6 +100,10 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
         "voters_seen": region.voters().values().map(show::quorum_head).collect::<Vec<_>>(),
         "log": log.values().map(show::log_entry).collect::<Vec<_>>(),
         "carried_by": region.carriers(log.keys().next_back().copied()),
+        "store": store.map(|store| json!({
+            "label": store.layout().as_ref().map(show::store_label),
+            "root": store.newest_root().as_ref().map(show::store_root),
+        })),
         "damaged": damaged,
         "read_ms": begun.elapsed().as_secs_f64() * 1_000.0,
     })
@@ -154,6 +155,7 @@ fn text(status: &Value) -> String {
         status["carried_by"]
     ));
     lines.extend(items(&status["log"]).iter().map(entry_line));
+    lines.extend(store_line(&status["store"]).map(|line| format!("store         {line}")));
     lines.push(format!(
         "disk          all of this was read in {:.1} ms",
         status["read_ms"].as_f64().unwrap_or_default()
@@ -186,6 +188,23 @@ fn server_line(status: &Value) -> String {
         (true, None) => format!("{who}, does not listen yet"),
         (false, _) => format!("none; the last was {who}, and is gone"),
     }
+}
+
+fn store_line(store: &Value) -> Option<String> {
+    let (label, root) = (store.get("label")?, &store["root"]);
+    let kib = |bytes: &Value| bytes.as_u64().unwrap_or_default().div_ceil(1024);
+    Some(match (label, root) {
+        (Value::Null, _) => "its label is damaged, or is of another release".to_owned(),
+        (_, Value::Null) => "it has no valid root".to_owned(),
+        _ => format!(
+            "{} KiB; last checkpoint: {} of {} KiB used, revision {}, generation {}",
+            kib(&label["size_bytes"]),
+            kib(&root["used_bytes"]),
+            kib(&label["used_bytes_max"]),
+            root["revision"],
+            root["generation"]
+        ),
+    })
 }
 
 fn client_line(client: &Value) -> String {

@@ -11,12 +11,14 @@ mod damage;
 mod error;
 pub mod format;
 mod region;
+mod store;
 mod table;
 mod volume;
 
 pub use damage::Damage;
 pub use error::{OfflineError, super_error_text};
 pub use region::{Region, RegionState};
+pub use store::StoreHead;
 pub use table::{CopyState, Table, TableState};
 pub use volume::Volume;
 

@@ -4,10 +4,12 @@
 //! - `opening`, `recovery`, `replay`: how a generation begins.
 //! - `log`, `checkpoint`: how changes become durable.
 //! - `reader`: reads for the recovery.
+//! - `head`: the first blocks, for tools.
 //! - `patrol`: checks all pages, slowly.
 
 mod blocks;
 mod checkpoint;
+mod head;
 mod layout;
 mod log;
 mod new_store;
@@ -19,6 +21,7 @@ mod replay;
 
 pub(super) use blocks::Headers;
 pub(super) use checkpoint::{Checkpoint, Wave};
+pub use head::{HeadBlock, RootSummary};
 pub use layout::Layout;
 pub(super) use log::{Log, LogState, RecordHead};
 pub use new_store::NewStore;

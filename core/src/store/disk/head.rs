@@ -1,0 +1,86 @@
+//! The first blocks of a store, for tools that show a volume without a mount.
+
+use super::blocks::Headers;
+use super::layout::{Layout, MAPS, MARKERS, ROOTS};
+use crate::bounds::BLOCK_BYTES;
+use crate::format::ids::BlockNo;
+use crate::format::{BlockError, Kind, SuperBlock, header};
+use crate::platform::checksum::Checksum;
+
+/// One of the first reserved blocks of a volume with a store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HeadBlock {
+    /// A copy of the label.
+    Label(Layout),
+    /// A marker, with its generation.
+    Marker(u64),
+    /// A copy of a root.
+    Root(RootSummary),
+    /// The checksum is right, but this release cannot read the fields.
+    Unknown,
+}
+
+/// The state of the store at a checkpoint. The log may have later changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RootSummary {
+    /// The generation that wrote the root. The newest root has the highest one.
+    pub generation: u64,
+    /// Orders the roots of one generation.
+    pub seq: u64,
+    /// The newest revision in the tree.
+    pub revision: u64,
+    /// Bytes of the tree's pages.
+    pub used_bytes: u64,
+    /// The root names a second device.
+    pub has_mirror: bool,
+}
+
+impl HeadBlock {
+    /// The number of these blocks.
+    pub const COUNT: u64 = MAPS;
+    /// The blocks from this one on are slots for roots. `format` does not write them all.
+    pub const FIRST_ROOT: u64 = ROOTS;
+
+    /// Decodes the block `at` of the volume with this super block.
+    ///
+    /// # Errors
+    /// If the header or the checksum is wrong.
+    pub fn decode(
+        bytes: &[u8],
+        at: BlockNo,
+        state: &SuperBlock,
+        checksum: Checksum,
+    ) -> Result<Self, BlockError> {
+        let (volume, first) = (state.volume, state.geometry.reserved);
+        let (headers, index) = (
+            Headers {
+                volume,
+                first,
+                checksum,
+            },
+            at.0.saturating_sub(first.0),
+        );
+        let (kind, block) = match index {
+            ..MARKERS => (
+                Kind::StoreLabel,
+                headers.read_label(bytes, index).map(Self::Label),
+            ),
+            MARKERS..ROOTS => (
+                Kind::StoreMarker,
+                headers.read_marker(bytes, index).map(Self::Marker),
+            ),
+            ROOTS.. => {
+                let summary = headers.read_root(bytes, index).map(|root| RootSummary {
+                    generation: root.name.generation.number,
+                    seq: root.name.seq,
+                    revision: root.counters.revision,
+                    used_bytes: u64::from(root.used) * BLOCK_BYTES as u64,
+                    has_mirror: root.has_mirror,
+                });
+                (Kind::StoreRoot, summary.map(Self::Root))
+            }
+        };
+        header::verify(bytes, at, kind, Some(&volume), checksum)?;
+        Ok(block.unwrap_or(Self::Unknown))
+    }
+}

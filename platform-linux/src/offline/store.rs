@@ -1,0 +1,70 @@
+//! The label, the markers and the roots of the store.
+
+use ostrakon_core::format::BlockError;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::store::{HeadBlock, Layout, RootSummary};
+
+use super::{Damage, Volume, checksum};
+
+/// The first blocks of a store, as they were read.
+#[derive(Clone, Debug)]
+pub struct StoreHead {
+    /// Each block with its number. A slot for a root is `None` if it was never written.
+    pub blocks: Vec<(BlockNo, Result<Option<HeadBlock>, Damage>)>,
+}
+
+impl StoreHead {
+    /// Reads the blocks. `None` if the volume has no store.
+    pub fn read(volume: &Volume) -> Option<Self> {
+        let (state, first) = (volume.state(), volume.state().geometry.reserved);
+        if state.geometry.reserved_blocks < HeadBlock::COUNT {
+            return None;
+        }
+        // A foreign block is no write under way, so it is not read again.
+        let judge = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
+            Err(BlockError::Magic { .. } | BlockError::Volume { .. })
+                if at.0 >= first.0 + HeadBlock::FIRST_ROOT =>
+            {
+                Ok(Ok(None))
+            }
+            Err(error @ (BlockError::Magic { .. } | BlockError::Volume { .. })) => Ok(Err(error.into())),
+            decoded => decoded.map(|block| Ok(Some(block))),
+        };
+        let judged = volume.read_settled(first, HeadBlock::COUNT as usize, judge);
+        let blocks = (first.0..)
+            .map(BlockNo)
+            .zip(judged.into_iter().map(Result::flatten));
+        Some(Self {
+            blocks: blocks.collect(),
+        })
+        .filter(|head| head.valid().next().is_some())
+    }
+
+    fn valid(&self) -> impl Iterator<Item = HeadBlock> {
+        self.blocks.iter().filter_map(|(_, block)| block.ok()?)
+    }
+
+    /// The size and the limits, if a copy of the label is valid.
+    pub fn layout(&self) -> Option<Layout> {
+        self.valid().find_map(|block| match block {
+            HeadBlock::Label(layout) => Some(layout),
+            _ => None,
+        })
+    }
+
+    /// The newest valid root.
+    pub fn newest_root(&self) -> Option<RootSummary> {
+        let roots = self.valid().filter_map(|block| match block {
+            HeadBlock::Root(root) => Some(root),
+            _ => None,
+        });
+        roots.max_by_key(|root| (root.generation, root.seq))
+    }
+
+    /// The damaged blocks.
+    pub fn damaged(&self) -> impl Iterator<Item = (BlockNo, &Damage)> {
+        self.blocks
+            .iter()
+            .filter_map(|(at, block)| Some((*at, block.as_ref().err()?)))
+    }
+}

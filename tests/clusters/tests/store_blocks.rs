@@ -1,0 +1,134 @@
+//! The first blocks of the store: what `status` and `dump` show, and the events after damage.
+
+mod common;
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+
+use common::Bench;
+use ostrakon_linux::offline::checksum;
+use rustix::process::Signal;
+use serde_json::json;
+
+/// Blocks of the store, as in `core/STORE.md`.
+const LABELS: [u64; 2] = [0, 1];
+const MARKERS: u64 = 2;
+const FIRST_ROOTS: [u64; 2] = [6, 7];
+const FIRST_MAP: u64 = 22;
+
+fn formatted() -> Bench {
+    let bench = Bench::empty();
+    let format = "format IMAGE --size 8M --clients-max 100 --quorum-count 1 --store";
+    bench.expect(0, &Vec::from_iter(format.split(' ')));
+    bench
+}
+
+/// Changes a block of the store, and returns its number in the volume.
+fn change(bench: &Bench, at: u64, change: impl FnOnce(&mut [u8; 4096])) -> u64 {
+    let first = bench.json(&["dump", "IMAGE", "store", "--json"])["store"][0]["block"].as_u64();
+    let (number, mut block) = (first.unwrap() + at, [0; 4096]);
+    let image = File::options()
+        .read(true)
+        .write(true)
+        .open(bench.image())
+        .unwrap();
+    image.read_exact_at(&mut block, number * 4096).unwrap();
+    change(&mut block);
+    image.write_all_at(&block, number * 4096).unwrap();
+    image.sync_all().unwrap();
+    number
+}
+
+fn damage(bench: &Bench, at: u64) -> u64 {
+    change(bench, at, |block| block[2000] ^= 1)
+}
+
+#[test]
+fn status_and_dump_show_the_store() {
+    assert_eq!(Bench::formatted("1").status()["store"], json!(null));
+    let bench = formatted();
+    let mut leader = bench.voter(&[]);
+    // So much data causes a checkpoint at once.
+    for _ in 0..4 {
+        bench.expect(0, &["kv", "put", "IMAGE", "k", &"v".repeat(100_000)]);
+    }
+    leader.signal(Signal::KILL);
+    leader = bench.voter(&[]);
+    leader.wait("store_ready");
+    let (status, usage) = (
+        bench.status(),
+        bench.expect(0, &["kv", "usage", "IMAGE", "--json"]).0,
+    );
+    let (label, root) = (&status["store"]["label"], &status["store"]["root"]);
+    assert!(
+        usage.contains(&format!("\"used_bytes_max\":{}", label["used_bytes_max"])),
+        "{status}"
+    );
+    assert!(
+        (7 << 20..8 << 20).contains(&label["size_bytes"].as_u64().unwrap()),
+        "{status}"
+    );
+    assert!((2..=5).contains(&root["revision"].as_u64().unwrap()), "{status}");
+    assert!(root["used_bytes"].as_u64() > Some(100_000), "{status}");
+    assert_eq!((&root["generation"], &status["damaged"]), (&json!(2), &json!([])));
+    assert!(
+        bench
+            .expect(0, &["status", "IMAGE"])
+            .0
+            .contains(", generation 2\n")
+    );
+
+    let block = damage(&bench, LABELS[0]);
+    assert_eq!(bench.status()["damaged"][0]["block"], block);
+    let dump = bench.expect(0, &["dump", "IMAGE"]).0;
+    for part in [
+        &format!("block {block}: INVALID: checksum"),
+        "label=(",
+        "marker=(generation=2)",
+        "root=(",
+    ] {
+        assert!(dump.contains(part), "{dump}");
+    }
+}
+
+#[test]
+fn a_leader_says_why_its_store_is_off() {
+    let [unlabelled, mirrored] = [(); 2].map(|()| formatted());
+    for (label, root) in LABELS.into_iter().zip(FIRST_ROOTS) {
+        damage(&unlabelled, label);
+        change(&mirrored, root, |block| {
+            // The id of the second member.
+            block[172] = 2;
+            let sum = checksum(&block[4..]);
+            block[..4].copy_from_slice(&sum.to_le_bytes());
+        });
+    }
+    for (bench, why) in [(unlabelled, "no_label"), (mirrored, "mirror")] {
+        let mut leader = bench.voter(&[]);
+        assert_eq!(leader.wait("store_off")["why"], why);
+        bench.expect(4, &["kv", "get", "IMAGE", "k"]);
+    }
+}
+
+#[test]
+fn a_stuck_store_names_the_block_and_answers_reads_of_the_past() {
+    let bench = formatted();
+    let block = damage(&bench, FIRST_MAP);
+    let mut leader = bench.voter(&[]);
+    let stuck = leader.wait("store_stuck");
+    assert_eq!((&stuck["block"], &stuck["revision"]), (&json!(block), &json!(1)));
+    let said = bench.expect(1, &["kv", "put", "IMAGE", "k", "v"]).1;
+    assert!(said.contains(&format!("block {block} ")), "{said}");
+    bench.expect(0, &["kv", "export", "IMAGE", "--revision", "1"]);
+}
+
+#[test]
+fn a_leader_stops_at_a_damaged_marker_and_the_next_one_answers() {
+    let bench = formatted();
+    let mut leader = bench.voter(&[]);
+    assert_eq!(leader.wait("store_ready")["generation"], 1);
+    damage(&bench, MARKERS + 2);
+    assert_eq!(bench.expect(0, &["kv", "put", "IMAGE", "k", "v"]).0, "2\n");
+    leader.wait("store_superseded");
+    assert_eq!(leader.wait("store_ready")["generation"], 2);
+}
