@@ -43,6 +43,9 @@ pub(crate) struct Counter {
     pub(crate) executed: u32,
     pub(crate) started: Option<Ballot>,
     pub(crate) gone: Vec<Rid>,
+    /// Runs as the backend, if a test sets it.
+    #[cfg(feature = "store")]
+    pub(crate) backend: Option<Box<dyn crate::server::stream::Backend>>,
 }
 
 impl Service for Counter {
@@ -71,6 +74,10 @@ impl Service for Counter {
     }
     fn client_gone(&mut self, client: Rid) {
         self.gone.push(client);
+    }
+    #[cfg(feature = "store")]
+    fn backend(&mut self) -> Option<&mut dyn crate::server::stream::Backend> {
+        Some(self.backend.as_mut()?.as_mut())
     }
 }
 
@@ -264,6 +271,10 @@ impl World {
 
     /// Claims the super block for a node, as the election does (R8), and starts its server.
     pub(crate) fn serve(&mut self, n: usize, term: u64) {
+        self.serve_with(n, term, Counter::default());
+    }
+
+    pub(crate) fn serve_with(&mut self, n: usize, term: u64, service: Counter) {
         let (term, rid) = (Term(term), rid(n));
         let ballot = Ballot { term, rid };
         self.disk.change_super(|state| {
@@ -271,7 +282,7 @@ impl World {
             (state.server, state.server_addr) = (Some(ballot), None);
         });
         let (config, entropy) = (&self.nodes[n].config, Entropy::new([term.0 as u8; 32]));
-        let mut server = Server::new(config, FixedMemory::default(), Counter::default(), entropy);
+        let mut server = Server::new(config, FixedMemory::default(), service, entropy);
         server.start(self.now, &self.view().state, ballot, addr(n));
         self.nodes[n].writer = Some(SuperWriter::new(&self.view()));
         self.nodes[n].server = Some(Box::new(server));

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use common::{Bench, Mount};
-use ostrakon_linux::kv::{Compare, Connection, Field, Keys, Op, Part, Relation, Request};
+use ostrakon_linux::kv::{Compare, Connection, Field, Keys, Op, Part, Relation, Request, Tenure};
 use rustix::process::{Pid, Signal};
 use serde_json::{Value, json};
 
@@ -492,6 +492,17 @@ fn a_program_and_its_children_end_before_their_lock_can() {
     site.leader.signal(Signal::CONT);
     assert_eq!(locker.end(), Some(9));
     site.says(0, "lock IMAGE unconfirmed -- true");
+}
+
+#[test]
+fn a_lock_without_a_lease_of_its_own_ends_with_its_mount() {
+    let site = Site::new();
+    let (holder, next) = (site.connect(), site.connect());
+    let lock = holder.lock(b"job", b"", Tenure::Mount).unwrap();
+    assert!(next.try_lock(b"job", b"", Tenure::Mount).unwrap().is_none());
+    assert!(lock.confirm(&holder).unwrap().is_some());
+    holder.close();
+    assert!(next.lock(b"job", b"", Tenure::Mount).unwrap().token() > lock.token());
 }
 
 #[test]

@@ -3,6 +3,8 @@
 extern crate std;
 
 mod attacks;
+#[cfg(feature = "store")]
+mod backend;
 mod crowd;
 mod durable;
 mod evicted_voters;

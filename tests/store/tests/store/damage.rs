@@ -194,6 +194,50 @@ fn the_keys_of_a_gone_mount_are_deleted_when_their_page_is_readable_again() {
     assert!(!exists(&mut world, b"a lock"));
 }
 
+fn run_until_stuck_and_fail_over(world: &mut World) {
+    world.run_until(|world| matches!(world.notices.last(), Some(Notice::Stuck { .. })));
+    world.run_for(Duration::from_secs(6));
+    world.device.unreadable.clear();
+    world.fail_over();
+}
+
+/// A checkpoint would free the records that were not applied.
+#[test]
+fn a_stuck_replay_keeps_its_log_for_the_next_leader() {
+    let layout = Layout::plan_for(8000, 4000).unwrap();
+    let mut world = World::new(1, layout, Machine::SMALLEST, 1);
+    // These are half of the ring. So a checkpoint is due, but the leader dies first.
+    let revision = (0..62).map(|_| put(&mut world, b"k", b"")).last();
+    world.fail_over();
+    let find = |world: &World, kind, number: u64| {
+        let is_it =
+            |block: &[u8]| is_of(block, kind) && block[64] == 2 && block[80..88] == number.to_le_bytes();
+        world
+            .device
+            .blocks
+            .iter()
+            .find(|(_, block)| is_it(block))
+            .map(|(&at, _)| at)
+    };
+    world.run_until(|world| find(world, Kind::StoreRoot, 2).is_some());
+    let copy = find(&world, Kind::StoreLog, 0).unwrap();
+    world.device.unreadable.insert(copy);
+    run_until_stuck_and_fail_over(&mut world);
+    assert_eq!(Some(put(&mut world, b"k", b"") - 1), revision);
+}
+
+#[test]
+fn a_record_that_is_stuck_at_a_page_stays_in_the_log_for_the_next_leader() {
+    let mut world = world(20_000, Machine::SMALLEST);
+    put(&mut world, b"first", &[[1; 20_000], [0xee; 20_000]].concat());
+    (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+    // The next long value goes behind this one. Its record is so long that a checkpoint is due.
+    world.device.unreadable.extend(leaves_with(&world, &[0xee; 100]));
+    world.begin(1, &Request::of(&[Op::put(b"second", &vec![2; 1_200_000])]));
+    run_until_stuck_and_fail_over(&mut world);
+    assert!(exists(&mut world, b"second"));
+}
+
 /// The mark counts pieces, and one piece stands for all keys of a damaged page.
 #[test]
 fn a_salvage_fails_if_the_next_server_finds_other_damage() {

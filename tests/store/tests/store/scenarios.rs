@@ -191,6 +191,34 @@ fn a_full_store_refuses_puts_and_still_deletes_and_compacts() {
     }
 }
 
+/// Each lane of each mount keeps a result, and a compaction adds one even to a full store.
+#[test]
+fn the_results_of_very_many_mounts_leave_room_to_delete() {
+    let mut world = World::new(1, Layout::plan_for(500, 4000).unwrap(), Machine::LARGE, 2);
+    let is_put = |world: &mut World, number| {
+        world
+            .ask(0, &Request::of(&[Op::put(&key(number), &[1; 3000])]))
+            .result
+            == Some(Ok(()))
+    };
+    let keys = (0..).take_while(|&number| is_put(&mut world, number)).count() as u64;
+    let refusal = (2..20_000).find_map(|mount| {
+        world.alias = Some(rid(mount));
+        control(&mut world, Control::Compact(keys + 1)).err()
+    });
+    assert_eq!(refusal, Some(Failure::Full));
+    let delete = Op::Delete {
+        keys: Keys::From(&[]),
+        previous: false,
+    };
+    world.alias = Some(rid(0));
+    assert_eq!(
+        world.ask(0, &Request::of(&[delete])).outcome,
+        Some((keys + 2, true))
+    );
+    assert!(!exists(&mut world, &key(0)));
+}
+
 #[test]
 fn a_reader_that_holds_its_answer_back_reads_one_revision_and_delays_nobody() {
     let mut world = World::new(

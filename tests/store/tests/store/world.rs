@@ -224,6 +224,9 @@ pub(crate) struct World {
     pub(crate) writes: u64,
     /// Of a thousand reads, this many fail.
     pub(crate) read_errors: u32,
+    /// The frames of all users come from this mount, if it is set. All such mounts stay while one
+    /// is set.
+    pub(crate) alias: Option<Rid>,
     site: Site,
     /// The last one leads. The others were not fenced.
     servers: Vec<Server>,
@@ -270,6 +273,7 @@ impl World {
             notices: Vec::new(),
             writes: 0,
             read_errors: 0,
+            alias: None,
             site: Site {
                 volume: VOLUME,
                 first: geometry.reserved,
@@ -479,7 +483,7 @@ impl World {
                 Phase::Off => user.client.refused(),
                 _ => server
                     .store
-                    .take(Seat(index as u32), rid(index), &frame)
+                    .take(Seat(index as u32), self.alias.unwrap_or(rid(index)), &frame)
                     .expect("a valid frame"),
             }
             server.has_input = true;
@@ -511,10 +515,12 @@ impl World {
             return !server.flights.is_empty();
         }
         let is_mounted = |client: Rid| {
-            self.users
-                .iter()
-                .zip(0..)
-                .any(|(user, index)| user.is_mounted && rid(index) == client)
+            self.alias.is_some()
+                || self
+                    .users
+                    .iter()
+                    .zip(0..)
+                    .any(|(user, index)| user.is_mounted && rid(index) == client)
         };
         server.phase = server.store.poll(now, Some(&is_mounted));
         while let Some(notice) = server.store.poll_notice() {
