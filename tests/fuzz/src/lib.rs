@@ -20,6 +20,7 @@ pub mod handshake;
 pub mod image;
 pub mod messages;
 pub mod mutate;
+pub mod store;
 pub mod volume;
 
 // Generators of core's property tests. They refer to core's modules by the names that core uses.
@@ -61,6 +62,11 @@ pub const TARGETS: &[Target] = &[
         name: "cluster",
         about: "sequences of operations on two mounts: completions, failures, bytes, time and orders",
         run: cluster::run,
+    },
+    Target {
+        name: "store",
+        about: "a store and its client, with forged frames and damaged blocks: neither panics",
+        run: store::run,
     },
 ];
 

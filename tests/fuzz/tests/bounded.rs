@@ -38,3 +38,8 @@ fn image() {
 fn cluster() {
     run("cluster", 4_000);
 }
+
+#[test]
+fn store() {
+    run("store", 2_000);
+}
