@@ -88,7 +88,7 @@ pub enum Notice {
     /// The volume has a store, but both copies of its label are damaged, or are of another version.
     /// The store stays off.
     NoLabel,
-    /// The store has a mirror on a second device, which this release cannot use. The store stays off.
+    /// The store has a mirror, which this release cannot use. The store stays off.
     HasMirror,
     /// A page on the device is damaged. Requests that need it fail, unless the cache still has it.
     Damaged(BlockNo),

@@ -1,5 +1,5 @@
-//! Fuzzes a store and its client. Frames are forged in both directions, and blocks are torn, damaged
-//! or forged. The store may then answer anything, but neither end may panic.
+//! Fuzzes a store and its client. Frames are forged in both directions, and blocks are torn or
+//! forged. The store may then answer anything, but neither end may panic.
 
 use std::collections::BTreeMap;
 

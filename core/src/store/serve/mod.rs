@@ -34,8 +34,8 @@ const ROUNDS_PER_POLL: usize = 1024;
 /// A damaged page is read again after this time, if it is needed.
 const DAMAGE_TIME: Duration = Duration::from_secs(10);
 
-/// A checkpoint follows a record after this time at the latest. Until then, damage to the last write
-/// of the log looks like a crash.
+/// A checkpoint follows a record after this time at the latest. Until then, damage to the last
+/// write of the log looks like a crash.
 const LOG_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -178,8 +178,8 @@ impl Tree<'_> {
         self.leave(&path, cursor)
     }
 
-    /// Finds the link to the cursor's page of this level, or to the root if that is no higher. Moves
-    /// the cursor behind that page, or behind the page above it that is missing.
+    /// Finds the link to the cursor's page of this level, or to the root if that is no higher.
+    /// Moves the cursor behind that page, or behind the page above it that is missing.
     pub(super) fn pass_page(&mut self, level: u8, cursor: &mut RowKey) -> (Result<Link, Stall>, Scanned) {
         let mut path = Path::new();
         let link = self.link_at(level, cursor, &mut path);

@@ -114,7 +114,7 @@ fn the_patrol_is_slow_and_leaves_the_cache_to_the_clients() {
     assert_eq!(world.device.read_blocks.len(), 1, "only a marker is read");
 }
 
-/// The read of the patrol is so slow that its page leaves the tree, and another page gets the place.
+/// The patrol's read is so slow that its page leaves the tree, and another page gets the place.
 #[test]
 fn a_page_that_changes_is_not_reported() {
     let mut world = world(600, Machine::LARGE);
