@@ -34,6 +34,7 @@ pub mod net;
 mod netlink;
 pub mod offline;
 pub mod placement;
+mod processes;
 pub mod program;
 pub mod runtime;
 pub mod untrusted;

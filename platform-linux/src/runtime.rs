@@ -31,10 +31,11 @@ use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, Signal};
+use rustix::process::{Pid, PidfdFlags};
 
 use crate::disk::stack::entries;
 use crate::machine;
+use crate::processes::{group_lives, start_of};
 
 /// Longest valid lock file, in bytes.
 const LOCK_FILE_BYTES_MAX: u64 = 256;
@@ -410,31 +411,6 @@ pub(crate) fn noted_process(path: &Path) -> Option<i32> {
     (!is_another && group_lives(process.pid)).then_some(process.pid)
 }
 
-/// The group and the session of each process that has not ended. Zombies count as ended.
-pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    processes.filter_map(|process| {
-        let stat = stat_of(process.file_name().to_str()?.parse().ok()?)?;
-        let mut fields = stat.split_whitespace();
-        fields.next().filter(|state| !["Z", "X"].contains(state))?;
-        Some((fields.nth(1)?.parse().ok()?, fields.next()?.parse().ok()?))
-    })
-}
-
-fn group_lives(group: i32) -> bool {
-    groups_and_sessions().any(|(found, _)| found == group)
-}
-
-/// Kills all processes of a group, and waits until they have ended. That can take for ever if one
-/// hangs in the kernel.
-pub(crate) fn end_group(group: u32) {
-    while group_lives(group as i32) {
-        let _ =
-            Pid::from_raw(group as i32).map(|group| rustix::process::kill_process_group(group, Signal::KILL));
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-}
-
 /// Makes a folder to which nobody else can write.
 fn make_own(dir: PathBuf) -> io::Result<PathBuf> {
     let refused = |why: String| {
@@ -577,18 +553,6 @@ fn has_not_ended(process: &Holder) -> bool {
         Err(errno) => errno == Errno::SRCH,
     };
     process.is_there() && !ended
-}
-
-/// Start time of a process, in ticks since the machine started.
-fn start_of(pid: i32) -> Option<u64> {
-    stat_of(pid)?.split_whitespace().nth(22 - 3)?.parse().ok()
-}
-
-/// Fields of a process from its `stat` file in `/proc`, from the third on. The second is the name
-/// in parentheses, which may contain anything.
-fn stat_of(pid: i32) -> Option<String> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    Some(stat.rsplit_once(')')?.1.to_owned())
 }
 
 fn pid_namespace() -> String {

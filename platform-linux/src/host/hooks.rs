@@ -14,7 +14,7 @@ use ostrakon_core::platform::time::Duration;
 
 use crate::fence::Means;
 use crate::program::{self, Added, DiskErrors, Disks};
-use crate::{clock, runtime};
+use crate::{clock, processes, runtime};
 
 /// The hooks, as command lines for the shell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -243,7 +243,7 @@ pub(crate) fn run(
         let status = shell.wait()?;
         if !status.success() {
             // The hook counts as running until its group is gone. This delays the clean stop.
-            runtime::end_group(shell.id());
+            processes::end_group(shell.id());
         }
         noted.and(told).map(|()| status)
     };

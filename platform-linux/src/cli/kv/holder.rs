@@ -9,7 +9,7 @@ use ostrakon_core::platform::time::Instant;
 use rustix::process::{Pid, Signal};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 
-use crate::{clock, kernel, runtime};
+use crate::{clock, kernel, processes};
 
 /// The keeper kills the program's session if ostrakon dies, or is stopped beyond the deadline. It
 /// is a shell, so that a kill of all processes named ostrakon misses it. Its input has the group,
@@ -63,7 +63,7 @@ impl Drop for Holder {
         // The search for the members of the group takes time, so the kill comes first.
         let _ = rustix::process::kill_process_group(self.group, Signal::KILL);
         let own = |(group, session)| Pid::from_raw(group).filter(|_| session == self.group.as_raw_pid());
-        while let groups @ [_, ..] = &Vec::from_iter(runtime::groups_and_sessions().filter_map(own))[..] {
+        while let groups @ [_, ..] = &Vec::from_iter(processes::groups_and_sessions().filter_map(own))[..] {
             for &group in groups {
                 let _ = rustix::process::kill_process_group(group, Signal::KILL);
             }
