@@ -158,6 +158,11 @@ impl<M: StoreMemory> Store<M> {
         self.notices.0.pop_front()
     }
 
+    /// Whether the store recovers or serves.
+    pub const fn is_on(&self) -> bool {
+        !matches!(self.life, Life::Off)
+    }
+
     fn parts(&mut self) -> Option<Parts<'_>> {
         let Life::Running(run) = &mut self.life else {
             return None;

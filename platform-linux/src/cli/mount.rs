@@ -301,8 +301,8 @@ fn mount_once(
         }
     };
     let ended = match &mut lasting.member {
-        Some(member) => host.run_steered(&mut StoreNews(member), hear),
-        None => host.run_steered(&mut StoreNews(&mut ()), hear),
+        Some(member) => host.run_steered(&mut StoreNews::new(member), hear),
+        None => host.run_steered(&mut StoreNews::new(&mut ()), hear),
     };
     lasting.ending = host.program_ending().or(lasting.ending);
     if let (Some(reservation), Ok(how)) = (&reservation, &ended) {

@@ -507,7 +507,7 @@ fn describe_notice(notice: &Notice) -> Description {
         }
         Notice::Fence(report) => describe_report(report),
         Notice::Program(event) => describe_program(event),
-        Notice::Store(notice) => describe_store(*notice),
+        Notice::Store(notice, age) => describe_store(*notice, *age),
         Notice::Settling(time) => say(
             "settling",
             json!({ "wait_ms": time.as_millis_ceil() }),

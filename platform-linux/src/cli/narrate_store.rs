@@ -1,11 +1,13 @@
 //! Describes the notices of the store.
 
+use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Failure, Notice};
 use serde_json::json;
 
 use super::narrate::{Description, say};
 
-pub(super) fn describe_store(notice: Notice) -> Description {
+/// `age` is the time since this leader began to open the store.
+pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
     match notice {
         Notice::Recovered {
             generation,
@@ -13,7 +15,12 @@ pub(super) fn describe_store(notice: Notice) -> Description {
             records,
         } => say(
             "store_ready",
-            json!({ "generation": generation, "revision": revision, "records": records }),
+            json!({
+                "generation": generation,
+                "revision": revision,
+                "records": records,
+                "recovery_us": age.0,
+            }),
             format!("revision {revision}; records from the log: {records}"),
         ),
         Notice::LacksMemory(_) => say(

@@ -75,8 +75,8 @@ pub enum Notice {
     Maintenance(bool),
     /// The service is handed over to the host with this name.
     HandOver(String),
-    /// An event of the store that this host runs.
-    Store(ostrakon_core::store::Notice),
+    /// An event of the store that this host runs, and the time since it began to open the store.
+    Store(ostrakon_core::store::Notice, Duration),
     /// The mount has waited for something for a while.
     Waiting(Waiting),
 }

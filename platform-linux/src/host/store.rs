@@ -86,17 +86,31 @@ impl StoreMemory for StoreHeap {
 
 /// Reports the notices of the store, and leaves everything else to another [`Steer`].
 #[derive(Debug)]
-pub struct StoreNews<'a, T>(pub &'a mut T);
+pub struct StoreNews<'a, T> {
+    other: &'a mut T,
+    /// When this leader began to open the store.
+    opened: Option<Instant>,
+}
+
+impl<'a, T> StoreNews<'a, T> {
+    /// Wraps the `other` one.
+    pub const fn new(other: &'a mut T) -> Self {
+        Self { other, opened: None }
+    }
+}
 
 impl<S: Service, T: Steer<WithStore<S>>> Steer<WithStore<S>> for StoreNews<'_, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
-        self.0.hear(event)
+        self.other.hear(event)
     }
 
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, WithStore<S>>, acts: bool) -> Steering {
-        let mut steering = self.0.turn(now, mount, acts);
-        let notices = std::iter::from_fn(|| mount.service().backend.poll_notice());
-        steering.notices.extend(notices.map(Notice::Store));
+        let mut steering = self.other.turn(now, mount, acts);
+        let (store, opened) = (&mut mount.service().backend, self.opened.unwrap_or(now));
+        self.opened = store.is_on().then_some(opened);
+        while let Some(notice) = store.poll_notice() {
+            steering.notices.push(Notice::Store(notice, now.since(opened)));
+        }
         steering
     }
 }

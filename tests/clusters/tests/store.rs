@@ -33,7 +33,10 @@ impl Site {
         let format = format!("format IMAGE --size {size} --clients-max 100 --quorum-count 1 --store");
         bench.expect(0, &words(&format));
         let mut leader = bench.voter(&[]);
-        assert_eq!(leader.wait("store_ready")["records"], 0);
+        let ready = leader.wait("store_ready");
+        assert_eq!(ready["records"], 0);
+        let recovery = Duration::from_micros(ready["recovery_us"].as_u64().unwrap());
+        assert!(!recovery.is_zero() && recovery < PATIENCE, "{ready}");
         Self { leader, bench }
     }
 
