@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: ostrakon, etcd and sanlock in one run on one machine.
+//! `cargo xtask bench`: ostrakon and its alternatives in one run on one machine.
 
 #![forbid(unsafe_code)]
 
@@ -36,12 +36,13 @@ const PARTS: [Part; 8] = [
 
 /// Measures ostrakon on this machine and on the disk of the target folder.
 ///
-/// Also measures etcd, sanlock, keepalived and Pacemaker, where they are installed. Writes tables,
-/// and the reason for everything that could not be measured. A whole run takes over half an hour
-/// and writes BENCHMARKS.md. A quick run, or one of some parts, writes target/bench.md.
+/// Also measures redb, and etcd, SQLite, sanlock, keepalived and Pacemaker where they are
+/// installed. Writes tables, and the reason for everything that could not be measured. A whole run
+/// takes over half an hour and writes BENCHMARKS.md. A quick run, or one of some parts, writes
+/// target/bench.md.
 ///
 /// A whole run needs root (for loop devices), 30,000 open files, and on Debian:
-/// apt-get install etcd-server etcd-client sanlock postgresql-15 keepalived
+/// apt-get install etcd-server etcd-client sqlite3 sanlock postgresql-15 keepalived
 /// pacemaker pacemaker-cli-utils corosync resource-agents psmisc tini
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench")]
@@ -58,6 +59,12 @@ struct Bench {
     /// Number of fail-overs in the parts one-writer and store
     #[arg(long, value_name = "N", default_value_t = 1000)]
     fail_overs: usize,
+    /// Minutes of full load on each store in the part store [default: 1, or 3 s with --quick]
+    #[arg(long, value_name = "N")]
+    soak_minutes: Option<u64>,
+    /// Measure this build, and do not build the program. The file must have the name ostrakon
+    #[arg(long, value_name = "BINARY")]
+    program: Option<PathBuf>,
     /// The `ostrakon` binary.
     #[arg(skip)]
     binary: PathBuf,
@@ -70,7 +77,10 @@ fn main() -> ExitCode {
 }
 
 fn run(mut bench: Bench) -> Result<()> {
-    bench.binary = build("ostrakon", !cfg!(debug_assertions))?;
+    bench.binary = match &bench.program {
+        Some(program) => std::path::absolute(program).during(program.display())?,
+        None => build("ostrakon", !cfg!(debug_assertions))?,
+    };
     let only = bench.only.clone();
     let file = match bench.quick || !only.is_empty() {
         true => target_folder().join("bench.md"),

@@ -1,14 +1,16 @@
-//! The store: puts a second, and fail-overs under load.
+//! The store: puts a second, fail-overs under load, watchers, and the election under load.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+mod embedded;
+mod etcd;
+mod soak;
+
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::processes::output;
-use ostrakon_load::{Load, LoadOptions, Puts, Tally};
+use ostrakon_load::{Load, LoadOptions, Puts, Tally, key};
 
 use crate::idle::Usage;
 use crate::peers::{Etcd, fill};
@@ -16,85 +18,155 @@ use crate::report::number;
 use crate::{Bench, server};
 
 const PUTS_TEXT: &str = "\
-Each client puts a random key, and waits until that is durable. One thread runs all clients, beside two
-voters, and all share this machine's processors. The small store has 100,000 keys with values of 100
-bytes. The large one has 5 million keys with values of 300 bytes, which take 2 GB.
+Each client puts a random key, and waits until that is durable. One thread runs all clients, beside
+two voters, and all share this machine's processors. The small store has 100,000 keys with values of
+100 bytes. The large one has 5 million keys with values of 300 bytes, which take 2 GB.
 
-etcd has one member on the same disk, and a thread for each client. Its clients use its JSON gateway,
-which is slower than its own protocol. So the comparison flatters ostrakon, above all with many clients.";
+The others get the puts of the small store, on the same disk:
+
+- **etcd** has one member, and begins empty. Each client has a thread and a connection, and speaks
+  etcd's own protocol, gRPC.
+- **redb** and **SQLite** have one writer and no network. The writer makes 1, 64 or 256 puts in each
+  durable commit, and the times are those of a commit. They keep no history, so they do less work.
+  SQLite is the program `sqlite3` behind a pipe, with a write-ahead log and `synchronous = FULL`.";
+
+const PUTS_HEAD: [&str; 6] = [
+    "",
+    "clients",
+    "puts a second",
+    "median, ms",
+    "p99, ms",
+    "server, MiB",
+];
 
 const KILLS_TEXT: &str = "\
 64 clients put all the time. The leader is killed, and started again when its successor serves. The
-pause is the longest that a put has waited in one fail-over. Each put must have made one revision.";
+pause is the longest that a put has waited in one fail-over. Each put must have made one revision.
+
+The recovery is a part of the pause. It lasts from the successor's first read of the store until the
+store is ready, and the event `store_ready` reports it. The clients connect again meanwhile.";
+
+const KILLS_HEAD: [&str; 6] = [
+    "store",
+    "kills",
+    "puts",
+    "failed",
+    "pause: median / longest, ms",
+    "recovery: median / longest, ms",
+];
+
+const WATCH_TEXT: &str = "\
+512 clients watch one key, each over its own connection. One thread runs all of them. Another client
+puts the key about every 50 ms. The time runs from the beginning of the put until the last watcher
+has the change, so it includes the durable write.";
+
+const WATCH_HEAD: [&str; 3] = ["", "puts", "last watcher: median / p99 / longest, ms"];
 
 const PATIENCE: Duration = Duration::from_secs(600);
 const CLIENTS: [usize; 3] = [1, 64, 256];
+const WATCHERS: usize = 512;
+
+/// Our clients take this long to notice that they have a put to make. etcd gets the same pause.
+const WATCH_PAUSE: Duration = Duration::from_millis(50);
+
+const SMALL: Puts = Puts {
+    keys: 100_000,
+    value_bytes: 100,
+    fills: false,
+};
+
+const LARGE: Puts = Puts {
+    keys: 5_000_000,
+    value_bytes: 300,
+    fills: false,
+};
+
+/// The length of each measurement, and the rows of the tables.
+#[derive(Default)]
+struct Tables {
+    time: Duration,
+    watched_puts: usize,
+    rates: Vec<Vec<String>>,
+    kills: Vec<Vec<String>>,
+    watches: Vec<Vec<String>>,
+    soaks: Vec<Vec<String>>,
+}
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
-    let time = Duration::from_secs(if bench.quick { 3 } else { 10 });
-    let (mut rates, mut kills) = (Vec::new(), Vec::new());
-    let sizes = [("small", 100_000, 100, 1024), ("large", 5_000_000, 300, 4096)];
-    for (name, keys, value_bytes, mib) in sizes.into_iter().take(if bench.quick { 1 } else { 2 }) {
-        let mut cluster = start(bench, mib)?;
-        let puts = Puts {
-            keys,
-            value_bytes,
-            fills: false,
-        };
-        put(&cluster, 4, Puts { fills: true, ..puts }, None)?;
-        for clients in CLIENTS {
-            let tally = put(&cluster, clients, puts, Some(time))?;
-            let memory = Usage::of(&cluster, server(&cluster)?.0)?.memory;
-            rates.push(rate_row(
-                &format!("ostrakon, {name}"),
-                clients,
-                time,
-                tally.times,
-                Some(memory),
-            ));
-        }
-        let rounds = if bench.quick || name == "large" {
-            10
-        } else {
-            bench.fail_overs
-        };
-        kills.push(kill_leaders(&mut cluster, name, puts, rounds)?);
-    }
-    let etcd = Etcd::start_members(bench, 1, false).and_then(|etcd| {
-        let row = |clients| {
-            Ok(rate_row(
-                "etcd, small",
-                clients,
-                time,
-                etcd_puts(etcd.addrs[0], clients, time)?,
-                None,
-            ))
-        };
-        CLIENTS.into_iter().map(row).collect::<Result<Vec<_>>>()
-    });
-    rates.extend(
-        bench
-            .report
-            .optional("puts into etcd", etcd)
-            .into_iter()
-            .flatten(),
+    let mut tables = Tables {
+        time: Duration::from_secs(if bench.quick { 1 } else { 10 }),
+        watched_puts: if bench.quick { 20 } else { 500 },
+        ..Tables::default()
+    };
+    // A failure must not lose the rows that were measured before it.
+    let ours = tables.add_ours(bench);
+    let etcd = tables.add_etcd(bench);
+    bench.report.optional("etcd beside the store", etcd);
+    let sandbox = bench.sandbox("embedded")?;
+    let (report, folder) = (&mut bench.report, sandbox.folder());
+    let redb = report.optional("redb", embedded::redb(folder, tables.time));
+    let sqlite = report.optional("SQLite", embedded::sqlite(folder, tables.time));
+    tables.rates.extend(redb.into_iter().chain(sqlite).flatten());
+    report.table("Store: durable puts", PUTS_TEXT, &PUTS_HEAD, &tables.rates);
+    report.table(
+        "Store: fail-over under load",
+        KILLS_TEXT,
+        &KILLS_HEAD,
+        &tables.kills,
     );
-    let head = [
-        "",
-        "clients",
-        "puts a second",
-        "median, ms",
-        "p99, ms",
-        "server, MiB",
-    ];
-    bench
-        .report
-        .table("Store: durable puts", PUTS_TEXT, &head, &rates);
-    let head = ["store", "kills", "puts", "failed", "pause: median / longest, ms"];
-    bench
-        .report
-        .table("Store: fail-over under load", KILLS_TEXT, &head, &kills);
-    Ok(())
+    report.table("Store: watchers", WATCH_TEXT, &WATCH_HEAD, &tables.watches);
+    report.table(
+        "Store: the election under load",
+        soak::TEXT,
+        &soak::HEAD,
+        &tables.soaks,
+    );
+    ours
+}
+
+impl Tables {
+    fn add_ours(&mut self, bench: &Bench) -> Result<()> {
+        let seconds = bench.soak_minutes.map(|minutes| 60 * minutes);
+        let seconds = seconds.unwrap_or(if bench.quick { 3 } else { 60 });
+        let sizes = [
+            ("small", SMALL, 1024, bench.fail_overs),
+            ("large", LARGE, 4096, 10),
+        ];
+        for (name, puts, mib, kills) in sizes.into_iter().take(if bench.quick { 1 } else { 2 }) {
+            let (mut cluster, label) = (start(bench, mib)?, format!("ostrakon, {name}"));
+            put(&cluster, 4, Puts { fills: true, ..puts }, None)?;
+            for clients in CLIENTS {
+                let times = put(&cluster, clients, puts, Some(self.time))?.times;
+                let memory = Usage::of(&cluster, server(&cluster)?.0)?.memory;
+                self.rates
+                    .push(rate_row(&label, clients, self.time, times, Some(memory)));
+            }
+            self.add_watch(&label, watch(&cluster, self.watched_puts)?);
+            let kills = if bench.quick { 10 } else { kills };
+            self.kills.push(kill_leaders(&mut cluster, name, puts, kills)?);
+            self.soaks.push(soak::run(&mut cluster, name, puts, seconds)?);
+        }
+        Ok(())
+    }
+
+    fn add_etcd(&mut self, bench: &Bench) -> Result<()> {
+        let etcd = Etcd::start_members(bench, 1, false)?;
+        for clients in CLIENTS {
+            let times = etcd::puts(etcd.addrs[0], clients, self.time).during("putting")?;
+            let memory = Usage::of(&etcd.cluster, etcd.members[0])?.memory;
+            self.rates
+                .push(rate_row("etcd", clients, self.time, times, Some(memory)));
+        }
+        let times = etcd::watch(etcd.addrs[0], self.watched_puts).during("watching")?;
+        self.add_watch("etcd", times);
+        Ok(())
+    }
+
+    fn add_watch(&mut self, name: &str, mut times: Vec<Duration>) {
+        let told = percentiles(&mut times, &[50, 99, 100]);
+        self.watches
+            .push(vec![name.to_owned(), times.len().to_string(), told]);
+    }
 }
 
 fn start(bench: &Bench, mib: usize) -> Result<Cluster> {
@@ -135,10 +207,33 @@ fn put(cluster: &Cluster, clients: usize, puts: Puts, time: Option<Duration>) ->
     Ok(tally)
 }
 
-fn milliseconds(sorted: &[Duration], percent: usize) -> String {
-    let time = sorted.get(sorted.len().saturating_sub(1) * percent / 100);
-    time.map(|time| number(time.as_secs_f64() * 1000.0))
-        .unwrap_or_default()
+/// For each of these puts, the time until the last watcher has the change.
+fn watch(cluster: &Cluster, rounds: usize) -> Result<Vec<Duration>> {
+    let (watchers, putter) = (connect(cluster, WATCHERS)?, connect(cluster, 1)?);
+    let (keys, fills, mut times) = (1, true, Vec::new());
+    // The first put only shows that all watches have begun.
+    for round in 0..=rounds {
+        putter.set_puts(Some(Puts { keys, fills, ..SMALL }));
+        let tally = putter.wait_puts(PATIENCE)?;
+        let (Some(begun), &[revision]) = (tally.last_begun, &tally.revisions[..]) else {
+            return Err(cluster.failed(&format!("expected one put, found {tally:?}")));
+        };
+        if round == 0 {
+            watchers.watch(revision);
+        }
+        times.push(watchers.wait_told(revision, PATIENCE)? - begun);
+    }
+    watchers.leave(PATIENCE)?;
+    putter.leave(PATIENCE)?;
+    Ok(times.split_off(1))
+}
+
+/// These percentiles in milliseconds, with slashes between them.
+fn percentiles(times: &mut [Duration], percents: &[usize]) -> String {
+    times.sort_unstable();
+    let at = |percent: usize| times.get((times.len() * percent).div_ceil(100).checked_sub(1)?);
+    let found = percents.iter().copied().filter_map(at);
+    Vec::from_iter(found.map(|time| number(time.as_secs_f64() * 1000.0))).join(" / ")
 }
 
 fn rate_row(
@@ -148,19 +243,18 @@ fn rate_row(
     mut times: Vec<Duration>,
     memory: Option<f64>,
 ) -> Vec<String> {
-    times.sort_unstable();
     vec![
         name.to_owned(),
         clients.to_string(),
         number(times.len() as f64 / time.as_secs_f64()),
-        milliseconds(&times, 50),
-        milliseconds(&times, 99),
+        percentiles(&mut times, &[50]),
+        percentiles(&mut times, &[99]),
         memory.map(number).unwrap_or_default(),
     ]
 }
 
 fn kill_leaders(cluster: &mut Cluster, name: &str, puts: Puts, rounds: usize) -> Result<Vec<String>> {
-    let load = connect(cluster, 64)?;
+    let (load, from) = (connect(cluster, 64)?, cluster.log().mark());
     let (mut pauses, mut revisions, mut failed) = (Vec::new(), Vec::new(), 0);
     for round in 0..rounds {
         let (leader, term) = server(cluster)?;
@@ -183,60 +277,15 @@ fn kill_leaders(cluster: &mut Cluster, name: &str, puts: Puts, rounds: usize) ->
     ensure(odd.is_none(), || {
         format!("a put was lost or repeated, between the revisions {odd:?}")
     })?;
-    pauses.sort_unstable();
-    let pause = format!("{} / {}", milliseconds(&pauses, 50), milliseconds(&pauses, 100));
+    let records = cluster.log().since(from).into_iter();
+    let recoveries = records.filter_map(|record| record.event.object["recovery_us"].as_u64());
+    let mut recoveries = Vec::from_iter(recoveries.map(Duration::from_micros));
     Ok(vec![
         name.to_owned(),
         rounds.to_string(),
         revisions.len().to_string(),
         failed.to_string(),
-        pause,
+        percentiles(&mut pauses, &[50, 100]),
+        percentiles(&mut recoveries, &[50, 100]),
     ])
-}
-
-fn etcd_puts(addr: SocketAddr, clients: usize, time: Duration) -> Result<Vec<Duration>> {
-    let until = Instant::now() + time;
-    let threads = Vec::from_iter(
-        (0..clients).map(|client| std::thread::spawn(move || etcd_client(addr, client, until))),
-    );
-    let times = threads
-        .into_iter()
-        .map(|thread| thread.join().expect("no client panics"));
-    Ok(times
-        .collect::<std::io::Result<Vec<_>>>()
-        .during("putting into etcd")?
-        .concat())
-}
-
-fn etcd_client(addr: SocketAddr, client: usize, until: Instant) -> std::io::Result<Vec<Duration>> {
-    let (mut stream, mut times) = (BufReader::new(TcpStream::connect(addr)?), Vec::new());
-    stream.get_ref().set_nodelay(true)?;
-    while Instant::now() < until {
-        // Digits and letters are valid Base64.
-        let (key, value) = ((client * 391 + times.len() * 7919) % 100_000, "v".repeat(132));
-        let body = format!(r#"{{"key":"key/{key:016}","value":"{value}"}}"#);
-        let request = format!(
-            "POST /v3/kv/put HTTP/1.1\r\nHost: {addr}\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        let begun = Instant::now();
-        stream.get_mut().write_all(request.as_bytes())?;
-        let head = stream
-            .by_ref()
-            .lines()
-            .map_while(|line| line.ok().filter(|line| !line.is_empty()));
-        let head = Vec::from_iter(head);
-        let length = head
-            .iter()
-            .find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
-        let length = length.filter(|_| head[0].starts_with("HTTP/1.1 200"));
-        stream.read_exact(&mut vec![
-            0;
-            length.ok_or_else(|| std::io::Error::other(
-                head.join(", ")
-            ))?
-        ])?;
-        times.push(begun.elapsed());
-    }
-    Ok(times)
 }

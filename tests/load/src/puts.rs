@@ -1,9 +1,10 @@
-//! Clients that put into the store, each as soon as its last put is answered.
+//! Clients that watch a key of the store, or put keys, each as soon as its last put is answered.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ostrakon_core::store::{Application, Client, Failure, Lane, Op, Piece, Request};
+use ostrakon_core::store::{Application, Client, Failure, Keys, Lane, Op, Piece, Request, Watch};
 use ostrakon_linux::entropy;
 
 use super::Shared;
@@ -23,12 +24,22 @@ pub struct Puts {
 /// Keys in a request that fills the store.
 const BATCH: u64 = 100;
 
+/// The key with this number.
+pub fn key(number: u64) -> String {
+    format!("key/{number:012}")
+}
+
 /// The puts and their answers so far.
 #[derive(Default, Debug)]
 pub struct Tally {
     pub(super) puts: Option<Puts>,
     next_key: u64,
     pub(super) open: usize,
+    pub(super) watch_from: Option<u64>,
+    /// For each revision, how many watches have reported it, and when the last one did.
+    pub(super) told: BTreeMap<u64, (usize, Instant)>,
+    /// When the request began that was answered last.
+    pub last_begun: Option<Instant>,
     /// For each request, the time until it was answered.
     pub times: Vec<Duration>,
     /// The revision of each request.
@@ -77,20 +88,32 @@ impl Putter {
             .random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
-        let Some((keys, value_bytes)) = putter.shared.news().tally.next(putter.random >> 24) else {
+        let mut news = putter.shared.news();
+        let (next, watch_from) = (news.tally.next(putter.random >> 24), news.tally.watch_from);
+        drop(news);
+        if let Some((keys, value_bytes)) = next {
+            let (keys, value) = (Vec::from_iter(keys.map(key)), vec![b'v'; value_bytes]);
+            let ops = Vec::from_iter(keys.iter().map(|key| Op::put(key.as_bytes(), &value)));
+            putter.prepare(&Request::of(&ops));
+        } else if let Some(from) = watch_from {
+            putter.shared.news().tally.open += 1;
+            let key = key(0);
+            let (keys, previous) = (Keys::One(key.as_bytes()), false);
+            putter.prepare(&Request::Watch(Watch { keys, from, previous }));
+        } else {
             return;
-        };
-        let keys = Vec::from_iter(keys.map(|number| format!("key/{number:012}")));
-        let value = vec![b'v'; value_bytes];
-        let ops = Vec::from_iter(keys.iter().map(|key| Op::put(key.as_bytes(), &value)));
-        while let Err(length) = Request::of(&ops)
-            .encode(&mut putter.request)
-            .map(|length| putter.request.truncate(length))
-        {
-            putter.request.resize(length, 0);
         }
-        putter.begun = Instant::now();
         client.begin(lane);
+    }
+
+    fn prepare(&mut self, request: &Request<'_>) {
+        while let Err(length) = request
+            .encode(&mut self.request)
+            .map(|length| self.request.truncate(length))
+        {
+            self.request.resize(length, 0);
+        }
+        self.begun = Instant::now();
     }
 }
 
@@ -100,14 +123,21 @@ impl Application for Putter {
     }
 
     fn piece(&mut self, _: Lane, piece: Piece<'_>) {
-        if let Piece::Outcome { revision, .. } = piece {
-            self.shared.news().tally.revisions.push(revision);
+        match piece {
+            Piece::Outcome { revision, .. } => self.shared.news().tally.revisions.push(revision),
+            Piece::Item(item) => {
+                let (told, now) = (&mut self.shared.news().tally.told, Instant::now());
+                let before = told.get(&item.modified).map_or(0, |&(count, _)| count);
+                told.insert(item.modified, (before + 1, now));
+            }
+            _ => {}
         }
     }
 
     fn ended(&mut self, _: Lane, result: Result<(), Failure>) {
         let tally = &mut self.shared.news().tally;
         tally.open -= 1;
+        tally.last_begun = Some(self.begun);
         tally.times.push(self.begun.elapsed());
         tally.failures.extend(result.err());
     }
