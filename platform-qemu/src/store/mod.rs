@@ -1,13 +1,13 @@
 //! Core's store in static memory, and a client that the control line drives.
 
 mod jobs;
+mod sizes;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::Rid;
 use ostrakon_core::server::service::NoService;
 use ostrakon_core::store::{
-    Areas, Block, CACHE_PAGES_MIN, CallSlot, Client, Frame, Layout, Notice, Parallel, SeatSlot, Store,
-    WithStreams,
+    Areas, Block, CallSlot, Client, Frame, Layout, Notice, Parallel, SeatSlot, Store, WithStreams,
 };
 use ostrakon_devices::TakeOnce;
 
@@ -16,19 +16,7 @@ use crate::host::CLIENTS;
 use crate::log::{Debug, info, warning};
 use jobs::Jobs;
 pub(crate) use jobs::{Job, LANES};
-
-const PAGES: usize = CACHE_PAGES_MIN;
-const LOG_BLOCKS: usize = 4;
-const CALLS: usize = 8;
-
-/// The longest request on a volume that this image formats.
-const REQUEST_BYTES: usize = 8 * 1024;
-
-/// The largest store that this image formats: 64 MiB.
-const STORE_BLOCKS_MAX: u64 = (64 << 20) / BLOCK_BYTES as u64;
-
-/// Room for both maps of a store with [`STORE_BLOCKS_MAX`] blocks.
-const MAP_BYTES: usize = 12 * 1024;
+use sizes::{CALLS, LOG_BLOCKS, MAP_BYTES, PAGES, REQUEST_BYTES, STORE_BLOCKS_MAX};
 
 /// The service of the mount: both ends of the store.
 pub(crate) type Ends = WithStreams<NoService, Store<Areas<'static>>, Client<Jobs, LANES>>;

@@ -4,11 +4,14 @@
 //! - `world`: servers, clients and their streams.
 //! - `oracle`: a plain map that every answer is compared with.
 //! - `random`: random requests under random faults.
-//! - `scenarios`, `calls`, `damage`, `patrol`: single properties.
+//! - `differential`: the same random operations on the store and on redb.
+//! - `scenarios`, `calls`, `damage`, `image`, `patrol`: single properties.
 
 mod calls;
 mod damage;
 mod device;
+mod differential;
+mod image;
 mod oracle;
 mod patrol;
 mod random;

@@ -1,0 +1,132 @@
+//! The same random transactions on the store and on redb. Their keys and values must agree. redb
+//! has no revisions, so only the plain map of `oracle` checks those.
+
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use fastrand::Rng;
+use ostrakon_core::store::*;
+use redb::backends::InMemoryBackend;
+use redb::{Database, ReadableTable, TableDefinition};
+
+use crate::world::{Line, Machine, World, show};
+
+type Table<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
+
+/// Keys of few letters, so that many are the beginning of another. Long ones make a deep tree.
+fn random_key(rng: &mut Rng) -> Vec<u8> {
+    let mut key = Vec::from_iter((0..rng.usize(3..8)).map(|_| [0, b'a', b'b', 0xff][rng.usize(..4)]));
+    if rng.u8(..4) == 0 {
+        key.resize(rng.usize(8..=KEY_BYTES_MAX), b'a');
+    }
+    key
+}
+
+/// `keys` is sorted. Deletions take few keys, so that the store grows.
+fn random_op<'a>(rng: &mut Rng, keys: &'a [Vec<u8>], noise: &'a [u8]) -> Op<'a> {
+    let at = rng.usize(..keys.len() - 8);
+    let (key, previous) = (&keys[at][..], rng.bool());
+    let few = [Keys::One(key), Keys::Between(key, &keys[at + rng.usize(..8)])][rng.usize(..2)];
+    let range = |keys, limit| {
+        Op::Range(Range {
+            limit,
+            ..Range::of(keys)
+        })
+    };
+    match rng.u8(..12) {
+        0 => Op::Delete { keys: few, previous },
+        1 => range(few, 0),
+        2 => range(Keys::Prefix(&key[..3]), rng.u64(..10)),
+        3 => range(Keys::From(key), rng.u64(1..20)),
+        _ => {
+            let length = [100, 100, 400, 3000][rng.usize(..4)];
+            let value = &noise[rng.usize(..100)..][..rng.usize(..length)];
+            let lease = LeaseId::NONE;
+            Op::Put {
+                key,
+                value,
+                lease,
+                previous,
+            }
+        }
+    }
+}
+
+fn find(table: &Table<'_>, keys: Keys<'_>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+    let (bounds, prefix): (_, &[u8]) = match keys {
+        Keys::One(key) => ((Included(key), Included(key)), &[]),
+        Keys::Between(start, end) => ((Included(start), Excluded(end)), &[]),
+        Keys::From(start) => ((Included(start), Unbounded), &[]),
+        Keys::Prefix(prefix) => ((Included(prefix), Unbounded), prefix),
+    };
+    let rows = table.range(bounds).unwrap().map(Result::unwrap);
+    rows.map(|(key, value)| (key.value().to_vec(), value.value().to_vec()))
+        .take_while(move |(key, _)| key.starts_with(prefix))
+}
+
+/// Carries out an operation on redb, and returns the answer that the store must give.
+fn execute(table: &mut Table<'_>, op: &Op<'_>) -> Vec<Line> {
+    let (limit, role) = match *op {
+        Op::Range(Range { limit, .. }) => (limit as usize, Some(Role::Found)),
+        Op::Put { previous, .. } | Op::Delete { previous, .. } => (0, previous.then_some(Role::Previous)),
+    };
+    let mut rows = find(table, op.keys());
+    let found = Vec::from_iter(rows.by_ref().take(if limit > 0 { limit } else { usize::MAX }));
+    let (mut count, more) = (
+        found.len(),
+        limit > 0 && found.len() == limit && rows.next().is_some(),
+    );
+    drop(rows);
+    match *op {
+        Op::Put { key, value, .. } => {
+            table.insert(key, value).unwrap();
+            count = 1;
+        }
+        Op::Delete { .. } => found
+            .iter()
+            .for_each(|(key, _)| drop(table.remove(&key[..]).unwrap())),
+        Op::Range(_) => {}
+    }
+    let line = |(key, value): &(Vec<u8>, Vec<u8>)| Some(format!("{:?} {} {}", role?, show(key), show(value)));
+    let items = found.iter().filter_map(line);
+    items.chain([format!("done {count} {more}")]).collect()
+}
+
+/// Leaves out the revisions, the version and the lease of an item. No key has a blank.
+fn without_numbers(line: &Line) -> Line {
+    match Vec::from_iter(line.splitn(7, ' '))[..] {
+        [role, key, _, _, _, _, value] => format!("{role} {key} {value}"),
+        _ => line.clone(),
+    }
+}
+
+fn run(seed: u64, machine: Machine) {
+    let mut world = World::new(seed, Layout::plan(4000).unwrap(), machine, 1);
+    let database = Database::builder().create_with_backend(InMemoryBackend::new());
+    let (transaction, mut rng) = (database.unwrap().begin_write().unwrap(), Rng::with_seed(seed));
+    let mut table: Table<'_> = transaction.open_table(TableDefinition::new("kv")).unwrap();
+    let mut keys = Vec::from_iter((0..2000).map(|_| random_key(&mut rng)));
+    keys.sort();
+    let noise = Vec::from_iter((0..4000).map(|_| rng.u8(..)));
+    let mut compare = |world: &mut World, ops: &[Op<'_>]| {
+        let expected = Vec::from_iter(ops.iter().flat_map(|op| execute(&mut table, op)));
+        let lines = world.ask(0, &Request::of(ops)).lines;
+        let found = Vec::from_iter(lines.iter().map(without_numbers));
+        assert_eq!(found, expected, "seed {seed}");
+        found.len()
+    };
+    for _ in 0..800 {
+        let ops = Vec::from_iter((0..rng.usize(1..8)).map(|_| random_op(&mut rng, &keys, &noise)));
+        compare(&mut world, &ops);
+        if rng.u8(..50) == 0 {
+            world.fail_over();
+        }
+    }
+    let kept = compare(&mut world, &[Op::Range(Range::of(Keys::From(&[])))]);
+    assert!(kept > 500, "only {kept} keys are left");
+}
+
+#[test]
+fn the_store_and_redb_give_the_same_keys_and_values() {
+    run(1, Machine::SMALLEST);
+    run(2, Machine::LARGE);
+}

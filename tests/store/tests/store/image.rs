@@ -1,0 +1,50 @@
+//! The store with the memory of the bare image. The image checks when it is compiled that this
+//! memory takes at most 256 KiB.
+
+#[path = "../../../../platform-qemu/src/store/sizes.rs"]
+mod sizes;
+
+use ostrakon_core::store::*;
+
+use crate::scenarios::key;
+use crate::world::{Machine, World, show};
+
+const ITEMS: u64 = 10_000;
+
+/// The puts of one request. They fit into the longest request of the image.
+const BATCH: usize = 50;
+
+const IMAGE: Machine = Machine {
+    pages: sizes::PAGES,
+    log_blocks: sizes::LOG_BLOCKS,
+    calls: sizes::CALLS,
+    transfer_blocks: 16,
+    parallel: Parallel::ONE,
+};
+
+fn value(number: u64) -> Vec<u8> {
+    format!("{number:0100}").into_bytes()
+}
+
+#[test]
+fn the_memory_of_the_bare_image_serves_ten_thousand_items() {
+    let layout = Layout::plan_for(sizes::STORE_BLOCKS_MAX, sizes::REQUEST_BYTES).unwrap();
+    assert!(2 * layout.map_bytes() <= sizes::MAP_BYTES);
+    let mut world = World::new(1, layout, IMAGE, 1);
+    let mut items = Vec::from_iter((0..ITEMS).map(|number| (key(number), value(number))));
+    world.rng.shuffle(&mut items);
+    for batch in items.chunks(BATCH) {
+        let puts = Vec::from_iter(batch.iter().map(|(key, value)| Op::put(key, value)));
+        assert_eq!(world.ask(0, &Request::of(&puts)).result, Some(Ok(())));
+    }
+    world.fail_over();
+    let everything = [Op::Range(Range::of(Keys::From(&[])))];
+    let mut lines = world.ask(0, &Request::of(&everything)).lines;
+    assert_eq!(lines.pop(), Some(format!("done {ITEMS} false")));
+    assert_eq!(lines.len(), items.len());
+    items.sort();
+    for (line, (key, value)) in lines.iter().zip(&items) {
+        let (start, end) = (format!("Found {} ", show(key)), show(value));
+        assert!(line.starts_with(&start) && line.ends_with(&end), "{line}");
+    }
+}
