@@ -63,6 +63,9 @@ pub(crate) struct Options {
     /// Leave the faults out of the script
     #[arg(long)]
     only_election: bool,
+    /// In the script, first put this many more keys into the store, and read them at the end
+    #[arg(long, default_value_t = 0, conflicts_with_all = ["linux", "linux_clients", "boards", "pair"])]
+    items: usize,
     /// Keep the folder with the image file and the log of each machine
     #[arg(long)]
     keep: bool,
@@ -81,6 +84,9 @@ enum Fence {
 
 /// Size of a disk that only images use.
 const DISK_BYTES: usize = 4 << 20;
+
+/// Size of that disk with `--items`. An image formats no larger store.
+const LARGE_DISK_BYTES: usize = 64 << 20;
 
 /// Size of a disk that has room for a volume, but not for a store.
 const SMALL_DISK_BYTES: usize = 1 << 20;
@@ -247,7 +253,12 @@ fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
     if options.pair {
         cluster.tool().format_for(1, "16M", 0)?;
     } else if only_images {
-        std::fs::write(cluster.image(), vec![0; DISK_BYTES]).during("making a disk")?;
+        let bytes = if options.items > 0 {
+            LARGE_DISK_BYTES
+        } else {
+            DISK_BYTES
+        };
+        std::fs::write(cluster.image(), vec![0; bytes]).during("making a disk")?;
         boot_alone(
             image,
             &[cluster.image()],
@@ -264,6 +275,7 @@ fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
 
 fn script(story: &mut Story, options: Options) -> Result<()> {
     story.elect("All hosts are switched on", 0..story.hosts.len())?;
+    store::put_items(story, options.items)?;
     if !options.only_election && options.voters + options.linux + options.boards > 1 {
         let (lost, ledger) = if options.has_only_images() {
             store::across_power_cut(story).map(|(lost, ledger)| (lost, Some(ledger)))?
@@ -296,6 +308,7 @@ fn script(story: &mut Story, options: Options) -> Result<()> {
             ledger.verify_values(story)?;
         }
     }
+    store::verify_items(story, options.items)?;
     story.all_leave()
 }
 

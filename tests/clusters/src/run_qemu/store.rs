@@ -53,6 +53,38 @@ pub(super) fn across_power_cut(story: &mut Story) -> Result<(Lost, Ledger)> {
     Ok((lost, ledger))
 }
 
+/// The key and the value of an item. The keys are not in order, and the value is as long as the
+/// control line allows.
+fn item(number: usize) -> (String, String) {
+    let key = (number as u32).wrapping_mul(2_654_435_761);
+    (format!("item/{key:08x}"), format!("{number:040}"))
+}
+
+/// The last host puts this many items.
+pub(super) fn put_items(story: &mut Story, items: usize) -> Result<()> {
+    if items > 0 {
+        story.act(&format!("An image puts {items} items into the store"));
+    }
+    for (key, value) in (0..items).map(item) {
+        ask(story, story.hosts.len() - 1, &format!("put {key} {value}"), "put")?;
+    }
+    Ok(())
+}
+
+/// The first host reads each item.
+pub(super) fn verify_items(story: &mut Story, items: usize) -> Result<()> {
+    if items > 0 {
+        story.act(&format!("An image reads the {items} items"));
+    }
+    for (key, value) in (0..items).map(item) {
+        let found = get(story, 0, &key)?;
+        ensure(found.ends_with(&format!(" {value}")), || {
+            format!("the store has answered {found:?}, expected the value {value}")
+        })?;
+    }
+    Ok(())
+}
+
 impl Ledger {
     fn begin(story: &mut Story, leader: usize, watcher: usize) -> Result<Self> {
         story.act("The images use the store: put, get, watch and lock");
@@ -135,9 +167,7 @@ impl Ledger {
     /// Reads each key that was put. It must have its value and its revision.
     pub(super) fn verify_values(&self, story: &Story) -> Result<()> {
         for (key, expected) in &self.values {
-            let from = story.cluster.log().mark();
-            story.order(self.watcher, &format!("get {key}"))?;
-            let found = wait_line(story, self.watcher, from, &format!("found {key} "))?;
+            let found = get(story, self.watcher, key)?;
             ensure(found == *expected, || {
                 format!("the store has answered {found:?}, expected {expected:?}")
             })?;
@@ -148,6 +178,13 @@ impl Ledger {
         );
         Ok(())
     }
+}
+
+/// Reads a key that exists, and returns the line of the answer.
+fn get(story: &Story, host: usize, key: &str) -> Result<String> {
+    let from = story.cluster.log().mark();
+    story.order(host, &format!("get {key}"))?;
+    wait_line(story, host, from, &format!("found {key} "))
 }
 
 /// Gives an order for a key, and waits for the `answer`. Returns the revision in the answer.
