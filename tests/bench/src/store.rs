@@ -22,6 +22,9 @@ Each client puts a random key, and waits until that is durable. One thread runs 
 two voters, and all share this machine's processors. The small store has 100,000 keys with values of
 100 bytes. The large one has 5 million keys with values of 300 bytes, which take 2 GB.
 
+Each client is a mount with its own connection. In the rows with four mounts, the clients share
+these, as the threads of four hosts would.
+
 The others get the puts of the small store, on the same disk:
 
 - **etcd** has one member, and begins empty. Each client has a thread and a connection, and speaks
@@ -64,6 +67,7 @@ const WATCH_HEAD: [&str; 3] = ["", "puts", "last watcher: median / p99 / longest
 
 const PATIENCE: Duration = Duration::from_secs(600);
 const CLIENTS: [usize; 3] = [1, 64, 256];
+const MOUNTS_AND_LANES: [(usize, usize); 5] = [(1, 1), (64, 1), (256, 1), (4, 16), (4, 64)];
 const WATCHERS: usize = 512;
 
 /// Our clients take this long to notice that they have a put to make. etcd gets the same pause.
@@ -73,12 +77,14 @@ const SMALL: Puts = Puts {
     keys: 100_000,
     value_bytes: 100,
     fills: false,
+    lanes: 1,
 };
 
 const LARGE: Puts = Puts {
     keys: 5_000_000,
     value_bytes: 300,
     fills: false,
+    lanes: 1,
 };
 
 /// The length of each measurement, and the rows of the tables.
@@ -135,8 +141,10 @@ impl Tables {
         for (name, puts, mib, kills) in sizes.into_iter().take(if bench.quick { 1 } else { 2 }) {
             let (mut cluster, label) = (start(bench, mib)?, format!("ostrakon, {name}"));
             put(&cluster, 4, Puts { fills: true, ..puts }, None)?;
-            for clients in CLIENTS {
-                let times = put(&cluster, clients, puts, Some(self.time))?.times;
+            for (mounts, lanes) in MOUNTS_AND_LANES {
+                let times = put(&cluster, mounts, Puts { lanes, ..puts }, Some(self.time))?.times;
+                let shared = if lanes > 1 { ", four mounts" } else { "" };
+                let (label, clients) = (format!("{label}{shared}"), mounts * lanes);
                 let memory = Usage::of(&cluster, server(&cluster)?.0)?.memory;
                 self.rates
                     .push(rate_row(&label, clients, self.time, times, Some(memory)));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ostrakon_core::store::{Application, Client, Failure, Keys, Lane, Op, Piece, Request, Watch};
+use ostrakon_core::store::{Application, Client, Failure, Keys, LANES_MAX, Lane, Op, Piece, Request, Watch};
 use ostrakon_linux::entropy;
 
 use super::Shared;
@@ -19,6 +19,8 @@ pub struct Puts {
     /// Whether each key is put once, in order and many at a time. Otherwise each request puts one
     /// random key.
     pub fills: bool,
+    /// The requests that each mount has under way.
+    pub lanes: usize,
 }
 
 /// Keys in a request that fills the store.
@@ -50,8 +52,8 @@ pub struct Tally {
 
 impl Tally {
     /// The keys and the length of the values of the next request.
-    fn next(&mut self, random: u64) -> Option<(std::ops::Range<u64>, usize)> {
-        let puts = self.puts?;
+    fn next(&mut self, lane: Lane, random: u64) -> Option<(std::ops::Range<u64>, usize)> {
+        let puts = self.puts.filter(|puts| usize::from(lane.0) < puts.lanes)?;
         let mut keys = random % puts.keys..random % puts.keys + 1;
         if puts.fills {
             keys = self.next_key..(self.next_key + BATCH).min(puts.keys);
@@ -65,61 +67,68 @@ impl Tally {
 
 pub(super) struct Putter {
     shared: Arc<Shared>,
-    request: Vec<u8>,
-    begun: Instant,
+    /// For each lane that was used, its request and when that began.
+    lanes: Vec<(Vec<u8>, Instant)>,
     random: u64,
 }
 
 impl Putter {
-    pub(super) fn client(shared: &Arc<Shared>) -> Client<Self, 1> {
+    pub(super) fn client(shared: &Arc<Shared>) -> Client<Self, LANES_MAX> {
         Client::new(Self {
             shared: Arc::clone(shared),
-            request: Vec::new(),
-            begun: Instant::now(),
+            lanes: Vec::new(),
             random: entropy::rid().value(),
         })
     }
 
-    /// Begins the next request, if one is wanted and the last one was answered.
-    pub(super) fn go_on(client: &mut Client<Self, 1>) {
-        let Some(lane) = client.free_lane() else { return };
-        let putter = &mut client.application;
-        putter.random = putter
+    /// Begins the requests that are wanted.
+    pub(super) fn go_on(client: &mut Client<Self, LANES_MAX>) {
+        while let Some(lane) = client.free_lane()
+            && client.application.prepare_next(lane)
+        {
+            client.begin(lane);
+        }
+    }
+
+    /// Returns whether a request is wanted on this lane.
+    fn prepare_next(&mut self, lane: Lane) -> bool {
+        self.random = self
             .random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
-        let mut news = putter.shared.news();
-        let (next, watch_from) = (news.tally.next(putter.random >> 24), news.tally.watch_from);
+        let mut news = self.shared.news();
+        let (next, watch_from) = (news.tally.next(lane, self.random >> 24), news.tally.watch_from);
         drop(news);
         if let Some((keys, value_bytes)) = next {
             let (keys, value) = (Vec::from_iter(keys.map(key)), vec![b'v'; value_bytes]);
             let ops = Vec::from_iter(keys.iter().map(|key| Op::put(key.as_bytes(), &value)));
-            putter.prepare(&Request::of(&ops));
-        } else if let Some(from) = watch_from {
-            putter.shared.news().tally.open += 1;
+            self.prepare(lane, &Request::of(&ops));
+        } else if let Some(from) = watch_from.filter(|_| lane.0 == 0) {
+            self.shared.news().tally.open += 1;
             let key = key(0);
             let (keys, previous) = (Keys::One(key.as_bytes()), false);
-            putter.prepare(&Request::Watch(Watch { keys, from, previous }));
+            self.prepare(lane, &Request::Watch(Watch { keys, from, previous }));
         } else {
-            return;
+            return false;
         }
-        client.begin(lane);
+        true
     }
 
-    fn prepare(&mut self, request: &Request<'_>) {
-        while let Err(length) = request
-            .encode(&mut self.request)
-            .map(|length| self.request.truncate(length))
-        {
-            self.request.resize(length, 0);
+    fn prepare(&mut self, lane: Lane, request: &Request<'_>) {
+        let (index, now) = (usize::from(lane.0), Instant::now());
+        self.lanes
+            .resize(self.lanes.len().max(index + 1), (Vec::new(), now));
+        let (bytes, begun) = &mut self.lanes[index];
+        while let Err(length) = request.encode(bytes).map(|length| bytes.truncate(length)) {
+            bytes.resize(length, 0);
         }
-        self.begun = Instant::now();
+        *begun = now;
     }
 }
 
 impl Application for Putter {
-    fn request(&self, _: Lane) -> &[u8] {
-        &self.request
+    fn request(&self, lane: Lane) -> &[u8] {
+        &self.lanes[usize::from(lane.0)].0
     }
 
     fn piece(&mut self, _: Lane, piece: Piece<'_>) {
@@ -134,11 +143,12 @@ impl Application for Putter {
         }
     }
 
-    fn ended(&mut self, _: Lane, result: Result<(), Failure>) {
+    fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
+        let (_, begun) = self.lanes[usize::from(lane.0)];
         let tally = &mut self.shared.news().tally;
         tally.open -= 1;
-        tally.last_begun = Some(self.begun);
-        tally.times.push(self.begun.elapsed());
+        tally.last_begun = Some(begun);
+        tally.times.push(begun.elapsed());
         tally.failures.extend(result.err());
     }
 }

@@ -10,7 +10,7 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::service::NoService;
-use ostrakon_core::store::{Client, WithStreams};
+use ostrakon_core::store::{Client, LANES_MAX, WithStreams};
 use ostrakon_linux::clock;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, ipproto, socket_with};
 
@@ -19,7 +19,7 @@ use super::puts::Putter;
 /// Bytes of one read.
 const READ_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 
-type LoadMount = Mount<(), WithStreams<NoService, (), Client<Putter, 1>>>;
+type LoadMount = Mount<(), WithStreams<NoService, (), Client<Putter, LANES_MAX>>>;
 
 /// A client and its socket.
 pub(super) struct Unit {
