@@ -298,7 +298,8 @@ pub(in crate::cli) fn unit_hooks(unit: &str, filesystems: &[Filesystem]) -> (Str
         let directory = shell_line(&[&filesystem.directory]);
         // Killing the users of the filesystem does less harm than the fence that would follow.
         let by_force = format!("{{ fuser -skMm {directory}; sleep 1; umount {directory}; }}");
-        format!("{{ ! mountpoint -q {directory} || umount {directory} 2>/dev/null || {by_force}; }}")
+        // `mountpoint` does not see an XFS that has shut down.
+        format!("{{ umount {directory} 2>/dev/null || ! findmnt -M {directory} >/dev/null || {by_force}; }}")
     });
     let all = |first: String, rest: Vec<String>| [vec![first], rest].concat().join(" && ");
     // A unit that was started by hand has the wrong files open.

@@ -79,7 +79,10 @@ impl Filesystem {
     }
 
     fn lost(&self) -> String {
-        format!("{} is no longer mounted at {}", self.device, self.directory)
+        format!(
+            "{} is no longer mounted at {}, or has shut down",
+            self.device, self.directory
+        )
     }
 
     fn mount(&self) -> Result<(), String> {
