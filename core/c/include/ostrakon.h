@@ -636,6 +636,8 @@ enum ostrakon_store_control
     OSTRAKON_STORE_CONTROL_REVOKE = 2,
     // Gives up the revisions below this one.
     OSTRAKON_STORE_CONTROL_COMPACT = 3,
+    // Lists some of the leases above this id. The piece DONE says whether there are more.
+    OSTRAKON_STORE_CONTROL_LEASES = 4,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -709,6 +711,10 @@ enum ostrakon_store_op_kind
     OSTRAKON_STORE_OP_KIND_PUT = 1,
     // Deletes keys.
     OSTRAKON_STORE_OP_KIND_DELETE = 2,
+    // Like GET, without the values.
+    OSTRAKON_STORE_OP_KIND_KEYS = 3,
+    // Like GET, without the items. The piece DONE has their number.
+    OSTRAKON_STORE_OP_KIND_COUNT = 4,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L

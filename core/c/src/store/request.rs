@@ -1,6 +1,8 @@
 //! Requests as structures of C, and their encoding.
 
-use ostrakon_core::store::{Compare, Control, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch};
+use ostrakon_core::store::{
+    Compare, Control, Detail, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch,
+};
 
 use crate::convert::{Outcome, buffer, bytes, check_pointer, put};
 use crate::ostrakon_error;
@@ -90,6 +92,10 @@ pub enum ostrakon_store_op_kind {
     Put = 1,
     /// Deletes keys.
     Delete = 2,
+    /// Like GET, without the values.
+    Keys = 3,
+    /// Like GET, without the items. The piece DONE has their number.
+    Count = 4,
 }
 
 /// An operation of a transaction. Fields that its kind does not use are ignored.
@@ -144,6 +150,8 @@ pub enum ostrakon_store_control {
     Revoke = 2,
     /// Gives up the revisions below this one.
     Compact = 3,
+    /// Lists some of the leases above this id. The piece DONE says whether there are more.
+    Leases = 4,
 }
 
 /// The choice for an enumerator. `choices` has the order of the enumeration.
@@ -193,25 +201,31 @@ impl ostrakon_store_op {
     /// # Safety
     /// Each pointer that is used is null, or points to as many bytes as its length says.
     unsafe fn read(&self) -> Outcome<Op<'_>> {
-        use ostrakon_store_op_kind::{Delete, Get, Put};
+        use ostrakon_store_op_kind::{Count, Delete, Get, Keys as GetKeys, Put};
         // SAFETY: the caller guarantees the pointers.
         let (keys, previous) = (unsafe { self.keys.read() }?, self.previous != 0);
-        Ok(match (choose(self.kind, &[Get, Put, Delete])?, keys) {
-            (Get, _) => Op::Range(Range {
-                revision: self.revision,
-                limit: self.limit,
-                ..Range::of(keys)
-            }),
-            (Put, Keys::One(key)) => Op::Put {
-                key,
-                // SAFETY: the caller guarantees the pointers.
-                value: unsafe { bytes(self.value, self.value_length) }?,
-                lease: LeaseId(self.lease),
-                previous,
+        let range = |detail| Range {
+            revision: self.revision,
+            limit: self.limit,
+            detail,
+            ..Range::of(keys)
+        };
+        Ok(
+            match (choose(self.kind, &[Get, Put, Delete, GetKeys, Count])?, keys) {
+                (Get, _) => Op::Range(range(Detail::Values)),
+                (GetKeys, _) => Op::Range(range(Detail::Keys)),
+                (Count, _) => Op::Range(range(Detail::Count)),
+                (Put, Keys::One(key)) => Op::Put {
+                    key,
+                    // SAFETY: the caller guarantees the pointers.
+                    value: unsafe { bytes(self.value, self.value_length) }?,
+                    lease: LeaseId(self.lease),
+                    previous,
+                },
+                (Put, _) => return Err(ostrakon_error::UnknownValue),
+                (Delete, _) => Op::Delete { keys, previous },
             },
-            (Put, _) => return Err(ostrakon_error::UnknownValue),
-            (Delete, _) => Op::Delete { keys, previous },
-        })
+        )
     }
 }
 
@@ -264,6 +278,7 @@ pub unsafe extern "C" fn ostrakon_store_encode_control(
         Control::KeepAlive(lease),
         Control::Revoke(lease),
         Control::Compact(number),
+        Control::Leases(lease),
     ];
     // SAFETY: the caller guarantees the pointers.
     let write = || unsafe {

@@ -325,6 +325,10 @@ fn keys(kind: ostrakon_store_keys_kind, key: &'static [u8]) -> ostrakon_store_ke
 
 /// Puts the key `lock` if it is missing, and reads it otherwise.
 fn lock(lease: u64, value: &[u8]) -> &'static [u8] {
+    lock_or(ostrakon_store_op_kind::Get, lease, value)
+}
+
+fn lock_or(read: ostrakon_store_op_kind, lease: u64, value: &[u8]) -> &'static [u8] {
     let keys = keys(ostrakon_store_keys_kind::One, b"lock");
     let missing = ostrakon_store_compare {
         keys,
@@ -344,7 +348,7 @@ fn lock(lease: u64, value: &[u8]) -> &'static [u8] {
         value: value.as_ptr(),
         value_length: value.len(),
     };
-    let [put, get] = [ostrakon_store_op_kind::Put, ostrakon_store_op_kind::Get].map(op);
+    let [put, get] = [ostrakon_store_op_kind::Put, read].map(op);
     let txn = ostrakon_store_txn {
         compares: &missing,
         compares_count: 1,
@@ -425,6 +429,16 @@ fn a_client_in_c_takes_a_lock_reads_a_long_value_and_watches() {
     let answer = Vec::from_iter(pair.bench().pieces.iter().filter(|of| of.0 == 0));
     assert_eq!(answer[1].2, b"lock");
     assert_eq!(Vec::from_iter(answer.iter().flat_map(|of| of.3.clone())), value);
+
+    pair.ask(lock_or(ostrakon_store_op_kind::Keys, own, b""));
+    assert_eq!(kinds(&pair.pieces(0)), [Kind::Outcome, Kind::Found, Kind::Done]);
+    pair.ask(lock_or(ostrakon_store_op_kind::Count, own, b""));
+    assert_eq!(
+        (pair.pieces(0)[1].kind, pair.pieces(0)[1].number),
+        (Kind::Done, 1)
+    );
+    pair.ask(control(ostrakon_store_control::Leases, 0));
+    assert_eq!(kinds(&pair.pieces(0)), [Kind::Outcome, Kind::Lease, Kind::Done]);
 
     assert_eq!(
         pair.ask(control(ostrakon_store_control::Revoke, lease)),
