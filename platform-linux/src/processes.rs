@@ -9,9 +9,10 @@ pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     processes.filter_map(|process| {
         let stat = stat_of(process.file_name().to_str()?.parse().ok()?)?;
-        let mut fields = stat.split_whitespace();
-        fields.next().filter(|state| !["Z", "X"].contains(state))?;
-        Some((fields.nth(1)?.parse().ok()?, fields.next()?.parse().ok()?))
+        let field = |number: usize| stat.split_whitespace().nth(number - 3);
+        // The state is that of the first thread, which may end before the others.
+        let has_ended = ["Z", "X"].contains(&field(3)?) && ["0", "1"].contains(&field(20)?);
+        Some((field(5)?.parse().ok()?, field(6)?.parse().ok()?)).filter(|_| !has_ended)
     })
 }
 
@@ -37,6 +38,30 @@ pub(crate) fn start_of(pid: i32) -> Option<u64> {
 /// Fields of a process from its `stat` file in `/proc`, from the third on. The second is the name
 /// in parentheses, which may contain anything.
 pub(crate) fn stat_of(pid: i32) -> Option<String> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    Some(stat.rsplit_once(')')?.1.to_owned())
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    Some(String::from_utf8_lossy(&stat).rsplit_once(')')?.1.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::process::CommandExt;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn a_process_whose_name_is_not_utf8_lives() {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r"printf '\303' >/proc/$$/comm; echo; read -r nothing"]);
+        let shell = shell
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut child = shell.spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        assert!(group_lives(child.id() as i32));
+        child.wait().unwrap();
+        assert!(!group_lives(child.id() as i32));
+    }
 }
