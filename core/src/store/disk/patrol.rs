@@ -41,6 +41,8 @@ pub(in crate::store) struct Patrol {
     /// The next page is the one of this level that has this key.
     level: u8,
     cursor: RowKey,
+    /// The pages that this level may still take. History can grow faster than the patrol goes.
+    steps_left: u32,
 }
 
 impl Patrol {
@@ -96,6 +98,11 @@ impl Disk<'_> {
     fn patrol_on(&mut self, now: Instant, next: Option<RowKey>, ends_round: bool) {
         let pause = Duration(ROUND_TIME.0 / u64::from(self.tree.space.state.used.max(1)));
         let (patrol, pause) = (&mut self.reads.patrol, pause.clamp(PAUSE_MIN, PAUSE_MAX));
+        patrol.steps_left = match patrol.cursor.is_empty() {
+            true => self.tree.space.state.used,
+            false => patrol.steps_left.saturating_sub(1),
+        };
+        let next = next.filter(|_| patrol.steps_left > 0);
         patrol.level = if ends_round {
             0
         } else {

@@ -149,3 +149,22 @@ fn a_page_that_changes_is_not_reported() {
     }
     assert_eq!(reported(&world), []);
 }
+
+#[test]
+fn a_round_ends_although_the_history_grows_faster_than_the_patrol_goes() {
+    let mut world = filled();
+    let (pages, first) = (pages(&mut world), leaves_with(&world, &long_key(0)));
+    world.device.unreadable.extend(&first);
+    let blocks = Vec::from_iter(first.iter().map(|&at| world.block_number(at)));
+    let reports = |world: &World| reported(world).iter().filter(|at| blocks.contains(at)).count();
+    idle(&mut world, 30);
+    let in_first_round = reports(&world);
+    // Each put makes a third of a leaf of history, and the patrol takes a page in each 10 s.
+    for _ in 0..2 * pages {
+        (0..5).for_each(|_| _ = put(&mut world, &long_key(299), &[2; 300]));
+        idle(&mut world, 13);
+    }
+    world.now += Duration::from_secs(3600);
+    idle(&mut world, 30);
+    assert!(in_first_round > 0 && reports(&world) > in_first_round);
+}
