@@ -22,7 +22,8 @@ impl StoreHead {
         }
         // A foreign block is no write under way, so it is not read again.
         let judge = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
-            Err(BlockError::Magic { .. } | BlockError::Volume { .. })
+            // An earlier volume may have had another kind of block in this place.
+            Err(BlockError::Magic { .. } | BlockError::Kind { .. } | BlockError::Volume { .. })
                 if at.0 >= first.0 + HeadBlock::FIRST_ROOT =>
             {
                 Ok(Ok(None))

@@ -24,8 +24,8 @@ pub(super) const MAP_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 24;
 /// The version of all blocks of the store. It stands in the label.
 const STORE_VERSION: u32 = 1;
 
-/// The id of the device that `format` has laid out, among the members of a mirror.
-const FIRST_MEMBER: u64 = 1;
+/// The two members of a mirror in a root. They are zero while the store has one device.
+const MEMBERS_BYTES: usize = 32;
 
 /// Completes and verifies the headers of the store's blocks.
 #[derive(Clone, Copy, Debug)]
@@ -117,8 +117,6 @@ impl Headers {
                 .u64(compacted)
                 .u64(swept)
                 .u64(history_bytes);
-            // The members: each has an id, and the last record that it is synced to.
-            out.u64(FIRST_MEMBER).u64(applied).u64(0).u64(0);
         });
     }
 
@@ -142,10 +140,7 @@ impl Headers {
                     swept: counter(input)?,
                     history_bytes: counter(input)?,
                 },
-                has_mirror: {
-                    let (_first, second) = (input.bytes(16)?, input.bytes(16)?);
-                    !all_zero(second)
-                },
+                has_mirror: !all_zero(input.bytes(MEMBERS_BYTES)?),
             })
         })
     }
@@ -156,11 +151,10 @@ impl Headers {
         });
     }
 
-    /// A part of the map, if the block belongs to this root.
-    pub(super) fn read_map<'a>(&self, bytes: &'a [u8], at: u64, root: RootName) -> Option<&'a [u8]> {
+    /// The root that a part of a map belongs to, and that part.
+    pub(super) fn read_map<'a>(&self, bytes: &'a [u8], at: u64) -> Option<(RootName, &'a [u8])> {
         self.read(bytes, (Kind::StoreMap, at), |input| {
-            read_name(input).filter(|&name| name == root)?;
-            input.bytes(MAP_BYTES)
+            Some((read_name(input)?, input.bytes(MAP_BYTES)?))
         })
     }
 

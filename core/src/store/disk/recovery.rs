@@ -1,14 +1,14 @@
 //! The beginning of a generation (S1 to S3). The steps, in order:
 //!
 //! 1. Write the marker. From now on no earlier generation answers.
-//! 2. Read all roots, and take the newest.
+//! 2. Read all roots, and take the newest. If the predecessor has none, check that none was lost.
 //! 3. Read its map.
 //! 4. Copy its log into the own ring.
 //! 5. Write the first root.
 //! 6. Apply the copied records, with ordinary checkpoints: see `replay`.
 
 use super::blocks::{MAP_BYTES, Root};
-use super::layout::{MAPS, MARKERS, ROOTS};
+use super::layout::{COPIES, MAPS, MARKERS, ROOTS};
 use super::reader::BlockReader;
 use super::replay::Replay;
 use super::{Disk, Tag};
@@ -17,7 +17,7 @@ use crate::platform::time::Instant;
 use crate::server::stream::{Action, Transfer};
 use crate::store::data::Counters;
 use crate::store::limits::Block;
-use crate::store::rules::{LogName, Rule, TURNS};
+use crate::store::rules::{LogName, Rule, SLOTS, TURNS};
 
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
@@ -27,6 +27,10 @@ pub(super) enum Stage {
     Roots {
         next: u64,
         newest: Option<Root>,
+    },
+    /// Reads the first block of each root slot's map.
+    LostRoot {
+        slot: u64,
     },
     Map {
         next: u64,
@@ -50,6 +54,8 @@ pub(in crate::store) struct Recovery {
     pub(super) reader: BlockReader,
     /// This log block seemed to be damaged, and is read a second time.
     doubted: Option<u64>,
+    /// One bit for each block of the roots that the device cannot read.
+    unreadable: u32,
 }
 
 impl Recovery {
@@ -62,6 +68,7 @@ impl Recovery {
             stage: Stage::Marker { is_issued: false },
             reader: BlockReader::default(),
             doubted: None,
+            unreadable: 0,
         }
     }
 }
@@ -120,6 +127,7 @@ impl Disk<'_> {
                 return Some(Tag::Marker.transfer(Action::WriteDurably, at, 1));
             }
             Stage::Roots { next, .. } => (next, MAPS - next),
+            Stage::LostRoot { slot } => (layout.map(slot / SLOTS, slot % SLOTS), 1),
             Stage::Map { next } => (self.old_map() + next, layout.map_blocks() - next),
             Stage::Copy { next, end } => {
                 let (first, to_ring_end) = layout.log(self.old_turn(), next);
@@ -135,6 +143,7 @@ impl Disk<'_> {
     }
 
     pub(super) fn marker_written(&mut self) {
+        self.recovery.unreadable = 0;
         self.recovery.stage = Stage::Roots {
             next: ROOTS,
             newest: None,
@@ -152,6 +161,7 @@ impl Disk<'_> {
         for (at, bytes) in self.recovery.reader.blocks(now, outcome) {
             self.recovery.stage = match self.recovery.stage {
                 Stage::Roots { newest, .. } => {
+                    self.recovery.unreadable |= u32::from(bytes.is_empty()) << (at - ROOTS);
                     let rules = self.context.rules;
                     let is_newer =
                         |root: &Root| newest.is_none_or(|newest| rules.is_newer(root.name, newest.name));
@@ -166,6 +176,7 @@ impl Disk<'_> {
                     }
                     Stage::Roots { next: at + 1, newest }
                 }
+                Stage::LostRoot { slot } => self.look_for_lost_root(slot, at, bytes),
                 Stage::Map { next } => self.take_map(next, at, bytes),
                 Stage::Copy { next, .. } if at != self.context.layout.log(self.old_turn(), next).0 => break,
                 Stage::Copy { next, end } => self.take_log(next, end, (at, bytes), counters),
@@ -191,16 +202,38 @@ impl Disk<'_> {
             .renumber(self.context.generation.number, root.name.generation.number);
         (self.checkpoint.root, *self.tree.root, *counters) = (root, root.tree, root.counters);
         self.tree.space.state.used = root.used;
-        self.recovery.stage = number.map_or(Stage::Map { next: 0 }, |_| Stage::Marker { is_issued: false });
+        self.recovery.stage = match number {
+            Some(_) => Stage::Marker { is_issued: false },
+            None if root.name.generation.number + 1 == self.context.generation.number => {
+                Stage::Map { next: 0 }
+            }
+            None => Stage::LostRoot { slot: 0 },
+        };
         number
     }
 
+    /// A later generation than that of the newest root has begun. It has either died early, or its
+    /// roots are damaged. A map shows the damage, if it is two checkpoints ahead of the newest root.
+    fn look_for_lost_root(&self, slot: u64, at: u64, bytes: &[u8]) -> Stage {
+        let newest = self.checkpoint.root.name;
+        let map = self.context.headers.read_map(bytes, at).map(|(name, _)| name);
+        let is_ahead = map
+            .is_some_and(|map| map.generation.number > newest.generation.number && map.seq >= newest.seq + 2);
+        let copies = (1 << COPIES) - 1;
+        match slot + 1 {
+            _ if self.recovery.unreadable >> (slot * COPIES) & copies == copies => {
+                Stage::Stuck(ROOTS + slot * COPIES)
+            }
+            // The root before that map stood in the other slot of its turn.
+            _ if is_ahead => Stage::Stuck(ROOTS + (slot ^ 1) * COPIES),
+            slot if slot < TURNS * SLOTS => Stage::LostRoot { slot },
+            _ => Stage::Map { next: 0 },
+        }
+    }
+
     fn take_map(&mut self, index: u64, at: u64, bytes: &[u8]) -> Stage {
-        let Some(part) = self
-            .context
-            .headers
-            .read_map(bytes, at, self.checkpoint.root.name)
-        else {
+        let map = self.context.headers.read_map(bytes, at);
+        let Some((_, part)) = map.filter(|&(name, _)| name == self.checkpoint.root.name) else {
             return Stage::Stuck(at);
         };
         let rest = &mut self.tree.space.map[index as usize * MAP_BYTES..];
@@ -236,6 +269,10 @@ impl Disk<'_> {
                 next,
                 end: fills_ring.then_some(next),
             };
+        }
+        if end.is_none() && bytes.is_empty() {
+            // A block that the device cannot read may have records.
+            return Stage::Stuck(at);
         }
         let end = end.unwrap_or(number);
         let later = block.filter(|block| block.name().generation == generation);

@@ -113,6 +113,56 @@ fn a_quiet_store_survives_the_loss_of_its_log_and_of_any_root() {
     }
 }
 
+fn blocks_of(device: &Device, kind: Kind, generation: u64) -> Vec<u64> {
+    let is_wanted = |block: &[u8]| is_of(block, kind) && block[64..72] == generation.to_le_bytes();
+    let blocks = device.blocks.iter().filter(|(_, block)| is_wanted(block));
+    blocks.map(|(&at, _)| at).collect()
+}
+
+fn assert_stuck_at_one_of(world: &mut World, blocks: &[u64]) {
+    let Some(Err(Failure::Stuck { block, .. })) = read_all(world, 0, false).result else {
+        panic!("answered requests are lost without a message");
+    };
+    assert!(blocks.iter().any(|&at| world.block_number(at) == block));
+}
+
+#[test]
+fn an_unreadable_end_of_the_log_is_not_taken_for_a_crash() {
+    let mut world = world(1000, Machine::LARGE);
+    (0..9).for_each(|number| _ = put(&mut world, &key(number), b""));
+    let whole = world.device.clone();
+    let tail = &blocks_of(&whole, Kind::StoreLog, 1)[3..];
+    restart_on(&mut world, &whole);
+    world.device.unreadable.extend(tail);
+    assert_stuck_at_one_of(&mut world, tail);
+    world.device.unreadable.clear();
+    world.crash();
+    world.elect();
+    assert!(exists(&mut world, &key(8)));
+}
+
+#[test]
+fn the_loss_of_all_roots_of_a_generation_does_not_bring_an_older_one_back() {
+    for (generation, seconds, is_readable) in [(1, 6, true), (2, 6, true), (2, 0, false)] {
+        let mut world = world(1000, Machine::LARGE);
+        if generation == 2 {
+            put(&mut world, b"old", b"");
+            world.crash();
+            world.elect();
+        }
+        put(&mut world, b"new", b"");
+        world.run_for(Duration::from_secs(seconds));
+        let whole = world.device.clone();
+        let roots = blocks_of(&whole, Kind::StoreRoot, generation);
+        restart_on(&mut world, &whole);
+        match is_readable {
+            true => roots.iter().for_each(|&at| world.device.block(at).fill(7)),
+            false => world.device.unreadable.extend(&roots),
+        }
+        assert_stuck_at_one_of(&mut world, &roots);
+    }
+}
+
 #[test]
 fn a_page_whose_write_was_lost_is_not_believed() {
     let mut world = filled();
@@ -295,7 +345,10 @@ fn a_store_whose_newest_root_has_a_second_member_is_not_written() {
             .filter(|(_, root)| (number(root, 80) == newest) == has_mirror)
         {
             let members = [156, 164, 172, 180].map(|at| number(root, at));
-            assert_eq!(members, [1, number(root, 116), 0, 0]);
+            assert_eq!(
+                members, [0; 4],
+                "the first release takes any other root for damaged"
+            );
             world.device.block(at)[offset] = 2;
             mend_checksum(world.device.block(at));
         }
