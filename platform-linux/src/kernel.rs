@@ -214,6 +214,16 @@ pub(crate) fn in_own_session(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(leave) }
 }
 
+/// Makes the start of `command` fail with `ETIMEDOUT` if its program cannot begin before this time.
+pub(crate) fn start_before(command: &mut Command, until: ostrakon_core::Instant) -> &mut Command {
+    let check = move || match crate::clock::now() < until {
+        true => Ok(()),
+        false => Err(Errno::TIMEDOUT.into()),
+    };
+    // SAFETY: between fork and exec only the clock is read, and nothing is allocated.
+    unsafe { command.pre_exec(check) }
+}
+
 /// Makes the process of `command` write its pid as a line to a pipe, before its program runs.
 pub(crate) fn announce_pid(command: &mut Command, pipe: OwnedFd) -> &mut Command {
     let announce = move || {

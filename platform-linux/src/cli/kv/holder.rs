@@ -2,7 +2,6 @@
 
 use std::io::{self, PipeWriter};
 use std::os::fd::OwnedFd;
-use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 use ostrakon_core::platform::time::Instant;
@@ -47,9 +46,15 @@ impl Holder {
         // die before it has told the keeper.
         kernel::in_own_session(&mut program);
         kernel::announce_pid(&mut program, keeper.input.try_clone()?.into());
+        kernel::start_before(&mut program, until);
         let child = kernel::kill_with_parent(&mut program).spawn()?;
         let group = Pid::from_child(&child);
         Ok((Self { group, keeper }, child))
+    }
+
+    /// Whether the keeper can still kill the program.
+    pub(super) fn has_keeper(&mut self) -> io::Result<bool> {
+        Ok(self.keeper.process.try_wait()?.is_none())
     }
 
     /// Lets the program run until a later time. Returns `false` if the old deadline has passed.
@@ -85,7 +90,9 @@ impl Keeper {
         let (stdin, input) = io::pipe()?;
         let timer = rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", KEEPER_SCRIPT]).env_clear().process_group(0);
+        shell.args(["-c", KEEPER_SCRIPT]).env_clear();
+        // A kill of the own session must miss the keeper.
+        kernel::in_own_session(&mut shell);
         shell
             .stdin(stdin)
             .stdout(timer.try_clone()?)

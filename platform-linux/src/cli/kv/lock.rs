@@ -60,29 +60,45 @@ pub(in crate::cli) struct Args {
     /// but none beyond --timeout-ms. The lock of a dead holder stays for all of this time
     #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = milliseconds(1_000))]
     lease_ms: u64,
+    /// Let the mount of this command be the lease. The lock then ends when the mount leaves or is
+    /// evicted, and PROGRAM is killed after 0.9 s without a server
+    #[arg(long, conflicts_with = "lease_ms")]
+    with_mount: bool,
     /// The program and its arguments
     #[arg(last = true, required = true)]
     program: Vec<OsString>,
 }
 
-/// The process group of the program, while it runs.
+/// Where signals go.
 #[derive(Clone, Default)]
-struct Group(Arc<Mutex<Option<Pid>>>);
+struct Group(Arc<Mutex<Program>>);
+
+#[derive(Clone, Copy, Default)]
+enum Program {
+    #[default]
+    NotStarted,
+    Runs(Pid),
+    /// This command releases the lock, and ends. A signal would leave the lock behind.
+    Ended,
+}
 
 impl Group {
-    fn slot(&self) -> MutexGuard<'_, Option<Pid>> {
+    fn slot(&self) -> MutexGuard<'_, Program> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether there is a program to take the signal. If not, none can start any more.
+    /// Returns whether this command goes on. If not, no program can start any more.
     fn pass_on(&self, signal: i32) -> bool {
         let slot = self.slot();
-        let Some((group, signal)) = slot.zip(Signal::from_named_raw(signal)) else {
-            // The mount now leaves, which frees the lock. The mutex stays locked until the end.
-            std::mem::forget(slot);
-            return false;
-        };
-        let _ = rustix::process::kill_process_group(group, signal);
+        match (*slot, Signal::from_named_raw(signal)) {
+            (Program::NotStarted, _) => {
+                // The mutex stays locked until the process has ended.
+                std::mem::forget(slot);
+                return false;
+            }
+            (Program::Runs(group), Some(signal)) => _ = rustix::process::kill_process_group(group, signal),
+            _ => {}
+        }
         true
     }
 }
@@ -101,12 +117,15 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, Stop> {
     let group = Group::default();
     let receiver = group.clone();
     let session = args.volume.join_with(move |signal| receiver.pass_on(signal))?;
-    let tenure = Tenure::LeaseMs(args.lease_ms);
+    let tenure = match args.with_mount {
+        true => Tenure::Mount,
+        false => Tenure::LeaseMs(args.lease_ms),
+    };
     let Some((lock, until)) = take(&session, args, tenure)? else {
         return Ok(Exit::No.into());
     };
     let ended = hold(&session, args, (&lock, tenure, until), &group);
-    *group.slot() = None;
+    *group.slot() = Program::Ended;
     // A lock that was lost is not released, because there may be no server. Its tenure ends it.
     if !matches!(ended, Ok(Err(_)))
         && let Err(error) = lock.release(&session)
@@ -135,7 +154,7 @@ fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock,
     loop {
         let lock = match store.try_lock(key, value, tenure)? {
             Some(lock) => lock,
-            None if args.no_wait => return Ok(None),
+            None if args.no_wait => return explain_wait(store, key).map(|()| None),
             None => {
                 explain_wait(store, key)?;
                 store.lock(key, value, tenure)?
@@ -155,11 +174,11 @@ fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
     let name = printable(key);
     match store.get(key)? {
         Some(entry) if entry.lease == LeaseId::NONE => complain(format_args!(
-            "the key {name} has no lease, so it is no lock: waiting until `ostrakon kv del` deletes it"
+            "the key {name} has no lease, so it is no lock. It blocks this command until `ostrakon kv del` deletes it"
         )),
         Some(entry) if io::stderr().is_terminal() => {
             complain(format_args!(
-                "waiting for the lock {name} of {}",
+                "the lock {name} is held by {}",
                 printable(&entry.value)
             ));
         }
@@ -186,14 +205,14 @@ fn hold(
     program.args(&args.program[1..]).env("OSTRAKON_LOCK", &args.name);
     program.env("OSTRAKON_LOCK_TOKEN", lock.token().to_string());
     let mut slot = group.slot();
-    let (holder, mut child) = Holder::start(program, until)?;
-    *slot = Some(holder.group);
+    let (mut holder, mut child) = Holder::start(program, until)?;
+    *slot = Program::Runs(holder.group);
     drop(slot);
     std::thread::Builder::new().spawn(move || tell.send(News::Ended(child.wait())).is_ok())?;
     // Without these privileges, a busy host can delay the kill.
     let _ = kernel::run_before_others(kernel::Priority::Guard);
     let _ = kernel::stay_in_memory(false);
-    follow(&news, &holder, until, tenure)
+    follow(&news, &mut holder, until, tenure)
 }
 
 fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, tell: &Sender<News>) {
@@ -206,7 +225,7 @@ fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, tell: &Sende
 /// Waits until the program has ended, or must be killed.
 fn follow(
     news: &Receiver<News>,
-    holder: &Holder,
+    holder: &mut Holder,
     mut until: Instant,
     tenure: Tenure,
 ) -> io::Result<Result<ExitStatus, String>> {
@@ -215,6 +234,9 @@ fn follow(
             // The keeper may have ended the program.
             Ok(News::Ended(_)) if clock::now() >= until => break,
             Ok(News::Ended(status)) => return status.map(Ok),
+            Ok(News::Confirmed(_)) if !holder.has_keeper()? => {
+                return Ok(Err("the process that watches its deadline has ended".to_owned()));
+            }
             Ok(News::Confirmed(Ok(Some(later)))) => {
                 until = until.max(later);
                 if !holder.extend(until)? {
