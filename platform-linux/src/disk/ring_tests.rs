@@ -7,11 +7,12 @@ use mio::Poll;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::disk::IoId;
 use ostrakon_core::platform::time::Duration;
+use ostrakon_harness::skipped;
 use tempfile::NamedTempFile;
 
 use super::*;
 use crate::clock;
-use crate::disk::AlignedBuffer;
+use crate::disk::{Access, AlignedBuffer, DeviceFile};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -43,7 +44,7 @@ fn ring(file: File, lock: File) -> Option<Ring> {
         Poll::new().unwrap().registry(),
         Token(1),
     );
-    made.inspect_err(|error| ostrakon_harness::skipped::note("io_uring", &error.to_string()))
+    made.inspect_err(|error| skipped::note("io_uring", &error.to_string()))
         .ok()
 }
 
@@ -92,11 +93,27 @@ fn carry_out(ring: &mut Ring, job: Job) -> Option<Finished> {
 
 #[test]
 fn a_write_is_read_back_and_a_short_read_is_left_to_a_thread() {
-    let file = || tempfile::tempfile().unwrap();
-    let Some(mut ring) = ring(file(), file()) else {
+    let image = NamedTempFile::new().unwrap();
+    image.as_file().set_len(3 * BLOCK_BYTES as u64).unwrap();
+    let device = DeviceFile::open(image.path(), Access::ReadWrite).unwrap();
+    let Some(file) = device.plain_file() else {
+        return skipped::note("io_uring", "the temporary folder has no O_DIRECT");
+    };
+    let file = file.try_clone_to_owned().unwrap().into();
+    let Some(mut ring) = ring(file, tempfile::tempfile().unwrap()) else {
         return;
     };
-    assert_eq!(carry_out(&mut ring, job(2, true)).unwrap().result, Some(Ok(())));
+    // A filesystem gives a write back if it must first allocate the block, or change the file's time.
+    let written = (0..100).find_map(|_| {
+        device
+            .write_at(BlockNo(2), AlignedBuffer::blocks(1).bytes(), false)
+            .unwrap();
+        carry_out(&mut ring, job(2, true))
+    });
+    let Some(written) = written else {
+        return skipped::note("io_uring", "the temporary folder takes no write without a wait");
+    };
+    assert_eq!(written.result, Some(Ok(())));
     let read = carry_out(&mut ring, job(2, false)).unwrap();
     assert_eq!(read.buffer.bytes(), [1; BLOCK_BYTES]);
     assert!(carry_out(&mut ring, job(3, false)).is_none());
