@@ -65,7 +65,7 @@ impl Connection {
     /// # Errors
     /// [`Error::Volume`] or [`Error::System`].
     pub fn open(device: &Path, patience: std::time::Duration) -> Result<Self, Error> {
-        let volume = Volume::open(device, Access::ReadWrite).map_err(|error| Error::Volume(error.into()))?;
+        let volume = Volume::open(device, Access::Read).map_err(|error| Error::Volume(error.into()))?;
         let (link, (calls, waiting)) = (Arc::<Link>::default(), mpsc::channel());
         let dispatcher = Dispatcher {
             waiting,

@@ -43,6 +43,15 @@ impl fmt::Display for Error {
         match self {
             Self::Volume(error) => write!(f, "{error}"),
             Self::System(words) => f.write_str(words),
+            Self::Store(Failure::Stuck { block, revision: 0 }) => write!(
+                f,
+                "block {block} is damaged, and the store cannot start: import your last export into a new volume"
+            ),
+            Self::Store(Failure::Stuck { block, revision }) => write!(
+                f,
+                "block {block} is damaged, and the store cannot go on. `ostrakon kv export --salvage \
+                 --revision {revision}` saves the keys for a new volume. Any later changes are lost"
+            ),
             Self::Store(failure) => write!(f, "{failure}"),
             Self::NoServer(time) => write!(
                 f,

@@ -221,15 +221,17 @@ fn keys_end_with_their_leases(site: &Site) {
 
 #[test]
 fn a_volume_without_a_store_or_a_server_is_named() {
-    let bench = Bench::formatted("1");
-    let said = bench.expect(8, &words("kv get IMAGE a --timeout-ms 1000")).1;
+    let (bench, unserved) = (Bench::formatted("1"), Bench::empty());
+    unserved.expect(0, &words("format IMAGE --size 8M --quorum-count 1 --store"));
+    let said = unserved.expect(8, &words("kv get IMAGE a --timeout-ms 1000")).1;
     assert!(said.contains("no server has answered for 1000 ms"), "{said}");
-    let mut leader = bench.voter(&[]);
-    leader.wait("connected");
     for line in ["kv put IMAGE a 1", "lock IMAGE a -- true"] {
         let said = bench.expect(4, &words(line)).1;
         assert!(said.contains("format --store"), "{said}");
     }
+    let _leader = bench.voter(&[]);
+    let refused = Connection::open(&bench.image(), PATIENCE).unwrap().get(b"a");
+    assert!(refused.unwrap_err().to_string().contains("no store"));
     let small = Bench::empty();
     let format = "format IMAGE --quorum-count 1 --clients-max 100 --store --size";
     let said = small.expect(2, &words(&format!("{format} 1M"))).1;
@@ -476,6 +478,19 @@ fn a_program_and_its_children_end_before_their_lock_can() {
     locker.signal(Signal::KILL);
     until("the end of the orphan", || !runs(&child));
 
+    let (mut locker, child) = start("unwatched", " --with-mount");
+    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", locker.0.id())).unwrap();
+    let keeper = children
+        .split(' ')
+        .next()
+        .unwrap()
+        .parse()
+        .ok()
+        .and_then(Pid::from_raw);
+    rustix::process::kill_process(keeper.unwrap(), Signal::KILL).unwrap();
+    assert!(locker.end() == Some(9) && !runs(&child));
+    site.says(7, "kv get IMAGE unwatched");
+
     let (mut locker, child) = start("stopped", " --lease-ms 2000");
     locker.signal(Signal::STOP);
     let next = format!("! grep -qs ') [^Z] ' /proc/{}/stat", child.trim());
@@ -554,4 +569,17 @@ fn a_client_of_the_store_takes_no_lock_of_a_mount() {
     let files = volumes.flat_map(|volume| fs::read_dir(volume.unwrap().path()).unwrap());
     let locks = files.filter(|file| file.as_ref().unwrap().path().extension() == Some("lock".as_ref()));
     assert_eq!(locks.count(), 1, "the leader's");
+}
+
+#[test]
+fn a_transaction_puts_with_a_lease_and_takes_no_value_for_a_wish_for_help() {
+    let site = Site::new();
+    site.says(2, "kv txn IMAGE --then put job -h");
+    let lease = site.says(0, "kv lease grant IMAGE 60000");
+    site.says(
+        0,
+        &format!("kv txn IMAGE --lease {} --then put job me", lease.trim()),
+    );
+    site.says(0, &format!("kv lease revoke IMAGE {}", lease.trim()));
+    site.says(7, "kv get IMAGE job");
 }

@@ -88,17 +88,25 @@ pub(in crate::cli) struct Import {
 
 pub(super) fn import(args: &Import) -> Result<Exit, Stop> {
     let file = open(args.file.as_ref()).map_err(unreadable)?;
-    let (mut keys, mut leased, mut longest) = (0_u64, 0_u64, 0);
+    let (mut keys, mut leased, mut longest, mut bytes) = (0_u64, 0_u64, 0, 0);
     let lost_blocks = each_record(&file, |record| {
         *(if record.has_lease { &mut leased } else { &mut keys }) += 1;
         longest = longest.max(request_bytes(&record));
+        bytes += u64::from(!record.has_lease) * (record.key.len() + record.value.len()) as u64;
         Ok(())
     })?;
     if lost_blocks > 0 {
         eprintln!("ostrakon: this export was salvaged, and may lack keys; damaged blocks: {lost_blocks}");
     }
     let session = args.target.volume.join()?;
-    let bytes_max = session.usage()?.request_bytes_max as usize;
+    let usage = session.usage()?;
+    if bytes > usage.used_bytes_max {
+        let room = usage.used_bytes_max;
+        let why =
+            format!("the export has {bytes} bytes, but this store has room for {room}: format a larger one");
+        return Err(Stop::Because(Exit::Refused, why));
+    }
+    let bytes_max = usage.request_bytes_max as usize;
     check_store(&session, args.force, (longest, bytes_max))?;
     put_all(&session, &file, bytes_max.min(BATCH_BYTES)).inspect_err(|_| {
         eprintln!("ostrakon: the import is not complete: remove the cause, and repeat it with --force");

@@ -13,7 +13,9 @@ use signal_hook::iterator::Signals;
 use super::print::{Output, Style, Summary};
 use crate::cli::mount_args::milliseconds;
 use crate::cli::{Exit, mount};
+use crate::disk::Access;
 use crate::kv::{Connection, Error, Failure, Request};
+use crate::offline;
 
 // The arguments of every command of the store. A doc comment would replace the commands' own.
 #[derive(clap::Args, Debug)]
@@ -55,6 +57,12 @@ impl Volume {
 
     /// Like [`join`](Self::join), unless `takes` returns `true` for the signal.
     pub(super) fn join_with(&self, takes: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, Stop> {
+        // Without a leader, nobody else would say so.
+        if offline::Volume::open(&self.device, Access::Read)
+            .is_ok_and(|volume| offline::StoreHead::read(&volume).is_none())
+        {
+            return Err(Error::Store(Failure::NoStore).into());
+        }
         let connection = Connection::open(&self.device, Duration::from_millis(self.timeout_ms))?;
         let session = Session(Arc::new(connection));
         let listens = obey_signals(session.share(), takes);
@@ -131,7 +139,7 @@ impl Stop {
                 std::thread::park();
             },
             Self::Request(error @ Error::Store(Failure::NoStore)) => Exit::NoVolume.because(format_args!(
-                "{error}. `ostrakon format --store` makes a volume with a store"
+                "{error}. `ostrakon status` shows which. `ostrakon format --store` makes a volume with a store"
             )),
             Self::Request(error) => exit_of(&error).because(error),
             Self::Unread(exit) => exit,

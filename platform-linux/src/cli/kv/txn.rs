@@ -9,7 +9,7 @@ use super::lease::parse_lease;
 use super::print::Style;
 use super::session::{Stop, Target, read_value};
 use crate::cli::Exit;
-use crate::kv::{Compare, Field, Keys, Op, Range, Relation, Request};
+use crate::kv::{Compare, Field, Keys, LeaseId, Op, Range, Relation, Request};
 use crate::untrusted::printable;
 
 /// Carry out several operations at once, if some conditions hold.
@@ -18,15 +18,21 @@ use crate::untrusted::printable;
 ///
 /// The keys that were read are printed as a list. The exit code is 7 if a condition does not hold.
 #[derive(clap::Args, Debug)]
+// Otherwise a value `-h` would print the help, and the exit code would be 0.
+#[command(disable_help_flag = true, arg = Arg::new("help").long("help").help("Print help").action(ArgAction::Help))]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
     target: Target,
     /// A condition. FIELD is value, version, created, modified or lease. RELATION is =, !=, lt or
-    /// gt. A key that does not exist has version 0. May be repeated
+    /// gt. Values are compared as bytes. A key that does not exist has version 0, and fails each
+    /// condition on its value. May be repeated
     #[arg(long = "if", num_args = 4, value_names = ["FIELD", "KEY", "RELATION", "OPERAND"], allow_hyphen_values = true)]
     compares: Vec<OsString>,
     #[command(flatten)]
     lists: Lists,
+    /// Delete the keys that are put when this lease ends
+    #[arg(long, value_name = "ID", value_parser = parse_lease)]
+    lease: Option<LeaseId>,
 }
 
 /// The words of each `--then`, and of each `--else`. A derived parser would join them.
@@ -37,7 +43,7 @@ const LISTS: [(&str, &str); 2] = [
     (
         "then",
         "An operation if all conditions hold: put KEY VALUE, put-stdin KEY, get KEY, get-prefix KEY, del KEY \
-         or del-prefix KEY. May be repeated",
+         or del-prefix KEY. A VALUE that begins with a hyphen needs put-stdin. May be repeated",
     ),
     (
         "else",
@@ -79,16 +85,17 @@ pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
     let (compares, [then, otherwise]) = (words(&args.compares), &args.lists.0);
     let compares = compares.as_chunks().0.iter().map(compare);
     let compares = compares.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
+    let lease = args.lease.unwrap_or_default();
     // A wrong operation is refused before standard input is read.
-    operations(then, &[])
-        .and(operations(otherwise, &[]))
+    operations(then, &[], lease)
+        .and(operations(otherwise, &[], lease))
         .map_err(wrong)?;
     let reads_stdin = then.iter().chain(otherwise).any(|words| words[0] == "put-stdin");
     let input = if reads_stdin { read_value()? } else { Vec::new() };
     let request = Request::Txn {
         compares: &compares,
-        then: &operations(then, &input).map_err(wrong)?,
-        otherwise: &operations(otherwise, &input).map_err(wrong)?,
+        then: &operations(then, &input, lease).map_err(wrong)?,
+        otherwise: &operations(otherwise, &input, lease).map_err(wrong)?,
     };
     Ok(args.target.ask(&request, Style::List)?.exit())
 }
@@ -122,14 +129,20 @@ fn compare<'a>(&[field, key, relation, operand]: &[&'a [u8]; 4]) -> Result<Compa
 }
 
 /// `input` is the value of `put-stdin`.
-fn operations<'a>(list: &'a [Vec<OsString>], input: &'a [u8]) -> Result<Vec<Op<'a>>, String> {
+fn operations<'a>(list: &'a [Vec<OsString>], input: &'a [u8], lease: LeaseId) -> Result<Vec<Op<'a>>, String> {
     let delete = |keys| Op::Delete {
         keys,
         previous: false,
     };
+    let put = |key, value| Op::Put {
+        key,
+        value,
+        lease,
+        previous: false,
+    };
     let operation = |words: Vec<&'a [u8]>| match words[..] {
-        [b"put", key, value] => Ok(Op::put(key, value)),
-        [b"put-stdin", key] => Ok(Op::put(key, input)),
+        [b"put", key, value] => Ok(put(key, value)),
+        [b"put-stdin", key] => Ok(put(key, input)),
         [b"get", key] => Ok(Op::get(key)),
         [b"get-prefix", key] => Ok(Op::Range(Range::of(Keys::Prefix(key)))),
         [b"del", key] => Ok(delete(Keys::One(key))),
