@@ -14,9 +14,9 @@
 //! `<rid>.supervisor`, which also shows in other pid namespaces. A mount is dead only when its
 //! supervisor is gone too, and with the supervisor the program.
 //!
-//! A mount that left cleanly removes its file. So does a mount whose program left something behind,
-//! because the end of its process then proves nothing. The file of a mount that was killed stays as
-//! evidence.
+//! A mount that left cleanly removes its file, unless a request still hangs in the kernel.
+//! A mount whose program left something behind removes it too, because the end of its process then
+//! proves nothing. The file of a mount that was killed stays as evidence.
 //!
 //! A user who can write to the folder can claim that a mount is dead, and can make `fence-kill`
 //! kill processes. So every part of the path must belong to root or to this user, and nobody else

@@ -239,7 +239,10 @@ impl System {
             how,
             Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted
         );
-        if let Some(lock) = self.device.lock.as_ref().filter(|_| over && clean) {
+        // A leader that was barred can leave cleanly, while its write still hangs. The lock keeps
+        // this host from registering again until that write has ended.
+        let is_silent = self.pool.stuck() == 0;
+        if let Some(lock) = self.device.lock.as_ref().filter(|_| over && clean && is_silent) {
             lock.remove();
         }
         over.then_some(how)

@@ -1,11 +1,13 @@
-//! The first blocks of the store: what `status` and `dump` show, and the events after damage.
+//! The store on its device: what `status` and `dump` show, damage, and writes that hang.
 
 mod common;
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
+use std::time::Duration;
 
 use common::Bench;
+use ostrakon_linux::kv::Connection;
 use ostrakon_linux::offline::checksum;
 use rustix::process::Signal;
 use serde_json::json;
@@ -131,4 +133,53 @@ fn a_leader_stops_at_a_damaged_marker_and_the_next_one_answers() {
     assert_eq!(bench.expect(0, &["kv", "put", "IMAGE", "k", "v"]).0, "2\n");
     leader.wait("store_superseded");
     assert_eq!(leader.wait("store_ready")["generation"], 2);
+}
+
+/// The write could land when a later generation has the same turn.
+#[test]
+fn a_leader_with_a_write_that_hangs_does_not_stop_cleanly_and_is_fenced() {
+    let bench = formatted();
+    let stall = bench.image().with_file_name("stall");
+    let options = [
+        "--io-timeout-ms",
+        "1000",
+        "--io-stall-file",
+        stall.to_str().unwrap(),
+    ];
+    let mut leader = bench.voter(&options);
+    leader.wait("store_ready");
+    let mut next = bench.voter(&options[..2]);
+    next.wait("connected");
+    let connection = Connection::open(&bench.image(), Duration::from_secs(40)).unwrap();
+    connection.put(b"early", b"1").unwrap();
+    fs::write(&stall, "one write").unwrap();
+    connection.put(b"late", b"2").unwrap();
+    next.wait("store_ready");
+    let fenced = next.so_far().iter().any(|event| event["event"] == "fenced");
+    assert!(fenced, "{:?}", next.so_far());
+}
+
+/// With `--fence scsi`, only the lock keeps the host from registering beside that write.
+#[test]
+fn a_mount_that_leaves_while_its_write_hangs_keeps_its_lock() {
+    let bench = formatted();
+    let stall = bench.image().with_file_name("stall");
+    let mut leader = bench.voter(&[
+        "--io-timeout-ms",
+        "1000",
+        "--io-stall-file",
+        stall.to_str().unwrap(),
+    ]);
+    let rid = leader.rid();
+    leader.wait("store_ready");
+    // The first write of a new client's record hangs. Its other copy is written.
+    fs::write(&stall, "one write").unwrap();
+    let mut client = bench.client(&[]);
+    leader.wait("disk_error");
+    client.wait("connected");
+    client.signal(Signal::TERM);
+    leader.signal(Signal::TERM);
+    assert_eq!(leader.end().code(), Some(0));
+    let mut volumes = fs::read_dir(bench.image().with_file_name("ostrakon")).unwrap();
+    assert!(volumes.any(|volume| volume.unwrap().path().join(format!("{rid}.lock")).exists()));
 }
