@@ -73,7 +73,13 @@ impl Connection {
             lease,
             previous: false,
         };
-        let outcome = self.txn(&[was_created(key, 0)], &[put], &[])?;
+        let outcome = match self.txn(&[was_created(key, 0)], &[put], &[]) {
+            // The new lease has ended before the put arrived.
+            Err(Error::Store(Failure::NoSuchLease)) if tenure != Tenure::Mount => {
+                return self.take_lock(key, value, tenure);
+            }
+            outcome => outcome?,
+        };
         if !outcome.succeeded {
             self.end_lease(lease)?;
             return Ok(Err(outcome.revision));

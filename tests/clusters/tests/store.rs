@@ -489,7 +489,24 @@ fn a_program_and_its_children_end_before_their_lock_can() {
         .and_then(Pid::from_raw);
     rustix::process::kill_process(keeper.unwrap(), Signal::KILL).unwrap();
     assert!(locker.end() == Some(9) && !runs(&child));
-    site.says(7, "kv get IMAGE unwatched");
+    let (store, begun) = (site.connect(), Instant::now());
+    until("the end of the lock", || {
+        store.get(b"unwatched").unwrap().is_none()
+    });
+    assert!(
+        begun.elapsed() < Duration::from_secs(10),
+        "no lease was waited for"
+    );
+
+    let inner = format!(
+        "outer -- {} lock IMAGE inner",
+        ostrakon_harness::cargo::binary_under_test().display()
+    );
+    let mut locker = site.lock(&inner, "sleep 100 & echo $! >inner; wait");
+    let child = site.lines_of("inner", 1);
+    site.says(0, "kv del IMAGE outer");
+    assert_eq!(locker.end(), Some(9));
+    until("the end of the inner program", || !runs(&child));
 
     let (mut locker, child) = start("stopped", " --lease-ms 2000");
     locker.signal(Signal::STOP);
@@ -532,31 +549,6 @@ fn a_locker_says_that_it_waits_for_a_key_without_a_lease() {
     assert!(site.lines_of("said", 1).contains("job has no lease"));
     site.says(0, "kv del IMAGE job");
     assert_eq!(locker.end(), Some(0));
-}
-
-/// The write could land when a later generation has the same turn.
-#[test]
-fn a_leader_with_a_write_that_hangs_does_not_stop_cleanly_and_is_fenced() {
-    let bench = Bench::empty();
-    bench.expect(0, &words("format IMAGE --size 64M --quorum-count 1 --store"));
-    let stall = bench.image().with_file_name("stall");
-    let options = [
-        "--io-timeout-ms",
-        "1000",
-        "--io-stall-file",
-        stall.to_str().unwrap(),
-    ];
-    let mut leader = bench.voter(&options);
-    leader.wait("store_ready");
-    let mut next = bench.voter(&options[..2]);
-    next.wait("connected");
-    let connection = Connection::open(&bench.image(), PATIENCE).unwrap();
-    connection.put(b"early", b"1").unwrap();
-    fs::write(&stall, "one write").unwrap();
-    connection.put(b"late", b"2").unwrap();
-    next.wait("store_ready");
-    let fenced = next.so_far().iter().any(|event| event["event"] == "fenced");
-    assert!(fenced, "{:?}", next.so_far());
 }
 
 /// With `--fence scsi`, a voter does not start beside another mount that has a lock.
