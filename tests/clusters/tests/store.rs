@@ -487,6 +487,11 @@ fn a_program_and_its_children_end_before_their_lock_can() {
         .parse()
         .ok()
         .and_then(Pid::from_raw);
+    assert_eq!(
+        rustix::process::getsid(keeper).ok(),
+        keeper,
+        "a session of its own"
+    );
     rustix::process::kill_process(keeper.unwrap(), Signal::KILL).unwrap();
     assert!(locker.end() == Some(9) && !runs(&child));
     let (store, begun) = (site.connect(), Instant::now());

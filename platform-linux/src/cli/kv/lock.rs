@@ -205,7 +205,12 @@ fn hold(
     program.args(&args.program[1..]).env("OSTRAKON_LOCK", &args.name);
     program.env("OSTRAKON_LOCK_TOKEN", lock.token().to_string());
     let mut slot = group.slot();
-    let (mut holder, mut child) = Holder::start(program, until)?;
+    let (mut holder, mut child) = match Holder::start(program, until) {
+        Err(_) if clock::now() >= until => {
+            return Ok(Err("its lock could have expired before its start".to_owned()));
+        }
+        started => started?,
+    };
     *slot = Program::Runs(holder.group);
     drop(slot);
     std::thread::Builder::new().spawn(move || tell.send(News::Ended(child.wait())).is_ok())?;

@@ -153,7 +153,9 @@ fn a_page_that_changes_is_not_reported() {
 #[test]
 fn a_round_ends_although_the_history_grows_faster_than_the_patrol_goes() {
     let mut world = filled();
-    let (pages, first) = (pages(&mut world), leaves_with(&world, &long_key(0)));
+    // Only the table of keys, because the sweep reports damaged history again and again.
+    let row = [vec![2], long_key(0)].concat();
+    let (pages, first) = (pages(&mut world), leaves_with(&world, &row));
     world.device.unreadable.extend(&first);
     let blocks = Vec::from_iter(first.iter().map(|&at| world.block_number(at)));
     let reports = |world: &World| reported(world).iter().filter(|at| blocks.contains(at)).count();
