@@ -28,7 +28,7 @@ pub const LOG_BLOCKS_MIN: usize = 2;
 pub const CALLS_MIN: usize = 3;
 
 /// Pages that a server can read at once.
-pub const READS_LIMIT: usize = 32;
+pub const READS_LIMIT: usize = 64;
 
 /// A request of up to this length needs no memory besides its call slot. Every watch fits.
 pub const SMALL_REQUEST_BYTES: usize = 2 * KEY_BYTES_MAX + 32;

@@ -27,7 +27,7 @@ const STUCK_MAX: usize = 16;
 const SPARE_BUFFERS_MAX: usize = 2;
 
 /// One more buffer is kept for this many further requests. Most of those need only a small one.
-const SPARE_SHARE: usize = 8;
+const SPARE_SHARE: usize = 16;
 
 /// Blocks of a small buffer. While other requests are under way, a short request gets a small one.
 const SMALL_BLOCKS: usize = 4;

@@ -26,7 +26,7 @@ use super::worker::{Finished, Job};
 use super::{BlockIo, IoError, Plain, Writing};
 
 /// The most requests in the ring. Hung ones count too.
-const REQUESTS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 128;
 
 /// The highest level of the ordinary class. The loop's own class is real-time, and would hold up the
 /// kernel's requests that complete a durable write. The election's requests still go first.

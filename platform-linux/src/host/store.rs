@@ -11,7 +11,7 @@ use ostrakon_core::store::{
 
 use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
 
-const CACHE_PAGES: usize = 7_680;
+const CACHE_PAGES: usize = 7_424;
 const LOG_BYTES: usize = 1 << 20;
 const REQUESTS_BYTES: usize = 4 << 20;
 const CALLS: usize = 2_048;
@@ -19,8 +19,8 @@ const CALLS: usize = 2_048;
 const _: () = assert!(REQUESTS_BYTES >= REQUEST_BYTES_LIMIT);
 
 const PARALLEL: Parallel = Parallel {
-    reads: 32,
-    writes: 16,
+    reads: 64,
+    writes: 32,
     write_blocks: 96,
 };
 
@@ -40,7 +40,7 @@ pub fn with_store<S>(service: S) -> WithStore<S> {
     }
 }
 
-/// The memory of the store: about 41 MiB while it runs, and none otherwise.
+/// The memory of the store: about 40 MiB while it runs, and none otherwise.
 #[derive(Debug, Default)]
 pub struct StoreHeap {
     /// Cache, log, requests and maps. The kernel provides each page at its first use, also in a
