@@ -1,7 +1,7 @@
 //! The beginning of a generation (S1 to S3). The steps, in order:
 //!
 //! 1. Write the marker. From now on no earlier generation answers.
-//! 2. Read all roots, and take the newest. If the predecessor has none, check that none was lost.
+//! 2. Read all roots, and take the newest. Check that no newer one was lost.
 //! 3. Read its map.
 //! 4. Copy its log into the own ring.
 //! 5. Write the first root.
@@ -204,26 +204,26 @@ impl Disk<'_> {
         self.tree.space.state.used = root.used;
         self.recovery.stage = match number {
             Some(_) => Stage::Marker { is_issued: false },
-            None if root.name.generation.number + 1 == self.context.generation.number => {
-                Stage::Map { next: 0 }
-            }
             None => Stage::LostRoot { slot: 0 },
         };
         number
     }
 
-    /// A later generation than that of the newest root has begun. It has either died early, or its
-    /// roots are damaged. A map shows the damage, if it is two checkpoints ahead of the newest root.
+    /// A later generation than that of the newest root has either died early, or its roots are
+    /// damaged. A map shows the damage, if it is two checkpoints ahead of the newest root.
     fn look_for_lost_root(&self, slot: u64, at: u64, bytes: &[u8]) -> Stage {
         let newest = self.checkpoint.root.name;
         let map = self.context.headers.read_map(bytes, at).map(|(name, _)| name);
         let is_ahead = map
             .is_some_and(|map| map.generation.number > newest.generation.number && map.seq >= newest.seq + 2);
         let copies = (1 << COPIES) - 1;
+        let is_unreadable = self.recovery.unreadable >> (slot * COPIES) & copies == copies;
+        let later = newest.generation.number + 1..self.context.generation.number;
+        let may_have_root = later
+            .take(TURNS as usize)
+            .any(|number| self.context.rules.turn(number) == slot / SLOTS);
         match slot + 1 {
-            _ if self.recovery.unreadable >> (slot * COPIES) & copies == copies => {
-                Stage::Stuck(ROOTS + slot * COPIES)
-            }
+            _ if is_unreadable && may_have_root => Stage::Stuck(ROOTS + slot * COPIES),
             // The root before that map stood in the other slot of its turn.
             _ if is_ahead => Stage::Stuck(ROOTS + (slot ^ 1) * COPIES),
             slot if slot < TURNS * SLOTS => Stage::LostRoot { slot },

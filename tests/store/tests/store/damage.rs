@@ -156,11 +156,34 @@ fn the_loss_of_all_roots_of_a_generation_does_not_bring_an_older_one_back() {
         let roots = blocks_of(&whole, Kind::StoreRoot, generation);
         restart_on(&mut world, &whole);
         match is_readable {
-            true => roots.iter().for_each(|&at| world.device.block(at).fill(7)),
+            // Without its marker, nothing else shows that the generation has begun.
+            true => {
+                let lost = [blocks_of(&whole, Kind::StoreMarker, generation), roots.clone()].concat();
+                lost.iter().for_each(|&at| world.device.block(at).fill(7));
+            }
             false => world.device.unreadable.extend(&roots),
         }
         assert_stuck_at_one_of(&mut world, &roots);
     }
+}
+
+#[test]
+fn unreadable_roots_of_an_older_generation_do_no_harm() {
+    let mut world = world(1000, Machine::LARGE);
+    put(&mut world, b"k", b"");
+    let whole = world.device.clone();
+    restart_on(&mut world, &whole);
+    // The next leader dies when it has written its marker.
+    while blocks_of(&world.device, Kind::StoreMarker, 2).is_empty() {
+        world.step();
+    }
+    let whole = world.device.clone();
+    restart_on(&mut world, &whole);
+    world
+        .device
+        .unreadable
+        .extend(blocks_of(&whole, Kind::StoreRoot, 0));
+    assert!(exists(&mut world, b"k"));
 }
 
 #[test]
