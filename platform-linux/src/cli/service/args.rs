@@ -299,7 +299,8 @@ pub(in crate::cli) fn unit_hooks(unit: &str, filesystems: &[Filesystem]) -> (Str
         // Killing the users of the filesystem does less harm than the fence that would follow.
         let by_force = format!("{{ fuser -skMm {directory}; sleep 1; umount {directory}; }}");
         // `mountpoint` does not see an XFS that has shut down.
-        format!("{{ umount {directory} 2>/dev/null || ! findmnt -M {directory} >/dev/null || {by_force}; }}")
+        let is_gone = format!("{{ findmnt -M {directory} >/dev/null; [ $? = 1 ]; }}");
+        format!("{{ umount {directory} 2>/dev/null || {is_gone} || {by_force}; }}")
     });
     let all = |first: String, rest: Vec<String>| [vec![first], rest].concat().join(" && ");
     // A unit that was started by hand has the wrong files open.
