@@ -63,6 +63,14 @@ impl Connection {
 
     /// The inner error is a revision at which another client had the lock.
     fn take_lock(&self, key: &[u8], value: &[u8], tenure: Tenure) -> Result<Result<Lock, u64>, Error> {
+        match self.put_lock(key, value, tenure) {
+            // A stall has ended the new lease before the put arrived.
+            Err(Error::Store(Failure::NoSuchLease)) => self.put_lock(key, value, tenure),
+            taken => taken,
+        }
+    }
+
+    fn put_lock(&self, key: &[u8], value: &[u8], tenure: Tenure) -> Result<Result<Lock, u64>, Error> {
         let lease = match tenure {
             Tenure::Mount => self.own_lease(),
             Tenure::LeaseMs(time_ms) => self.grant(time_ms)?.id,
@@ -73,13 +81,7 @@ impl Connection {
             lease,
             previous: false,
         };
-        let outcome = match self.txn(&[was_created(key, 0)], &[put], &[]) {
-            // The new lease has ended before the put arrived.
-            Err(Error::Store(Failure::NoSuchLease)) if tenure != Tenure::Mount => {
-                return self.take_lock(key, value, tenure);
-            }
-            outcome => outcome?,
-        };
+        let outcome = self.txn(&[was_created(key, 0)], &[put], &[])?;
         if !outcome.succeeded {
             self.end_lease(lease)?;
             return Ok(Err(outcome.revision));

@@ -16,6 +16,20 @@ pub struct StoreHead {
 impl StoreHead {
     /// Reads the blocks. `None` if the volume has no store.
     pub fn read(volume: &Volume) -> Option<Self> {
+        Self::read_any(volume).filter(|head| head.valid().next().is_some())
+    }
+
+    /// Whether it is certain that the volume has no store.
+    pub fn is_absent(volume: &Volume) -> bool {
+        Self::read_any(volume).is_none_or(|head| {
+            let is_read = head
+                .damaged()
+                .all(|(_, damage)| !matches!(damage, Damage::Unreadable(_)));
+            is_read && head.valid().next().is_none()
+        })
+    }
+
+    fn read_any(volume: &Volume) -> Option<Self> {
         let (state, first) = (volume.state(), volume.state().geometry.reserved);
         if state.geometry.reserved_blocks < HeadBlock::COUNT {
             return None;
@@ -38,7 +52,6 @@ impl StoreHead {
         Some(Self {
             blocks: blocks.collect(),
         })
-        .filter(|head| head.valid().next().is_some())
     }
 
     fn valid(&self) -> impl Iterator<Item = HeadBlock> {

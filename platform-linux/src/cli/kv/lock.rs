@@ -258,7 +258,7 @@ fn follow(
         }
     }
     Ok(Err(format!(
-        "its lock was not confirmed within {} ms, and could expire. A longer --lease-ms survives a longer fail-over",
+        "its lock was not confirmed within {} ms, and could expire. A lock with a longer lease (--lease-ms) survives a longer fail-over",
         tenure.safe_time().as_millis_ceil()
     )))
 }

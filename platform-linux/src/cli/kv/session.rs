@@ -59,7 +59,7 @@ impl Volume {
     pub(super) fn join_with(&self, takes: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, Stop> {
         // Without a leader, nobody else would say so.
         if offline::Volume::open(&self.device, Access::Read)
-            .is_ok_and(|volume| offline::StoreHead::read(&volume).is_none())
+            .is_ok_and(|volume| offline::StoreHead::is_absent(&volume))
         {
             return Err(Error::Store(Failure::NoStore).into());
         }
