@@ -6,10 +6,11 @@ use core::cell::Cell;
 use std::boxed::Box;
 use std::rc::Rc;
 
+use super::recovery::with_lost_records;
 use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
 use crate::testing::rid;
-use crate::testing::sessions::{Counter, World};
-use crate::{BlockNo, DiskOutcome, Duration, Instant, Rid};
+use crate::testing::sessions::Counter;
+use crate::{DiskOutcome, Duration, Instant, Rid};
 
 /// Notes whether it was ever told that this client is gone. The store then deletes its keys.
 struct Mourner(Rid, Rc<Cell<bool>>);
@@ -46,14 +47,7 @@ impl Backend for Mourner {
 #[test]
 fn a_client_whose_record_was_lost_is_gone_only_when_it_cannot_return() {
     for returns in [true, false] {
-        let mut world = World::with_voters(1, 2);
-        world.crowd(1);
-        let geometry = world.disk.super_block().geometry;
-        world.kill_server(0);
-        for copy in [0, u64::from(geometry.clients_blocks)] {
-            world.disk.block(BlockNo(geometry.clients.0 + copy))[100] ^= 1;
-        }
-        world.hosts[2].frozen = true;
+        let mut world = with_lost_records();
         let is_gone = Rc::new(Cell::new(false));
         let service = Counter {
             backend: Some(Box::new(Mourner(rid(2), Rc::clone(&is_gone)))),

@@ -368,8 +368,8 @@ fn nobody_is_evicted_while_strangers_crowd_the_door() {
     assert_eq!(world.recorded(), [1, 3]);
 }
 
-#[test]
-fn one_that_was_away_when_its_record_was_lost_is_evicted_once_the_others_are_back() {
+/// The server is dead, the first block of the table is lost, and host 2 is frozen.
+pub(super) fn with_lost_records() -> World {
     let mut world = World::with_voters(1, 2);
     world.crowd(1);
     let geometry = world.disk.super_block().geometry;
@@ -378,6 +378,12 @@ fn one_that_was_away_when_its_record_was_lost_is_evicted_once_the_others_are_bac
         world.disk.block(BlockNo(geometry.clients.0 + copy))[100] ^= 1;
     }
     world.hosts[2].frozen = true;
+    world
+}
+
+#[test]
+fn one_that_was_away_when_its_record_was_lost_is_evicted_once_the_others_are_back() {
+    let mut world = with_lost_records();
     world.serve(0, 2);
     world.pass(world.nodes[0].config.recovery_time + Duration::from_secs(1));
     assert!(world.is_connected(1));
