@@ -26,7 +26,7 @@ pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
         Notice::LacksMemory(_) => say(
             "store_off",
             json!({ "why": "no_memory" }),
-            "the system refuses the 43 MiB of the store: raise the limits of memory and of locked memory, and \
+            "the system refuses the memory for the store: raise the limits of memory and of locked memory, and \
              restart this mount",
         ),
         Notice::NoLabel => say(

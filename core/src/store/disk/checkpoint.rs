@@ -40,7 +40,7 @@ pub(in crate::store) struct Checkpoint {
     pub(super) root: Root,
     /// Transfers that are under way.
     writes: usize,
-    /// What is left of the wave.
+    /// The writes and blocks that this wave may still take.
     wave: Wave,
     /// The first block of the last transfer.
     pub(super) last_at: u64,

@@ -10,7 +10,7 @@ use crate::cli::Exit;
 use crate::kv::{Entry, LeaseId, Part, Role, Usage};
 use crate::untrusted::{printable, printable_json};
 
-/// What a command prints as text. JSON has every part.
+/// The form of a command's text output. JSON has every part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Style {
     Nothing,
@@ -32,7 +32,7 @@ pub(super) enum Style {
     Everything,
 }
 
-/// What an answer has said, for the exit code.
+/// The facts of an answer that decide the exit code.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Summary {
     pub(super) has_failed_compare: bool,
