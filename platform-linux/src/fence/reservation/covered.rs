@@ -19,8 +19,6 @@ pub struct Covered {
     /// The volume, and then the data disks.
     pub(super) devices: Vec<PathBuf>,
     pub(super) units: Vec<Layout>,
-    /// Whether the operator has said which disks a service writes to, even if they are none.
-    pub(super) has_service: bool,
 }
 
 impl Covered {
@@ -36,7 +34,6 @@ impl Covered {
         Ok(Self {
             units: layout::below(&devices)?,
             devices,
-            has_service: *data != Disks::All,
         })
     }
 
@@ -73,12 +70,8 @@ impl Covered {
     /// If this host is barred, the disks refuse what is left in the kernel's caches, and the kernel
     /// drops it. A write that has failed may still reach a disk within `write_time_max`.
     pub fn remains(&self, write_time_max: Duration) -> Option<String> {
-        let left = self.user();
-        if left.is_some() || !self.has_service {
-            return left;
-        }
-        let written = Disks::Named(self.devices.clone()).write_out();
-        written
+        self.user()
+            .or_else(|| Disks::Named(self.devices.clone()).write_out())
             .or_else(|| DiskSockets::of_this_host().unsent())
             .or_else(|| {
                 std::thread::sleep(write_time_max);

@@ -90,7 +90,6 @@ pub(super) fn register(mount: &mut LogEntry, disks: &[&Disk], paths: &[u8]) -> R
     let covered = Covered {
         devices: Vec::new(),
         units: disks.iter().map(|disk| disk.layout()).collect(),
-        has_service: true,
     };
     let paths = disks.iter().map(|disk| disk.paths(paths)).collect();
     let reservation = Reservation::take_on(covered, paths, mount, Duration::from_secs(2))?;

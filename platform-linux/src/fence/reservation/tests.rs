@@ -199,7 +199,6 @@ fn a_host_does_not_register_while_a_process_can_write_to_a_data_disk() {
     let covered = Covered {
         devices: vec![file.path().into(), disk.path.clone().into()],
         units: Vec::new(),
-        has_service: true,
     };
     let open = File::options().write(true).open(&disk.path).unwrap();
     let mut writer = Command::new("sleep").arg("60").stdout(open).spawn().unwrap();
