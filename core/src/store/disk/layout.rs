@@ -16,7 +16,8 @@ pub(super) const MAPS: u64 = ROOTS + TURNS * SLOTS * COPIES;
 /// A zone has room for the largest change of the tree.
 const ZONE_PAGES_MIN: u32 = 2 * DEPTH_LIMIT as u32 + 8;
 
-/// The zone limits the dirty pages, and with them the time of a recovery.
+/// The zone limits the dirty pages. A recovery changes the pages of up to two zones again.
+const ZONE_PAGES_PLANNED: u32 = 512;
 const ZONE_PAGES_MAX: u32 = 1024;
 
 const RING_BLOCKS_MAX: u32 = 2048;
@@ -62,7 +63,7 @@ impl Layout {
         let share = u32::try_from(blocks / 64).unwrap_or(u32::MAX);
         let mut layout = Self {
             pages: blocks.min(PAGES_LIMIT.into()) as u32,
-            zone_pages: share.clamp(ZONE_PAGES_MIN, ZONE_PAGES_MAX),
+            zone_pages: share.clamp(ZONE_PAGES_MIN, ZONE_PAGES_PLANNED),
             ring_blocks: 0,
             request_bytes: request_bytes.clamp(SMALL_REQUEST_BYTES, REQUEST_BYTES_LIMIT) as u32,
             history_bytes: 0,
