@@ -36,9 +36,6 @@ const SMALL_BLOCKS: usize = 4;
 const BUSY_REQUESTS: u32 = 32;
 const BUSY_TIME: Duration = Duration::from_millis(250);
 
-/// A volume without a store makes fewer requests for it, and so gets no ring.
-const REQUESTS_BEFORE_RING: u32 = 32;
-
 /// An answered request.
 #[derive(Debug)]
 pub struct Completed {
@@ -122,8 +119,9 @@ pub struct Pool {
     /// The number of requests that were submitted since this time.
     lately: (u32, Instant),
     ring: Option<Ring>,
-    /// The store's requests until the ring is made. `None` once that was tried.
-    until_ring: Option<u32>,
+    /// Whether the store has written. A volume without a store gets no ring.
+    wants_ring: bool,
+    has_tried_ring: bool,
 }
 
 impl Pool {
@@ -156,7 +154,8 @@ impl Pool {
             added_max: 0,
             lately: (0, Instant(0)),
             ring: None,
-            until_ring: Some(REQUESTS_BEFORE_RING),
+            wants_ring: false,
+            has_tried_ring: false,
         };
         for _ in 0..WORKERS {
             pool.start_worker()?;
@@ -260,7 +259,7 @@ impl Pool {
         if !job.request.id().is_of_backend() {
             return Some(job);
         }
-        self.until_ring = self.until_ring.map(|requests| requests.saturating_sub(1));
+        self.wants_ring |= matches!(job.request, DiskRequest::Write { .. });
         match &mut self.ring {
             Some(ring) => ring.offer(job),
             None => Some(job),
@@ -279,7 +278,7 @@ impl Pool {
     /// Begins the requests that go through io_uring. Call it before each wait. Their ends are events
     /// with this token.
     pub fn begin(&mut self, now: Instant, registry: &Registry, token: Token) {
-        if self.until_ring.take_if(|requests| *requests == 0).is_some() {
+        if self.wants_ring && !std::mem::replace(&mut self.has_tried_ring, true) {
             self.ring = Ring::new(Arc::clone(&self.device), registry, token).ok();
         }
         let left = self.ring.as_mut().map(|ring| ring.begin(now));
