@@ -1,6 +1,6 @@
 //! The store on a host that leads: its memory, and its notices.
 
-use memmap2::MmapMut;
+use memmap2::{Advice, MmapMut};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::time::Instant;
@@ -56,6 +56,8 @@ impl StoreMemory for StoreHeap {
         let length = CACHE_PAGES * BLOCK_BYTES + LOG_BYTES + REQUESTS_BYTES + needs.map_bytes;
         // Without the mapping, the store reports that it lacks memory.
         if let Ok(bytes) = MmapMut::map_anon(length) {
+            // Huge pages save a fault for each page that the recovery reads. They are optional.
+            let _ = bytes.advise_range(Advice::HugePage, 0, CACHE_PAGES * BLOCK_BYTES);
             *self = Self {
                 bytes: Some(bytes),
                 frames: vec![Frame::EMPTY; CACHE_PAGES],
