@@ -309,6 +309,11 @@ impl Election {
         matches!(self.stage, Stage::Abandoned(_))
     }
 
+    /// Whether this mount works on its clean stop (R9).
+    pub(crate) const fn is_stopping(&self) -> bool {
+        matches!(self.stage, Stage::Stop(_))
+    }
+
     /// Whether this voter takes no part and has no I/O outstanding.
     pub const fn is_off(&self) -> bool {
         matches!(

@@ -437,6 +437,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         matches!(self.life, Life::Ended(_))
     }
 
+    /// Whether this mount works on its clean stop, after which nobody fences it. A platform whose
+    /// writes can outlast their time limit must begin no write now, while such a write is under way.
+    pub fn is_stopping(&self) -> bool {
+        self.election.as_ref().is_some_and(Election::is_stopping)
+    }
+
     /// The ballot under which this mount may write outside the quorum region, and the end of that
     /// right. A watchdog must reset a host that hangs beyond this time. Everything else on this
     /// host follows [`leadership`](Self::leadership).

@@ -1,11 +1,12 @@
-//! Forbids every write while a write of the store hangs in the kernel.
+//! Forbids further writes while a write hangs in the kernel.
 //!
-//! Core takes a write that has timed out for over after W (A3). The kernel may try it for minutes,
-//! and a later generation of the store uses the same blocks. A mount that cannot write can neither
-//! stop cleanly nor give up its ballot. So its successor fences it, which ends the hung write.
+//! Core takes a write that has timed out for over after W (A3). The kernel may try it for minutes.
+//! A mount that cannot write can neither stop cleanly nor give up its ballot. So its successor
+//! fences it, which ends the hung write.
 //!
-//! A hung write of the election or the server forbids nothing. Those blocks have two copies or many,
-//! and the leader must reach the other copy of a bad block.
+//! A hung write of the store forbids writes at once, because a later generation uses the same blocks.
+//! Any other hung write forbids them only during the clean stop. Before that, the leader must reach
+//! the other copy of a bad block.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,13 @@ use super::worker::Finished;
 
 #[derive(Default)]
 pub(super) struct HungWrites {
+    of_store: Writes,
+    others: Writes,
+    pub(super) is_stopping: bool,
+}
+
+#[derive(Default)]
+struct Writes {
     /// The time limits of the writes that hang, by their serial numbers.
     limits: BTreeMap<u64, Duration>,
     /// A hung write has returned with an error, and may land until this time.
@@ -25,21 +33,32 @@ pub(super) struct HungWrites {
 impl HungWrites {
     /// A request was begun, and has timed out.
     pub(super) fn timed_out(&mut self, serial: u64, request: &DiskRequest) {
-        if let DiskRequest::Write { id, limit, .. } = *request
-            && id.is_of_backend()
-        {
-            self.limits.insert(serial, limit);
+        if let DiskRequest::Write { id, limit, .. } = *request {
+            let writes = match id.is_of_backend() {
+                true => &mut self.of_store,
+                false => &mut self.others,
+            };
+            writes.limits.insert(serial, limit);
         }
     }
 
     /// A request has returned after its time limit.
     pub(super) fn returned(&mut self, now: Instant, finished: &Finished) {
-        if let (Some(limit), Some(Err(_))) = (self.limits.remove(&finished.serial), finished.result) {
-            self.quiet_at = self.quiet_at.max(now + limit);
+        for writes in [&mut self.of_store, &mut self.others] {
+            if let (Some(limit), Some(Err(_))) = (writes.limits.remove(&finished.serial), finished.result) {
+                writes.quiet_at = writes.quiet_at.max(now + limit);
+            }
         }
     }
 
     pub(super) fn forbids(&self, now: Instant, request: &DiskRequest) -> bool {
-        matches!(request, DiskRequest::Write { .. }) && (!self.limits.is_empty() || now < self.quiet_at)
+        matches!(request, DiskRequest::Write { .. })
+            && (self.of_store.may_land(now) || self.is_stopping && self.others.may_land(now))
+    }
+}
+
+impl Writes {
+    fn may_land(&self, now: Instant) -> bool {
+        !self.limits.is_empty() || now < self.quiet_at
     }
 }

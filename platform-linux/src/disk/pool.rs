@@ -92,7 +92,7 @@ struct Pending {
 /// A request that hangs is answered with [`Outcome::TimedOut`] at the end of its time limit. Its
 /// thread is replaced, and the device's late answer is ignored. At most 16 threads are replaced.
 /// Later requests wait in the queue, time out there and are never begun. While a write of the
-/// store hangs, no other write begins.
+/// store hangs, no other write begins. See also [`set_stopping`](Self::set_stopping).
 ///
 /// The requests of the store go through io_uring, where the system allows it.
 ///
@@ -167,6 +167,11 @@ impl Pool {
     /// election's requests never wait behind those of the store.
     pub const fn allow_more(&mut self, requests: usize) {
         self.added_max = requests;
+    }
+
+    /// While the mount works on its clean stop, any write that hangs forbids further writes.
+    pub const fn set_stopping(&mut self, is_stopping: bool) {
+        self.hung.is_stopping = is_stopping;
     }
 
     fn start_worker(&self) -> io::Result<()> {

@@ -327,6 +327,13 @@ fn no_write_begins_while_one_of_the_store_hangs() {
 }
 
 #[test]
+fn no_write_of_a_clean_stop_begins_while_any_write_hangs() {
+    let mut bench = with_hung_write(1, 0);
+    bench.pool.set_stopping(true);
+    assert!(bench.forbids_writes());
+}
+
+#[test]
 fn a_hung_write_that_fails_may_still_land_within_its_time_limit() {
     let mut bench = with_hung_write(OF_STORE, 1);
     bench.end_hung_write();

@@ -179,6 +179,8 @@ impl System {
             self.last_disk_error = words;
             self.pool.release(completed);
         }
+        // A stop begins with a read, so this comes before its first write.
+        self.pool.set_stopping(mount.is_stopping());
     }
 
     pub(super) fn take_fences<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {

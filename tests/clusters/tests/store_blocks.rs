@@ -4,9 +4,10 @@ mod common;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use common::Bench;
+use common::{Bench, Mount};
 use ostrakon_linux::kv::Connection;
 use ostrakon_linux::offline::checksum;
 use rustix::process::Signal;
@@ -135,20 +136,22 @@ fn a_leader_stops_at_a_damaged_marker_and_the_next_one_answers() {
     assert_eq!(leader.wait("store_ready")["generation"], 2);
 }
 
+const SHORT_LIMIT: [&str; 2] = ["--io-timeout-ms", "1000"];
+
+/// Also returns the path of its stall file.
+fn voter_that_can_stall(bench: &Bench) -> (Mount, PathBuf) {
+    let stall = bench.image().with_file_name("stall");
+    let options = [SHORT_LIMIT, ["--io-stall-file", stall.to_str().unwrap()]];
+    (bench.voter(options.as_flattened()), stall)
+}
+
 /// The write could land when a later generation has the same turn.
 #[test]
 fn a_leader_with_a_write_that_hangs_does_not_stop_cleanly_and_is_fenced() {
     let bench = formatted();
-    let stall = bench.image().with_file_name("stall");
-    let options = [
-        "--io-timeout-ms",
-        "1000",
-        "--io-stall-file",
-        stall.to_str().unwrap(),
-    ];
-    let mut leader = bench.voter(&options);
+    let (mut leader, stall) = voter_that_can_stall(&bench);
     leader.wait("store_ready");
-    let mut next = bench.voter(&options[..2]);
+    let mut next = bench.voter(&SHORT_LIMIT);
     next.wait("connected");
     let connection = Connection::open(&bench.image(), Duration::from_secs(40)).unwrap();
     connection.put(b"early", b"1").unwrap();
@@ -159,27 +162,34 @@ fn a_leader_with_a_write_that_hangs_does_not_stop_cleanly_and_is_fenced() {
     assert!(fenced, "{:?}", next.so_far());
 }
 
-/// With `--fence scsi`, only the lock keeps the host from registering beside that write.
+/// Two such writes of two leaders could replace both copies of a block.
 #[test]
-fn a_mount_that_leaves_while_its_write_hangs_keeps_its_lock() {
+fn a_leader_with_a_hung_write_of_the_client_table_is_fenced_too() {
     let bench = formatted();
-    let stall = bench.image().with_file_name("stall");
-    let mut leader = bench.voter(&[
-        "--io-timeout-ms",
-        "1000",
-        "--io-stall-file",
-        stall.to_str().unwrap(),
-    ]);
-    let rid = leader.rid();
+    let (mut leader, stall) = voter_that_can_stall(&bench);
     leader.wait("store_ready");
     // The first write of a new client's record hangs. Its other copy is written.
     fs::write(&stall, "one write").unwrap();
-    let mut client = bench.client(&[]);
-    leader.wait("disk_error");
-    client.wait("connected");
-    client.signal(Signal::TERM);
+    let mut next = bench.voter(&SHORT_LIMIT);
+    next.wait("connected");
     leader.signal(Signal::TERM);
-    assert_eq!(leader.end().code(), Some(0));
+    next.wait("serving");
+    let fenced = next.so_far().iter().any(|event| event["event"] == "fenced");
+    assert!(fenced, "{:?}", next.so_far());
+}
+
+/// With `--fence scsi`, the lock keeps the host from registering beside that write.
+#[test]
+fn a_mount_that_leaves_while_its_write_hangs_keeps_its_lock() {
+    let bench = formatted();
+    bench.expect(0, &["set-quorum-count", "IMAGE", "2"]);
+    fs::write(bench.image().with_file_name("stall"), "one write").unwrap();
+    let (mut voter, _) = voter_that_can_stall(&bench);
+    let rid = voter.rid();
+    voter.wait("disk_error");
+    voter.signal(Signal::TERM);
+    assert_eq!(voter.wait("unmounted")["how"], "never_mounted");
+    voter.end();
     let mut volumes = fs::read_dir(bench.image().with_file_name("ostrakon")).unwrap();
     assert!(volumes.any(|volume| volume.unwrap().path().join(format!("{rid}.lock")).exists()));
 }
