@@ -32,7 +32,7 @@ use crate::net::port;
 use crate::offline::{OfflineError, Volume};
 use crate::placement::{Board, Member, Policy, StateDir};
 use crate::program::{Ending, ProgramOptions};
-use crate::runtime::RuntimeDir;
+use crate::runtime::{MountLock, RuntimeDir};
 use crate::{clock, entropy};
 
 /// Pause between an eviction and the next mount, so that a mount that is evicted again and again
@@ -264,7 +264,9 @@ fn mount_once(
     };
     let is_first = !std::mem::replace(&mut lasting.has_mounted, true);
     if let (true, Some(means), Some(voter)) = (plan.scsi, &mut options.means, &mut options.config.voter) {
-        let reservation = reserve::register(means, orders, is_first, &ears.notify)?;
+        // Nobody asks for a mount that never wrote, and a service manager may try again for ever.
+        let forget = |_: &Exit| options.lock.iter().for_each(MountLock::remove);
+        let reservation = reserve::register(means, orders, is_first, &ears.notify).inspect_err(forget)?;
         voter.fence_param = reservation.param();
         let mismatch = leader.and_then(|leader| reservation.mismatch(&leader));
         notices.extend(mismatch.map(Notice::NotFenceable));
