@@ -123,3 +123,18 @@ impl Drop for Keeper {
         let _ = self.process.wait();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::platform::time::Duration;
+
+    use super::*;
+
+    /// The command may have been stopped since it last looked at the clock.
+    #[test]
+    fn a_program_starts_only_before_its_deadline() {
+        let start = |until| Holder::start(Command::new("true"), until).map(|(_, mut child)| child.wait());
+        assert!(start(clock::now() + Duration::from_secs(60)).is_ok());
+        assert_eq!(start(clock::now()).unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+}
