@@ -56,9 +56,9 @@ struct Bench {
     /// Also measure the fail-over of an earlier build. The file must have the name ostrakon
     #[arg(long, value_name = "BINARY")]
     before: Option<PathBuf>,
-    /// Number of fail-overs in the parts one-writer and store
-    #[arg(long, value_name = "N", default_value_t = 1000)]
-    fail_overs: usize,
+    /// Number of fail-overs in the parts one-writer and store [default: 1000, or 20 with --quick]
+    #[arg(long, value_name = "N")]
+    fail_overs: Option<usize>,
     /// Minutes of full load on each store in the part store [default: 1, or 3 s with --quick]
     #[arg(long, value_name = "N")]
     soak_minutes: Option<u64>,
@@ -103,6 +103,10 @@ fn run(mut bench: Bench) -> Result<()> {
 }
 
 impl Bench {
+    fn fail_overs(&self) -> usize {
+        self.fail_overs.unwrap_or(if self.quick { 20 } else { 1000 })
+    }
+
     /// A folder for the processes of other systems.
     fn sandbox(&self, name: &str) -> Result<Cluster> {
         Cluster::unformatted(&self.binary, &target_folder(), &format!("bench-{name}"))

@@ -227,7 +227,7 @@ fn keepalived(bench: &Bench, interval: &str, rounds: usize) -> Result<Vec<Durati
 }
 
 pub(super) fn overlap(bench: &mut Bench) -> Result<()> {
-    let rounds = if bench.quick { 20 } else { bench.fail_overs };
+    let rounds = bench.fail_overs();
     let mut site = Site::new(&bench.binary, &target_folder(), "busy")?;
     site.install(BUSY_FILESYSTEM)?;
     site.start_both()?;

@@ -135,7 +135,7 @@ impl Tables {
         let seconds = bench.soak_minutes.map(|minutes| 60 * minutes);
         let seconds = seconds.unwrap_or(if bench.quick { 3 } else { 60 });
         let sizes = [
-            ("small", SMALL, 1024, bench.fail_overs),
+            ("small", SMALL, 1024, bench.fail_overs()),
             ("large", LARGE, 4096, 10),
         ];
         for (name, puts, mib, kills) in sizes.into_iter().take(if bench.quick { 1 } else { 2 }) {
@@ -150,7 +150,6 @@ impl Tables {
                     .push(rate_row(&label, clients, self.time, times, Some(memory)));
             }
             self.add_watch(&label, watch(&cluster, self.watched_puts)?);
-            let kills = if bench.quick { 10 } else { kills };
             self.kills.push(kill_leaders(&mut cluster, name, puts, kills)?);
             self.soaks.push(soak::run(&mut cluster, name, puts, seconds)?);
         }
