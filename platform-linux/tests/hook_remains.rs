@@ -401,3 +401,14 @@ fn a_write_that_fails_during_on_deposed_delays_the_clean_stop() {
     voter.expect_unchallenged_end();
     assert!(begun.elapsed().as_millis() >= 10_500, "{:?}", begun.elapsed());
 }
+
+/// Podman hides this folder. The checks for what is left would then find nothing.
+#[test]
+fn a_voter_with_hooks_is_refused_if_the_list_of_block_devices_is_hidden() {
+    let Some(host) = Host::new("a hidden /sys/dev/block") else {
+        return;
+    };
+    let hide = "mount -t tmpfs none /sys/dev/block";
+    assert_eq!(host.voter(hide, "true", "true").end().code(), Some(3));
+    Mount::start(host.command("", "mount")).wait("serving");
+}

@@ -1,5 +1,6 @@
 //! Claims the device of a mount, and checks the device of a voter, when it starts.
 
+use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
@@ -9,6 +10,7 @@ use super::Exit;
 use super::mount_args::Plan;
 use crate::disk::{Access, DeviceFile, Disk, Stack};
 use crate::host::Notice;
+use crate::program::{Disks, namespace};
 
 /// How long a mount tries to claim its device. An earlier mount of this host may be about to end.
 const CLAIM_TIME: std::time::Duration = std::time::Duration::from_secs(1);
@@ -37,6 +39,28 @@ pub(super) fn claim(path: &Path, is_shared: impl Fn() -> bool) -> Result<Option<
             }
         }
     }
+}
+
+/// Refuses a voter that needs the kernel's facts about block devices, if they are hidden. Every check
+/// of a disk would then find nothing. `data` are the disks of a program or hook.
+pub(super) fn check_sysfs(volume: &Path, data: Option<&Disks>) -> Result<(), Exit> {
+    let has_any = |folder| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
+    // This file begins with a heading and an empty line.
+    let has_disks = || fs::read_to_string("/proc/partitions").is_ok_and(|list| list.lines().count() > 2);
+    let is_needed = match data {
+        _ if namespace::block_device(volume).is_some() => true,
+        Some(Disks::Named(named)) => !named.is_empty(),
+        Some(Disks::All) => has_disks(),
+        None => false,
+    };
+    if is_needed && !has_any("/sys/dev/block") {
+        return Err(Exit::Refused.because(
+            "/sys/dev/block is missing or empty; expected the kernel's list of block devices. Without it, nobody \
+             can tell whether a write is under way. Mount /sys, or give Podman --security-opt \
+             unmask=/sys/dev/block. On an image file, a service without disks can have --disk none",
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses a device on which this voter could not lead, or could not be succeeded safely. Otherwise

@@ -247,6 +247,11 @@ fn mount_once(
     let Some((volume, stack)) = open(args, plan, orders)? else {
         return Ok(Unmounted::NeverMounted);
     };
+    if plan.config.voter.is_some() {
+        let hooks = args.hooks();
+        let has_duties = program.is_some() || hooks.deposed.is_some();
+        device::check_sysfs(&args.device, has_duties.then_some(&hooks.disks))?;
+    }
     let mut notices = device::check(&args.device, &stack, plan)?;
     let (id, rid) = (volume.state().volume, entropy::rid());
     let claim = device::claim(&args.device, || neighbour(id, rid).is_some());
