@@ -17,7 +17,7 @@ use super::map::{FenceMap, Told, line_to_add};
 use super::params::{Claim, published};
 use super::reservation::{Barred, Reservation};
 use crate::disk::IoError;
-use crate::program;
+use crate::program::{self, Disks};
 use crate::runtime::{Note, RuntimeDir};
 
 /// How often a victim on this host is checked.
@@ -48,7 +48,7 @@ pub struct Means {
     /// --on-elected command and its program did.
     pub on_deposed: Option<String>,
     /// The disks that a killed mount of this host may have written to.
-    pub disks: program::Disks,
+    pub disks: Disks,
 }
 
 impl Means {
@@ -339,13 +339,7 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     let disks = means
         .disks
         .and(program::noted_disks(&mounted.unwrap_or_default()));
-    if means
-        .runtime
-        .has_note(means.volume, victim.ballot.rid, Note::Duties)
-        && let Some(why) = (means.disks.busy(&means.device))
-            .or_else(|| disks.write_out())
-            .or_else(|| program::DiskSockets::of_this_host().unsent())
-    {
+    if let Some(why) = left_by_duties(means, victim, &disks) {
         return Tried::failed(why);
     }
     // Waits even if the time for agents is over, because no agent is asked about a dead process of
@@ -354,8 +348,26 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     Tried::done(How::DeadProcess)
 }
 
+/// If this mount of this host has a program or hooks, describes what could still write to the disks.
+fn left_by_duties(means: &Means, mount: &LogEntry, disks: &Disks) -> Option<String> {
+    if !means
+        .runtime
+        .has_note(means.volume, mount.ballot.rid, Note::Duties)
+    {
+        return None;
+    }
+    (means.disks.busy(&means.device))
+        .or_else(|| disks.write_out())
+        .or_else(|| program::DiskSockets::of_this_host().unsent())
+}
+
 /// Waits until an earlier boot of this host is known to be silent.
 fn outwait(means: &Means, victim: &LogEntry) -> Tried {
+    // A container may get a new boot id, while the kernel still has writes of its last start. The
+    // notes of that start are gone, so the own duties stand in for the victim's.
+    if let Some(why) = left_by_duties(means, &means.own, &means.disks) {
+        return Tried::failed(why);
+    }
     match known::await_silence(means, victim) {
         Ok(()) => Tried::done(How::EarlierBoot),
         Err(why) => Tried::failed(why),
@@ -446,7 +458,7 @@ fn only_kills(means: &Means) -> bool {
 fn is_own_host(means: &Means, victim: &LogEntry, told: &Told, claim: &Claim) -> bool {
     if told.names_target() {
         let own = means.map.as_ref().map(|map| map.find(&means.own));
-        return own.is_some_and(|own| own.is_ok_and(|own| own.line == told.line));
+        return own.is_some_and(|own| own.is_ok_and(|own| own.has_target_of(told)));
     }
     if claim.text.is_empty() {
         return known::is_here(victim.addr.ip(), means.own.addr.ip());

@@ -158,7 +158,6 @@ fn collide((one, one_pairs): &(Who, Pairs), (other, other_pairs): &(Who, Pairs))
     let (Who::Host(one), Who::Host(other)) = (one, other) else {
         return false;
     };
-    let target = |pairs: &Pairs| TARGET_KEYS.map(|key| pairs.iter().find(|pair| pair.0 == key).cloned());
     let same_host = one
         .iter()
         .any(|(ip, _)| other.iter().any(|(theirs, _)| ip == theirs));
@@ -166,12 +165,20 @@ fn collide((one, one_pairs): &(Who, Pairs), (other, other_pairs): &(Who, Pairs))
     !same_host && target_of_one.iter().any(Option::is_some) && target_of_one == target(other_pairs)
 }
 
+/// The pairs of a line that say what to switch off.
+fn target(pairs: &Pairs) -> [Option<&(String, String)>; TARGET_KEYS.len()] {
+    TARGET_KEYS.map(|key| pairs.iter().find(|pair| pair.0 == key))
+}
+
 impl Told {
+    /// Whether both lines switch off the same host.
+    pub(super) fn has_target_of(&self, other: &Self) -> bool {
+        target(&self.line) == target(&other.line)
+    }
+
     /// Whether the victim's line says what to switch off.
     pub(super) fn names_target(&self) -> bool {
-        self.line
-            .iter()
-            .any(|(key, _)| TARGET_KEYS.contains(&key.as_str()))
+        target(&self.line).iter().any(Option::is_some)
     }
 }
 
