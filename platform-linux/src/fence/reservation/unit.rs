@@ -53,6 +53,13 @@ impl Unit {
         let paths = self.answering()?;
         let first = &*paths[0];
         self.persists = persists(first)?;
+        if !self.persists {
+            complain(format_args!(
+                "--fence scsi: {} forgets reservations when it loses power (no APTPL). A barred host can then write \
+                 again. Switch such a host off before the storage starts",
+                self.name
+            ));
+        }
         let held = held(first)?;
         if let Some(other) = held.filter(|held| !is_ours(held)) {
             return Err(format!(
