@@ -44,7 +44,7 @@ fn a_mount_says_at_its_start_what_its_way_of_fencing_survives() {
     ];
     let told = Mount::start(bench.command(&agent)).wait("silencing");
     let not = [
-        "a second start of a virtual machine whose first instance is only paused",
+        "a second start of a virtual machine whose first instance is silent but not off",
         "an agent that confirms wrongly",
     ];
     assert_eq!(told["does_not_survive"], json!(not));

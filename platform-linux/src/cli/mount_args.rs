@@ -64,11 +64,12 @@ use crate::{clock, machine, offline};
 ///
 /// lease: time instead of a fence. While this mount leads, it writes only if it has read the device
 /// within --lease-ms. A new leader waits until the lease of the victim is over. This covers a
-/// crash, a cut network and a cut path to the disk. It does NOT cover a process or host that
-/// freezes just before a write, and continues after the lease. It does NOT cover a virtual machine
-/// that is paused, migrated or restored from a snapshot, because its clock stops too. Where these
-/// can happen, use an agent. A voter with only a lease cannot take over from a leader without a
-/// lease.
+/// crash and a cut network. It covers a cut path to the disk, if no failed write arrives when the
+/// path returns: see "How long a write may hang" in OPERATING.md. It does NOT cover a process or
+/// host that freezes just before a write, and continues after the lease. It does NOT cover a
+/// virtual machine that is paused, migrated or restored from a snapshot, because its clock stops
+/// too. Where these can happen, use an agent. A voter with only a lease cannot take over from a
+/// leader without a lease.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file

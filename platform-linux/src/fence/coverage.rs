@@ -36,8 +36,8 @@ pub enum Failure {
     FrozenHost,
     /// The host is a virtual machine that is paused, migrated or restored.
     PausedMachine,
-    /// The host is a virtual machine that is paused and started a second time. The first instance
-    /// goes on after the second was elected.
+    /// The host is a virtual machine that is started a second time. The first instance does not
+    /// write to the volume, for example because it is paused. It goes on after the second was elected.
     PausedTwin,
     /// A fence agent confirms, but the leader is not off.
     LyingAgent,
@@ -128,11 +128,14 @@ impl Silencing {
             // The device itself refuses late writes, and no agent is needed. It knows initiators,
             // and not hosts.
             return Survives::If(
-                "each host, and each copy of a virtual machine, has an initiator name of its own, and the \
-                 service writes only to the disks that are named",
+                "each host, and each copy of a virtual machine, has an initiator name of its own, the \
+                 service writes only to the disks that are named, and these keep reservations without power",
             );
         }
         match failure {
+            Failure::SeveredDisk if self.lease => {
+                Survives::If("no failed write arrives when the path returns (see OPERATING.md)")
+            }
             Failure::Crash | Failure::SeveredNetwork | Failure::SeveredDisk => Survives::Yes,
             Failure::HeldWrite => match (self.agent, self.lease, self.watchdog) {
                 (_, true, true) | (true, false, _) => Survives::Yes,
@@ -211,7 +214,9 @@ impl Failure {
             Self::FrozenProcess => "a frozen process",
             Self::FrozenHost => "a frozen host",
             Self::PausedMachine => "a paused, migrated or restored virtual machine",
-            Self::PausedTwin => "a second start of a virtual machine whose first instance is only paused",
+            Self::PausedTwin => {
+                "a second start of a virtual machine whose first instance is silent but not off"
+            }
             Self::LyingAgent => "an agent that confirms wrongly",
         }
     }
@@ -276,10 +281,10 @@ mod tests {
                 "agent: yyyyyyinn",
                 "kill agent: iiiiinnnn",
                 "scsi: iiiiiiiii",
-                "lease: yyyinnnny",
-                "lease + watchdog: yyyyyynny",
-                "agent + lease: yyyiiiinn",
-                "agent + lease + watchdog: yyyyyyinn",
+                "lease: yyiinnnny",
+                "lease + watchdog: yyiyyynny",
+                "agent + lease: yyiiiiinn",
+                "agent + lease + watchdog: yyiyyyinn",
             ]
         );
     }

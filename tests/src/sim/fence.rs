@@ -140,7 +140,6 @@ impl World {
             }
         }
         self.end_program_of(proc);
-        // A3 and R7: after a confirmed fence, no request of the victim is under way.
         self.drop_flights(proc);
     }
 
