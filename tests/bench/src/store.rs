@@ -47,7 +47,9 @@ const KILLS_TEXT: &str = "\
 pause is the longest that a put has waited in one fail-over. Each put must have made one revision.
 
 The recovery is a part of the pause. It lasts from the successor's first read of the store until the
-store is ready, and the event `store_ready` reports it. The clients connect again meanwhile.";
+store is ready, and the event `store_ready` reports it. The clients connect again meanwhile, and
+their key exchanges share the server's thread. With one mount, the recovery has that thread almost
+alone.";
 
 const KILLS_HEAD: [&str; 6] = [
     "store",
@@ -69,6 +71,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const CLIENTS: [usize; 3] = [1, 64, 256];
 const MOUNTS_AND_LANES: [(usize, usize); 5] = [(1, 1), (64, 1), (256, 1), (4, 16), (4, 64)];
 const WATCHERS: usize = 512;
+const KILL_CLIENTS: usize = 64;
 
 /// Our clients take this long to notice that they have a put to make. etcd gets the same pause.
 const WATCH_PAUSE: Duration = Duration::from_millis(50);
@@ -151,6 +154,9 @@ impl Tables {
             }
             self.add_watch(&label, watch(&cluster, self.watched_puts)?);
             self.kills.push(kill_leaders(&mut cluster, name, puts, kills)?);
+            let (shared, lanes) = (format!("{name}, one mount"), KILL_CLIENTS);
+            let row = kill_leaders(&mut cluster, &shared, Puts { lanes, ..puts }, kills.min(50))?;
+            self.kills.push(row);
             self.soaks.push(soak::run(&mut cluster, name, puts, seconds)?);
         }
         Ok(())
@@ -261,9 +267,9 @@ fn rate_row(
 }
 
 fn kill_leaders(cluster: &mut Cluster, name: &str, puts: Puts, rounds: usize) -> Result<Vec<String>> {
-    let (load, from) = (connect(cluster, 64)?, cluster.log().mark());
+    let (load, from) = (connect(cluster, KILL_CLIENTS / puts.lanes)?, cluster.log().mark());
     let (mut pauses, mut revisions, mut failed) = (Vec::new(), Vec::new(), 0);
-    for round in 0..rounds {
+    for _ in 0..rounds {
         let (leader, term) = server(cluster)?;
         load.set_puts(Some(puts));
         std::thread::sleep(Duration::from_millis(100));
@@ -275,7 +281,7 @@ fn kill_leaders(cluster: &mut Cluster, name: &str, puts: Puts, rounds: usize) ->
         revisions.extend(tally.revisions);
         failed += tally.failures.len();
         cluster.kill(leader)?;
-        let voter = cluster.voter(&format!("voter{round}"))?;
+        let voter = cluster.voter(&format!("voter{term}"))?;
         cluster.wait_connected(&[voter], Mark::START)?;
     }
     load.leave(PATIENCE)?;
