@@ -412,3 +412,20 @@ fn a_voter_with_hooks_is_refused_if_the_list_of_block_devices_is_hidden() {
     assert_eq!(host.voter(hide, "true", "true").end().code(), Some(3));
     Mount::start(host.command("", "mount")).wait("serving");
 }
+
+/// A container may have a node for a disk, and none for a mounted partition of it.
+#[test]
+fn a_named_disk_that_cannot_be_opened_may_be_in_use() {
+    let Some(host) = Host::new("a disk that cannot be opened") else {
+        return;
+    };
+    let mut voter = host.command("", "mount");
+    voter.args(["--disk", "disk", "--on-elected", "true", "--on-deposed"]);
+    voter.arg("mount --bind -o nodev $(readlink disk) $(readlink disk)");
+    let mut voter = Mount::start(voter);
+    voter.wait("hook");
+    voter.signal(Signal::TERM);
+    let error = voter.wait("hook")["error"].to_string();
+    assert!(error.contains("cannot be looked at"), "{error}");
+    assert_eq!(voter.end().code(), Some(5));
+}

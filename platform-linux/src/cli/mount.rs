@@ -269,9 +269,11 @@ fn mount_once(
     };
     let is_first = !std::mem::replace(&mut lasting.has_mounted, true);
     if let (true, Some(means), Some(voter)) = (plan.scsi, &mut options.means, &mut options.config.voter) {
+        let has_claim = matches!(claim, Ok(Some(_)));
         // Nobody asks for a mount that never wrote, and a service manager may try again for ever.
         let forget = |_: &Exit| options.lock.iter().for_each(MountLock::remove);
-        let reservation = reserve::register(means, orders, is_first, &ears.notify).inspect_err(forget)?;
+        let reservation = reserve::register(means, orders, is_first, has_claim, &ears.notify);
+        let reservation = reservation.inspect_err(forget)?;
         voter.fence_param = reservation.param();
         let mismatch = leader.and_then(|leader| reservation.mismatch(&leader));
         notices.extend(mismatch.map(Notice::NotFenceable));

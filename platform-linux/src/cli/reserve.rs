@@ -44,6 +44,7 @@ pub(super) fn register(
     means: &Means,
     orders: &Orders,
     is_first: bool,
+    has_claim: bool,
     notify: &Notify,
 ) -> Result<Reservation, Exit> {
     let failed = |why: String| Exit::Failed.because(format_args!("--fence scsi: {why}"));
@@ -51,7 +52,7 @@ pub(super) fn register(
     loop {
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;
-        let Some(why) = obstacle(means, &covered) else {
+        let Some(why) = obstacle(means, &covered, has_claim) else {
             return Reservation::take(covered, &means.own, means.write_time_max).map_err(failed);
         };
         if is_first {
@@ -70,14 +71,14 @@ pub(super) fn register(
 }
 
 /// Why this host must not register now.
-fn obstacle(means: &Means, covered: &Covered) -> Option<String> {
+fn obstacle(means: &Means, covered: &Covered, has_claim: bool) -> Option<String> {
     if let Some(neighbour) = neighbour(means.volume, means.own.ballot.rid) {
         return Some(format!(
             "mount {neighbour} of this volume, its program or its last write still runs on this host; expected one \
              mount for each host. End that one first"
         ));
     }
-    let left = covered.remains(means.write_time_max)?;
+    let left = covered.remains(has_claim, means.write_time_max)?;
     Some(format!(
         "{left}; expected that nothing on this host can write to the disks before it registers. End what uses them, \
          or reboot this host"

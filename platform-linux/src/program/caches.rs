@@ -12,7 +12,7 @@ use rustix::fs::{Advice, OFlags};
 use rustix::io::Errno;
 
 use super::namespace::{self, Device};
-use super::remains::{held, is_busy, name, numbers, open};
+use super::remains::{held, name, numbers, open};
 use super::under_way::{self, Disk};
 use super::{names, writers};
 use crate::kernel;
@@ -106,13 +106,22 @@ impl Disks {
     /// for the writes that are under way. Describes a disk or filesystem that takes too long.
     pub fn write_out(&self) -> Option<String> {
         let deadline = Instant::now() + WRITE_TIME;
+        self.write_out_by(deadline)
+            .or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
+    }
+
+    /// Like [`write_out`](Self::write_out), without the network filesystems.
+    pub(crate) fn write_out_disks(&self) -> Option<String> {
+        self.write_out_by(Instant::now() + WRITE_TIME)
+    }
+
+    fn write_out_by(&self, deadline: Instant) -> Option<String> {
         let disks = FreeDisks::among(self);
         let round = |_| {
             run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.unshared, AWAIT_WRITES, deadline))
         };
         // Twice, because a loop device writes to another disk.
-        let late = (0..2).find_map(round).or_else(|| disks.uncounted());
-        late.or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
+        (0..2).find_map(round).or_else(|| disks.uncounted())
     }
 
     /// Whether a named disk has vanished, or cannot be read. Its last writes may have failed too.
@@ -120,12 +129,10 @@ impl Disks {
         matches!(self, Self::Named(named) if named.iter().any(|disk| under_way::fails(disk)))
     }
 
-    /// Describes a part of a named disk that the kernel still uses, whoever has mounted it, or that
-    /// has a writer. After `umount --lazy` no mount table shows such a part.
+    /// Describes a part of a named disk that the kernel still uses, whoever has mounted it. Or one
+    /// that has a writer, or cannot be opened. After `umount --lazy` no mount table shows such a part.
     pub fn busy(&self, volume: &Path) -> Option<String> {
-        let mut parts = self.parts(volume, Disk::uppermost);
-        parts.retain(|&part| name(part).is_some_and(|node| is_busy(&node)));
-        held(&parts).or_else(|| self.writer(volume))
+        held(&self.parts(volume, Disk::uppermost)).or_else(|| self.writer(volume))
     }
 
     /// Describes another process of this host that has a named disk open for writing. The kernel

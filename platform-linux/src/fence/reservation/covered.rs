@@ -69,22 +69,24 @@ impl Covered {
     ///
     /// If this host is barred, the disks refuse what is left in the kernel's caches, and the kernel
     /// drops it. A write that has failed may still reach a disk within `write_time_max`.
-    pub fn remains(&self, write_time_max: Duration) -> Option<String> {
-        self.user()
-            .or_else(|| Disks::Named(self.devices.clone()).write_out())
+    ///
+    /// If this mount `has_claim`, nothing else can have the volume open exclusively.
+    pub fn remains(&self, has_claim: bool, write_time_max: Duration) -> Option<String> {
+        self.user(has_claim)
+            .or_else(|| Disks::Named(self.devices.clone()).write_out_disks())
             .or_else(|| DiskSockets::of_this_host().unsent())
             .or_else(|| {
                 std::thread::sleep(write_time_max);
-                self.user()
+                self.user(has_claim)
             })
     }
 
     /// Describes a filesystem or another user in the kernel, anywhere on the units. Or a process
     /// that has a data disk open for writing.
-    fn user(&self) -> Option<String> {
+    fn user(&self, has_claim: bool) -> Option<String> {
         let mut devices = BTreeSet::from_iter(self.units.iter().flat_map(Layout::uppermost));
-        // The mount has claimed the volume itself.
-        devices.retain(|&device| Some(device) != namespace::block_device(&self.devices[0]));
+        let claimed = namespace::block_device(&self.devices[0]).filter(|_| has_claim);
+        devices.retain(|&device| Some(device) != claimed);
         let looped = self.units.iter().find_map(Layout::loop_device);
         program::held(&devices)
             .or_else(|| Some(format!("{} uses one of the disks", looped?)))

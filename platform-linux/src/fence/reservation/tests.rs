@@ -8,6 +8,7 @@ use ostrakon_harness::skipped;
 
 use super::fake::{Disk, register};
 use super::*;
+use crate::disk::{Access, DeviceFile};
 use crate::fence::bench::victim;
 use crate::program::Disks;
 use crate::runtime::RuntimeDir;
@@ -202,10 +203,33 @@ fn a_host_does_not_register_while_a_process_can_write_to_a_data_disk() {
     };
     let open = File::options().write(true).open(&disk.path).unwrap();
     let mut writer = Command::new("sleep").arg("60").stdout(open).spawn().unwrap();
-    let left = covered.remains(Duration::ZERO);
+    let left = covered.remains(true, Duration::ZERO);
     writer.kill().unwrap();
     writer.wait().unwrap();
     assert!(left.is_some_and(|left| left.contains("open for writing")));
+}
+
+/// A frozen mount in another container has the claim, and its lock cannot be seen.
+#[test]
+fn a_host_does_not_register_while_another_process_has_claimed_the_volume() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(1 << 20).unwrap();
+    let Ok(disk) = LoopDevice::attach(file.path(), &[]) else {
+        return skipped::note("a claim of a barred host", "no loop devices");
+    };
+    let volume = Path::new(&disk.path);
+    let unit = Layout {
+        top: Path::new("/sys/class/block").join(volume.file_name().unwrap()),
+        ..Disk::new("volume").layout()
+    };
+    let covered = Covered {
+        devices: vec![volume.into()],
+        units: vec![unit],
+    };
+    let _claim = DeviceFile::open(volume, Access::Exclusive).unwrap();
+    assert_eq!(covered.remains(true, Duration::ZERO), None);
+    let left = covered.remains(false, Duration::ZERO);
+    assert!(left.is_some_and(|left| left.contains("still in use")));
 }
 
 #[test]

@@ -55,7 +55,7 @@ impl Unit {
         self.persists = persists(first)?;
         if !self.persists {
             complain(format_args!(
-                "--fence scsi: {} forgets reservations when it loses power (no APTPL). A barred host can then write \
+                "--fence scsi: {} may forget reservations when it loses power (no APTPL). A barred host can then write \
                  again. Switch such a host off before the storage starts",
                 self.name
             ));
