@@ -339,7 +339,13 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     let disks = means
         .disks
         .and(program::noted_disks(&mounted.unwrap_or_default()));
-    if let Some(why) = left_by_duties(means, victim, &disks) {
+    if means
+        .runtime
+        .has_note(means.volume, victim.ballot.rid, Note::Duties)
+        && let Some(why) = (means.disks.busy(&means.device))
+            .or_else(|| disks.write_out())
+            .or_else(|| program::DiskSockets::of_this_host().unsent())
+    {
         return Tried::failed(why);
     }
     // Waits even if the time for agents is over, because no agent is asked about a dead process of
@@ -348,30 +354,33 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     Tried::done(How::DeadProcess)
 }
 
-/// If this mount of this host has a program or hooks, describes what could still write to the disks.
-fn left_by_duties(means: &Means, mount: &LogEntry, disks: &Disks) -> Option<String> {
-    if !means
-        .runtime
-        .has_note(means.volume, mount.ballot.rid, Note::Duties)
-    {
-        return None;
-    }
-    (means.disks.busy(&means.device))
-        .or_else(|| disks.write_out())
-        .or_else(|| program::DiskSockets::of_this_host().unsent())
-}
-
 /// Waits until an earlier boot of this host is known to be silent.
 fn outwait(means: &Means, victim: &LogEntry) -> Tried {
-    // A container may get a new boot id, while the kernel still has writes of its last start. The
-    // notes of that start are gone, so the own duties stand in for the victim's.
-    if let Some(why) = left_by_duties(means, &means.own, &means.disks) {
-        return Tried::failed(why);
-    }
-    match known::await_silence(means, victim) {
+    match known::await_silence(means, victim).and_then(|()| await_disks(means)) {
         Ok(()) => Tried::done(How::EarlierBoot),
         Err(why) => Tried::failed(why),
     }
+}
+
+/// A container may get a new boot id, while the kernel still has writes of its last start. The notes
+/// of that start are gone. If this mount has a program or hooks, the victim had them too.
+fn await_disks(means: &Means) -> Result<(), String> {
+    if !means
+        .runtime
+        .has_note(means.volume, means.own.ballot.rid, Note::Duties)
+    {
+        return Ok(());
+    }
+    let left = (means.disks.busy(&means.device))
+        .or_else(|| means.disks.write_out_disks())
+        .or_else(|| program::DiskSockets::of_this_host().unsent());
+    if let Some(left) = left {
+        return Err(format!(
+            "the victim ran on this host, and may have left this behind: {left}"
+        ));
+    }
+    std::thread::sleep(means.write_time_max);
+    Ok(())
 }
 
 /// Removes the victim's registrations. If a disk did not abort its commands, waits W for them.
@@ -456,12 +465,15 @@ fn only_kills(means: &Means) -> bool {
 
 /// Whether an agent with these parameters for the victim would switch off this host.
 fn is_own_host(means: &Means, victim: &LogEntry, told: &Told, claim: &Claim) -> bool {
+    let is_here = || known::is_here(victim.addr.ip(), means.own.addr.ip());
     if told.names_target() {
         let own = means.map.as_ref().map(|map| map.find(&means.own));
-        return own.is_some_and(|own| own.is_ok_and(|own| own.has_target_of(told)));
+        // Lines of two hosts may differ only in a key that is not known here, such as a port of IPMI.
+        let is_same = |own: Told| own.line == told.line || own.has_target_of(told) && is_here();
+        return own.is_some_and(|own| own.is_ok_and(is_same));
     }
     if claim.text.is_empty() {
-        return known::is_here(victim.addr.ip(), means.own.addr.ip());
+        return is_here();
     }
     *claim == Claim::of(published(&means.own.fence_param))
 }

@@ -71,7 +71,7 @@ fn no_agent_is_asked_to_switch_off_this_host() {
     let map = folder.path().join("map");
     std::fs::write(
         &map,
-        "* user=x\n10.0.0.1 ip=1\n10.0.0.2 ip=2\nparam:node-3 ip=1 delay=0\n",
+        "* user=x\nparam:node-4 ip=1 delay=0\n10.0.0.1 ip=1\n10.0.0.2 ip=2\nparam:node-3 ip=1\n",
     )
     .unwrap();
     std::fs::set_permissions(&map, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
@@ -81,6 +81,8 @@ fn no_agent_is_asked_to_switch_off_this_host() {
         "what the operator says of this host"
     );
     assert!(asks(&means, victim("10.0.0.2:70", "node-1")));
+    assert!(!asks(&means, victim("10.0.0.1:71", "node-4")), "a second voter");
+    assert!(asks(&means, victim("10.0.0.4:70", "node-4")), "another line");
     std::fs::write(&map, "10.0.0.1 username=x\n10.0.0.2 username=x\n").unwrap();
     assert!(
         asks(&means, victim("10.0.0.2:70", "node-2")),

@@ -171,7 +171,7 @@ fn target(pairs: &Pairs) -> [Option<&(String, String)>; TARGET_KEYS.len()] {
 }
 
 impl Told {
-    /// Whether both lines switch off the same host.
+    /// Whether both lines have the same keys for finding a host.
     pub(super) fn has_target_of(&self, other: &Self) -> bool {
         target(&self.line) == target(&other.line)
     }
