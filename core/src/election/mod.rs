@@ -309,9 +309,9 @@ impl Election {
         matches!(self.stage, Stage::Abandoned(_))
     }
 
-    /// Whether this mount works on its clean stop (R9).
+    /// Whether only the last readings and writes of a clean stop are left (R9).
     pub(crate) const fn is_stopping(&self) -> bool {
-        matches!(self.stage, Stage::Stop(_))
+        matches!(self.stage, Stage::Stop(stop) if stop.fresh)
     }
 
     /// Whether this voter takes no part and has no I/O outstanding.

@@ -437,8 +437,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         matches!(self.life, Life::Ended(_))
     }
 
-    /// Whether this mount works on its clean stop, after which nobody fences it. A platform whose
-    /// writes can outlast their time limit must begin no write now, while such a write is under way.
+    /// Whether this mount is about to write its clean stop, after which nobody fences it. If a write
+    /// has outlasted its time limit now, the platform must begin no other until that one has ended.
     pub fn is_stopping(&self) -> bool {
         self.election.as_ref().is_some_and(Election::is_stopping)
     }

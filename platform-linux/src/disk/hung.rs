@@ -5,7 +5,7 @@
 //! fences it, which ends the hung write.
 //!
 //! A hung write of the store forbids writes at once, because a later generation uses the same blocks.
-//! Any other hung write forbids them only during the clean stop. Before that, the leader must reach
+//! Any other hung write forbids them only from the clean stop on. Before that, the leader must reach
 //! the other copy of a bad block.
 
 use std::collections::BTreeMap;
@@ -17,9 +17,8 @@ use super::worker::Finished;
 
 #[derive(Default)]
 pub(super) struct HungWrites {
-    of_store: Writes,
-    others: Writes,
-    pub(super) is_stopping: bool,
+    forbidding: Writes,
+    tolerated: Writes,
 }
 
 #[derive(Default)]
@@ -35,8 +34,8 @@ impl HungWrites {
     pub(super) fn timed_out(&mut self, serial: u64, request: &DiskRequest) {
         if let DiskRequest::Write { id, limit, .. } = *request {
             let writes = match id.is_of_backend() {
-                true => &mut self.of_store,
-                false => &mut self.others,
+                true => &mut self.forbidding,
+                false => &mut self.tolerated,
             };
             writes.limits.insert(serial, limit);
         }
@@ -44,21 +43,21 @@ impl HungWrites {
 
     /// A request has returned after its time limit.
     pub(super) fn returned(&mut self, now: Instant, finished: &Finished) {
-        for writes in [&mut self.of_store, &mut self.others] {
+        for writes in [&mut self.forbidding, &mut self.tolerated] {
             if let (Some(limit), Some(Err(_))) = (writes.limits.remove(&finished.serial), finished.result) {
                 writes.quiet_at = writes.quiet_at.max(now + limit);
             }
         }
     }
 
-    pub(super) fn forbids(&self, now: Instant, request: &DiskRequest) -> bool {
-        matches!(request, DiskRequest::Write { .. })
-            && (self.of_store.may_land(now) || self.is_stopping && self.others.may_land(now))
+    /// Lets all writes that hang now forbid further writes, until they have ended.
+    pub(super) fn tolerate_none(&mut self) {
+        self.forbidding.limits.append(&mut self.tolerated.limits);
+        self.forbidding.quiet_at = self.forbidding.quiet_at.max(self.tolerated.quiet_at);
     }
-}
 
-impl Writes {
-    fn may_land(&self, now: Instant) -> bool {
-        !self.limits.is_empty() || now < self.quiet_at
+    pub(super) fn forbids(&self, now: Instant, request: &DiskRequest) -> bool {
+        let Writes { limits, quiet_at } = &self.forbidding;
+        matches!(request, DiskRequest::Write { .. }) && (!limits.is_empty() || now < *quiet_at)
     }
 }

@@ -92,7 +92,7 @@ struct Pending {
 /// A request that hangs is answered with [`Outcome::TimedOut`] at the end of its time limit. Its
 /// thread is replaced, and the device's late answer is ignored. At most 16 threads are replaced.
 /// Later requests wait in the queue, time out there and are never begun. While a write of the
-/// store hangs, no other write begins. See also [`set_stopping`](Self::set_stopping).
+/// store hangs, no other write begins. See also [`Self::await_hung_writes`].
 ///
 /// The requests of the store go through io_uring, where the system allows it.
 ///
@@ -169,9 +169,9 @@ impl Pool {
         self.added_max = requests;
     }
 
-    /// While the mount works on its clean stop, any write that hangs forbids further writes.
-    pub const fn set_stopping(&mut self, is_stopping: bool) {
-        self.hung.is_stopping = is_stopping;
+    /// Begins no further write until all writes that hang now have ended.
+    pub fn await_hung_writes(&mut self) {
+        self.hung.tolerate_none();
     }
 
     fn start_worker(&self) -> io::Result<()> {

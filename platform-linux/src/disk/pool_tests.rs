@@ -329,7 +329,7 @@ fn no_write_begins_while_one_of_the_store_hangs() {
 #[test]
 fn no_write_of_a_clean_stop_begins_while_any_write_hangs() {
     let mut bench = with_hung_write(1, 0);
-    bench.pool.set_stopping(true);
+    bench.pool.await_hung_writes();
     assert!(bench.forbids_writes());
 }
 

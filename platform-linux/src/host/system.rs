@@ -180,7 +180,9 @@ impl System {
             self.pool.release(completed);
         }
         // A stop begins with a read, so this comes before its first write.
-        self.pool.set_stopping(mount.is_stopping());
+        if mount.is_stopping() {
+            self.pool.await_hung_writes();
+        }
     }
 
     pub(super) fn take_fences<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {

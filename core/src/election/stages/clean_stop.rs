@@ -21,7 +21,7 @@ pub(in crate::election) struct Stop {
     /// Consecutive readings of both copies that do not name the ballot.
     unnamed: u8,
     /// The server is off, and all readings from now on begin after its last write.
-    fresh: bool,
+    pub(in crate::election) fresh: bool,
 }
 
 impl Stop {
