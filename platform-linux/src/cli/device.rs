@@ -46,7 +46,7 @@ pub(super) fn claim(path: &Path, is_shared: impl Fn() -> bool) -> Result<Option<
 pub(super) fn check_sysfs(volume: &Path, data: Option<&Disks>) -> Result<(), Exit> {
     let has_any = |folder| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
     // This file begins with a heading and an empty line.
-    let has_disks = || fs::read_to_string("/proc/partitions").is_ok_and(|list| list.lines().count() > 2);
+    let has_disks = || !fs::read_to_string("/proc/partitions").is_ok_and(|list| list.lines().count() <= 2);
     let is_needed = match data {
         _ if namespace::block_device(volume).is_some() => true,
         Some(Disks::Named(named)) => !named.is_empty(),

@@ -128,8 +128,8 @@ impl Silencing {
             // The device itself refuses late writes, and no agent is needed. It knows initiators,
             // and not hosts.
             return Survives::If(
-                "each host, and each copy of a virtual machine, has an initiator name of its own, the \
-                 service writes only to the disks that are named, and these keep reservations without power",
+                "each host and each copy of a virtual machine has its own initiator name, all disks of the \
+                 service are named, and they have APTPL",
             );
         }
         match failure {
