@@ -110,6 +110,12 @@ pub(crate) fn stay_in_memory(later: bool) -> io::Result<()> {
     Ok(rustix::mm::mlockall(flags)?)
 }
 
+/// A process inherits that SIGCHLD is ignored. The kernel then discards the exit code of each child.
+pub(crate) fn keep_exit_codes() {
+    // SAFETY: the default action runs no code of this process.
+    unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
+}
+
 /// Writes the kernel's cache of a disk, and waits for that. Does not flush the disk's own cache,
 /// because that would wait for the writes of all its users.
 pub(crate) fn write_out(disk: &OwnedFd) -> Result<(), Errno> {

@@ -402,6 +402,19 @@ fn a_write_that_fails_during_on_deposed_delays_the_clean_stop() {
     assert!(begun.elapsed().as_millis() >= 10_500, "{:?}", begun.elapsed());
 }
 
+/// Some parents pass this on. Each agent and hook would then seem to fail.
+#[test]
+fn a_voter_that_inherits_an_ignored_sigchld_still_gets_exit_codes() {
+    let Some(host) = Host::new("an ignored SIGCHLD") else {
+        return;
+    };
+    let ignore = r#"set -- env --ignore-signal=CHLD "$@""#;
+    assert_eq!(
+        host.voter(ignore, "true", "true").wait("hook")["error"],
+        json!(null)
+    );
+}
+
 /// Podman hides this folder. The checks for what is left would then find nothing.
 #[test]
 fn a_voter_with_hooks_is_refused_if_the_list_of_block_devices_is_hidden() {

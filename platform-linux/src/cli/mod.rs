@@ -92,6 +92,7 @@ enum Command {
 pub fn main() -> ExitCode {
     // A kernel without this function lets users delay a leader, as OPERATING.md says.
     let _ = kernel::hide_arguments();
+    kernel::keep_exit_codes();
     if let Some(code) = as_helper() {
         return ExitCode::from(code);
     }
