@@ -310,7 +310,7 @@ impl Election {
     }
 
     /// Whether only the last readings and writes of a clean stop are left (R9).
-    pub(crate) const fn is_stopping(&self) -> bool {
+    pub const fn is_stopping(&self) -> bool {
         matches!(self.stage, Stage::Stop(stop) if stop.fresh)
     }
 

@@ -56,6 +56,7 @@ impl Election {
         right(&self, Instant) -> Option<Ballot>;
         is_off(&self) -> bool;
         is_abandoned(&self) -> bool;
+        is_stopping(&self) -> bool;
         gives_others_a_turn(&self, Instant) -> bool;
         right_until(&self) -> Instant;
         settles_at(&self) -> Instant;
