@@ -91,8 +91,8 @@ struct Pending {
 ///
 /// A request that hangs is answered with [`Outcome::TimedOut`] at the end of its time limit. Its
 /// thread is replaced, and the device's late answer is ignored. At most 16 threads are replaced.
-/// Later requests wait in the queue, time out there and are never begun. While a write of the
-/// store hangs, no other write begins. See also [`Self::await_hung_writes`].
+/// Later requests wait in the queue, time out there and are never begun. While a write
+/// hangs, no other write of its blocks begins. A hung write of the store forbids all writes.
 ///
 /// The requests of the store go through io_uring, where the system allows it.
 ///
@@ -171,7 +171,7 @@ impl Pool {
 
     /// Begins no further write until all writes that hang now have ended.
     pub fn await_hung_writes(&mut self) {
-        self.hung.tolerate_none();
+        self.hung.forbid_all();
     }
 
     fn start_worker(&self) -> io::Result<()> {

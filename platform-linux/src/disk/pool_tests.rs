@@ -315,8 +315,7 @@ impl Bench {
 
 #[test]
 fn no_write_begins_while_one_of_the_store_hangs() {
-    assert!(!with_hung_write(1, 0).forbids_writes());
-    let mut bench = with_hung_write(OF_STORE, 0);
+    let mut bench = with_hung_write(OF_STORE, 4);
     assert!(bench.forbids_writes());
     bench.end_hung_write();
     let completed = bench.pool.next_completed(clock::now() + LONG).unwrap();
@@ -326,9 +325,16 @@ fn no_write_begins_while_one_of_the_store_hangs() {
     assert_eq!(bench.next().outcome, Outcome::Done);
 }
 
+/// Two late writes of a claim once replaced both newer copies of the super block.
+#[test]
+fn a_hung_write_forbids_a_newer_one_of_its_block_only() {
+    assert!(with_hung_write(1, 0).forbids_writes());
+    assert!(!with_hung_write(1, 2).forbids_writes());
+}
+
 #[test]
 fn no_write_of_a_clean_stop_begins_while_any_write_hangs() {
-    let mut bench = with_hung_write(1, 0);
+    let mut bench = with_hung_write(1, 2);
     bench.pool.await_hung_writes();
     assert!(bench.forbids_writes());
 }
