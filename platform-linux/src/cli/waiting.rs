@@ -43,7 +43,8 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
             json!({ "server_rid": server.rid.to_string(), "server_addr": addr.to_string(), "term": server.term.0 }),
             match waiting.voter {
                 true => format!(
-                    "server {server} at {addr} does not answer here, but still leads on the device; check the network"
+                    "server {server} at {addr} does not answer here, but still leads on the device; check the network, \
+                     unless another host is fencing it"
                 ),
                 false => format!(
                     "server {server} at {addr} does not answer; check the network, or start a voter that takes over"
