@@ -129,8 +129,8 @@ impl Disks {
         matches!(self, Self::Named(named) if named.iter().any(|disk| under_way::fails(disk)))
     }
 
-    /// Describes a part of a named disk that the kernel still uses, whoever has mounted it. Or one
-    /// that has a writer, or cannot be opened. After `umount --lazy` no mount table shows such a part.
+    /// Describes a part of a named disk that is in use, has a writer, or cannot be opened. This also
+    /// finds a filesystem that `umount --lazy` has removed from all mount tables.
     pub fn busy(&self, volume: &Path) -> Option<String> {
         held(&self.parts(volume, Disk::uppermost)).or_else(|| self.writer(volume))
     }
