@@ -110,7 +110,7 @@ pub(crate) fn stay_in_memory(later: bool) -> io::Result<()> {
     Ok(rustix::mm::mlockall(flags)?)
 }
 
-/// A process inherits that SIGCHLD is ignored. The kernel then discards the exit code of each child.
+/// A parent may leave SIGCHLD ignored. The kernel would then discard the exit code of each child.
 pub(crate) fn keep_exit_codes() {
     // SAFETY: the default action runs no code of this process.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };

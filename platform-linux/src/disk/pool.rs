@@ -170,7 +170,7 @@ impl Pool {
     }
 
     /// Begins no further write until all writes that hang now have ended.
-    pub fn await_hung_writes(&mut self) {
+    pub fn forbid_writes_while_hung(&mut self) {
         self.hung.forbid_all();
     }
 

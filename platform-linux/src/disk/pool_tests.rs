@@ -335,7 +335,7 @@ fn a_hung_write_forbids_a_newer_one_of_its_block_only() {
 #[test]
 fn no_write_of_a_clean_stop_begins_while_any_write_hangs() {
     let mut bench = with_hung_write(1, 2);
-    bench.pool.await_hung_writes();
+    bench.pool.forbid_writes_while_hung();
     assert!(bench.forbids_writes());
 }
 

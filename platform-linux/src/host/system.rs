@@ -181,7 +181,7 @@ impl System {
         }
         // A stop begins with a read, so this comes before its first write.
         if mount.is_stopping() {
-            self.pool.await_hung_writes();
+            self.pool.forbid_writes_while_hung();
         }
     }
 
