@@ -3,6 +3,9 @@
 //! If a leader ends and leaves something behind, only the reset ends that. The next process on this
 //! host must not feed the watchdog then. So a *note* says whether a reset is due ([`ResetNote`]).
 //! A [`Keeper`] keeps other programs from the watchdog until then.
+//!
+//! A container may lose the note, or get a new boot id. So a watchdog that runs already is fed only
+//! if a note of this boot says that no reset is due.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
@@ -49,6 +52,13 @@ pub enum WatchdogError {
     /// An earlier leader of this host left something behind, which only a reset ends. The path is
     /// that of the note.
     ResetDue(PathBuf),
+    /// The watchdog may run, and no note says why.
+    Unexplained {
+        /// The file in sysfs that has the watchdog's state.
+        state: PathBuf,
+        /// Its content.
+        found: String,
+    },
     /// The note cannot be written.
     Note(io::Error),
     /// The watchdog's shortest time-out is longer than the lease.
@@ -90,6 +100,13 @@ impl fmt::Display for WatchdogError {
                  this host. If it does not, reboot the host, or make sure that nothing is left and remove {}",
                 note.display()
             ),
+            Self::Unexplained { state, found } => write!(
+                f,
+                "the watchdog may have to reset this host, so ostrakon does not feed it: {} is {found}, expected \
+                 inactive. Let no other program use the watchdog. In a container, mount the host's /run/ostrakon. If \
+                 the file is missing, the kernel needs CONFIG_WATCHDOG_SYSFS",
+                state.display()
+            ),
             Self::Note(error) => write!(f, "the note about the watchdog cannot be written: {error}"),
             Self::TooSlow { path, timeout, lease } => write!(
                 f,
@@ -122,16 +139,17 @@ impl Watchdog {
     ///
     /// # Errors
     /// If there is no watchdog, if its time-out is too long, if a reboot stops it, or if a reset
-    /// is due.
+    /// may be due.
     pub fn start(
         path: &Path,
         runtime: &RuntimeDir,
         lease: Duration,
         now: Instant,
     ) -> Result<Self, WatchdogError> {
+        let state = settings(path).map(|folder| folder.join("state"));
+        state.iter().try_for_each(|_| check_reboot(path))?;
         // Before the device is opened, because the kernel feeds it then.
-        let note = ResetNote::take(path, runtime)?;
-        check_reboot(path)?;
+        let note = ResetNote::take(path, runtime, state)?;
         let device = open(path)?;
         let options = kernel::watchdog_options(&device)
             .map_err(|error| WatchdogError::NotAWatchdog(path.to_owned(), error))?;
@@ -148,7 +166,8 @@ impl Watchdog {
         Self::with(path, (device, note), timeout, lease, now)
     }
 
-    /// Uses a file in place of a watchdog, for tests.
+    /// Uses a file in place of a watchdog, for tests. A file beside it with the extension `state`
+    /// stands for its state in sysfs.
     ///
     /// # Errors
     /// As [`start`](Self::start).
@@ -159,7 +178,8 @@ impl Watchdog {
         lease: Duration,
         now: Instant,
     ) -> Result<Self, WatchdogError> {
-        let note = ResetNote::take(path, runtime)?;
+        let state = Some(path.with_extension("state")).filter(|state| state.exists());
+        let note = ResetNote::take(path, runtime, state)?;
         Self::with(path, (open(path)?, note), timeout, lease, now)
     }
 
@@ -178,7 +198,8 @@ impl Watchdog {
             note,
         };
         let (note, linger) = (&watchdog.note, watchdog.linger());
-        let keeper = Keeper::start(&device, (&note.path, DUE), &nowayout(path), linger);
+        let nowayout = settings(path).map_or("/dev/null".into(), |folder| folder.join("nowayout"));
+        let keeper = Keeper::start(&device, (&note.path, DUE), &nowayout, linger);
         watchdog.device = Some(device);
         watchdog.keeper = Some(
             keeper
@@ -228,6 +249,7 @@ impl Watchdog {
         if let Some(keeper) = self.keeper.take() {
             keeper.end();
         }
+        self.note.clear_if_stopped();
     }
 }
 
@@ -238,11 +260,13 @@ struct ResetNote {
     path: PathBuf,
     file: File,
     is_due: bool,
+    /// The watchdog's state in sysfs.
+    state: Option<PathBuf>,
 }
 
 impl ResetNote {
     /// Takes the note of a watchdog.
-    fn take(watchdog: &Path, runtime: &RuntimeDir) -> Result<Self, WatchdogError> {
+    fn take(watchdog: &Path, runtime: &RuntimeDir, state: Option<PathBuf>) -> Result<Self, WatchdogError> {
         let found =
             fs::metadata(watchdog).map_err(|error| WatchdogError::Open(watchdog.to_owned(), error))?;
         let number = number(&found).map_or(found.ino(), u64::from);
@@ -264,13 +288,28 @@ impl ResetNote {
         if text.strip_prefix(DUE) == Some(&boot) {
             return Err(WatchdogError::ResetDue(path));
         }
+        if text.strip_prefix(NOT_DUE) != Some(&boot) {
+            state.as_deref().map_or(Ok(()), check_stopped)?;
+        }
         file.write_all_at(format!("{NOT_DUE}{boot}").as_bytes(), 0)
             .map_err(WatchdogError::Note)?;
         Ok(Self {
             path,
             file,
             is_due: false,
+            state,
         })
+    }
+
+    /// Whoever starts the watchdog next may keep its note elsewhere. This one must not speak for it.
+    fn clear_if_stopped(&self) {
+        if self
+            .state
+            .as_deref()
+            .is_some_and(|state| check_stopped(state).is_ok())
+        {
+            let _ = self.file.set_len(0);
+        }
     }
 
     fn set(&mut self, is_due: bool) {
@@ -299,36 +338,32 @@ fn number(found: &fs::Metadata) -> Option<u32> {
         })
 }
 
-/// The setting with which the kernel refuses to stop this watchdog.
-fn nowayout(watchdog: &Path) -> PathBuf {
-    match fs::metadata(watchdog).ok().as_ref().and_then(number) {
-        Some(number) => format!("/sys/class/watchdog/watchdog{number}/nowayout").into(),
-        None => "/dev/null".into(),
-    }
+/// The folder of a watchdog in sysfs. `None` for a file or another kind of device.
+fn settings(watchdog: &Path) -> Option<PathBuf> {
+    let found = fs::metadata(watchdog).ok()?;
+    let (number, device) = (number(&found)?, found.rdev());
+    let known = fs::read_link(format!("/sys/dev/char/{}:{}", major(device), minor(device)));
+    let is_other = known.is_ok_and(|known| !known.to_string_lossy().contains("/watchdog"));
+    (!is_other).then(|| format!("/sys/class/watchdog/watchdog{number}").into())
+}
+
+fn read_setting(path: &Path) -> String {
+    fs::read_to_string(path).map_or_else(|_| "missing".to_owned(), |text| text.trim().to_owned())
 }
 
 /// Refuses a watchdog that a reboot may stop. Does not open it, because some cannot be stopped.
 fn check_reboot(watchdog: &Path) -> Result<(), WatchdogError> {
-    let Some(found) = fs::metadata(watchdog)
-        .ok()
-        .filter(|found| number(found).is_some())
-    else {
-        return Ok(());
-    };
-    let known = fs::read_link(format!(
-        "/sys/dev/char/{}:{}",
-        major(found.rdev()),
-        minor(found.rdev())
-    ));
-    // Another kind of device gets a better error later.
-    let is_other = known.is_ok_and(|known| !known.to_string_lossy().contains("/watchdog"));
-    let setting = fs::read_to_string(STOP_ON_REBOOT).unwrap_or_else(|_| "missing".to_owned());
-    match setting.trim() {
-        found if found == "0" || is_other => Ok(()),
-        found => Err(WatchdogError::StopsOnReboot(
-            watchdog.to_owned(),
-            found.to_owned(),
-        )),
+    match read_setting(STOP_ON_REBOOT.as_ref()) {
+        found if found == "0" => Ok(()),
+        found => Err(WatchdogError::StopsOnReboot(watchdog.to_owned(), found)),
+    }
+}
+
+/// A watchdog that only the firmware has started counts as inactive.
+fn check_stopped(state: &Path) -> Result<(), WatchdogError> {
+    match (read_setting(state), state.to_owned()) {
+        (found, _) if found == "inactive" => Ok(()),
+        (found, state) => Err(WatchdogError::Unexplained { state, found }),
     }
 }
 
@@ -401,5 +436,29 @@ mod tests {
         let error = start().unwrap_err();
         assert!(error.to_string().contains("reboot"), "{error}");
         assert_eq!(std::fs::read(file.path()).unwrap(), fed);
+    }
+
+    /// Each of two containers has its own runtime directory.
+    #[test]
+    fn a_watchdog_that_runs_is_fed_only_if_a_note_says_that_no_reset_is_due() {
+        let [folder, one, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let device = folder.path().join("dog");
+        let set_state = |text| fs::write(device.with_extension("state"), text).unwrap();
+        let start = |folder: &tempfile::TempDir| {
+            Watchdog::pretend(&device, &RuntimeDir::at(folder.path()), LEASE, LEASE, Instant(0))
+        };
+        fs::write(&device, "").unwrap();
+        set_state("inactive\n");
+        start(&other).unwrap().disarm();
+        let standby = start(&one).unwrap();
+        set_state("active\n");
+        drop(standby);
+        start(&one).expect("it was killed as a standby").acts(true);
+        fs::write(&device, "").unwrap();
+        for _ in 0..2 {
+            let error = start(&other).unwrap_err().to_string();
+            assert!(error.contains("is active, expected inactive"), "{error}");
+        }
+        assert_eq!(fs::read(&device).unwrap(), b"", "it was not fed");
     }
 }
