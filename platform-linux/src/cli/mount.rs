@@ -265,11 +265,12 @@ fn mount_once(
     let mut options = HostOptions {
         program: program.as_ref().map(|(options, _)| options.clone()),
         heartbeat: heartbeat(),
+        claim: claim.ok().flatten(),
         ..options(plan, volume, rid, orders, args.hooks())?
     };
     let is_first = !std::mem::replace(&mut lasting.has_mounted, true);
     if let (true, Some(means), Some(voter)) = (plan.scsi, &mut options.means, &mut options.config.voter) {
-        let has_claim = matches!(claim, Ok(Some(_)));
+        let has_claim = options.claim.is_some();
         // Nobody asks for a mount that never wrote, and a service manager may try again for ever.
         let forget = |_: &Exit| options.lock.iter().for_each(MountLock::remove);
         let reservation = reserve::register(means, orders, is_first, has_claim, &ears.notify);
@@ -463,6 +464,7 @@ fn options(
         config,
         device: volume.into_device(),
         lock: Some(lock),
+        claim: None,
         memory: match config.voter {
             Some(_) => HeapMemory::clients(geometry.clients_max),
             None => HeapMemory::none(),

@@ -108,6 +108,12 @@ pub struct DeviceFile {
     has_stalled_one: AtomicBool,
 }
 
+impl AsFd for DeviceFile {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
+}
+
 /// Whether a path is that of a block device.
 pub fn is_block_device(path: &Path) -> bool {
     rustix::fs::stat(path).is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::BlockDevice)

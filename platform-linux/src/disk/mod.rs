@@ -50,6 +50,8 @@ pub struct Plain<'a> {
     pub file: BorrowedFd<'a>,
     /// A file that must stay open until the last write has ended, even if the process dies.
     pub lock: BorrowedFd<'a>,
+    /// The device's claim, which must stay as long. A container that cannot see the lock sees this.
+    pub claim: Option<BorrowedFd<'a>>,
 }
 
 /// See [`BlockIo::writing`].

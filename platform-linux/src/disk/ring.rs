@@ -1,8 +1,8 @@
 //! The store's reads and writes through io_uring. The loop begins and reaps them itself, which saves
 //! two thread switches for each.
 //!
-//! A write in a ring can outlive its process. So the ring holds the lock of the mount, as a
-//! registered file. The kernel closes that file only when the last request of the ring has ended.
+//! A write in a ring can outlive its process. So the ring holds the lock and the claim of the mount,
+//! as registered files. The kernel closes them only when the last request of the ring has ended.
 
 #![allow(unsafe_code)]
 
@@ -51,13 +51,14 @@ impl Ring {
     /// Makes a ring whose completions are events with this token. Fails before Linux 5.19, and
     /// where io_uring is forbidden.
     pub(super) fn new(device: Arc<dyn BlockIo>, registry: &Registry, token: Token) -> io::Result<Self> {
-        let Plain { lock, .. } = device.plain().ok_or(io::ErrorKind::Unsupported)?;
+        let Plain { lock, claim, .. } = device.plain().ok_or(io::ErrorKind::Unsupported)?;
         let mut builder = IoUring::builder();
         let uring = builder
             .dontfork()
             .setup_coop_taskrun()
             .build(REQUESTS_MAX as u32)?;
-        uring.submitter().register_files(&[lock.as_raw_fd()])?;
+        let held = Vec::from_iter(claim.iter().chain([&lock]).map(AsRawFd::as_raw_fd));
+        uring.submitter().register_files(&held)?;
         registry.register(&mut SourceFd(&uring.as_raw_fd()), token, Interest::READABLE)?;
         let begun = BTreeMap::new();
         Ok(Self {

@@ -19,6 +19,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 struct Files {
     file: File,
     lock: File,
+    claim: File,
 }
 
 impl BlockIo for Files {
@@ -33,14 +34,15 @@ impl BlockIo for Files {
     }
     fn plain(&self) -> Option<Plain<'_>> {
         let (file, lock) = (self.file.as_fd(), self.lock.as_fd());
-        Some(Plain { file, lock })
+        let claim = Some(self.claim.as_fd());
+        Some(Plain { file, lock, claim })
     }
 }
 
 /// `None` if the system has no io_uring for us.
-fn ring(file: File, lock: File) -> Option<Ring> {
+fn ring(file: File, [lock, claim]: [File; 2]) -> Option<Ring> {
     let made = Ring::new(
-        Arc::new(Files { file, lock }),
+        Arc::new(Files { file, lock, claim }),
         Poll::new().unwrap().registry(),
         Token(1),
     );
@@ -100,7 +102,7 @@ fn a_write_is_read_back_and_a_short_read_is_left_to_a_thread() {
         return skipped::note("io_uring", "the temporary folder has no O_DIRECT");
     };
     let file = file.try_clone_to_owned().unwrap().into();
-    let Some(mut ring) = ring(file, tempfile::tempfile().unwrap()) else {
+    let Some(mut ring) = ring(file, [(); 2].map(|()| tempfile::tempfile().unwrap())) else {
         return;
     };
     // A filesystem gives a write back if it must first allocate the block, or change the file's time.
@@ -123,7 +125,7 @@ fn a_write_is_read_back_and_a_short_read_is_left_to_a_thread() {
 fn a_failed_write_is_not_repeated_and_a_late_one_is_not_begun() {
     let image = NamedTempFile::new().unwrap();
     let read_only = || File::open(image.path()).unwrap();
-    let Some(mut ring) = ring(read_only(), read_only()) else {
+    let Some(mut ring) = ring(read_only(), [read_only(), read_only()]) else {
         return;
     };
     let failed = carry_out(&mut ring, job(0, true)).unwrap();
@@ -133,18 +135,18 @@ fn a_failed_write_is_not_repeated_and_a_late_one_is_not_begun() {
 }
 
 #[test]
-fn the_lock_is_held_until_the_last_request_has_ended() {
+fn the_lock_and_the_claim_are_held_until_the_last_request_has_ended() {
     // A read of an empty pipe hangs.
     let (reader, mut writer) = std::io::pipe().unwrap();
-    let name = NamedTempFile::new().unwrap();
-    let [lock, other] = [(); 2].map(|()| File::open(name.path()).unwrap());
-    lock.lock().unwrap();
-    let Some(mut ring) = ring(std::os::fd::OwnedFd::from(reader).into(), lock) else {
+    let names = [(); 2].map(|()| NamedTempFile::new().unwrap());
+    let [held, others] = [(); 2].map(|()| names.each_ref().map(|name| File::open(name.path()).unwrap()));
+    held.iter().for_each(|file| file.lock().unwrap());
+    let Some(mut ring) = ring(std::os::fd::OwnedFd::from(reader).into(), held) else {
         return;
     };
     assert!(ring.offer(job(0, false)).is_none() && ring.begin(clock::now()).is_empty());
     drop(ring);
-    assert!(other.try_lock().is_err());
+    assert!(others.iter().all(|other| other.try_lock().is_err()));
     io::Write::write_all(&mut writer, b"end").unwrap();
-    until(|| other.try_lock().ok());
+    others.iter().for_each(|other| until(|| other.try_lock().ok()));
 }

@@ -45,6 +45,8 @@ pub struct HostOptions {
     /// the last disk request has ended, even if that outlives the host. A plain client needs none,
     /// because it writes nothing. Without a lock, no program runs.
     pub lock: Option<MountLock>,
+    /// An exclusive open of the device. It is closed together with the lock.
+    pub claim: Option<DeviceFile>,
     /// Memory for the clients, if this mount is a voter.
     pub memory: HeapMemory,
     /// The ways in which a voter fences.
@@ -79,6 +81,7 @@ impl HostOptions {
                 ..Config::client(entropy::rid())
             },
             lock: None,
+            claim: None,
             device: volume.into_device(),
             orders,
             hooks: HookCommands::default(),
@@ -122,6 +125,7 @@ impl<S: Service> Host<S> {
             mut config,
             device,
             lock,
+            claim,
             memory,
             means,
             orders,
@@ -175,6 +179,7 @@ impl<S: Service> Host<S> {
         let device = Arc::new(LockedDevice {
             device,
             lock,
+            claim,
             guard: guard.clone(),
         });
         let io = Arc::clone(&device) as Arc<dyn BlockIo>;

@@ -47,6 +47,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 pub(super) struct LockedDevice {
     pub(super) device: DeviceFile,
     pub(super) lock: Option<Arc<MountLock>>,
+    pub(super) claim: Option<DeviceFile>,
     pub(super) guard: Option<Guard>,
 }
 
@@ -63,7 +64,8 @@ impl BlockIo for LockedDevice {
     }
     fn plain(&self) -> Option<Plain<'_>> {
         let (file, lock) = (self.device.plain_file()?, self.lock.as_ref()?.as_fd());
-        Some(Plain { file, lock })
+        let claim = self.claim.as_ref().map(AsFd::as_fd);
+        Some(Plain { file, lock, claim })
     }
     fn writing(&self) -> Option<Writing> {
         Some(Box::new(self.guard.as_ref()?.writing()?))
