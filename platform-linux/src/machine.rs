@@ -12,9 +12,18 @@ pub fn host_id() -> HostId {
     host_id_from(Path::new("/etc/machine-id"))
 }
 
-/// Identity of this boot. All zero if the kernel has none.
+/// Identity of this boot. All zero if the kernel has none, or if a container hides it.
 pub fn boot_id() -> BootId {
-    boot_id_from(Path::new("/proc/sys/kernel/random/boot_id"))
+    kernels_boot_id(Path::new("/proc/sys/kernel/random/boot_id"))
+}
+
+/// systemd-nspawn and LXC mount a file with a new id there at each start. That is no new boot: the
+/// kernel still has the writes, filesystems and watchdog of the last start.
+fn kernels_boot_id(path: &Path) -> BootId {
+    match rustix::fs::statfs(path) {
+        Ok(found) if found.f_type == rustix::fs::PROC_SUPER_MAGIC => boot_id_from(path),
+        _ => BootId([0; 16]),
+    }
 }
 
 fn host_id_from(path: &Path) -> HostId {

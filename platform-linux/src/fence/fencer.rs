@@ -356,31 +356,10 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
 
 /// Waits until an earlier boot of this host is known to be silent.
 fn outwait(means: &Means, victim: &LogEntry) -> Tried {
-    match known::await_silence(means, victim).and_then(|()| await_disks(means)) {
+    match known::await_silence(means, victim) {
         Ok(()) => Tried::done(How::EarlierBoot),
         Err(why) => Tried::failed(why),
     }
-}
-
-/// A container may get a new boot id, while the kernel still has writes of its last start. The notes
-/// of that start are gone. If this mount has a program or hooks, the victim had them too.
-fn await_disks(means: &Means) -> Result<(), String> {
-    if !means
-        .runtime
-        .has_note(means.volume, means.own.ballot.rid, Note::Duties)
-    {
-        return Ok(());
-    }
-    let left = (means.disks.busy(&means.device))
-        .or_else(|| means.disks.write_out_disks())
-        .or_else(|| program::DiskSockets::of_this_host().unsent());
-    if let Some(left) = left {
-        return Err(format!(
-            "the victim ran on this host, and may have left this behind: {left}"
-        ));
-    }
-    std::thread::sleep(means.write_time_max);
-    Ok(())
 }
 
 /// Removes the victim's registrations. If a disk did not abort its commands, waits W for them.

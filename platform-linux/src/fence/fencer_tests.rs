@@ -1,9 +1,4 @@
-use std::fs::File;
-use std::process::Command;
-
 use ostrakon_core::format::ids::{BootId, Rid};
-use ostrakon_harness::loop_device::LoopDevice;
-use ostrakon_harness::skipped;
 
 use super::super::bench::{means, victim};
 use super::super::reservation::fake;
@@ -237,31 +232,6 @@ fn an_earlier_boot_is_not_silent_while_it_has_its_key() {
     disk.state().fails = false;
     assert_eq!(fence(means.clone(), &request).how, Some(How::Barred));
     assert_eq!(fence(means, &request).how, Some(How::EarlierBoot), "no key");
-}
-
-/// A container can get a new boot id without a new kernel.
-#[test]
-fn an_earlier_boot_is_not_silent_while_something_here_can_write_to_a_data_disk() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut means, request) = rebooted(folder.path());
-    let file = tempfile::NamedTempFile::new().unwrap();
-    file.as_file().set_len(1 << 20).unwrap();
-    let Ok(disk) = LoopDevice::attach(file.path(), &[]) else {
-        return skipped::note("a writer of an earlier boot", "no loop devices");
-    };
-    means.disks = Disks::Named(vec![disk.path.clone().into()]);
-    let lock = means.runtime.lock(means.volume, Rid::new(9).unwrap()).unwrap();
-    lock.set_note(Note::Duties, true);
-    means.own.ballot.rid = Rid::new(9).unwrap();
-    let open = File::options().write(true).open(&disk.path).unwrap();
-    let mut writer = Command::new("sleep").arg("60").stdout(open).spawn().unwrap();
-    let report = fence(means, &request);
-    writer.kill().unwrap();
-    writer.wait().unwrap();
-    assert!(
-        report.failures.concat().contains("open for writing"),
-        "{report:?}"
-    );
 }
 
 #[test]

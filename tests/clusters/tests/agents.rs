@@ -331,13 +331,17 @@ fn an_operator_can_fence_by_hand() {
     );
 }
 
-/// The same command with another boot id.
-fn on_another_boot(bench: &Bench, command: &Command) -> Command {
-    let boot = bench.image().with_file_name("boot_id");
-    fs::write(&boot, "01234567-89ab-cdef-0123-456789abcdef\n").unwrap();
-    let script = "mount --bind \"$0\" /proc/sys/kernel/random/boot_id && exec \"$@\"";
+/// The same command with another boot id. ostrakon believes only a file of `/proc`.
+fn on_another_boot(command: &Command) -> Command {
+    with_boot_id_in("/proc/sys/kernel/domainname".as_ref(), command)
+}
+
+/// The same command, which finds another boot id in this file.
+fn with_boot_id_in(file: &Path, command: &Command) -> Command {
+    let script = "echo 01234567-89ab-cdef-0123-456789abcdef >\"$0\" && \
+                  mount --bind \"$0\" /proc/sys/kernel/random/boot_id && exec \"$@\"";
     let mut other = Command::new("unshare");
-    other.args(["--mount", "sh", "-c", script]).arg(boot);
+    other.args(["--mount", "--uts", "sh", "-c", script]).arg(file);
     other.arg(command.get_program()).args(command.get_args());
     for (key, value) in command.get_envs() {
         other.env(key, value.unwrap_or_default());
@@ -391,14 +395,14 @@ fn an_earlier_boot_of_this_host_is_gone_when_it_was_silent_and_no_agent_is_asked
     let bench = Bench::formatted("1");
     let addr = free_addr();
     let options = ["--silence-ms", "400", "--io-timeout-ms", "1500"];
-    let mut tried = on_another_boot(&bench, &Command::new("true"));
+    let mut tried = on_another_boot(&Command::new("true"));
     if !tried.status().is_ok_and(|status| status.success()) {
         return skipped::note(
             "an earlier boot of this host",
             "no mount namespace, which takes root",
         );
     }
-    let mut first = Mount::start(on_another_boot(&bench, &traced_voter(&bench, &addr, &options)));
+    let mut first = Mount::start(on_another_boot(&traced_voter(&bench, &addr, &options)));
     first.wait("serving");
     first.signal(Signal::KILL);
     first.end();
@@ -416,17 +420,35 @@ fn an_earlier_boot_of_this_host_is_gone_when_it_was_silent_and_no_agent_is_asked
     );
 }
 
+/// The kernel may still have a write of the container's last start.
+#[test]
+fn a_new_boot_id_of_a_container_is_no_reboot() {
+    let (bench, addr) = (Bench::formatted("1"), free_addr());
+    let contained = |command: &Command| with_boot_id_in(&bench.image().with_file_name("id"), command);
+    let tried = contained(&Command::new("true")).status();
+    if !tried.is_ok_and(|status| status.success()) {
+        return skipped::note("a container's boot id", "no mount namespace, which takes root");
+    }
+    let mut first = Mount::start(contained(&traced_voter(&bench, &addr, &[])));
+    first.wait("serving");
+    first.signal(Signal::KILL);
+    first.end();
+    let mut second = Mount::start(traced_voter(&bench, &addr, &[]));
+    let report = second.wait("fence_report");
+    assert_eq!(report["done"], json!(false), "{report}");
+}
+
 #[test]
 fn an_earlier_boot_that_still_acts_as_leader_elsewhere_is_not_believed_to_be_gone() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
-    let mut tried = on_another_boot(&bench, &Command::new("true"));
+    let mut tried = on_another_boot(&Command::new("true"));
     if !tried.status().is_ok_and(|status| status.success()) {
         return skipped::note("a copy of this machine", "no mount namespace, which takes root");
     }
     // The copy goes on acting as leader while its second command runs.
     let acts = ["--on-elected", "true", "--on-deposed", "exec sleep 60"];
-    let mut copy = Mount::start(on_another_boot(&bench, &traced_voter(&bench, &addr, &acts)));
+    let mut copy = Mount::start(on_another_boot(&traced_voter(&bench, &addr, &acts)));
     copy.wait("hook");
     copy.signal(Signal::STOP);
     // The frozen copy still holds its port. On another machine it would be no problem.

@@ -34,7 +34,9 @@ until [ -z "$disk" ] || wipefs --all --types swap "$disk"; do sleep 0.01; done 2
 "#;
 
 /// The first process of a host. It gives the host a boot id, as each boot of a machine has one.
-const BOOT: &str = r#"mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@""#;
+/// ostrakon believes only a file of `/proc`, so the host's domain name holds the id.
+const BOOT: &str = r#"name=/proc/sys/kernel/domainname
+cat "$0" >$name && mount --bind $name /proc/sys/kernel/random/boot_id && exec "$@""#;
 
 /// A host whose service manager starts `ostrakon run` again, whatever ended it.
 pub(super) struct Host {
@@ -94,8 +96,8 @@ impl Host {
         std::fs::create_dir_all(&boot).during("making the folder of a boot")?;
         let id = format!("{:08}-0000-4000-8000-{:012}\n", self.number + 1, self.boots);
         std::fs::write(boot.join("id"), id).during("writing a boot id")?;
-        let mut booted = Command::new("sh");
-        booted.args(["-c", BOOT]).arg(boot.join("id"));
+        let mut booted = Command::new("unshare");
+        booted.args(["--uts", "sh", "-c", BOOT]).arg(boot.join("id"));
         booted.arg(command.get_program()).args(command.get_args());
         let set = command
             .get_envs()
