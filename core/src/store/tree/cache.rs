@@ -36,6 +36,8 @@ pub struct Frame {
     state: State,
     /// How often the search for a frame to evict still passes it. Each use of the page renews this.
     passes: u8,
+    /// Where the last search in the page has ended. One request searches the same keys several times.
+    guess: u16,
     /// The first frame whose place hashes to this frame, and the next frame with the same hash.
     bucket: u32,
     chain: u32,
@@ -49,6 +51,7 @@ impl Frame {
         link: Link { place: 0, birth: 0 },
         state: State::Empty,
         passes: 0,
+        guess: 0,
         bucket: 0,
         chain: 0,
         next: 0,
@@ -148,6 +151,15 @@ impl Cache<'_> {
     pub(super) fn two_pages(&mut self, one: u32, other: u32) -> [&mut Page; 2] {
         let both = self.pages.get_disjoint_mut([one as usize, other as usize]);
         both.expect("two different frames").map(Page::of_mut)
+    }
+
+    /// [`Page::search`] in the page of a frame.
+    pub(super) fn search(&mut self, frame: u32, key: &[u8]) -> usize {
+        let index = self
+            .page(frame)
+            .search(key, self.frames[frame as usize].guess.into());
+        self.frames[frame as usize].guess = index as u16;
+        index
     }
 
     pub(super) fn link(&self, frame: u32) -> Link {

@@ -107,11 +107,8 @@ impl Tree<'_> {
     fn descend(&mut self, key: &[u8], path: &mut Path) -> Result<Hop, Stall> {
         let mut frame = self.fetch(*self.root, None)?;
         loop {
-            let page = self.cache.page(frame);
-            let hop = Hop {
-                frame,
-                index: page.search(key),
-            };
+            let index = self.cache.search(frame, key);
+            let (hop, page) = (Hop { frame, index }, self.cache.page(frame));
             path.push(hop).map_err(|_| Stall::Damaged(self.root.place))?;
             let Some(level) = page.level.checked_sub(1) else {
                 return Ok(hop);
@@ -191,7 +188,7 @@ impl Tree<'_> {
         let (mut link, top) = (*self.root, self.depth()? as u8 - 1);
         for above in (level + 1..=top).rev() {
             let frame = self.fetch(link, Some(above))?;
-            let index = self.cache.page(frame).search(key);
+            let index = self.cache.search(frame, key);
             path.push(Hop { frame, index })
                 .expect("a valid page has a level below the limit");
             link = self.cache.page(frame).link(index);

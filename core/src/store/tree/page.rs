@@ -127,12 +127,14 @@ impl Page {
     }
 
     /// In a leaf, the index of the first row that is not below this key. In an inner page, the index
-    /// of the child that the key belongs to.
-    pub(super) fn search(&self, key: &[u8]) -> usize {
+    /// of the child that the key belongs to. The search is shortest if `guess` is right.
+    pub(super) fn search(&self, key: &[u8], guess: usize) -> usize {
         let inner = usize::from(self.level > 0);
         let (mut low, mut high) = (inner, self.count());
+        let mut guesses = [guess, guess + 1, guess.wrapping_sub(1)].into_iter();
         while low < high {
-            let middle = low.midpoint(high);
+            let guessed = guesses.find(|index| (low..high).contains(index));
+            let middle = guessed.unwrap_or(low.midpoint(high));
             match self.key(middle).cmp(key) {
                 core::cmp::Ordering::Less => low = middle + 1,
                 core::cmp::Ordering::Equal => return middle,
