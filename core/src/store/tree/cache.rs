@@ -8,7 +8,7 @@ use crate::store::limits::{Block, NONE, READS_LIMIT};
 const FRAMES_FOR_READERS: usize = 8;
 
 /// An inner page that is not used stays up to this many times as long as a leaf.
-const INNER_PASSES_MAX: usize = 8;
+const INNER_PASSES_MAX: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
@@ -65,6 +65,8 @@ struct List {
     head: u32,
     tail: u32,
     count: usize,
+    /// The frames of the first part.
+    high: usize,
 }
 
 impl List {
@@ -72,6 +74,7 @@ impl List {
         head: NONE,
         tail: NONE,
         count: 0,
+        high: 0,
     };
 }
 
@@ -336,11 +339,14 @@ impl Cache<'_> {
         Some((first?, count))
     }
 
-    /// The frozen pages are durable, so they may be evicted.
+    /// The frozen pages are durable, so they may be evicted. Those of the history go first, because
+    /// few requests read them again.
     pub(in crate::store) fn thaw(&mut self) {
-        let mut index = core::mem::replace(&mut self.state.frozen, List::EMPTY).head;
+        let frozen = core::mem::replace(&mut self.state.frozen, List::EMPTY);
+        let (mut index, mut history) = (frozen.head, 0..frozen.high);
         while let Some(frame) = self.frames.get_mut(index as usize) {
             let next = frame.next;
+            history.next().inspect(|_| frame.passes = 0);
             match frame.state {
                 State::Frozen => frame.state = State::Clean,
                 _ => self.make_empty(index),
@@ -372,6 +378,7 @@ impl Cache<'_> {
             }
         }
         dirty.count += 1;
+        dirty.high += usize::from(end == End::High);
     }
 
     fn unhash(&mut self, index: u32) {
