@@ -2,10 +2,14 @@
 
 use super::Data;
 use super::rows::{Change, Stamp, Table};
+use crate::bounds::BLOCK_BYTES;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall};
 
 /// Each step passes the damaged leaves again, so they must fit into the smallest cache.
 const DAMAGED_LEAVES_MAX: usize = 3;
+
+/// A history of this size or more is cut by whole leaves. It then falls below its size by one leaf.
+const LONG_HISTORY_BYTES: u64 = 16 * BLOCK_BYTES as u64;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Sweeper {
@@ -31,8 +35,8 @@ impl Sweeper {
         self.oldest < revision
     }
 
-    /// Removes a row that belongs to the oldest change, if that is below this revision. Returns
-    /// whether it did.
+    /// Removes a row that belongs to the oldest change, or its whole leaf, if that is below this
+    /// revision. Returns whether it did.
     pub(in crate::store) fn step(&mut self, data: &mut Data<'_, '_>, below: u64) -> Result<bool, Stall> {
         if !self.has_work_below(below) {
             return Ok(false);
@@ -43,6 +47,9 @@ impl Sweeper {
         let Some(change) = change.filter(|_| self.has_work_below(below)) else {
             return Ok(false);
         };
+        if remove_leaf(data, &row, below)? {
+            return Ok(true);
+        }
         data.counters.swept = data.counters.swept.max(change.stamp.revision);
         let (value, chunks) = change.replaced;
         let removed = if self.removed.0 == value {
@@ -65,6 +72,24 @@ impl Sweeper {
         }
         Ok(true)
     }
+}
+
+/// Removes the leaf of a row, if it has only changes below this revision that own no other rows.
+fn remove_leaf(data: &mut Data<'_, '_>, row: &[u8], below: u64) -> Result<bool, Stall> {
+    let (mut swept, mut bytes) = (data.counters.swept, 0);
+    let may_go = |row: &[u8], value: &[u8]| {
+        Change::decode(row, value).is_some_and(|change @ Change { new, old, .. }| {
+            (swept, bytes) = (swept.max(new.stamp.revision), bytes + change.history_bytes());
+            new.stamp.revision < below && new.exists() && old.chunks() == 0
+        })
+    };
+    let is_removed =
+        data.context.layout.history_bytes >= LONG_HISTORY_BYTES && data.tree.remove_leaf(row, may_go)?;
+    if is_removed {
+        data.counters.swept = swept;
+        data.counters.history_bytes = data.counters.history_bytes.saturating_sub(bytes);
+    }
+    Ok(is_removed)
 }
 
 /// Moves the cursor to the first change. That is in the cursor's leaf, or in the next one.

@@ -57,8 +57,33 @@ impl Tree<'_> {
         Ok(true)
     }
 
+    /// Removes all rows in the leaf of a key, if `may_go` holds for each, and the leaf is not the root.
+    /// Returns whether it did. The leaf needs no new place for that.
+    pub(in crate::store) fn remove_leaf(
+        &mut self,
+        key: &[u8],
+        mut may_go: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<bool, Stall> {
+        let mut path = Path::new();
+        let Hop { frame, .. } = self.descend(key, &mut path)?;
+        let (leaf, link) = (self.cache.page(frame), self.cache.link(frame));
+        path.pop();
+        if path.is_empty() || !(0..leaf.count()).all(|row| may_go(leaf.key(row), leaf.value(row))) {
+            return Ok(false);
+        }
+        let parent = self.make_dirty(&mut path, 0)?;
+        self.space.release(link.place);
+        // The copy of a frozen parent may have evicted the leaf.
+        if self.cache.link(frame) == link {
+            self.cache.drop_page(frame);
+        }
+        self.cache.page_mut(parent.frame).remove(parent.index);
+        self.drop_empty(&path);
+        Ok(true)
+    }
+
     /// Gives each page of the path a new place, unless it has one. There must be room for
-    /// `new_pages` more. Returns the leaf.
+    /// `new_pages` more. Returns the last page.
     fn make_dirty(&mut self, path: &mut Path, new_pages: usize) -> Result<Hop, Stall> {
         let moves = path.iter().filter(|hop| !self.cache.is_dirty(hop.frame)).count();
         if self.space.left() < moves + new_pages || !self.cache.has_room(moves + new_pages) {
