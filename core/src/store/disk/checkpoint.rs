@@ -1,5 +1,7 @@
 //! A checkpoint writes the frozen pages and the map, and then a root (S4). Requests go on meanwhile.
 
+use core::mem::replace;
+
 use super::blocks::{MAP_BYTES, Root};
 use super::layout::{self, COPIES};
 use super::{Disk, Tag};
@@ -8,6 +10,9 @@ use crate::server::stream::{Action, Transfer};
 use crate::store::data::Counters;
 use crate::store::limits::Block;
 use crate::store::rules::RootName;
+
+/// Each write of the log lets this many blocks pass, so a checkpoint ends under any load.
+const WAVE_BLOCKS_MIN: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Stage {
@@ -42,6 +47,10 @@ pub(in crate::store) struct Checkpoint {
     writes: usize,
     /// The writes and blocks that this wave may still take.
     wave: Wave,
+    /// The blocks of the waves so far.
+    written: usize,
+    /// The end of the newest write of the log at the last poll.
+    log_seen: u64,
     /// The first block of the last transfer.
     pub(super) last_at: u64,
 }
@@ -77,7 +86,7 @@ impl Disk<'_> {
         has_own_root
             && !self.recovery.is_stuck()
             && self.checkpoint.is_settled()
-            && (frees_log || cache.lacks_room && cache.has_changes())
+            && (frees_log || cache.lacks_room && cache.changed_pages() > 0)
     }
 
     /// Whether a checkpoint could begin now, after which a recovery would need less of the log.
@@ -95,7 +104,7 @@ impl Disk<'_> {
             }),
         );
         self.frozen_map.copy_from_slice(self.tree.space.map);
-        self.checkpoint.stage = Stage::Pages { map_next: 0 };
+        (self.checkpoint.stage, self.checkpoint.written) = (Stage::Pages { map_next: 0 }, 0);
         self.checkpoint.root = Root {
             name: RootName { generation, seq },
             tree: *self.tree.root,
@@ -115,8 +124,10 @@ impl Disk<'_> {
                 .may_write_root(pages_are_durable, self.log.state.durable, log_until)
         };
         let is_idle = self.checkpoint.writes == 0;
+        let log_end = self.log.writing().end;
+        let log_has_begun = replace(&mut self.checkpoint.log_seen, log_end) != log_end;
         if is_idle {
-            self.checkpoint.wave = self.context.wave;
+            self.checkpoint.wave = self.next_wave(log_has_begun);
         }
         let transfer = match self.checkpoint.stage {
             Stage::Pages { map_next } if map_next < self.context.layout.map_blocks() => {
@@ -138,6 +149,19 @@ impl Disk<'_> {
         Some(transfer)
     }
 
+    /// A durable write of the log also waits for the waves that begin before its flush. So a wave
+    /// begins only together with that write, and just keeps the checkpoint ahead of the new changes.
+    fn next_wave(&self, log_has_begun: bool) -> Wave {
+        let (most, changed) = (self.context.wave, self.tree.cache.state.changed_pages());
+        let behind = (changed + changed / 4).saturating_sub(self.checkpoint.written);
+        let blocks = match self.log.writing().is_empty() {
+            true => most.blocks,
+            false if log_has_begun => behind.max(WAVE_BLOCKS_MIN).min(most.blocks),
+            false => 0,
+        };
+        Wave { blocks, ..most }
+    }
+
     fn write_in_wave(&mut self, map_next: u64, out: &mut [Block]) -> Option<Transfer> {
         let Wave { writes, blocks } = self.checkpoint.wave;
         let writes = writes.checked_sub(1).filter(|_| blocks > 0)?;
@@ -147,6 +171,7 @@ impl Disk<'_> {
             .write_pages(out)
             .unwrap_or_else(|| self.write_map(map_next, out));
         let blocks = blocks - transfer.count as usize;
+        self.checkpoint.written += transfer.count as usize;
         self.checkpoint.wave = Wave { writes, blocks };
         Some(transfer)
     }

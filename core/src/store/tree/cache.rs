@@ -121,8 +121,9 @@ impl CacheState {
         }
     }
 
-    pub(in crate::store) const fn has_changes(&self) -> bool {
-        self.dirty.count > 0
+    /// The pages that have become dirty since the last checkpoint began.
+    pub(in crate::store) const fn changed_pages(&self) -> usize {
+        self.dirty.count
     }
 
     /// The number of requests whose leaves are read ahead.

@@ -5,13 +5,14 @@
 //! - `oracle`: a plain map that every answer is compared with.
 //! - `random`: random requests under random faults.
 //! - `differential`: the same random operations on the store and on redb.
-//! - `scenarios`, `calls`, `damage`, `image`, `patrol`: single properties.
+//! - `scenarios`, `calls`, `damage`, `image`, `load`, `patrol`: single properties.
 
 mod calls;
 mod damage;
 mod device;
 mod differential;
 mod image;
+mod load;
 mod oracle;
 mod patrol;
 mod random;

@@ -1,0 +1,79 @@
+//! The work that goes on beside a steady load: checkpoints, and the removal of history.
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::server::stream::Action;
+use ostrakon_core::store::*;
+
+use crate::device::Flight;
+use crate::scenarios::{key, put, world};
+use crate::world::{Machine, World};
+
+/// Gives each free lane a put of a random key.
+fn keep_busy(world: &mut World) {
+    for user in 0..world.users.len() {
+        while world.users[user].client.free_lane().is_some() {
+            let key = key(world.rng.u64(..5_000));
+            world.begin(user, &Request::of(&[Op::put(&key, &[7; 300])]));
+        }
+    }
+    world.step();
+}
+
+fn is_of_log(flight: &Flight) -> bool {
+    // The kind of the first block, as in `core/STORE.md`.
+    flight.is_write() && flight.bytes[10] == 9
+}
+
+fn has_wave(world: &mut World) -> bool {
+    let is_of_wave = |flight: &Flight| flight.transfer.action == Action::Write;
+    world.flights().iter().any(is_of_wave)
+}
+
+#[test]
+fn no_further_wave_of_a_checkpoint_overtakes_a_write_of_the_log() {
+    let (mut world, mut held) = (world(4_000, Machine::LARGE), 0);
+    for _ in 0..20_000 {
+        keep_busy(&mut world);
+        let Some(index) = world.flights().iter().position(is_of_log) else {
+            continue;
+        };
+        if has_wave(&mut world) {
+            let log = world.flights().remove(index);
+            while has_wave(&mut world) {
+                let writes = world.writes;
+                world.step();
+                assert!(world.writes == writes || !has_wave(&mut world));
+            }
+            world.flights().push(log);
+            held += 1;
+        }
+    }
+    assert!(held > 100, "{held}");
+}
+
+#[test]
+fn a_long_history_is_cut_by_whole_leaves_and_its_oldest_revision_can_be_read() {
+    let size = 16 * BLOCK_BYTES as u64;
+    let layout = Layout::plan(4_000).unwrap().with_history(size);
+    let mut world = World::new(1, layout, Machine::SMALLEST, 1);
+    put(&mut world, b"k", b"");
+    world.run_for(ostrakon_core::Duration::from_secs(11));
+    let mut shortest = size;
+    for round in 0..1_000 {
+        put(&mut world, b"k", &[7; 100]);
+        world.run_for(ostrakon_core::Duration::from_millis(60));
+        let usage = world.ask(0, &Request::Control(Control::Usage)).usage.unwrap();
+        assert!(usage.history_bytes <= size);
+        if round > 500 {
+            shortest = shortest.min(usage.history_bytes);
+            let mut range = Range::of(Keys::One(b"k"));
+            range.revision = usage.oldest;
+            let found = world.ask(0, &Request::of(&[Op::Range(range)])).lines;
+            assert!(found[0].contains(&format!(" m{} ", usage.oldest)), "{found:?}");
+        }
+    }
+    assert!(
+        (3_000..=BLOCK_BYTES as u64).contains(&(size - shortest)),
+        "{shortest}"
+    );
+}
