@@ -4,11 +4,15 @@
 //! counts only requests that it has sent. It does not count those in a blocked session, or in a
 //! multipath device without a path. A new read waits in the same place. So a disk must first answer
 //! a read, and then its counters must reach zero.
+//!
+//! No counter has a request that waits for its next try, after a SCSI disk has said that it is busy.
+//! But each try counts as an error. So the number of errors must also stand still.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -28,6 +32,12 @@ const STEADY_READS: u64 = 16;
 /// See [`STEADY_READS`].
 const STEADY_TIME: Duration = Duration::from_secs(1);
 
+/// Longer than the kernel's pause between two tries of a SCSI command, which is at most a second.
+const RETRY_TIME: Duration = Duration::from_millis(1200);
+
+/// The number of errors of each SCSI disk, and when this process first saw that number.
+static ERRORS: Mutex<BTreeMap<PathBuf, (String, Instant)>> = Mutex::new(BTreeMap::new());
+
 /// Positions of numbers in the files `inflight` and `stat`.
 const READS: usize = 0;
 const WRITES: usize = 1;
@@ -38,13 +48,16 @@ pub(super) struct Disk(PathBuf);
 /// Returns when the disk has no write that began before this call.
 pub(super) fn await_writes(node: &Path) {
     if let Some(disk) = Disk::ask(node) {
-        wait_while(|_| disk.may_write());
+        // In this order, because the kernel counts the error before it stops counting the request.
+        wait_while(|_| disk.may_write() | disk.may_retry(Instant::now()));
     }
 }
 
 /// Returns when the disk has no read that began before this call, or has a steady reader.
 pub(super) fn await_reads(node: &Path) {
     let Some(disk) = Disk::ask(node) else { return };
+    // Without an error from now on, the wait for writes needs no pause.
+    disk.may_retry(Instant::now());
     let before = disk.number("stat", READS);
     let is_steady = |waited| waited >= STEADY_TIME && disk.number("stat", READS) >= before + STEADY_READS;
     wait_while(|waited| disk.number("inflight", READS) > 0 && !is_steady(waited));
@@ -126,6 +139,17 @@ impl Disk {
         self.number("inflight", WRITES) > 0
             || self.number("device/device_busy", 0) > 0
             || self.text("device/state").trim() == "blocked"
+    }
+
+    /// Whether a command may have failed within [`RETRY_TIME`].
+    fn may_retry(&self, now: Instant) -> bool {
+        let count = self.text("device/ioerr_cnt");
+        let mut errors = ERRORS.lock().expect("no holder panics");
+        let (known, since) = errors.entry(self.0.clone()).or_insert((String::new(), now));
+        if *known != count {
+            (*known, *since) = (count, now);
+        }
+        !known.is_empty() && now < *since + RETRY_TIME
     }
 
     /// Whether one of these devices is this disk, or is made from it.
@@ -217,6 +241,22 @@ mod tests {
         ] {
             let folder = tempfile::tempdir().unwrap();
             assert_eq!(disk(folder.path(), &[(file, text)]).may_write(), counts, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_write_may_wait_for_its_next_try_until_the_number_of_errors_stands_still() {
+        let (folder, start) = (tempfile::tempdir().unwrap(), Instant::now());
+        assert!(!disk(folder.path(), &[]).may_retry(start), "no SCSI disk");
+        for (ms, errors, retries) in [
+            (0, "0x5", true),
+            (9_000, "0x5", false),
+            (9_001, "0x6", true),
+            (10_100, "0x6", true),
+            (10_300, "0x6", false),
+        ] {
+            let disk = disk(folder.path(), &[("device/ioerr_cnt", errors)]);
+            assert_eq!(disk.may_retry(start + Duration::from_millis(ms)), retries, "{ms}");
         }
     }
 
