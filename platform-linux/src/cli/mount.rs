@@ -275,6 +275,10 @@ fn mount_once(
         let forget = |_: &Exit| options.lock.iter().for_each(MountLock::remove);
         let reservation = reserve::register(means, orders, is_first, has_claim, &ears.notify);
         let reservation = reservation.inspect_err(forget)?;
+        if !has_claim {
+            // An earlier mount had the claim, and is gone now.
+            options.claim = device::claim(&args.device, || false).ok().flatten();
+        }
         voter.fence_param = reservation.param();
         let mismatch = leader.and_then(|leader| reservation.mismatch(&leader));
         notices.extend(mismatch.map(Notice::NotFenceable));
