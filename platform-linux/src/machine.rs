@@ -17,6 +17,17 @@ pub fn boot_id() -> BootId {
     kernels_boot_id(Path::new("/proc/sys/kernel/random/boot_id"))
 }
 
+/// Whether a file that names this boot id was written during this boot of this machine.
+pub(crate) fn is_this_boot(named: &str, file: &fs::File) -> bool {
+    is_of_boot(boot_id(), named, file)
+}
+
+/// Without a boot id, only a file in memory can be neither older nor a copy from another machine.
+fn is_of_boot(boot: BootId, named: &str, file: &fs::File) -> bool {
+    let is_in_memory = || rustix::fs::fstatfs(file).is_ok_and(|found| found.f_type == libc::TMPFS_MAGIC);
+    named == boot.to_string() && (boot != BootId([0; 16]) || is_in_memory())
+}
+
 /// systemd-nspawn and LXC mount a file with a new id there at each start. That is no new boot: the
 /// kernel still has the writes, filesystems and watchdog of the last start.
 fn kernels_boot_id(path: &Path) -> BootId {
@@ -81,5 +92,16 @@ mod tests {
         assert_eq!(boot.to_string(), "0123456789abcdef0123456789abcdef");
         assert_eq!(with("no uuid").1, BootId([0; 16]));
         assert_ne!(boot_id(), BootId([0; 16]), "this kernel has one");
+    }
+
+    #[test]
+    fn without_a_boot_id_only_a_file_in_memory_is_of_this_boot() {
+        let memory = rustix::fs::memfd_create("lock", rustix::fs::MemfdFlags::CLOEXEC).unwrap();
+        let (memory, other) = (memory.into(), fs::File::open("/proc/self/stat").unwrap());
+        let (none, known) = (BootId([0; 16]), BootId([7; 16]));
+        assert!(is_of_boot(none, &none.to_string(), &memory));
+        assert!(!is_of_boot(none, &none.to_string(), &other));
+        assert!(is_of_boot(known, &known.to_string(), &other));
+        assert!(!is_of_boot(known, &none.to_string(), &memory));
     }
 }

@@ -524,7 +524,7 @@ fn read_holders(file: &mut File) -> Option<(Holder, Option<Holder>)> {
     let pid = lines.next()?.parse().ok().filter(|&pid| pid > 0)?;
     let same_namespace = lines.next()? == pid_namespace();
     let started = lines.next()?.parse().ok()?;
-    let this_boot = lines.next()? == machine::boot_id().to_string();
+    let this_boot = machine::is_this_boot(lines.next()?, file);
     let holder = |pid, started, is_supervisor| Holder {
         pid,
         same_namespace,
