@@ -8,7 +8,7 @@ use crate::store::tree::{Flow, RowKey, Scanned, Stall};
 /// Each step passes the damaged leaves again, so they must fit into the smallest cache.
 const DAMAGED_LEAVES_MAX: usize = 3;
 
-/// A history of this size or more is cut by whole leaves. It then falls below its size by one leaf.
+/// If the volume allows this much history, it is cut by whole leaves, and may lack one leaf.
 const LONG_HISTORY_BYTES: u64 = 16 * BLOCK_BYTES as u64;
 
 #[derive(Clone, Debug, Default)]
