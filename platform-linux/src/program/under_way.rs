@@ -7,6 +7,9 @@
 //!
 //! No counter has a request that waits for its next try, after a SCSI disk has said that it is busy.
 //! But each try counts as an error. So the number of errors must also stand still.
+//!
+//! A write that fails on its path goes back into the queue of its multipath device. So if anything
+//! has happened there since the read began, the device must answer another read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -47,9 +50,8 @@ pub(super) struct Disk(PathBuf);
 
 /// Returns when the disk has no write that began before this call.
 pub(super) fn await_writes(node: &Path) {
-    if let Some(disk) = Disk::ask(node) {
-        // In this order, because the kernel counts the error before it stops counting the request.
-        wait_while(|_| disk.may_write() | disk.may_retry(Instant::now()));
+    if let Ok(found) = fs::metadata(node) {
+        Disk::of(numbers(found.rdev())).await_writes(|| Disk::ask(node).is_some());
     }
 }
 
@@ -139,6 +141,24 @@ impl Disk {
         self.number("inflight", WRITES) > 0
             || self.number("device/device_busy", 0) > 0
             || self.text("device/state").trim() == "blocked"
+    }
+
+    /// `ask` reads the disk, and returns `false` if it is hidden.
+    fn await_writes(&self, ask: impl Fn() -> bool) {
+        let path_errors = || {
+            let paths = Self::all_in(&self.0.join("slaves"));
+            Vec::from_iter(paths.map(|path| path.text("device/ioerr_cnt")))
+        };
+        wait_while(|_| {
+            let before = path_errors();
+            if !ask() {
+                return false;
+            }
+            let was_idle = !self.may_write();
+            // In this order, because the kernel counts the error before it stops counting the request.
+            wait_while(|_| self.may_write() | self.may_retry(Instant::now()));
+            !before.is_empty() && (!was_idle || before != path_errors())
+        });
     }
 
     /// Whether a command may have failed within [`RETRY_TIME`].
@@ -258,6 +278,31 @@ mod tests {
             let disk = disk(folder.path(), &[("device/ioerr_cnt", errors)]);
             assert_eq!(disk.may_retry(start + Duration::from_millis(ms)), retries, "{ms}");
         }
+    }
+
+    #[test]
+    fn a_multipath_device_is_read_again_after_a_write_that_may_have_failed() {
+        let folder = tempfile::tempdir().unwrap();
+        let set = |file, text| disk(folder.path(), &[(file, text)]);
+        let (errors, reads) = ("slaves/sda/device/ioerr_cnt", std::cell::Cell::new(0));
+        thread::scope(|scope| {
+            set(errors, "0x1").await_writes(|| {
+                match reads.replace(reads.get() + 1) {
+                    0 => _ = set(errors, "0x2"),
+                    // This write times out, which is not counted as an error.
+                    1 => {
+                        set("inflight", "0 1");
+                        scope.spawn(|| {
+                            thread::sleep(Duration::from_secs(1));
+                            set("inflight", "0 0");
+                        });
+                    }
+                    _ => {}
+                }
+                true
+            });
+        });
+        assert_eq!(reads.get(), 3);
     }
 
     #[test]
