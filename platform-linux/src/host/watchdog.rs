@@ -301,7 +301,7 @@ impl ResetNote {
         })
     }
 
-    /// Whoever starts the watchdog next may keep its note elsewhere. This one must not speak for it.
+    /// The next user of the watchdog may keep its note elsewhere. This note must not count then.
     fn clear_if_stopped(&self) {
         if self
             .state
