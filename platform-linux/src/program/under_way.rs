@@ -278,6 +278,8 @@ mod tests {
             let disk = disk(folder.path(), &[("device/ioerr_cnt", errors)]);
             assert_eq!(disk.may_retry(start + Duration::from_millis(ms)), retries, "{ms}");
         }
+        disk(folder.path(), &[("device/ioerr_cnt", "0x7")]).await_writes(|| true);
+        assert!(start.elapsed() >= RETRY_TIME, "a new error delays the stop");
     }
 
     #[test]
