@@ -36,6 +36,14 @@ pub struct HostId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct BootId(pub [u8; 16]);
 
+impl BootId {
+    /// Whether both ids are known, and name different boots.
+    pub fn differs_from(&self, other: &Self) -> bool {
+        let none = &Self([0; 16]);
+        self != other && self != none && other != none
+    }
+}
+
 /// Number of an election. Grows only; 0 means that none was ever held.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Term(pub u64);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
 use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::{BootId, HostId, Rid, WriteNr};
+use ostrakon_core::format::ids::{HostId, Rid, WriteNr};
 
 use super::{FenceAgent, Means};
 use crate::clock;
@@ -46,12 +46,10 @@ pub(super) fn look(means: &Means, victim: &LogEntry) -> Known {
 }
 
 fn is_earlier_boot(own: &LogEntry, victim: &LogEntry) -> bool {
-    // 0 stands for every machine or boot without an id.
+    // 0 stands for every machine without an id.
     let same_machine = own.host == victim.host && own.host != HostId(0);
-    let none = BootId([0; 16]);
-    let rebooted = own.boot != victim.boot && own.boot != none && victim.boot != none;
     // Cloned machines may share a machine id, but have different addresses.
-    same_machine && rebooted && is_here(victim.addr.ip(), own.addr.ip())
+    same_machine && own.boot.differs_from(&victim.boot) && is_here(victim.addr.ip(), own.addr.ip())
 }
 
 /// Whether this machine has this address.
@@ -219,6 +217,8 @@ fn read_writes(volume: &Volume, rid: Rid) -> Result<Writes, String> {
 #[cfg(test)]
 mod tests {
     use super::super::bench::{means, victim};
+    use ostrakon_core::format::ids::BootId;
+
     use super::*;
 
     #[test]

@@ -19,9 +19,9 @@ impl<S: Service> Parts<'_, S> {
         let gone = self.run.places.iter().copied().find(|&slot| {
             let client = &self.clients[slot as usize];
             client.standing == Standing::EvictedVoter
-                && client
-                    .record
-                    .is_some_and(|evicted| host.0 != 0 && evicted.host == host && evicted.boot != boot)
+                && client.record.is_some_and(|evicted| {
+                    host.0 != 0 && evicted.host == host && evicted.boot.differs_from(&boot)
+                })
         });
         if let Some(slot) = gone {
             self.run.mark(slot, self.clients);

@@ -84,6 +84,19 @@ fn a_ghost_beside_a_mount_of_its_own_boot_keeps_its_place() {
 }
 
 #[test]
+fn a_mount_without_a_boot_id_may_be_of_any_boot() {
+    for (evicted_boot, new_boot) in [(1, 0), (0, 1)] {
+        let mut world = World::with_voters(2, 1);
+        let voters = (1..VOTERS_MAX as u64).map(|host| voter_on(&mut world, host, evicted_boot));
+        let last = voters.last().unwrap();
+        world.kill(last);
+        world.pass(EVICTED_BY);
+        let neighbour = voter_on(&mut world, VOTERS_MAX as u64 - 1, new_boot);
+        assert!(world.is_connected(neighbour) && !has_place(&world, neighbour));
+    }
+}
+
+#[test]
 fn hosts_without_an_identity_are_nobodys_neighbours() {
     let mut world = with_evicted(&[]);
     world.kill(4);
