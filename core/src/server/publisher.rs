@@ -73,6 +73,9 @@ impl Publisher {
 
     /// Gives a new update to the writer. Returns whether one of its writes is due.
     pub(super) fn is_due(&mut self, writer: &mut SuperWriter) -> bool {
+        if self.is_published && writer.is_undone() {
+            self.begin(Update::Publish);
+        }
         if self.update.is_some() && !core::mem::replace(&mut self.begun, true) {
             writer.start(|state| {
                 (state.server_addr, state.server_fingerprint) = (Some(self.addr), self.fingerprint);

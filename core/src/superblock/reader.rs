@@ -47,7 +47,7 @@ enum Read {
 /// The order of two states: a later leader has a higher ballot, and the updates of one leader are
 /// numbered. A late write of a fenced leader may have the number of its successor's claim, and is
 /// still the older state.
-fn order(state: &SuperBlock) -> (Mark, u64) {
+pub(super) fn order(state: &SuperBlock) -> (Mark, u64) {
     let server = state.server.filter(|_| safety::holds(Rule::BallotBeforeNumber));
     (Mark::of(server), state.seq)
 }

@@ -13,7 +13,7 @@ use crate::safety::{self, Rule};
 /// | who | reads | writes |
 /// |---|---|---|
 /// | election | in its cycle, and before the client | the claim and the clean stop |
-/// | server | never | between these two: its address and the unmount barrier |
+/// | server | never | between these two: its address and the unmount barrier; again if late writes undo them |
 /// | client | while the election does not | never |
 #[derive(Clone, Debug)]
 pub struct SuperStore {
@@ -81,6 +81,9 @@ impl SuperStore {
         let result = self.reader.handle_disk_and(id, outcome, checksum, merge);
         if let Some(Ok(reading)) = &result {
             self.keep(reading);
+            if let Some(writer) = &mut self.writer {
+                writer.compare(&reading.state);
+            }
         }
         result
     }

@@ -1,5 +1,6 @@
 //! Updating the super block in both copies (rule R8).
 
+use super::reader::order;
 use super::{Copies, SuperView};
 use crate::format::{PackedEntry, SUPER_COPIES, SuperBlock};
 use crate::platform::checksum::Checksum;
@@ -31,6 +32,8 @@ pub struct SuperWriter {
     /// [`SuperBlock::alone`].
     refused: bool,
     second_due: bool,
+    /// A reading has found that late writes have replaced `state` by older states.
+    undone: bool,
     update: Option<Step>,
 }
 
@@ -51,6 +54,7 @@ impl SuperWriter {
             first: view.first_to_write(),
             refused: false,
             second_due: false,
+            undone: false,
             update: None,
         }
     }
@@ -66,6 +70,16 @@ impl SuperWriter {
     /// completed.
     pub const fn current(&self) -> &SuperBlock {
         &self.state
+    }
+
+    /// Compares the newest state on the device with the last update.
+    pub(super) fn compare(&mut self, read: &SuperBlock) {
+        self.undone = self.update.is_none() && order(read) < order(&self.state);
+    }
+
+    /// Whether the last update is gone from the device, and has to be written again.
+    pub(crate) const fn is_undone(&self) -> bool {
+        self.undone
     }
 
     /// Whether a write was issued and has not completed.
@@ -86,7 +100,7 @@ impl SuperWriter {
     /// The part of [`start`](Self::start) that is not generic.
     fn begin(&mut self, seq: u64) {
         assert!(self.update.is_none(), "one super block update at a time");
-        self.state.seq = seq;
+        (self.state.seq, self.undone) = (seq, false);
         self.state.alone |= self.refused;
         self.second_due = !self.state.alone;
         self.update = Some(Step::Due(if self.state.alone {

@@ -298,6 +298,22 @@ impl World {
         may
     }
 
+    /// The content of one copy of the super block.
+    pub fn super_copy(&self, copy: usize) -> Vec<u8> {
+        self.device.blocks(SUPER_COPIES[copy].0, 1).to_vec()
+    }
+
+    /// An old write to a copy of the super block lands long after W, which breaks A3. The checks
+    /// are not told, because no process has done wrong.
+    pub fn land_overdue(&mut self, copy: usize, bytes: &[u8]) {
+        note!(
+            self,
+            "disk",
+            "an overdue write lands on copy {copy} of the super block"
+        );
+        self.device.write_sectors(SUPER_COPIES[copy].0, 0, bytes);
+    }
+
     /// Damages the older copy of a table block, if both are valid and neither is being written. Not
     /// while a block refuses writes: the other copy may be all that there is.
     pub fn rot_table(&mut self) -> bool {

@@ -3,7 +3,7 @@
 
 use super::{Next, Stage, Turn};
 use crate::bounds::{
-    BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX, PONG_TIME,
+    BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX, LOOK_INTERVAL, PONG_TIME,
     RESEAL_INTERVAL, RINGING_TIME, STALLED_MIN, TURN_MAX, UNREACHABLE_AFTER, UNREACHABLE_FORGOTTEN,
 };
 use crate::election::LeaderFacts;
@@ -87,8 +87,8 @@ impl Lead {
     /// Begins a cycle, or only looks at the doorbell.
     pub(in crate::election) fn next_look(&mut self, now: Instant, voter: &Voter) -> Next {
         let lease = voter.settings.lease;
-        let due = lease.is_some_and(|lease| now.since(self.looked).0 >= lease.divided(LOOKS_PER_LEASE).0);
-        if due || self.doubts_volume || self.shows_itself(now, voter) {
+        let interval = lease.map_or(LOOK_INTERVAL, |lease| lease.divided(LOOKS_PER_LEASE));
+        if now.since(self.looked) >= interval || self.doubts_volume || self.shows_itself(now, voter) {
             self.looked = now;
             Next::ReadSuper
         } else {

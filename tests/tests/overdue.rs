@@ -1,0 +1,106 @@
+//! Writes to the super block that land long after W. They erase the address of a leader that
+//! serves, and the leader has to write it again.
+
+#![forbid(unsafe_code)]
+
+use ostrakon_core::bounds::LOOK_INTERVAL;
+use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_tests::sim::scenario::Scenario;
+use ostrakon_tests::sim::{World, voters};
+
+const CLIENT: usize = 2;
+
+/// The second client stays connected. A leader that nobody has reached would make way for a voter.
+fn clusters() -> [Scenario; 2] {
+    [voters(2), voters(2).lease(3_000)].map(|cluster| cluster.quorum(1).clients(2).seeds(4))
+}
+
+/// The leader and the client leave, and the other voter takes over. Returns the host of the old
+/// leader. Its clean stop and its successor's claim are returned as they stood in each copy.
+fn hand_over(world: &mut World) -> (usize, [Vec<u8>; 2], [Vec<u8>; 2]) {
+    let old = world.expect_server();
+    world.expect_connected_all();
+    world.unmount(CLIENT);
+    world.expect_left(CLIENT);
+    let ballot = world.check.server;
+    world.unmount(old);
+    let mut copies_when = |what, is_old: bool| {
+        world.expect(what, |world| {
+            let fits = |state: &ostrakon_core::format::SuperBlock| {
+                state.server_addr.is_none() && (state.server == ballot) == is_old
+            };
+            world
+                .check
+                .supers
+                .iter()
+                .all(|copy| copy.as_ref().is_some_and(fits))
+        });
+        [0, 1].map(|copy| world.super_copy(copy))
+    };
+    let (stop, claim) = (copies_when("the stop", true), copies_when("the claim", false));
+    world.expect_another_server_than(old);
+    world.expect_left(old);
+    world.run_for(10_000);
+    (old, stop, claim)
+}
+
+/// The host starts, and reaches the leader that served before.
+fn expect_to_find_the_leader(world: &mut World, host: usize, ms: u64) {
+    let leader = world.check.server;
+    world.restart(host);
+    world.expect_within(ms, "a connection", |world| world.is_connected(host));
+    assert_eq!(world.check.server, leader);
+}
+
+#[test]
+fn a_voter_finds_the_leader_after_an_overdue_stop_and_an_overdue_claim() {
+    for cluster in clusters() {
+        cluster.play(|world| {
+            let (old, stop, claim) = hand_over(world);
+            world.land_overdue(0, &stop[0]);
+            world.land_overdue(1, &claim[1]);
+            expect_to_find_the_leader(world, old, 10_000);
+        });
+    }
+}
+
+#[test]
+fn a_plain_client_finds_the_leader_after_two_overdue_writes_of_its_predecessor() {
+    for cluster in clusters() {
+        cluster.play(|world| {
+            let (_, stop, _) = hand_over(world);
+            world.land_overdue(0, &stop[0]);
+            world.land_overdue(1, &stop[1]);
+            expect_to_find_the_leader(world, CLIENT, LOOK_INTERVAL.0 / 1_000 + 10_000);
+        });
+    }
+}
+
+#[test]
+fn a_leader_whose_claim_rests_on_one_copy_writes_that_copy_again() {
+    for cluster in clusters() {
+        cluster.play(|world| {
+            let old = world.expect_server();
+            world.expect_connected_all();
+            let before = world.super_copy(0);
+            world.refuse_writes(SUPER_COPIES[1]);
+            world.crash(old);
+            world.expect_another_server_than(old);
+            world.run_for(10_000);
+            world.land_overdue(0, &before);
+            expect_to_find_the_leader(world, old, 10_000);
+        });
+    }
+}
+
+#[test]
+fn a_leader_does_not_write_a_super_block_that_is_in_order() {
+    for cluster in clusters() {
+        cluster.play(|world| {
+            hand_over(world);
+            let before = world.check.supers;
+            world.run_for(2 * LOOK_INTERVAL.0 / 1_000);
+            assert_eq!(world.check.supers, before);
+        });
+    }
+}
