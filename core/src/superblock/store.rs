@@ -60,6 +60,9 @@ impl SuperStore {
     /// Begins a fresh reading, and drops the one that is under way.
     pub(crate) const fn read_afresh(&mut self) {
         self.reader.start();
+        if let Some(writer) = &mut self.writer {
+            writer.reading_begins();
+        }
     }
 
     /// The next read to issue. Begins a reading if none is under way.
@@ -82,7 +85,7 @@ impl SuperStore {
         if let Some(Ok(reading)) = &result {
             self.keep(reading);
             if let Some(writer) = &mut self.writer {
-                writer.compare(&reading.state);
+                writer.compare(reading);
             }
         }
         result
@@ -98,7 +101,11 @@ impl SuperStore {
             !writes || safety::left_out(Rule::StopLast),
             "one writer at a time"
         );
-        self.writer.insert(SuperWriter::new(&reading))
+        let mut writer = SuperWriter::new(&reading);
+        if let Some(earlier) = &self.writer {
+            writer.follow(earlier.current());
+        }
+        self.writer.insert(writer)
     }
 
     /// Begins a claim or a clean stop. A copy that `refused` a write is left out.

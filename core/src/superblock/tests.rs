@@ -419,3 +419,39 @@ fn r8_a_late_write_of_a_predecessor_is_older_than_the_claim_of_its_successor() {
         assert_eq!((view.state, view.copies), (claim, Copies::Newer(1)));
     }
 }
+
+/// A writer that has written state 6, and has begun a reading since.
+fn watching_writer() -> SuperWriter {
+    let mut writer = SuperWriter::new(&Device::holding(&state(5), &state(5)).look().unwrap());
+    writes(&mut writer, |state| state.unmount_barrier = 1);
+    writer.reading_begins();
+    writer
+}
+
+#[test]
+fn r8_an_update_that_was_undone_goes_first_to_the_older_copy() {
+    for (seqs, first) in [((5, 4), 1), ((4, 5), 0)] {
+        let mut writer = watching_writer();
+        writer.compare(&Device::holding(&state(seqs.0), &state(seqs.1)).look().unwrap());
+        assert!(writer.is_undone());
+        assert_eq!(writes(&mut writer, |_| {})[0].0, first);
+        assert!(!writer.is_undone());
+    }
+}
+
+#[test]
+fn a_reading_that_overlaps_an_update_does_not_show_that_it_was_undone() {
+    let mut writer = watching_writer();
+    let read = Device::holding(writer.current(), writer.current()).look();
+    writes(&mut writer, |_| {});
+    writer.compare(&read.unwrap());
+    assert!(!writer.is_undone());
+}
+
+#[test]
+fn a_clean_stop_keeps_the_barrier_that_late_writes_have_undone() {
+    let mut stop = SuperWriter::new(&Device::holding(&state(4), &state(4)).look().unwrap());
+    stop.follow(watching_writer().current());
+    let (_, written) = writes(&mut stop, |_| {})[0];
+    assert_eq!((written.seq, written.unmount_barrier), (7, 1));
+}

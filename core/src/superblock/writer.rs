@@ -32,6 +32,8 @@ pub struct SuperWriter {
     /// [`SuperBlock::alone`].
     refused: bool,
     second_due: bool,
+    /// No update has been under way since the last reading began.
+    watched: bool,
     /// A reading has found that late writes have replaced `state` by older states.
     undone: bool,
     update: Option<Step>,
@@ -54,15 +56,23 @@ impl SuperWriter {
             first: view.first_to_write(),
             refused: false,
             second_due: false,
+            watched: false,
             undone: false,
             update: None,
         }
     }
 
-    /// Leaves out a copy to which a write failed, until the next leader tries both again. Skips the
-    /// sequence number of that write, which may still land.
+    /// Goes on after the last update of an earlier writer, which may have failed or been undone.
+    /// Its sequence number is never used again, because that write may still land.
+    pub(super) fn follow(&mut self, last: &SuperBlock) {
+        self.state.seq = self.state.seq.max(last.seq);
+        if self.state.server == last.server {
+            self.state.unmount_barrier = self.state.unmount_barrier.max(last.unmount_barrier);
+        }
+    }
+
+    /// Leaves out a copy to which a write failed, until the next leader tries both again.
     pub fn leave_out(&mut self, copy: usize) {
-        self.state.seq += 1;
         (self.first, self.refused) = (copy, safety::holds(Rule::OneCopyIsEnough));
     }
 
@@ -72,9 +82,17 @@ impl SuperWriter {
         &self.state
     }
 
+    /// Notes that a reading begins. It shows the last update only if no update overlaps it.
+    pub(super) const fn reading_begins(&mut self) {
+        self.watched = self.update.is_none();
+    }
+
     /// Compares the newest state on the device with the last update.
-    pub(super) fn compare(&mut self, read: &SuperBlock) {
-        self.undone = self.update.is_none() && order(read) < order(&self.state);
+    pub(super) fn compare(&mut self, read: &SuperView) {
+        self.undone = self.watched && order(&read.state) < order(&self.state);
+        if self.undone && !self.state.alone {
+            self.first = read.first_to_write();
+        }
     }
 
     /// Whether the last update is gone from the device, and has to be written again.
@@ -100,7 +118,7 @@ impl SuperWriter {
     /// The part of [`start`](Self::start) that is not generic.
     fn begin(&mut self, seq: u64) {
         assert!(self.update.is_none(), "one super block update at a time");
-        (self.state.seq, self.undone) = (seq, false);
+        (self.state.seq, self.watched, self.undone) = (seq, false, false);
         self.state.alone |= self.refused;
         self.second_due = !self.state.alone;
         self.update = Some(Step::Due(if self.state.alone {

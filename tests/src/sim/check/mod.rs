@@ -40,6 +40,8 @@ pub struct Leader {
     pub gave_up: bool,
     /// Whether its first write to the super block was issued. After that it cannot simply give up.
     pub issued: bool,
+    /// The state in its last write to the super block. Even a failed write uses up its number.
+    pub last_written: Option<SuperBlock>,
     /// Whether it had the right to act as leader, so it knows that its claim is complete.
     pub had_right: bool,
     /// Whether the process reports that it serves.
@@ -61,6 +63,7 @@ impl Leader {
             sealed: false,
             gave_up: false,
             issued: false,
+            last_written: None,
             had_right: false,
             serving: false,
             stopped_at: None,

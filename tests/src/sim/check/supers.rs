@@ -33,6 +33,8 @@ impl World {
             );
         };
         let (sealed, gave_up) = (leader.sealed, leader.gave_up);
+        let last = leader.last_written.replace(state);
+        let reuses = last.is_some_and(|last| state.seq <= last.seq && state != last);
         let first = !std::mem::replace(&mut leader.issued, true);
         let newer = self.check.server.filter(|&newest| newest > ballot);
         if let (Some(newer), false) = (newer, self.procs[proc].cut) {
@@ -45,6 +47,8 @@ impl World {
                 self,
                 "{name} writes the super block under {ballot}: sealed {sealed}, given up {gave_up}"
             );
+        } else if reuses {
+            violate!(self, "{name} uses number {} again under {ballot}", state.seq);
         } else if first {
             self.check_predecessors(&name, ballot);
         }
@@ -184,10 +188,6 @@ impl World {
         let wrong = match newest {
             Some(newest) if state.seq < newest.seq => Some("its sequence number goes back"),
             Some(newest) if state.seq == newest.seq && state != newest => Some("two states share a number"),
-            // Each write that failed uses up a number.
-            Some(newest) if state.seq > newest.seq + 1 && !state.alone => {
-                Some("its sequence number skips one")
-            }
             Some(newest) if fixed(newest) != fixed(state) => Some("what format fixed has changed"),
             _ if state.silent_up_to < check.silent_up_to => Some("silent_up_to goes back"),
             _ if state.server < check.server => Some("the server goes back: a newer one had taken over"),

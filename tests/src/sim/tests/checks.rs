@@ -216,11 +216,10 @@ fn writing_the_super_block_after_a_newer_leader_took_over() {
 #[test]
 fn fields_of_the_super_block_that_go_back() {
     type Change = fn(&mut SuperBlock);
-    let changes: [(Change, &str); 7] = [
+    let changes: [(Change, &str); 6] = [
         (|state| state.silent_up_to = Mark::NONE, "silent_up_to goes back"),
-        (|state| state.seq -= 2, "sequence number goes back"),
-        (|state| state.seq += 1, "sequence number skips"),
-        (|state| state.seq -= 1, "two states share a number"),
+        (|state| state.seq -= 2, "uses number 2 again"),
+        (|state| state.seq -= 1, "uses number 3 again"),
         (|state| state.unmount_barrier -= 1, "barrier goes back"),
         (|state| state.unmount_barrier += 2, "barrier skips"),
         (|state| state.quorum_count += 1, "what format fixed"),
@@ -234,7 +233,7 @@ fn fields_of_the_super_block_that_go_back() {
         assert_eq!(world.wrong, None);
         let mut state = takes_over(&world, leader);
         change(&mut state);
-        if says.contains("share") {
+        if says.contains("again") {
             state.server_addr = Some(world.hosts[0].addr);
         }
         write_super(&mut world, 0, 0, &state);
