@@ -360,8 +360,8 @@ pub(crate) const VOID_WRITES_MAX: u32 = 2 * REGION_BLOCKS as u32;
 /// the leader before it need a while to find the new one.
 pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
-/// A leader without a lease reads the super block and the region at least this often. So it notices
-/// within this time that a late write has erased its address.
+/// A server without a lease reads the super block and the region at least this often. So it notices
+/// when late writes have erased its address.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A serving leader renews its seal this often, so that T and D start afresh.

@@ -86,8 +86,12 @@ impl Lead {
 
     /// Begins a cycle, or only looks at the doorbell.
     pub(in crate::election) fn next_look(&mut self, now: Instant, voter: &Voter) -> Next {
-        let lease = voter.settings.lease;
-        let interval = lease.map_or(LOOK_INTERVAL, |lease| lease.divided(LOOKS_PER_LEASE));
+        let interval = match voter.settings.lease {
+            Some(lease) => lease.divided(LOOKS_PER_LEASE),
+            // An elector has no address to lose, and a slow look would delay its heartbeat.
+            None if voter.told.has_heartbeat => RESEAL_INTERVAL,
+            None => LOOK_INTERVAL,
+        };
         if now.since(self.looked) >= interval || self.doubts_volume || self.shows_itself(now, voter) {
             self.looked = now;
             Next::ReadSuper
