@@ -1,10 +1,13 @@
-//! Writes to the super block that land long after W. They erase the address of a leader that
-//! serves, and the leader has to write it again.
+//! Writes that land when the next leader serves. Those that come long after W can erase its address,
+//! and the leader has to write it again.
 
 #![forbid(unsafe_code)]
 
 use ostrakon_core::bounds::LOOK_INTERVAL;
 use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_tests::sim::options::FenceKind;
 use ostrakon_tests::sim::scenario::Scenario;
 use ostrakon_tests::sim::{World, voters};
 
@@ -101,6 +104,45 @@ fn a_leader_does_not_write_a_super_block_that_is_in_order() {
             let before = world.check.supers;
             world.run_for(2 * LOOK_INTERVAL.0 / 1_000);
             assert_eq!(world.check.supers, before);
+        });
+    }
+}
+
+/// The simulator checks each number. Either failed write could land long after W.
+#[test]
+fn a_claim_that_fails_in_both_copies_does_not_use_their_numbers_again() {
+    voters(1).seeds(4).nobody_started().play(|world| {
+        SUPER_COPIES
+            .into_iter()
+            .for_each(|copy| world.refuse_writes(copy));
+        world.restart(0);
+        world.expect("two failed writes", |world| {
+            world.told(0, |event| {
+                matches!(event, Event::Fault(Fault::Disk { write: true, .. }))
+            }) >= 2
+        });
+        SUPER_COPIES
+            .into_iter()
+            .for_each(|copy| world.accept_writes(copy));
+        world.expect_server();
+    });
+}
+
+#[test]
+fn after_a_fence_a_table_with_one_writable_copy_is_not_served_before_w_has_passed() {
+    for copy in 0..2 {
+        voters(3).fence(FenceKind::PowerOff).seeds(4).play(|world| {
+            let old = world.expect_server();
+            world.expect_connected_all();
+            let geometry = world.check.super_block().expect("a volume").geometry;
+            world.refuse_writes(BlockNo(
+                geometry.clients.0 + copy * u64::from(geometry.clients_blocks),
+            ));
+            world.power_off(old);
+            world.expect("a fence", |world| world.check.counts.fences > 0);
+            let fenced_at = world.now;
+            world.expect_another_server_than(old);
+            assert!(world.now - fenced_at >= world.options.write_time_max_ms * 990);
         });
     }
 }

@@ -125,6 +125,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 if let (Some(writer), Some(voter)) = (self.supers.writer(), &self.client.config().voter) {
                     self.server
                         .start(now, writer.current(), ballot, voter.server_addr);
+                    self.server.expect_late_write(now, election.settles_at());
                     election.set_server_off(now, false);
                     self.served = Some(ServedBallot::begin(ballot));
                 }

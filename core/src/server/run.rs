@@ -252,6 +252,11 @@ impl<S: Service> Parts<'_, S> {
             Table::Ready(committer) => match committer.handle_disk(id, outcome, self.clients) {
                 None => Completed::NotMine,
                 Some(Committing::More) => Completed::Fine,
+                // A predecessor's late write could destroy the one copy that is left. The next
+                // server loads the table after that write.
+                Some(Committing::Refused(fault)) if self.run.timers.is_set(Timer::PredecessorQuiet) => {
+                    Completed::WriteFailed(fault)
+                }
                 Some(Committing::Refused(fault)) => {
                     let (timers, quiet_at) = (&mut self.run.timers, now + self.config.write_time_max);
                     timers.set(Timer::TableQuiet, quiet_at);
@@ -317,7 +322,7 @@ impl<S: Service> Parts<'_, S> {
         }
         let layout = self.run.layout;
         index::build(self.clients);
-        let repair = repair | self.delete_second_records();
+        let repair = repair | self.delete_second_records() | self.overtake_late_write();
         self.run.table = Table::Ready(Committer::new(layout, seq, repair));
         for (slot, client) in self.clients.iter().enumerate() {
             let slot = slot as u32;
@@ -329,6 +334,22 @@ impl<S: Service> Parts<'_, S> {
             }
         }
         Completed::Fine
+    }
+
+    /// A late write of a fenced server may still evict a client that was loaded. So each block with
+    /// a record gets a higher sequence number before any client is welcomed. Returns whether there
+    /// is such a block.
+    fn overtake_late_write(&mut self) -> bool {
+        let (layout, mut any) = (self.run.layout, false);
+        if self.run.timers.is_set(Timer::PredecessorQuiet) {
+            for block in 0..layout.blocks() {
+                let slots = layout.slots(self.clients, block);
+                if slots.iter().any(|client| client.record.is_some()) {
+                    (slots[0].block.in_next_group, any) = (true, true);
+                }
+            }
+        }
+        any
     }
 
     /// A late write of a fenced server may have added a second record of a client. The client would
@@ -400,6 +421,9 @@ impl<S: Service> Parts<'_, S> {
         };
         if self.run.timers.expire(Timer::TableQuiet, now) {
             committer.settle(self.clients);
+        }
+        if committer.is_idle() {
+            self.run.timers.expire(Timer::PredecessorQuiet, now);
         }
         let blocks = (buffer.len() / BLOCK_BYTES).min(self.config.transfer_blocks as usize);
         committer.poll_disk(id, limit, self.clients, &mut buffer[..blocks * BLOCK_BYTES])

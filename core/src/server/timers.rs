@@ -21,6 +21,8 @@ pub(super) enum Timer {
     Quiet,
     /// No failed write of the client table can land any more. Checked before the next write.
     TableQuiet,
+    /// No write of a fenced predecessor can land any more. Checked before each group of the table.
+    PredecessorQuiet,
     /// The client table is written again, because a late or failed write may have changed it.
     /// Checked by the next sweep.
     TableRenewal,

@@ -87,7 +87,12 @@ impl Committer {
 
     /// Whether everything that changed is durable in both copies.
     pub(crate) fn is_settled(&self) -> bool {
-        self.step == Step::Idle && !self.waiting
+        self.is_idle() && !self.waiting
+    }
+
+    /// Whether no group is being written.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.step == Step::Idle
     }
 
     /// Adds the change of the client in `slot` to the next group.

@@ -66,6 +66,47 @@ fn a_server_that_loads_two_records_of_a_client_deletes_one() {
     a_second_record_costs_no_client_its_place(Duration::ZERO);
 }
 
+/// The server of node 0 was fenced, and node 1 serves while one write may still land.
+fn succeed_a_fenced_server(world: &mut World) {
+    world.kill(0);
+    world.serve(1, 2);
+    let (now, write_time) = (world.now, world.nodes[1].config.write_time_max);
+    world.server(1).expect_late_write(now, now + write_time);
+    world.pass(Duration::from_secs(1));
+}
+
+#[test]
+fn a_late_eviction_does_not_hit_a_client_that_the_next_server_has_welcomed() {
+    let mut world = World::with_voters(1, 2);
+    let x = world.plain();
+    world.settle();
+    let seq = world.disk.table(0).iter().map(|copy| copy.seq).max().unwrap() + 1;
+    succeed_a_fenced_server(&mut world);
+    assert!(world.is_connected(x));
+    let at = world.disk.super_block().geometry.clients;
+    let nobody = core::iter::empty();
+    encode_table_block(seq, nobody, at, VOLUME, portable, world.disk.block(at));
+    world.kill_server(1);
+    world.serve(1, 3);
+    world.pass(Duration::from_secs(30));
+    assert!(world.is_connected(x) && !world.told(x, &Event::Evicted));
+}
+
+#[test]
+fn no_block_rests_on_one_copy_while_a_write_of_a_predecessor_may_land() {
+    for (copy, after, serves) in [(0, 0, false), (1, 0, false), (0, 60, true), (1, 60, true)] {
+        let mut world = World::with_voters(1, 2);
+        succeed_a_fenced_server(&mut world);
+        world.pass(Duration::from_secs(after));
+        let geometry = world.disk.super_block().geometry;
+        let bad = BlockNo(geometry.clients.0 + copy * u64::from(geometry.clients_blocks));
+        world.fault = FAILS.on(move |io| io.writes(bad));
+        let x = world.plain();
+        world.settle();
+        assert_eq!(world.is_connected(x), serves, "copy {copy}, after {after} s");
+    }
+}
+
 /// The service gives away what an evicted client held. Then the server dies before the eviction is
 /// on the device.
 #[test]
