@@ -217,9 +217,9 @@ fn explain_for_service(argument: clap::Arg) -> clap::Arg {
             "The name of a service in /etc/ostrakon, or its file *.toml: this must be the first argument. Or a block \
              device or image file",
         ),
-        "fence" => argument.value_name("agent:PROGRAM|script:PROGRAM|lease").help(
-            "How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM or lease. Required, may \
-             be repeated",
+        "fence" => argument.value_name("agent:PROGRAM|script:PROGRAM|scsi|lease").help(
+            "How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM, scsi or lease. \
+             Required, may be repeated",
         ),
         "json" => argument.help(
             "Print events as JSON, one object a line, with event, rid, at_ms and, where they apply, term and server_addr",

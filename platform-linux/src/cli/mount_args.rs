@@ -32,9 +32,10 @@ use crate::{clock, machine, offline};
 /// the device holds it too. Use a firewall, so that only the hosts of the cluster can reach the
 /// port of --server-addr.
 ///
-/// FENCING. Before a new leader serves, it makes sure that no write of an earlier leader (the
-/// victim) can reach the device any more. --fence says how, and every voter needs it. The option
-/// may be given several times, and agents are tried in order.
+/// FENCING. Before a new leader serves, it makes sure that an earlier leader (the victim) can issue
+/// no more writes. Programs and hooks also wait for a write that may still be under way. --fence
+/// says how, and every voter needs it. The option may be given several times, and agents are tried
+/// in order.
 ///
 /// agent:PROGRAM[,key=value...]: a ClusterLabs fence agent (fence_ipmilan, fence_apc, fence_virt,
 /// ...). Exit code 0 means that the victim is off. After any other code, or no answer in time, the

@@ -247,6 +247,11 @@ const PROGRAMS: &str = "\nWhen a program is killed, the kernel still writes its 
     nothing if another program, such as wdctl, opens it after all processes of ostrakon were killed. \
     scsi stops these writes too, but ends no program: a barred host may still answer with old data.";
 
+/// What the table takes for granted.
+const LIMITS: &str = "\nNobody is fenced after a clean stop. The stop waits for writes that the kernel holds back, but it \
+    cannot see all of them: OPERATING.md lists the exceptions. A watchdog must reset the host even if the kernel \
+    is frozen, which softdog does not.";
+
 /// The whole table, for `--help`.
 pub fn table() -> String {
     let mut text = String::from(
@@ -255,7 +260,7 @@ pub fn table() -> String {
     for silencing in COMBINATIONS {
         text += &format!("\n  {silencing}:\n    {}", silencing.row());
     }
-    text + PROGRAMS
+    text + PROGRAMS + LIMITS
 }
 
 #[cfg(test)]
