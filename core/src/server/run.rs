@@ -24,6 +24,10 @@ use crate::server::service::Service;
 use crate::session::handshake::KeyPair;
 use crate::superblock::{Refused, SuperWriter};
 
+/// After a fence, the table's sequence number leaps by this much. Failed writes put the numbers of a
+/// predecessor ahead of the device, but only by about two a minute.
+const SEQ_LEAP: u64 = 1 << 24;
+
 /// The state of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum State {
@@ -315,14 +319,20 @@ impl<S: Service> Parts<'_, S> {
     }
 
     /// Indexes the loaded table, and counts the clients that are expected back.
-    fn loaded(&mut self, seq: u64, repair: bool, lost: Option<BlockNo>) -> Completed {
+    fn loaded(&mut self, mut seq: u64, repair: bool, lost: Option<BlockNo>) -> Completed {
         if let Some(at) = lost {
             self.run.recovery.records_lost = true;
             self.tell_if_there_is_room(Event::Fault(Fault::TableDamaged(at)));
         }
         let layout = self.run.layout;
         index::build(self.clients);
-        let repair = repair | self.delete_second_records() | self.overtake_late_write();
+        let mut repair = repair | self.delete_second_records();
+        if self.run.timers.is_set(Timer::PredecessorQuiet) {
+            // The late write may evict a client that was loaded. So each block with a record gets a
+            // higher number than that write, before any client is welcomed.
+            seq = seq.saturating_add(SEQ_LEAP);
+            repair |= self.mark_used_blocks();
+        }
         self.run.table = Table::Ready(Committer::new(layout, seq, repair));
         for (slot, client) in self.clients.iter().enumerate() {
             let slot = slot as u32;
@@ -336,17 +346,13 @@ impl<S: Service> Parts<'_, S> {
         Completed::Fine
     }
 
-    /// A late write of a fenced server may still evict a client that was loaded. So each block with
-    /// a record gets a higher sequence number before any client is welcomed. Returns whether there
-    /// is such a block.
-    fn overtake_late_write(&mut self) -> bool {
+    /// Adds each block with a record to the next group. Returns whether there is one.
+    fn mark_used_blocks(&mut self) -> bool {
         let (layout, mut any) = (self.run.layout, false);
-        if self.run.timers.is_set(Timer::PredecessorQuiet) {
-            for block in 0..layout.blocks() {
-                let slots = layout.slots(self.clients, block);
-                if slots.iter().any(|client| client.record.is_some()) {
-                    (slots[0].block.in_next_group, any) = (true, true);
-                }
+        for block in 0..layout.blocks() {
+            let slots = layout.slots(self.clients, block);
+            if slots.iter().any(|client| client.record.is_some()) {
+                (slots[0].block.in_next_group, any) = (true, true);
             }
         }
         any

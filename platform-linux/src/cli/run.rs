@@ -30,7 +30,7 @@ use crate::program::{Disks, OnExit, ProgramOptions, namespace, restore_link};
 /// killed, and every filesystem that it mounted is unmounted. This host stops cleanly only if
 /// PROGRAM ended in time and left nothing behind: no device in use, and no IP address. Otherwise
 /// the next leader fences this host, or waits until its lease has ended. OPERATING.md lists what
-/// this check misses. With --user, addresses are not checked.
+/// this check misses. It misses an address that a --user other than root adds.
 ///
 /// With --fence lease and no --watchdog, PROGRAM can neither open nor mount block devices, because
 /// the kernel could still write to them after the lease. If this user may not make namespaces,

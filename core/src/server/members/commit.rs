@@ -296,8 +296,7 @@ impl Committer {
         }
     }
 
-    /// Ends the group. The order of the copies stays, because a late write of a predecessor can
-    /// land only on the copy that is written first.
+    /// Ends the group. The order of the copies stays.
     fn end(&mut self, clients: &mut [ClientSlot]) {
         self.step = Step::Idle;
         for block in 0..self.layout.blocks() {

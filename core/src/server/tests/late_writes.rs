@@ -75,21 +75,26 @@ fn succeed_a_fenced_server(world: &mut World) {
     world.pass(Duration::from_secs(1));
 }
 
+/// Each write that the fenced server lost has put its numbers further ahead of the device.
 #[test]
 fn a_late_eviction_does_not_hit_a_client_that_the_next_server_has_welcomed() {
-    let mut world = World::with_voters(1, 2);
-    let x = world.plain();
-    world.settle();
-    let seq = world.disk.table(0).iter().map(|copy| copy.seq).max().unwrap() + 1;
-    succeed_a_fenced_server(&mut world);
-    assert!(world.is_connected(x));
-    let at = world.disk.super_block().geometry.clients;
-    let nobody = core::iter::empty();
-    encode_table_block(seq, nobody, at, VOLUME, portable, world.disk.block(at));
-    world.kill_server(1);
-    world.serve(1, 3);
-    world.pass(Duration::from_secs(30));
-    assert!(world.is_connected(x) && !world.told(x, &Event::Evicted));
+    for (copy, ahead) in [(0, 1), (0, 2), (1, 2), (1, 1_000)] {
+        let mut world = World::with_voters(1, 2);
+        let x = world.plain();
+        world.settle();
+        let seq = world.disk.table(0).iter().map(|copy| copy.seq).max().unwrap() + ahead;
+        succeed_a_fenced_server(&mut world);
+        assert!(world.is_connected(x));
+        let geometry = world.disk.super_block().geometry;
+        let at = BlockNo(geometry.clients.0 + copy * u64::from(geometry.clients_blocks));
+        let nobody = core::iter::empty();
+        encode_table_block(seq, nobody, at, VOLUME, portable, world.disk.block(at));
+        world.kill_server(1);
+        world.serve(1, 3);
+        world.pass(Duration::from_secs(30));
+        assert!(world.recorded().contains(&rid(x).value()), "{copy}, {ahead}");
+        assert!(world.is_connected(x) && !world.told(x, &Event::Evicted));
+    }
 }
 
 #[test]
