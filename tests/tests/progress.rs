@@ -516,3 +516,19 @@ fn a_leader_under_a_lease_repairs_a_region_that_was_lost() {
         world.unmount_all();
     });
 }
+
+/// Without the doorbell, nobody can tell a dead leader from one behind a cut link.
+#[test]
+fn a_leader_without_power_is_replaced_when_the_doorbell_takes_writes_again() {
+    voters(3).seeds(3).play(|world| {
+        let old = world.expect_server();
+        world.expect_connected_all();
+        let doorbell = world.check.super_block().expect("a volume").geometry.doorbell;
+        world.refuse_writes(doorbell);
+        world.power_off(old);
+        world.run_for(30_000);
+        assert_eq!(world.check.counts.fences, 0);
+        world.accept_writes(doorbell);
+        world.expect_another_server_than(old);
+    });
+}

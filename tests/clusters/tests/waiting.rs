@@ -6,7 +6,8 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixDatagram;
 
-use common::{Bench, Mount};
+use common::{Bench, Mount, free_addr};
+use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::skipped;
 use rustix::process::Signal;
@@ -47,6 +48,22 @@ fn a_client_waits_for_a_voter_and_a_voter_for_votes() {
     assert_eq!((&told["votes"], &told["needed"]), (&json!(1), &json!(2)));
     let again = expect(&mut client, "voter", "--server-addr");
     assert!(again["seconds"].as_u64() >= Some(20), "{again}");
+}
+
+/// A host must finish booting while the other hosts are off.
+#[test]
+fn a_voter_is_ready_without_a_quorum() {
+    let bench = Bench::formatted("2");
+    let manager = bench.image().with_file_name("notify");
+    let heard = UnixDatagram::bind(&manager).unwrap();
+    heard.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut command = bench.command(&["mount", "IMAGE", "--json", "--fence", "agent:false"]);
+    command.args(["--server-addr", &free_addr()]);
+    command.env("NOTIFY_SOCKET", &manager);
+    let _voter = Mount::start(command);
+    let mut bytes = [0; 500];
+    let length = heard.recv(&mut bytes).unwrap();
+    assert!(bytes[..length].starts_with(b"READY=1\n"));
 }
 
 #[test]

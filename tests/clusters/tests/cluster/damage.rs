@@ -158,6 +158,24 @@ fn a_frozen_leader_is_fenced_though_the_region_is_lost() -> Result<()> {
     })
 }
 
+/// Two writes of an earlier leader land late, and erase the leader's address.
+#[test]
+fn a_new_voter_finds_the_leader_though_the_super_block_has_gone_back() -> Result<()> {
+    let (mut cluster, ids) = voters("gone-back", 3, 2)?;
+    let old = leader(&cluster)?;
+    let late = SUPER_COPIES.map(|copy| (copy.0, read_block(&cluster, copy.0)));
+    let from = cluster.log().mark();
+    cluster.kill(old)?;
+    cluster.wait_connected(&without(&ids, old), from)?;
+    let (new, from) = (leader(&cluster)?, cluster.log().mark());
+    for (block, bytes) in late {
+        write_block(&cluster, block, &bytes?)?;
+    }
+    let newcomer = cluster.voter("newcomer")?;
+    cluster.wait_connected(&[newcomer], from)?;
+    ensure(leader(&cluster)? == new, || "another voter leads".to_owned())
+}
+
 /// Freezes the leader, and damages the device. The successor must fence the leader.
 fn succeeds_and_fences(name: &str, damage: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
     let (mut cluster, ids) = voters(name, 3, 2)?;
