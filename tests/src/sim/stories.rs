@@ -112,7 +112,11 @@ pub fn stories() -> Vec<Story> {
             voters(3).quorum(2),
             a_copy_of_the_super_block_takes_no_write,
         ),
-        story(Rule::StopReads, voters(1).quorum(1), a_server_stops),
+        story(
+            Rule::StopReads,
+            voters(1).with(|options| options.disk.spoils_sectors = true),
+            a_leader_dies_in_its_stop_beside_a_damaged_copy,
+        ),
         story(
             Rule::StopLast,
             voters(3).quorum(2).clients(1).with(patient),
@@ -298,11 +302,20 @@ fn two_leaders_die_in_their_updates(world: &mut World) {
     world.expect_connected_all();
 }
 
-fn a_server_stops(world: &mut World) {
+/// A copy is damaged after the leader's last look. Its stop must not begin with the only good copy.
+fn a_leader_dies_in_its_stop_beside_a_damaged_copy(world: &mut World) {
     let server = world.expect_server();
     world.expect_connected_all();
     world.unmount(server);
-    world.expect_left(server);
+    world.expect("the barrier", |world| {
+        world.check.barrier > 1 && world.is_disk_quiet()
+    });
+    world.rot_super(false);
+    world.hosts[server].crash_in_super = Some(0);
+    world.tear_next_write(server);
+    world.expect("its death", move |world| world.hosts[server].process.is_none());
+    world.restart(server);
+    world.expect_server();
 }
 
 /// A client leaves, and the write that deletes its record takes six seconds. Meanwhile the server
