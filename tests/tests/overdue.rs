@@ -143,6 +143,12 @@ fn after_a_fence_a_table_with_one_writable_copy_is_not_served_before_w_has_passe
             let fenced_at = world.now;
             world.expect_another_server_than(old);
             assert!(world.now - fenced_at >= world.options.write_time_max_ms * 990);
+            // A leader that gave up could not stop cleanly while its write hangs. Each successor
+            // would fence the one before.
+            assert_eq!(
+                world.told_by_anybody(|event| matches!(event, Event::StoppedServing { .. })),
+                0
+            );
         });
     }
 }

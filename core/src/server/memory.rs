@@ -72,6 +72,14 @@ impl Default for Links {
     }
 }
 
+/// What happens to the other copy of a table block, after a write to one copy has failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum OtherCopy {
+    Written,
+    /// It is not written, because the block has no change.
+    Spared,
+}
+
 /// The server's marks for one block of the client table.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct BlockMarks {
@@ -81,10 +89,11 @@ pub(super) struct BlockMarks {
     pub(super) in_next_group: bool,
     /// The second copy is written first, because the first copy is the newer one.
     pub(super) second_first: bool,
-    /// A write of this group to one copy has failed.
-    pub(super) refused: bool,
-    /// The other copy is not written after that failure, because the block has no change.
-    pub(super) spared: bool,
+    /// Whether a write of this group to one copy has failed, and what follows from that.
+    pub(super) refused: Option<OtherCopy>,
+    /// One copy refused a write while a predecessor's write could land on the other. So the block
+    /// counts as changed, until it is written after that time.
+    pub(super) in_doubt: bool,
     /// Copies on which a write that failed may still land.
     pub(super) late: [bool; 2],
 }

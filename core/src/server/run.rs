@@ -24,10 +24,6 @@ use crate::server::service::Service;
 use crate::session::handshake::KeyPair;
 use crate::superblock::{Refused, SuperWriter};
 
-/// After a fence, the table's sequence number leaps by this much. Failed writes put the numbers of a
-/// predecessor ahead of the device, but only by about two a minute.
-const SEQ_LEAP: u64 = 1 << 24;
-
 /// The state of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum State {
@@ -256,11 +252,6 @@ impl<S: Service> Parts<'_, S> {
             Table::Ready(committer) => match committer.handle_disk(id, outcome, self.clients) {
                 None => Completed::NotMine,
                 Some(Committing::More) => Completed::Fine,
-                // A predecessor's late write could destroy the one copy that is left. The next
-                // server loads the table after that write.
-                Some(Committing::Refused(fault)) if self.run.timers.is_set(Timer::PredecessorQuiet) => {
-                    Completed::WriteFailed(fault)
-                }
                 Some(Committing::Refused(fault)) => {
                     let (timers, quiet_at) = (&mut self.run.timers, now + self.config.write_time_max);
                     timers.set(Timer::TableQuiet, quiet_at);
@@ -319,21 +310,19 @@ impl<S: Service> Parts<'_, S> {
     }
 
     /// Indexes the loaded table, and counts the clients that are expected back.
-    fn loaded(&mut self, mut seq: u64, repair: bool, lost: Option<BlockNo>) -> Completed {
+    fn loaded(&mut self, seq: u64, repair: bool, lost: Option<BlockNo>) -> Completed {
         if let Some(at) = lost {
             self.run.recovery.records_lost = true;
             self.tell_if_there_is_room(Event::Fault(Fault::TableDamaged(at)));
         }
         let layout = self.run.layout;
         index::build(self.clients);
-        let mut repair = repair | self.delete_second_records();
+        let repair = repair | self.delete_second_records();
+        let mut committer = Committer::new(layout, seq, repair);
         if self.run.timers.is_set(Timer::PredecessorQuiet) {
-            // The late write may evict a client that was loaded. So each block with a record gets a
-            // higher number than that write, before any client is welcomed.
-            seq = seq.saturating_add(SEQ_LEAP);
-            repair |= self.mark_used_blocks();
+            committer.overtake_predecessor(self.clients);
         }
-        self.run.table = Table::Ready(Committer::new(layout, seq, repair));
+        self.run.table = Table::Ready(committer);
         for (slot, client) in self.clients.iter().enumerate() {
             let slot = slot as u32;
             self.run.recovery.count(client);
@@ -344,18 +333,6 @@ impl<S: Service> Parts<'_, S> {
             }
         }
         Completed::Fine
-    }
-
-    /// Adds each block with a record to the next group. Returns whether there is one.
-    fn mark_used_blocks(&mut self) -> bool {
-        let (layout, mut any) = (self.run.layout, false);
-        for block in 0..layout.blocks() {
-            let slots = layout.slots(self.clients, block);
-            if slots.iter().any(|client| client.record.is_some()) {
-                (slots[0].block.in_next_group, any) = (true, true);
-            }
-        }
-        any
     }
 
     /// A late write of a fenced server may have added a second record of a client. The client would
@@ -428,8 +405,8 @@ impl<S: Service> Parts<'_, S> {
         if self.run.timers.expire(Timer::TableQuiet, now) {
             committer.settle(self.clients);
         }
-        if committer.is_idle() {
-            self.run.timers.expire(Timer::PredecessorQuiet, now);
+        if committer.is_idle() && self.run.timers.expire(Timer::PredecessorQuiet, now) {
+            committer.predecessor_writes = false;
         }
         let blocks = (buffer.len() / BLOCK_BYTES).min(self.config.transfer_blocks as usize);
         committer.poll_disk(id, limit, self.clients, &mut buffer[..blocks * BLOCK_BYTES])

@@ -8,6 +8,8 @@
 //! them. That is harmless, because they are not acknowledged.
 //!
 //! If a write to one copy fails, the block relies on the other copy. The server tries again later.
+//! But while a write of a fenced predecessor may still land, one copy is not enough. The block and
+//! its changes then wait.
 
 use core::ops::Range;
 
@@ -17,8 +19,12 @@ use crate::format::encode_table_block;
 use crate::format::ids::BlockNo;
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::time::Duration;
-use crate::server::memory::ClientSlot;
+use crate::server::memory::{ClientSlot, OtherCopy};
 use crate::server::run::DiskFault;
+
+/// After a fence, the sequence number leaps by this much. Failed writes put the numbers of a
+/// predecessor ahead of the device, but only by about two a minute.
+const SEQ_LEAP: u64 = 1 << 24;
 
 /// The write that is due or under way. A pass writes one copy of every block of the group: pass 0
 /// the older copies, pass 1 the others.
@@ -69,6 +75,8 @@ pub(crate) struct Committer {
     waiting: bool,
     /// Blocks before this one are written one at a time, because a write of several failed.
     single_before: u32,
+    /// A write of a fenced predecessor may land after the beginning of this group.
+    pub(crate) predecessor_writes: bool,
 }
 
 impl Committer {
@@ -82,6 +90,20 @@ impl Committer {
             issued: None,
             waiting: repair,
             single_before: 0,
+            predecessor_writes: false,
+        }
+    }
+
+    /// A late write of a fenced predecessor may evict a client that was loaded. So the first group
+    /// gives each block with a record a higher number than that write.
+    pub(crate) fn overtake_predecessor(&mut self, clients: &mut [ClientSlot]) {
+        self.seq = self.seq.saturating_add(SEQ_LEAP);
+        self.predecessor_writes = true;
+        for block in 0..self.layout.blocks() {
+            let slots = self.layout.slots(clients, block);
+            if slots.iter().any(|client| client.record.is_some()) {
+                (slots[0].block.in_next_group, self.waiting) = (true, true);
+            }
         }
     }
 
@@ -158,8 +180,9 @@ impl Committer {
                 if !marks.in_next_group {
                     continue;
                 }
-                // Failed writes may still land on both copies, and would undo the change.
-                if changes && marks.late == [true; 2] {
+                // Writes may still land on both copies, and would undo the change.
+                let is_overwritten = (changes || marks.in_doubt) && marks.late == [true; 2];
+                if is_overwritten || (marks.in_doubt && self.predecessor_writes) {
                     self.waiting = true;
                     continue;
                 }
@@ -188,7 +211,7 @@ impl Committer {
         let mut copy_of = |block: u32| {
             let marks = self.layout.head(clients, block).block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass == 1);
-            (marks.in_this_group && !marks.spared).then_some(copy)
+            (marks.in_this_group && marks.refused != Some(OtherCopy::Spared)).then_some(copy)
         };
         let blocks = self.layout.blocks();
         let (first, copy) = (next..blocks).find_map(|block| Some((block, copy_of(block)?)))?;
@@ -272,15 +295,30 @@ impl Committer {
         }
         for block in issued.blocks.clone() {
             let slots = self.layout.slots(clients, block);
-            let changes = slots.iter().any(|client| client.in_this_group);
+            let changes = slots.iter().any(|client| client.in_this_group) || slots[0].block.in_doubt;
+            if self.predecessor_writes {
+                for client in &mut *slots {
+                    client.in_next_group |= client.in_this_group;
+                }
+                (
+                    slots[0].block.in_doubt,
+                    slots[0].block.in_next_group,
+                    self.waiting,
+                ) = (true, true, true);
+            }
             let marks = &mut slots[0].block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass);
             marks.second_first ^= pass == 1;
             // A block must not rely on a copy on which a failed write may still land.
-            let other_too = core::mem::replace(&mut marks.refused, true) || marks.late[1 - copy];
+            let other_too = marks.refused.is_some() || marks.late[1 - copy];
             marks.late[copy] = true;
             // Without a change, do not risk a torn write on the only good copy.
-            marks.spared = !changes && issued.blocks.len() == 1;
+            let spares = !changes && issued.blocks.len() == 1;
+            marks.refused = Some(if spares {
+                OtherCopy::Spared
+            } else {
+                OtherCopy::Written
+            });
             if other_too && changes {
                 return Committing::Failed(fault);
             }
@@ -301,7 +339,8 @@ impl Committer {
         self.step = Step::Idle;
         for block in 0..self.layout.blocks() {
             let marks = &mut self.layout.head(clients, block).block;
-            (marks.in_this_group, marks.refused, marks.spared) = (false, false, false);
+            marks.in_doubt &= marks.in_next_group;
+            (marks.in_this_group, marks.refused) = (false, None);
         }
     }
 }

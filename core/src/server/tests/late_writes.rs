@@ -97,18 +97,51 @@ fn a_late_eviction_does_not_hit_a_client_that_the_next_server_has_welcomed() {
     }
 }
 
+/// Each write to one copy of the first block of the table fails. Returns the other copy.
+fn refuse_copy(world: &mut World, copy: u64) -> BlockNo {
+    let geometry = world.disk.super_block().geometry;
+    let at = |copy| BlockNo(geometry.clients.0 + copy * u64::from(geometry.clients_blocks));
+    let bad = at(copy);
+    world.fault = FAILS.on(move |io| io.writes(bad));
+    at(1 - copy)
+}
+
 #[test]
-fn no_block_rests_on_one_copy_while_a_write_of_a_predecessor_may_land() {
-    for (copy, after, serves) in [(0, 0, false), (1, 0, false), (0, 60, true), (1, 60, true)] {
+fn nobody_is_welcomed_into_one_copy_while_a_write_of_a_predecessor_may_land() {
+    for (copy, after, at_once) in [(0, 0, false), (1, 0, false), (0, 60, true), (1, 60, true)] {
         let mut world = World::with_voters(1, 2);
         succeed_a_fenced_server(&mut world);
         world.pass(Duration::from_secs(after));
-        let geometry = world.disk.super_block().geometry;
-        let bad = BlockNo(geometry.clients.0 + copy * u64::from(geometry.clients_blocks));
-        world.fault = FAILS.on(move |io| io.writes(bad));
+        refuse_copy(&mut world, copy);
         let x = world.plain();
         world.settle();
-        assert_eq!(world.is_connected(x), serves, "copy {copy}, after {after} s");
+        assert_eq!(world.is_connected(x), at_once, "copy {copy}, after {after} s");
+        world.pass(Duration::from_secs(10));
+        assert!(world.is_connected(x), "copy {copy}: the server goes on");
+    }
+}
+
+#[test]
+fn a_late_eviction_in_the_only_writable_copy_is_overwritten_before_the_server_listens() {
+    for copy in 0..2 {
+        let mut world = World::with_voters(1, 2);
+        let x = world.plain();
+        world.settle();
+        let seq = world.disk.table(0).iter().map(|copy| copy.seq).max().unwrap() + 1;
+        let at = refuse_copy(&mut world, copy);
+        succeed_a_fenced_server(&mut world);
+        assert_eq!(world.server(1).state(), State::Starting);
+        encode_table_block(
+            seq,
+            core::iter::empty(),
+            at,
+            VOLUME,
+            portable,
+            world.disk.block(at),
+        );
+        world.pass(Duration::from_secs(5));
+        assert_eq!(world.server(1).state(), State::Serving);
+        assert!(world.recorded().contains(&rid(x).value()), "copy {copy}");
     }
 }
 
