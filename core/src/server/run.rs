@@ -320,7 +320,7 @@ impl<S: Service> Parts<'_, S> {
         let repair = repair | self.delete_second_records();
         let mut committer = Committer::new(layout, seq, repair);
         if self.run.timers.is_set(Timer::PredecessorQuiet) {
-            committer.overtake_predecessor(self.clients);
+            committer.overtake_predecessor(self.run.ballot.term, self.clients);
         }
         self.run.table = Table::Ready(committer);
         for (slot, client) in self.clients.iter().enumerate() {

@@ -16,15 +16,18 @@ use core::ops::Range;
 use super::table::Layout;
 use crate::bounds::BLOCK_BYTES;
 use crate::format::encode_table_block;
-use crate::format::ids::BlockNo;
+use crate::format::ids::{BlockNo, Term};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::time::Duration;
 use crate::server::memory::{ClientSlot, OtherCopy};
 use crate::server::run::DiskFault;
 
-/// After a fence, the sequence number leaps by this much. Failed writes put the numbers of a
-/// predecessor ahead of the device, but only by about two a minute.
-const SEQ_LEAP: u64 = 1 << 24;
+/// After a fence, the sequence number leaps to the term times this. The numbers on the device say
+/// too little about those of the predecessor, because its writes may have failed.
+const SEQS_PER_TERM: u64 = 1 << 32;
+
+/// Higher terms do not leap any further, so that numbers are left.
+const LEAPING_TERM_MAX: u64 = 1 << 31;
 
 /// The write that is due or under way. A pass writes one copy of every block of the group: pass 0
 /// the older copies, pass 1 the others.
@@ -96,8 +99,8 @@ impl Committer {
 
     /// A late write of a fenced predecessor may evict a client that was loaded. So the first group
     /// gives each block with a record a higher number than that write.
-    pub(crate) fn overtake_predecessor(&mut self, clients: &mut [ClientSlot]) {
-        self.seq = self.seq.saturating_add(SEQ_LEAP);
+    pub(crate) fn overtake_predecessor(&mut self, term: Term, clients: &mut [ClientSlot]) {
+        self.seq = self.seq.max(term.0.min(LEAPING_TERM_MAX) * SEQS_PER_TERM);
         self.predecessor_writes = true;
         for block in 0..self.layout.blocks() {
             let slots = self.layout.slots(clients, block);
@@ -319,7 +322,7 @@ impl Committer {
             } else {
                 OtherCopy::Written
             });
-            if other_too && changes {
+            if other_too && changes && !self.predecessor_writes {
                 return Committing::Failed(fault);
             }
         }

@@ -97,6 +97,37 @@ fn a_late_eviction_does_not_hit_a_client_that_the_next_server_has_welcomed() {
     }
 }
 
+/// The number of the table after a server has started in this term, after a fence.
+fn number_in(term: u64) -> u64 {
+    let mut world = World::with_voters(1, 2);
+    world.kill(0);
+    world.serve(1, term);
+    let now = world.now;
+    world
+        .server(1)
+        .expect_late_write(now, now + Duration::from_secs(4));
+    world.pass(Duration::from_secs(1));
+    world.disk.table(0).iter().map(|copy| copy.seq).max().unwrap()
+}
+
+/// The fenced server may have leapt too, although none of its writes has reached the device.
+#[test]
+fn each_term_leaps_beyond_the_numbers_of_the_term_before() {
+    assert!(number_in(3) > number_in(2) + 1_000_000);
+}
+
+#[test]
+fn two_blocks_with_one_good_copy_each_do_not_stop_a_server_after_a_fence() {
+    let mut world = World::with_voters(1, 2);
+    world.crowd(40);
+    let geometry = world.disk.super_block().geometry;
+    let bad = [0, u64::from(geometry.clients_blocks) + 1].map(|at| BlockNo(geometry.clients.0 + at));
+    world.fault = FAILS.on(move |io| bad.iter().any(|&at| io.writes(at)));
+    succeed_a_fenced_server(&mut world);
+    world.pass(Duration::from_secs(20));
+    assert_eq!(world.server(1).state(), State::Serving);
+}
+
 /// Each write to one copy of the first block of the table fails. Returns the other copy.
 fn refuse_copy(world: &mut World, copy: u64) -> BlockNo {
     let geometry = world.disk.super_block().geometry;
