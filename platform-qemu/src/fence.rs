@@ -43,7 +43,8 @@ impl Fencer {
         let victim = &request.victim;
         // The victim is an earlier boot of this machine. QEMU completes all disk requests before a
         // reset.
-        let own_past = self.host != HostId(0) && victim.host == self.host && victim.boot.differs_from(&self.boot);
+        let own_past =
+            self.host != HostId(0) && victim.host == self.host && victim.boot.differs_from(&self.boot);
         if own_past {
             info!("fence: {} was an earlier boot of this machine", victim.ballot);
             return self.answer(victim.ballot, FenceOutcome::Drained);
