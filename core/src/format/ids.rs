@@ -39,8 +39,7 @@ pub struct BootId(pub [u8; 16]);
 impl BootId {
     /// Whether both ids are known, and name different boots.
     pub fn differs_from(&self, other: &Self) -> bool {
-        let none = &Self([0; 16]);
-        self != other && self != none && other != none
+        self != other && [self, other].iter().all(|id| id.0.iter().any(|&byte| byte != 0))
     }
 }
 

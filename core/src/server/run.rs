@@ -318,11 +318,12 @@ impl<S: Service> Parts<'_, S> {
         let layout = self.run.layout;
         index::build(self.clients);
         let repair = repair | self.delete_second_records();
-        let mut committer = Committer::new(layout, seq, repair);
-        if self.run.timers.is_set(Timer::PredecessorQuiet) {
+        self.run.table = Table::Ready(Committer::new(layout, seq, repair));
+        if self.run.timers.is_set(Timer::PredecessorQuiet)
+            && let Table::Ready(committer) = &mut self.run.table
+        {
             committer.overtake_predecessor(self.run.ballot.term, self.clients);
         }
-        self.run.table = Table::Ready(committer);
         for (slot, client) in self.clients.iter().enumerate() {
             let slot = slot as u32;
             self.run.recovery.count(client);

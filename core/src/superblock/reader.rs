@@ -47,9 +47,13 @@ enum Read {
 /// The order of two states: a later leader has a higher ballot, and the updates of one leader are
 /// numbered. A late write of a fenced leader may have the number of its successor's claim, and is
 /// still the older state.
-pub(super) fn order(state: &SuperBlock) -> (Mark, u64) {
-    let server = state.server.filter(|_| safety::holds(Rule::BallotBeforeNumber));
-    (Mark::of(server), state.seq)
+#[cfg_attr(not(target_pointer_width = "64"), inline(never))]
+pub(super) fn compare(a: &SuperBlock, b: &SuperBlock) -> core::cmp::Ordering {
+    let key = |state: &SuperBlock| {
+        let server = state.server.filter(|_| safety::holds(Rule::BallotBeforeNumber));
+        (Mark::of(server), state.seq)
+    };
+    key(a).cmp(&key(b))
 }
 
 /// Judges a pass over both copies (rule R10); `None` stands for an invalid copy. The pass is
@@ -58,7 +62,7 @@ pub(super) fn order(state: &SuperBlock) -> (Mark, u64) {
 pub fn belief(pass: [Option<&SuperBlock>; 2], repeats: bool) -> Option<SuperView> {
     use core::cmp::Ordering::{Equal, Greater, Less};
     let (&state, copies) = match pass {
-        [Some(a), Some(b)] => match order(a).cmp(&order(b)) {
+        [Some(a), Some(b)] => match compare(a, b) {
             Greater => (a, Copies::Newer(0)),
             Less => (b, Copies::Newer(1)),
             Equal if a == b => (a, Copies::Equal),

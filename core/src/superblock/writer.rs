@@ -1,6 +1,6 @@
 //! Updating the super block in both copies (rule R8).
 
-use super::reader::order;
+use super::reader::compare;
 use super::{Copies, SuperView};
 use crate::format::{PackedEntry, SUPER_COPIES, SuperBlock};
 use crate::platform::checksum::Checksum;
@@ -64,6 +64,7 @@ impl SuperWriter {
 
     /// Goes on after the last update of an earlier writer, which may have failed or been undone.
     /// Its sequence number is never used again, because that write may still land.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn follow(&mut self, last: &SuperBlock) {
         self.state.seq = self.state.seq.max(last.seq);
         if self.state.server == last.server {
@@ -89,7 +90,7 @@ impl SuperWriter {
 
     /// Compares the newest state on the device with the last update.
     pub(super) fn compare(&mut self, read: &SuperView) {
-        self.undone = self.watched && order(&read.state) < order(&self.state);
+        self.undone = self.watched && compare(&read.state, &self.state).is_lt();
         if self.undone && !self.state.alone {
             self.first = read.first_to_write();
         }

@@ -154,7 +154,7 @@ impl<S: Service> Parts<'_, S> {
     /// Admits a new client. The welcome waits until its record is durable.
     fn admit(&mut self, now: Instant, slot: u32, greeting: &Greeting, fingerprint: Fingerprint) {
         if greeting.voter {
-            self.replace_earlier_boot(now, greeting.host, greeting.boot);
+            self.replace_earlier_boot(now, greeting.host, &greeting.boot);
         }
         let Some(client) = self.free_slot() else {
             self.replace_earlier_boots(now);

@@ -214,7 +214,7 @@ impl Committer {
         let mut copy_of = |block: u32| {
             let marks = self.layout.head(clients, block).block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass == 1);
-            (marks.in_this_group && marks.refused != Some(OtherCopy::Spared)).then_some(copy)
+            (marks.in_this_group && !matches!(marks.refused, Some(OtherCopy::Spared))).then_some(copy)
         };
         let blocks = self.layout.blocks();
         let (first, copy) = (next..blocks).find_map(|block| Some((block, copy_of(block)?)))?;
@@ -303,11 +303,8 @@ impl Committer {
                 for client in &mut *slots {
                     client.in_next_group |= client.in_this_group;
                 }
-                (
-                    slots[0].block.in_doubt,
-                    slots[0].block.in_next_group,
-                    self.waiting,
-                ) = (true, true, true);
+                let marks = &mut slots[0].block;
+                (marks.in_doubt, marks.in_next_group, self.waiting) = (true, true, true);
             }
             let marks = &mut slots[0].block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass);

@@ -15,12 +15,12 @@ impl<S: Service> Parts<'_, S> {
     /// Gives the place of an evicted voter to a voter from another boot of the same host. No
     /// process outlives its boot. The server cannot verify the boot id, so only that voter gets the
     /// place.
-    pub(crate) fn replace_earlier_boot(&mut self, now: Instant, host: HostId, boot: BootId) {
+    pub(crate) fn replace_earlier_boot(&mut self, now: Instant, host: HostId, boot: &BootId) {
         let gone = self.run.places.iter().copied().find(|&slot| {
             let client = &self.clients[slot as usize];
             client.standing == Standing::EvictedVoter
                 && client.record.is_some_and(|evicted| {
-                    host.0 != 0 && evicted.host == host && evicted.boot.differs_from(&boot)
+                    host.0 != 0 && evicted.host == host && evicted.boot.differs_from(boot)
                 })
         });
         if let Some(slot) = gone {
@@ -35,8 +35,8 @@ impl<S: Service> Parts<'_, S> {
         for at in 0..self.run.places.len() {
             let client = self.run.places.get(at).map(|&slot| &self.clients[slot as usize]);
             let connected = client.filter(|client| client.conn != NONE);
-            if let Some(record) = connected.and_then(|client| client.record.as_ref()) {
-                self.replace_earlier_boot(now, record.host, record.boot);
+            if let Some(record) = connected.and_then(|client| client.record) {
+                self.replace_earlier_boot(now, record.host, &record.boot);
             }
         }
     }

@@ -56,6 +56,7 @@ impl Layout {
     }
 
     /// The slot that keeps the marks of a logical block.
+    #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(crate) fn head<'a>(&self, clients: &'a mut [ClientSlot], block: u32) -> &'a mut ClientSlot {
         &mut clients[block as usize * CLIENTS_PER_BLOCK]
     }
