@@ -216,7 +216,10 @@ impl Attendant {
         if code == Some(supervisor::UNSEEN) {
             return left("its mounts could not all be checked in time".to_owned());
         }
-        if ![Some(supervisor::IN_TIME), Some(supervisor::KILLED)].contains(&code) {
+        if !matches!(
+            code,
+            Some(supervisor::IN_TIME | supervisor::KILLED | supervisor::STILL_OPEN)
+        ) {
             let what =
                 "the process that watches the program was killed, so nobody knows what is still mounted";
             return Ok(End::Left(what.to_owned()));
@@ -238,6 +241,9 @@ impl Attendant {
         };
         if let Some(written) = late {
             return under_way(written);
+        }
+        if code == Some(supervisor::STILL_OPEN) {
+            return left("a device that it opened is still open, perhaps for a write under way".to_owned());
         }
         let write_time_max = clock::std_duration(self.write_time_max);
         let ended = std::time::Instant::now();

@@ -8,7 +8,8 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{major, minor};
-use rustix::mount::{MountFlags, MountPropagationFlags};
+use rustix::io::Errno;
+use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
 use rustix::thread::{CapabilitySet, CapabilitySets, UnshareFlags};
 
 use crate::kernel;
@@ -107,6 +108,25 @@ fn hide_block_devices() -> io::Result<()> {
         None,
         CapabilitySets { inheritable, ..own },
     )?)
+}
+
+/// Unmounts `/dev` in the program's namespace. Returns `false` if a device that was opened there is
+/// still open. A write of Linux AIO keeps its file open, wherever in the kernel it waits.
+pub(super) fn release_devices() -> bool {
+    let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let table = String::from_utf8_lossy(&table);
+    let paths = table.lines().filter_map(|line| line.split(' ').nth(4));
+    let mut paths = Vec::from_iter(paths.map(unescape).filter(|path| path.starts_with("/dev")));
+    paths.sort();
+    paths.iter().rev().all(|path| {
+        // A container mounts each of its disks by itself. Terminals and shared memory do not matter.
+        let flags = match path == Path::new("/dev") || block_device(path).is_some() {
+            true => UnmountFlags::empty(),
+            false => UnmountFlags::DETACH,
+        };
+        // In a user namespace the kernel refuses with another error, and nothing is known.
+        rustix::mount::unmount(path, flags | UnmountFlags::NOFOLLOW) != Err(Errno::BUSY)
+    })
 }
 
 /// The filesystems on block devices that the program mounted.

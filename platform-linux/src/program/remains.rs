@@ -23,7 +23,7 @@ use crate::netlink::{self, Link, number};
 pub(super) const BUSY_TIME: Duration = Duration::from_secs(1);
 
 /// How often a busy device is tried again.
-const BUSY_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const BUSY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Interfaces and addresses of this host, to compare two moments.
 #[derive(Debug)]

@@ -27,15 +27,17 @@ use rustix::thread::ClockId;
 use signal_hook::consts;
 
 use super::namespace::{self, Mounts};
+use super::remains::{BUSY_INTERVAL, BUSY_TIME};
 use super::wire::{Ending, Lines, Order, Report, Right};
 use super::{caches, service};
 use crate::{clock, kernel, runtime};
 
 /// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what
-/// the supervisor has not seen.
+/// the supervisor has not seen, or a device that it opened is still open.
 pub(super) const IN_TIME: u8 = 0;
 pub(super) const KILLED: u8 = 3;
 pub(super) const UNSEEN: u8 = 4;
+pub(super) const STILL_OPEN: u8 = 5;
 
 /// Pause between two rounds of killing. A killed process needs about this long to end.
 const KILL_PAUSE: Duration = Duration::from_millis(1);
@@ -165,6 +167,7 @@ impl Supervisor {
                 self.kill_all()?;
                 return Ok(match killed {
                     _ if self.unseen => UNSEEN,
+                    _ if self.mounts.is_some() && !await_closed_devices() => STILL_OPEN,
                     true => KILLED,
                     false => IN_TIME,
                 });
@@ -375,6 +378,18 @@ impl Supervisor {
         // Never waits, because the mount may be frozen. A lost report may have named a device.
         self.unseen |= sent != Ok(line.len());
     }
+}
+
+/// Returns whether each device that the program opened was closed in time.
+fn await_closed_devices() -> bool {
+    let deadline = std::time::Instant::now() + BUSY_TIME;
+    while !namespace::release_devices() {
+        if std::time::Instant::now() >= deadline {
+            return false;
+        }
+        std::thread::sleep(BUSY_INTERVAL);
+    }
+    true
 }
 
 /// Kills the program at the end of its time. This thread reads nothing, waits for nobody and runs

@@ -5,6 +5,9 @@
 //! multipath device without a path. A new read waits in the same place. So a disk must first answer
 //! a read, and then its counters must reach zero.
 //!
+//! A read overtakes a write with a lower priority, so this check misses such a write. For the files
+//! of the program, [`namespace::release_devices`] has an exact proof.
+//!
 //! No counter has a request that waits for its next try, after a SCSI disk has said that it is busy.
 //! But each try counts as an error. So the number of errors must also stand still.
 //!

@@ -75,6 +75,20 @@ fn a_clean_stop_does_not_wait_for_a_disk_that_is_not_named() {
     stop_beside_a_direct_write(&["--disk", "none"], false);
 }
 
+/// No counter has a write that waits in the I/O scheduler. But it keeps its file open, as this test
+/// does.
+#[test]
+fn a_device_that_stays_open_in_the_namespace_of_the_program_is_no_clean_stop() {
+    let Some(stage) = Stage::new("a device that stays open") else {
+        return;
+    };
+    let mut host = stage.host(1, AGENT, RUNS);
+    let supervisor = host.wait("program_started")["pid"].clone();
+    stage.wait_for("runs");
+    let _open = fs::File::open(format!("/proc/{supervisor}/root{}", stage.disks[1])).unwrap();
+    assert_left(host, "is still open");
+}
+
 /// The host reads its setting `iostats` of its disk from a file. The real setting would disturb
 /// other tests.
 #[test]
