@@ -35,6 +35,9 @@ const SHARED: [&str; 10] = [
 /// Filesystems that cannot write. Package managers such as snapd mount them at any time.
 const READ_ONLY: [&str; 3] = ["erofs", "iso9660", "squashfs"];
 
+/// Mounts in `/dev` that hold no disks. Their files may stay open after the program has ended.
+const NO_DISKS: [&str; 4] = ["/dev/hugepages", "/dev/mqueue", "/dev/pts", "/dev/shm"];
+
 /// Capabilities to mount a filesystem, and to create a node for a block device.
 const TO_MOUNT: [CapabilitySet; 2] = [CapabilitySet::SYS_ADMIN, CapabilitySet::MKNOD];
 
@@ -116,16 +119,21 @@ pub(super) fn release_devices() -> bool {
     let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
     let table = String::from_utf8_lossy(&table);
     let paths = table.lines().filter_map(|line| line.split(' ').nth(4));
-    let mut paths = Vec::from_iter(paths.map(unescape).filter(|path| path.starts_with("/dev")));
+    // Without a table, the mounts below `/dev` keep it busy.
+    let paths = paths.map(unescape).chain([PathBuf::from("/dev")]);
+    let is_below = |path: &Path, top| path.parent().is_some_and(|parent| parent.starts_with(top));
+    let matters =
+        |path: &PathBuf| path.starts_with("/dev") && !NO_DISKS.iter().any(|top| is_below(path, top));
+    let mut paths = Vec::from_iter(paths.filter(matters));
     paths.sort();
     paths.iter().rev().all(|path| {
-        // A container mounts each of its disks by itself. Terminals and shared memory do not matter.
-        let flags = match path == Path::new("/dev") || block_device(path).is_some() {
-            true => UnmountFlags::empty(),
-            false => UnmountFlags::DETACH,
-        };
+        let mut flags = UnmountFlags::NOFOLLOW;
+        flags.set(
+            UnmountFlags::DETACH,
+            NO_DISKS.iter().any(|top| path.starts_with(top)),
+        );
         // In a user namespace the kernel refuses with another error, and nothing is known.
-        rustix::mount::unmount(path, flags | UnmountFlags::NOFOLLOW) != Err(Errno::BUSY)
+        rustix::mount::unmount(path, flags) != Err(Errno::BUSY)
     })
 }
 

@@ -382,6 +382,8 @@ impl Supervisor {
 
 /// Returns whether each device that the program opened was closed in time.
 fn await_closed_devices() -> bool {
+    // The current folder of this process may be in `/dev`. A failure only makes the stop unclean.
+    let _ = std::env::set_current_dir("/");
     let deadline = std::time::Instant::now() + BUSY_TIME;
     while !namespace::release_devices() {
         if std::time::Instant::now() >= deadline {

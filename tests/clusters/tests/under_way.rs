@@ -89,6 +89,21 @@ fn a_device_that_stays_open_in_the_namespace_of_the_program_is_no_clean_stop() {
     assert_left(host, "is still open");
 }
 
+#[test]
+fn the_current_folder_and_shared_memory_keep_no_device_open() {
+    let Some(stage) = Stage::new("a folder in /dev") else {
+        return;
+    };
+    let mut command = stage.command(1, AGENT, RUNS);
+    command.current_dir("/dev");
+    let mut host = Mount::start_run(command);
+    let supervisor = host.wait("program_started")["pid"].clone();
+    stage.wait_for("runs");
+    let _open = fs::File::open(format!("/proc/{supervisor}/root/dev/shm")).unwrap();
+    host.signal(Signal::TERM);
+    assert_eq!(host.end().code(), Some(0));
+}
+
 /// The host reads its setting `iostats` of its disk from a file. The real setting would disturb
 /// other tests.
 #[test]
