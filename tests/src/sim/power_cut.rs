@@ -247,6 +247,11 @@ impl World {
         for copy in SUPER_COPIES {
             self.accept_writes(copy);
         }
+        // Voters replace a leader that lost its power only if they can write the doorbell.
+        let layout = self.device.geometry();
+        if !layout.is_for_electors() {
+            self.accept_writes(layout.doorbell);
+        }
         for host in 0..self.hosts.len() {
             let after = self.dice.between(0, RESTART_WITHIN_MS * 1_000);
             self.after(after, Happening::Start(host));
