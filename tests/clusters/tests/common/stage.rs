@@ -51,9 +51,13 @@ impl Stage {
             let device = command("losetup", &["--find", "--show", &beneath])?;
             self.disks.push(device);
         }
-        let folder = self.path("folder0");
-        command("mount", &[&self.disks[0], &folder])?;
-        command("umount", &[&folder]).map(drop)
+        // Not in the host's namespace: another test could copy this mount, and keep the disk busy.
+        let (folder, script) = (self.path("folder0"), "mount $0 $1 && umount $1");
+        command(
+            "unshare",
+            &["--mount", "sh", "-c", script, &self.disks[0], &folder],
+        )
+        .map(drop)
     }
 
     pub fn path(&self, name: &str) -> String {
@@ -134,7 +138,14 @@ impl Drop for Stage {
     fn drop(&mut self) {
         for (number, disk) in self.disks.iter().enumerate() {
             self.throttle(number, false);
-            let _ = Command::new("losetup").args(["--detach", disk]).status();
+            // A program may have left loop devices on the disk.
+            let above = command(
+                "losetup",
+                &["--associated", disk, "--noheadings", "--output", "NAME"],
+            );
+            for device in above.unwrap_or_default().lines().chain([disk.as_str()]) {
+                let _ = Command::new("losetup").args(["--detach", device]).status();
+            }
         }
     }
 }
