@@ -8,7 +8,7 @@ use std::process::Output;
 use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS, TORN_MAX};
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_harness::cluster::event::Kind;
-use ostrakon_harness::cluster::{Cluster, Options, PATIENCE};
+use ostrakon_harness::cluster::{Cluster, MountId, Options, PATIENCE};
 use ostrakon_harness::failure::{During, Result, ensure};
 
 use crate::support::{Dice, leader, volume, voters, without};
@@ -105,7 +105,7 @@ fn without_both_super_blocks_there_is_an_error_and_no_mount() -> Result<()> {
 }
 
 /// A mount of a damaged device must end with an error.
-fn ends_with_words(cluster: &mut Cluster, id: ostrakon_harness::cluster::MountId) -> Result<()> {
+fn ends_with_words(cluster: &mut Cluster, id: MountId) -> Result<()> {
     let status = cluster.get_mut(id).wait_exit(PATIENCE)?;
     let said = cluster.get(id).stderr();
     ensure(
@@ -140,7 +140,8 @@ fn truncated_devices_are_answered_in_words() -> Result<()> {
 #[test]
 fn damage_within_the_budget_hides_no_leader() -> Result<()> {
     let mut dice = Dice::new()?;
-    succeeds_and_fences("hidden-leader", |cluster| {
+    let (cluster, ids) = voters("hidden-leader", 3, 2)?;
+    fences_frozen_leader(cluster, &ids, |cluster| {
         let mut region = region(cluster)?;
         (0..TORN_MAX).try_for_each(|_| {
             let victim = usize::try_from(dice.below(region.len() as u64)).unwrap_or(0);
@@ -152,9 +153,26 @@ fn damage_within_the_budget_hides_no_leader() -> Result<()> {
 /// The region is as large as a chunk of a RAID. The super block still names the leader.
 #[test]
 fn a_frozen_leader_is_fenced_though_the_region_is_lost() -> Result<()> {
-    succeeds_and_fences("lost-region", |cluster| {
+    let (cluster, ids) = voters("lost-region", 3, 2)?;
+    fences_frozen_leader(cluster, &ids, |cluster| {
         let mut region = region(cluster)?.into_iter();
         region.try_for_each(|block| write_block(cluster, block, &[0; BLOCK_BYTES]))
+    })
+}
+
+/// The disk returns old blocks (A1): the whole region is as it was under the leader before.
+#[test]
+fn a_frozen_leader_is_fenced_though_the_region_has_gone_back() -> Result<()> {
+    let (mut cluster, ids) = voters("old-region", 4, 2)?;
+    let blocks = region(&cluster)?.into_iter();
+    let old: Vec<_> = blocks.map(|block| (block, read_block(&cluster, block))).collect();
+    let (first, from) = (leader(&cluster)?, cluster.log().mark());
+    let ids = without(&ids, first);
+    cluster.kill(first)?;
+    cluster.wait_connected(&ids, from)?;
+    fences_frozen_leader(cluster, &ids, |cluster| {
+        let mut old = old.into_iter();
+        old.try_for_each(|(block, bytes)| write_block(cluster, block, &bytes?))
     })
 }
 
@@ -177,15 +195,18 @@ fn a_new_voter_finds_the_leader_though_the_super_block_has_gone_back() -> Result
 }
 
 /// Freezes the leader, and damages the device. The successor must fence the leader.
-fn succeeds_and_fences(name: &str, damage: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
-    let (mut cluster, ids) = voters(name, 3, 2)?;
+fn fences_frozen_leader(
+    mut cluster: Cluster,
+    ids: &[MountId],
+    damage: impl FnOnce(&Cluster) -> Result<()>,
+) -> Result<()> {
     let old = leader(&cluster)?;
     let rid = cluster.rid(old)?;
     let from = cluster.log().mark();
     // The leader is frozen and not killed, so its port does not refuse connections.
     cluster.get_mut(old).freeze()?;
     damage(&cluster)?;
-    cluster.wait_connected(&without(&ids, old), from)?;
+    cluster.wait_connected(&without(ids, old), from)?;
     let fenced = cluster.log().find(from, |record| {
         (record.event.kind == Kind::Fenced && record.event.text("victim_rid") == Some(&rid)).then_some(())
     });
