@@ -170,6 +170,14 @@ impl FromStr for Filesystem {
             .filter(|&option| option != "nofail")
             .map(str::to_owned)
             .partition(|part| part.starts_with("type="));
+        let makes_loop =
+            |option: &&String| matches!(option.split('=').next(), Some("loop" | "offset" | "sizelimit"));
+        if let Some(option) = options.iter().find(makes_loop) {
+            return Err(format!(
+                "the option {option} makes a loop device, which keeps the disk open, so no stop would be clean; \
+                 expected a partition or a logical volume"
+            ));
+        }
         Ok(Self {
             device: device.to_owned(),
             directory: format!("/{directory}"),
@@ -197,7 +205,15 @@ mod tests {
             command("/dev/a=/srv,noatime,type=xfs,nofail,logbufs=8").unwrap(),
             "mount -t xfs -o noatime,logbufs=8 /dev/a /srv"
         );
-        for text in ["", "/dev/a", "/dev/a=srv", "UUID=1=/srv"] {
+        let loops = [
+            "/dev/a=/srv,loop",
+            "/dev/a=/srv,ro,offset=512",
+            "/dev/a=/srv,sizelimit=1M",
+        ];
+        for text in ["", "/dev/a", "/dev/a=srv", "UUID=1=/srv"]
+            .into_iter()
+            .chain(loops)
+        {
             assert!(command(text).is_err(), "{text}");
         }
     }
