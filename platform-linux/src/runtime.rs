@@ -33,6 +33,7 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags};
 
+use crate::complain::complain;
 use crate::disk::stack::entries;
 use crate::machine;
 use crate::processes::{group_lives, start_of};
@@ -283,6 +284,12 @@ impl RuntimeDir {
         self.volume_dir(volume).join(name)
     }
 
+    /// The file of [`MountLock::note_open_device`], if it exists.
+    pub(crate) fn open_device(&self, volume: VolumeId) -> Option<PathBuf> {
+        let note = self.volume_dir(volume).join(open_device_note());
+        (check(&self.volume_dir(volume)).is_ok() && note.exists()).then_some(note)
+    }
+
     /// Whether this mount has left this note.
     pub(crate) fn has_note(&self, volume: VolumeId, rid: Rid, note: Note) -> bool {
         fs::exists(self.note(volume, rid, note)).unwrap_or(true)
@@ -364,6 +371,16 @@ impl MountLock {
         self.note("mounted", devices);
     }
 
+    /// Notes until the next boot that a device of the program has stayed open. No later mount can
+    /// check that again, so this also removes the lock file.
+    pub(crate) fn note_open_device(&self) {
+        let note = self.path.with_file_name(open_device_note());
+        if let Err(error) = File::create(&note) {
+            complain(format_args!("{}: {error}. Reboot this host", note.display()));
+        }
+        self.remove();
+    }
+
     /// Leaves [`Note::Addresses`] with this text.
     pub(crate) fn note_addresses(&self, addresses: &str) {
         self.note(Note::Addresses.extension(), addresses);
@@ -384,6 +401,11 @@ impl MountLock {
             self.remove();
         }
     }
+}
+
+/// The name has the boot, because a runtime directory may survive a reboot.
+fn open_device_note() -> String {
+    format!("{}.open", machine::boot_id())
 }
 
 /// Notes a child of the caller in a file, by pid and start time.

@@ -195,6 +195,10 @@ impl Attendant {
         // are gone.
         let code = supervisor.wait()?.code().and_then(|code| u8::try_from(code).ok());
         self.is_over.store(true, Ordering::SeqCst);
+        if code == Some(supervisor::STILL_OPEN) {
+            // Noted before the other checks, because they may hang, or find something else.
+            self.lock.note_open_device();
+        }
         let left = |what: String| {
             // With this lock file, a later mount of this host would believe that the host is silent
             // because this process has ended.

@@ -126,15 +126,31 @@ pub(super) fn release_devices() -> bool {
         |path: &PathBuf| path.starts_with("/dev") && !NO_DISKS.iter().any(|top| is_below(path, top));
     let mut paths = Vec::from_iter(paths.filter(matters));
     paths.sort();
+    let mut has_locked = false;
     paths.iter().rev().all(|path| {
         let mut flags = UnmountFlags::NOFOLLOW;
         flags.set(
             UnmountFlags::DETACH,
             NO_DISKS.iter().any(|top| path.starts_with(top)),
         );
-        // In a user namespace the kernel refuses with another error, and nothing is known.
-        rustix::mount::unmount(path, flags) != Err(Errno::BUSY)
+        // A user namespace may not unmount what it has inherited, and nothing is known then. Such a
+        // mount also keeps `/dev` busy.
+        let result = rustix::mount::unmount(path, flags);
+        has_locked |= result == Err(Errno::INVAL) && is_in_user_namespace();
+        result != Err(Errno::BUSY) || (has_locked && path == Path::new("/dev"))
     })
+}
+
+/// The device behind a loop device, from the name of its backing file. That name loses its `/dev`
+/// when the namespace of a program ends. Looks only in `/dev`, because a share may hang.
+pub(crate) fn backing_device(file: &str) -> Option<Device> {
+    let name = file.strip_prefix("/dev/").or_else(|| file.strip_prefix('/'))?;
+    block_device(format!("/dev/{name}"))
+}
+
+fn is_in_user_namespace() -> bool {
+    let map = fs::read_to_string("/proc/self/uid_map");
+    map.is_ok_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"]))
 }
 
 /// The filesystems on block devices that the program mounted.

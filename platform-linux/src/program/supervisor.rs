@@ -166,8 +166,8 @@ impl Supervisor {
                 self.unseen |= killed && !self.asked && self.mounts.is_some();
                 self.kill_all()?;
                 return Ok(match killed {
-                    _ if self.unseen => UNSEEN,
                     _ if self.mounts.is_some() && !await_closed_devices() => STILL_OPEN,
+                    _ if self.unseen => UNSEEN,
                     true => KILLED,
                     false => IN_TIME,
                 });

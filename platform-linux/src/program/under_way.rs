@@ -202,10 +202,7 @@ impl Disk {
         let own = self.with_all_above();
         let is_on_own = |disk: &Self| {
             let backing = disk.text("loop/backing_file");
-            // A file elsewhere may be on a share that hangs.
-            let node = Some(backing.trim_end()).filter(|node| node.starts_with("/dev/"));
-            node.and_then(namespace::block_device)
-                .is_some_and(|device| own.contains(&device))
+            namespace::backing_device(backing.trim_end()).is_some_and(|device| own.contains(&device))
         };
         Self::all_in(Path::new("/sys/block")).filter(is_on_own).collect()
     }

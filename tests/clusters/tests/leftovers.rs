@@ -212,29 +212,15 @@ fn a_program_is_not_started_after_its_host_was_told_to_leave() {
 }
 
 #[test]
-fn a_loop_device_that_a_program_leaves_attached_shows_nothing_old_later() {
+fn a_loop_device_that_a_program_leaves_attached_is_no_clean_stop() {
     let Some(stage) = Stage::new("a loop device that is left") else {
         return;
     };
-    let script = "trap 'exit 0' TERM; mount $(losetup --find --show $DISK) $FOLDER && touch $FOLDER/file$OSTRAKON_TERM; \
-                  ls $FOLDER | grep -c file >>$W; while :; do sleep 0.01; done";
-    for (turn, number) in [0, 1, 0].into_iter().enumerate() {
-        let mut host = stage.host(number, AGENT, script);
-        stage.wait_for(&(turn + 1).to_string());
-        host.signal(Signal::TERM);
-        assert_eq!(host.end().code(), Some(0));
-        stage.assert_silent(number);
-    }
-    for disk in &stage.disks {
-        let left = command(
-            "losetup",
-            &["--associated", disk, "--noheadings", "--output", "NAME"],
-        )
-        .unwrap();
-        for device in left.lines() {
-            command("losetup", &["--detach", device]).unwrap();
-        }
-    }
+    let script = "trap 'exit 0' TERM; losetup --find $DISK && echo runs >>$W; while :; do sleep 0.01; done";
+    let mut host = stage.host(0, AGENT, script);
+    stage.wait_for("runs");
+    host.signal(Signal::TERM);
+    assert_eq!(host.end().code(), Some(5));
 }
 
 #[test]

@@ -89,6 +89,57 @@ fn a_device_that_stays_open_in_the_namespace_of_the_program_is_no_clean_stop() {
     assert_left(host, "is still open");
 }
 
+/// Two things are left: a write in a socket, and an open device. The next mount of this host can
+/// check only the socket. So the end of that write must not be enough.
+#[test]
+fn a_host_that_starts_again_does_not_forget_an_open_device() {
+    let Some(stage) = Stage::new("an open device and a socket") else {
+        return;
+    };
+    let target = log_in(&stage);
+    let mut first = host(&stage);
+    let supervisor = first.wait("program_started")["pid"].clone();
+    stage.wait_for("runs");
+    let _open = fs::File::open(format!("/proc/{supervisor}/root{}", stage.disks[1])).unwrap();
+    let socket = failed_connection(&target);
+    first.signal(Signal::TERM);
+    assert_eq!(first.end().code(), Some(5));
+    drop((target, socket));
+    let report = host(&stage).wait("fence_report");
+    assert_eq!(report["done"], json!(false), "{report}");
+}
+
+/// The mounts below this `/dev` cannot be unmounted, so they keep it busy.
+#[test]
+fn a_user_namespace_with_the_devices_of_its_host_stops_cleanly() {
+    let test = "/dev in a user namespace";
+    let Some(stage) = Stage::new(test) else { return };
+    let unshare = [
+        "--user",
+        "--map-root-user",
+        "--mount",
+        "--pid",
+        "--fork",
+        "--mount-proc",
+    ];
+    if let Err(why) = command("unshare", &[&unshare[..], &["true"]].concat()) {
+        return ostrakon_harness::skipped::note(test, &why);
+    }
+    let inner = stage.command(1, &[AGENT, &["--disk", "none"]].concat(), RUNS);
+    let mut outer = Command::new("unshare");
+    outer
+        .args(&unshare[..3])
+        .args(["sh", "-c", "mount --rbind /dev /dev && exec \"$@\"", "sh"])
+        .arg(inner.get_program())
+        .args(inner.get_args())
+        .envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .stdout(Stdio::null());
+    let mut host = Mount::start_run(outer);
+    stage.wait_for("runs");
+    host.signal(Signal::TERM);
+    assert_eq!(host.end().code(), Some(0));
+}
+
 #[test]
 fn the_current_folder_and_shared_memory_keep_no_device_open() {
     let Some(stage) = Stage::new("a folder in /dev") else {
