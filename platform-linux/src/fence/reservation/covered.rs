@@ -31,10 +31,11 @@ impl Covered {
         if let Disks::Named(named) = data {
             devices.extend_from_slice(named);
         }
-        Ok(Self {
-            units: layout::below(&devices)?,
-            devices,
-        })
+        let units = layout::below(&devices)?;
+        // ostrakon itself erases nothing on the volume.
+        let data_units = layout::below(&devices[1..])?;
+        data_units.iter().try_for_each(Layout::check_erasing)?;
+        Ok(Self { devices, units })
     }
 
     /// Notes that the units belong to this volume, until this host boots again. A path has one

@@ -106,10 +106,36 @@ impl Layout {
         uppermost.filter_map(|layer| number(layer)).collect()
     }
 
+    /// Refuses a unit on which a barred host could still erase blocks. The target tgt (vendor IET)
+    /// checks no reservation for WRITE SAME and UNMAP, so the kernel must not send them.
+    pub(super) fn check_erasing(&self) -> Result<(), String> {
+        let is_tgt =
+            |path: &&PathBuf| text(&path.join("device/vendor")).is_some_and(|vendor| vendor == "IET");
+        for path in self.paths.iter().filter(is_tgt) {
+            let allows = |limit| text(&path.join("queue").join(limit)).is_none_or(|bytes| bytes != "0");
+            let disk = name(path);
+            let remedy = if allows("discard_max_hw_bytes") {
+                "no thin_provisioning at the target".to_owned()
+            } else if allows("write_zeroes_max_bytes") {
+                format!("0 in /sys/block/{disk}/device/scsi_disk/*/max_write_same_blocks")
+            } else {
+                continue;
+            };
+            return Err(format!(
+                "{disk} is a disk of tgt, which lets a barred host erase blocks; expected {remedy}. OPERATING.md has a \
+                 udev rule"
+            ));
+        }
+        Ok(())
+    }
+
     /// A loop device that uses this unit. It does not prevent an exclusive open.
     pub(super) fn loop_device(&self) -> Option<String> {
         let all = BTreeSet::from_iter(stacked(&self.top).iter().filter_map(|layer| number(layer)));
-        let backing = |disk: &Path| namespace::block_device(text(&disk.join("loop/backing_file"))?);
+        let backing = |disk: &Path| {
+            let file = text(&disk.join("loop/backing_file"))?;
+            namespace::block_device(&file).or_else(|| namespace::backing_device(&file))
+        };
         let mut disks = entries(Path::new("/sys/block"));
         let found = disks.find(|disk| backing(disk).is_some_and(|device| all.contains(&device)));
         found.map(|disk| name(&disk))
@@ -208,6 +234,23 @@ mod tests {
         let found = Vec::from_iter(units.iter().map(|unit| (&*unit.id, unit.paths.len())));
         assert_eq!(found, [("naa.1", 2), ("naa.2", 1)]);
         assert_eq!(units[1].uppermost(), [(254, 1), (8, 2)].into());
+    }
+
+    #[test]
+    fn a_disk_of_tgt_is_refused_while_any_path_can_erase_blocks() {
+        let sys = Sys::new();
+        let check = || sys.units(&["dm-0"]).unwrap()[0].check_erasing();
+        assert_eq!(check(), Ok(()));
+        sys.write("sdb/device/vendor", "IET     \n");
+        for (limit, words) in [
+            ("discard_max_hw_bytes", "thin_provisioning"),
+            ("write_zeroes_max_bytes", "max_write_same_blocks"),
+        ] {
+            sys.write(&format!("sdb/queue/{limit}"), "4096\n");
+            assert!(check().unwrap_err().contains(words));
+            sys.write(&format!("sdb/queue/{limit}"), "0\n");
+        }
+        assert_eq!(check(), Ok(()));
     }
 
     #[test]
