@@ -277,6 +277,7 @@ fn mount_once(
         let reservation = reservation.inspect_err(forget)?;
         if !has_claim {
             // An earlier mount had the claim, and is gone now.
+            notices.retain(|notice| !matches!(notice, Notice::DeviceInUse(_)));
             options.claim = device::claim(&args.device, || false).ok().flatten();
         }
         voter.fence_param = reservation.param();
