@@ -68,6 +68,23 @@ pub(super) fn nvme(lab: &mut Lab) -> Result<()> {
     lead_again(lab)
 }
 
+/// A disk stays open after its program, as for a write that no counter shows. The host must not
+/// register again, because the disk would then accept that write.
+pub(super) fn open_device(lab: &mut Lab) -> Result<()> {
+    prepare(lab, "prepare ext4")?;
+    let guest = &mut lab.guests[0];
+    lead(guest)?;
+    guest.must("exec 7</proc/$(pidof scribe)/root/dev/sdb; kill $main")?;
+    let code = guest.run("wait $main")?;
+    ensure(code == 5, || format!("the stop ended with {code}, expected 5"))?;
+    guest.must("exec 7<&-")?;
+    start(guest)?;
+    guest.wait("left a device open")?;
+    guest.must("rm -f /run/ostrakon/*/*.open")?;
+    start(guest)?;
+    guest.wait(" started ").map(drop)
+}
+
 /// Makes the filesystem, and runs a command on both guests.
 fn prepare(lab: &mut Lab, command: &str) -> Result<()> {
     let options = ["-b4096", "-Elazy_itable_init=0,lazy_journal_init=0"];
@@ -90,8 +107,14 @@ fn follow(guest: &mut Guest) -> Result<()> {
     guest.wait(" connected ").map(drop)
 }
 
-/// A disk with a thin pool is refused. A host warns if the leader has other disks.
+/// A disk that a barred host could zero is refused, and so is one with a thin pool. A host warns if
+/// the leader has other disks.
 fn refusals(guest: &mut Guest) -> Result<()> {
+    let limit = "$(echo /sys/block/sdb/device/scsi_disk/*/max_write_same_blocks)";
+    guest.must(&format!("echo 8 >{limit}"))?;
+    start(guest)?;
+    guest.wait("sdb is a disk of tgt")?;
+    guest.must(&format!("echo 0 >{limit}"))?;
     guest.must("dmsetup --noudevsync create pool_tdata --table '0 8 linear /dev/sdb 0'")?;
     start(guest)?;
     guest.wait("sdb carries dm-0")?;

@@ -36,9 +36,11 @@ pub(crate) struct Options {
     /// The scenarios to play (default: all)
     /// - reservation: a frozen host is barred from the disk by --fence scsi, and goes on
     /// - twin: --fence scsi bars a running host that looks like an earlier boot of its successor
+    /// - late-claim: a mount with --fence scsi claims a volume that was in use when it started
     /// - barred-data: a frozen host with a mounted ext4 is barred, goes on, and leads again
     /// - barred-paths: the same through multipath and a volume on top, while paths come and go
     /// - barred-nvme: the same with NVMe over TCP; needs Linux 6.13, with its modules decompressed
+    /// - open-device: a disk stays open after its program; the host does not register again
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power
     /// - watchdog: ostrakon freezes, or writes hang; --fence lease with a watchdog device
     /// - time-outs: --fence lease alone; the kernel's time-outs are refused, and the advice holds

@@ -11,12 +11,14 @@ use super::{data_disks, failed_write, under_way, watchdog};
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 19] = [
+pub(super) const ALL: [Scenario; 21] = [
     ("reservation", reservation),
     ("twin", twin),
+    ("late-claim", late_claim),
     ("barred-data", data_disks::single_path),
     ("barred-paths", data_disks::multipath),
     ("barred-nvme", data_disks::nvme),
+    ("open-device", data_disks::open_device),
     ("power-switch", power_switch),
     ("watchdog", watchdog),
     ("time-outs", time_outs),
@@ -96,6 +98,23 @@ fn twin(lab: &mut Lab) -> Result<()> {
     lab.guests[0].wait("TERM 1 CANNOT WRITE")?;
     println!("  the second instance serves, and the disk refused the write of the first");
     Ok(())
+}
+
+/// A mount starts while the volume is claimed, and the claim ends before the mount registers. The
+/// mount must then claim the volume. Otherwise the next start would not notice its hung writes.
+fn late_claim(lab: &mut Lab) -> Result<()> {
+    const CLAIM: &str = "dmsetup --noudevsync create claim --table '0 8 linear /dev/sda 0'";
+    let guest = &mut lab.guests[0];
+    guest.must(CLAIM)?;
+    guest.start(RESERVING_MOUNT)?;
+    // The mount makes its lock file between its first try and its registration.
+    guest.must("until set -- /run/ostrakon/*/*.lock; [ -e $1 ]; do :; done; kill -STOP $!")?;
+    guest.must("dmsetup --noudevsync remove claim")?;
+    guest.type_in("kill -CONT $!")?;
+    guest.wait("\"event\":\"serving\"")?;
+    ensure(guest.run(CLAIM)? != 0, || {
+        "the mount serves, but has not claimed the volume".to_owned()
+    })
 }
 
 /// The successor has each failed host switched off before its own program begins.
