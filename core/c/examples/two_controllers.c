@@ -31,8 +31,10 @@ enum {
     CONNS = OSTRAKON_CONNS(CLIENTS) + 1,
     /* Blocks of the shared file. */
     DISK_BLOCKS = 1024,
-    /* How often a victim and a full listener are looked at. */
-    LOOK_MS = 5
+    /* How often a victim, a draining cache and a full listener are looked at. */
+    LOOK_MS = 5,
+    /* How long the pretended write-back cache of an active controller needs to drain. */
+    DRAIN_MS = 400
 };
 
 /* A connection, and its input that the mount has not consumed. */
@@ -55,6 +57,9 @@ static struct {
     int pid;
     unsigned long long started;
 } victim;
+
+/* When the cache will be empty; 0 while it does not drain. */
+static uint64_t drained_at;
 
 static void must(const char *what, int works) {
     if (works) return;
@@ -287,7 +292,8 @@ static void wait_for(void *context, ostrakon_mount *mount, uint64_t deadline_us)
         timeout_ms = 0;
     }
     if (listener >= 0) accepts = yes(ostrakon_may_accept(mount, now(NULL)));
-    if ((victim.pid != 0 || (listener >= 0 && !accepts)) && timeout_ms > LOOK_MS) timeout_ms = LOOK_MS;
+    if ((victim.pid != 0 || drained_at != 0 || (listener >= 0 && !accepts)) && timeout_ms > LOOK_MS)
+        timeout_ms = LOOK_MS;
     for (i = 0; i < CONNS; i++) {
         fds[i].fd = conns[i].fd; /* poll leaves out what is -1 */
         fds[i].events = conns[i].connecting ? POLLOUT : POLLIN;
@@ -310,13 +316,17 @@ static void wait_for(void *context, ostrakon_mount *mount, uint64_t deadline_us)
 
 /* ---- what the mount tells ---- */
 
-/* An appliance begins and ends its service here. This one has nothing to stop but its word. */
+/* An appliance begins and ends its service here. It answers NOTHING only when its cache is empty. */
 static uint32_t follow(void *context, const ostrakon_leadership *leadership) {
     static int active;
     const int leads = leadership->kind == OSTRAKON_LEADERSHIP_KIND_LEAD;
-    (void)context;
+    if (active && !leads) {
+        if (drained_at == 0) drained_at = now(context) + DRAIN_MS * 1000u;
+        if (now(context) < drained_at) return OSTRAKON_REMAINS_UNKNOWN;
+    }
     if (leads != active) puts(leads ? "ACTIVE" : "STANDBY");
     active = leads;
+    drained_at = 0;
     return OSTRAKON_REMAINS_NOTHING;
 }
 

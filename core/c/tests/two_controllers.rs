@@ -211,6 +211,37 @@ fn a_controller_that_leaves_hands_over_without_a_fence() {
     assert!(!second.has_said("its fence was confirmed"), "{:?}", second.seen);
 }
 
+/// The first controller says STANDBY when its cache has drained. Both write to one pipe, which
+/// keeps the order of their lines.
+#[test]
+fn no_controller_is_active_before_the_cache_of_the_last_one_has_drained() {
+    let test = "no_controller_is_active_before_the_cache_of_the_last_one_has_drained";
+    let scratch = tempfile::tempdir().expect("a scratch folder");
+    let Some(program) = build(scratch.path(), test) else {
+        return;
+    };
+    let image = scratch.path().join("shared.img");
+    let format = Command::new(&program).arg("format").arg(&image).status();
+    assert!(format.expect("the example runs").success());
+    let mut both = controller("first and second", &program, &image);
+    both.must_say("ACTIVE");
+    both.must_say("connected term=1");
+    let script = format!(
+        "exec \"$0\" run \"$1\" 127.0.0.1:{} >/proc/{}/fd/1",
+        free_port(),
+        both.child.id()
+    );
+    let _second = Process::start(
+        "second",
+        Command::new("sh").args(["-c", &script]).args([program, image]),
+    );
+    both.must_say("connected term=1");
+    both.leave();
+    both.must_say("ACTIVE");
+    assert!(both.has_said("STANDBY"), "{:?}", both.seen);
+    assert!(!both.has_said("its fence was confirmed"), "{:?}", both.seen);
+}
+
 #[test]
 fn a_controller_whose_port_is_taken_is_never_active() {
     let scratch = tempfile::tempdir().expect("a scratch folder");
