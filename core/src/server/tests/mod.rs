@@ -11,6 +11,7 @@ mod evicted_voters;
 mod hostile;
 mod impostors;
 mod inputs;
+mod late_search;
 mod late_writes;
 mod leaving;
 mod life;
