@@ -5,7 +5,9 @@
 
 use ostrakon_core::bounds::LOG_ENTRIES_MAX;
 use ostrakon_core::platform::event::{Event, GaveUp, Silenced};
+use ostrakon_tests::sim::dice::Dice;
 use ostrakon_tests::sim::options::{FenceKind, Span};
+use ostrakon_tests::sim::trace::Listen;
 use ostrakon_tests::sim::{World, voters};
 
 fn elections(world: &World) -> usize {
@@ -498,6 +500,27 @@ fn a_host_that_is_alone_succeeds_itself_though_w_is_longer_than_the_fence_time_o
         world.restart(server);
         world.expect_within(15_000, "the host serves again", |world| world.server().is_some());
     });
+}
+
+/// The host cannot switch itself off. So it waits for an operator, who reboots it after 30 s.
+#[test]
+fn a_host_that_is_alone_does_not_serve_beside_what_its_program_left() {
+    let leaves_something =
+        |options: &mut ostrakon_tests::sim::Options| options.program.remains_ppm = 1_000_000;
+    let scenario = voters(1).fence(FenceKind::PowerOff).with(leaves_something);
+    // Not played with power cuts, after which all mounts must leave cleanly.
+    let mut world = World::new(scenario.options, Dice::new(0), Listen::Nobody);
+    world.restart(0);
+    world.expect_server();
+    world.run_for(1_000);
+    world.unmount(0);
+    world.run_for(10_000);
+    assert!(world.restart(0));
+    world.run_for(25_000);
+    assert_eq!(world.server(), None);
+    world.run_for(25_000);
+    world.restart(0);
+    world.expect_server();
 }
 
 /// A look at a lost region takes longer than the lease. Without a new region, the leader would lose

@@ -22,7 +22,12 @@ pub enum FenceStep {
     Report(ProcId, Ballot, FenceOutcome),
     /// A process has waited until the writes of a dead process of its own host are over.
     Outwaited(ProcId, Ballot),
+    /// An operator reboots the host of this process, if its program has still left something.
+    Reboot(ProcId),
 }
+
+/// How long an operator needs to reboot a host that cannot silence its own dead process.
+const OPERATOR_TIME: Time = 30_000_000;
 
 impl Options {
     /// The longest duration of a fence, as a host tells its mount: that of its agents, or of its
@@ -96,9 +101,19 @@ impl World {
             FenceStep::Outwaited(by, victim) => {
                 self.outwaits.remove(&(by, victim));
                 let proc = self.by_rid[&victim.rid];
+                if self.has_left_something(proc) {
+                    // As on Linux, only another host or a reboot can end that.
+                    self.after(OPERATOR_TIME, Happening::Fence(FenceStep::Reboot(proc)));
+                    return self.fence_step(FenceStep::Report(by, victim, FenceOutcome::Failed));
+                }
                 self.procs[proc].fenced = true;
                 self.end_program_of(proc);
                 self.fence_step(FenceStep::Report(by, victim, FenceOutcome::Drained));
+            }
+            FenceStep::Reboot(proc) => {
+                if self.has_left_something(proc) {
+                    self.power_off(self.procs[proc].host);
+                }
             }
         }
     }

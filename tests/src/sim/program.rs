@@ -173,6 +173,14 @@ impl World {
         }
     }
 
+    /// Whether the program of this process has left something behind, and its platform knows.
+    pub(crate) fn has_left_something(&self, proc: ProcId) -> bool {
+        let program = self.hosts[self.procs[proc].host].program;
+        program.is_some_and(|program| {
+            program.proc == proc && matches!(program.stopping, Some(Stopping::Remains))
+        })
+    }
+
     /// Ends the program of this process, because it was fenced.
     pub(crate) fn end_program_of(&mut self, proc: ProcId) {
         let host = self.procs[proc].host;
