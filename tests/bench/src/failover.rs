@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use crate::peers::{Etcd, Sanlock};
 use crate::report::{median, spread};
-use crate::{Bench, server, voter};
+use crate::{Bench, server, switch, voter};
 
 const TEXT: &str = "\
 - **ostrakon**: three voters and a plain client run as processes on one image file, with quorum 2. The
@@ -19,6 +19,9 @@ const TEXT: &str = "\
   the hand-over after SIGTERM. *Join* is the time of a voter, from its start until it is welcomed. In
   the rows with a slower disk, each disk operation of each process is delayed. How much longer the
   fail-over takes tells how many disk operations wait for one another. *Before* is an earlier build.
+  *Agent* is `ostrakon fence-kill`, which knows when the last write of its victim is over. *Switch* is
+  a script that only confirms, as a power switch does. The server then rewrites the client table
+  first. A program of `ostrakon run` begins `--io-timeout-ms` (4 s) after such a fence.
 - **etcd**: three members on loopback addresses. The time ends when another member accepts a write.
   *Tight* is a heartbeat of 10 ms and an election time of 100 ms, the shortest that etcd accepts.
 - **sanlock**: two hosts without a watchdog. The daemon of the first host and the program that holds
@@ -85,6 +88,8 @@ fn ostrakon(
     let times = fail_overs(bench, binary, agent, &[], rounds)?;
     row(bench, rows, &format!("{build}, agent"), &times, None);
     let fast = median(&times.killed);
+    let times = fail_overs(bench, binary, &switch()?, &[], rounds)?;
+    row(bench, rows, &format!("{build}, switch"), &times, None);
     for (delay, rounds) in [(1, rounds), (10, rounds.min(3)), (40, 1)] {
         let times = fail_overs(
             bench,
@@ -142,8 +147,9 @@ fn fail_overs(
     let mut times = Times::default();
     let signals = [Signal::KILL, Signal::TERM].repeat(rounds);
     for (round, signal) in signals.into_iter().chain([Signal::STOP]).enumerate() {
-        // Lets the work that follows an election end.
-        std::thread::sleep(Duration::from_millis(500));
+        // Lets the work that follows an election end. After a switch, that takes W more.
+        let after_switch = matches!(fence, Fence::Other(_)) && signal == Signal::TERM;
+        std::thread::sleep(Duration::from_millis(if after_switch { 4_500 } else { 500 }));
         let (leader, term) = server(&cluster)?;
         let (from, started) = (cluster.log().mark(), Instant::now());
         cluster.get_mut(leader).signal(signal)?;

@@ -20,6 +20,8 @@ file every 50 ms. All processes of the first host are stopped (SIGSTOP). When th
 has begun, they go on (SIGCONT). The lines that the first program writes in the next three seconds are
 counted. Each of them is a write to shared data by two hosts at once.
 
+The agent is `ostrakon fence-kill`. After a power switch, the program begins 4 s later.
+
 Under a lease without a watchdog, one such line is possible. The program was frozen between two of its
 own steps, and is ended as soon as it runs again.";
 

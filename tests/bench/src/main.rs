@@ -131,7 +131,33 @@ fn voter(cluster: &mut Cluster, name: &str, fence: &Fence, arguments: &[&str]) -
         fence: Some(fence.clone()),
         ..Options::voter(cluster.free_addr()?)
     };
-    cluster.mount(name, options.with(arguments))
+    match fence {
+        Fence::Other(_) => voter_behind_switch(cluster, name, options.with(arguments)),
+        _ => cluster.mount(name, options.with(arguments)),
+    }
+}
+
+/// A fence of which ostrakon knows only that it has confirmed, as of a power switch.
+fn switch() -> Result<Fence> {
+    let script = target_folder().join("bench-switch");
+    let text = "kill -KILL \"$(cat \"$1/$OSTRAKON_VICTIM_PARAM/pid\")\" 2>/dev/null\nexit 0\n";
+    std::fs::write(&script, text).during("writing a script")?;
+    Ok(Fence::Other(format!("script:sh {}", script.display())))
+}
+
+/// Starts a voter with its own runtime directory. So it cannot see that another voter has died.
+fn voter_behind_switch(cluster: &mut Cluster, name: &str, mut options: Options) -> Result<MountId> {
+    let own = cluster.folder().join(name);
+    std::fs::create_dir(&own).during("making a runtime directory")?;
+    if let Some(Fence::Other(script)) = &mut options.fence {
+        *script += &format!(" {}", cluster.folder().display());
+    }
+    let options = options.with(&["--fence-param", name]);
+    let mut command = cluster.tool().mount_command(&options);
+    command.env("OSTRAKON_RUNTIME_DIR", &own);
+    let id = cluster.start(name, options, command)?;
+    std::fs::write(own.join("pid"), cluster.get(id).pid().to_string()).during("noting a pid")?;
+    Ok(id)
 }
 
 /// The mount that the device names as server, and its term.

@@ -16,7 +16,7 @@ with the smallest and the largest value in brackets. An empty field was not meas
 ";
 
 /// Ratios, and the largest that meets the goal. Some have no goal.
-const RATIOS: [(&str, &str, &str, f64); 10] = [
+const RATIOS: [(&str, &str, &str, f64); 11] = [
     ("fail-over, agent / etcd", "ostrakon, agent", "etcd", 0.1),
     (
         "fail-over, agent / etcd at its tightest",
@@ -28,6 +28,12 @@ const RATIOS: [(&str, &str, &str, f64); 10] = [
         "fail-over, agent / an earlier build",
         "ostrakon, agent",
         "before, agent",
+        1.0,
+    ),
+    (
+        "fail-over, switch / an earlier build",
+        "ostrakon, switch",
+        "before, switch",
         1.0,
     ),
     (
