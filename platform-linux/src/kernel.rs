@@ -29,6 +29,10 @@ const GET_SUPPORT: Opcode = opcode::read::<[u32; 10]>(b'W', 0);
 /// `BLKFLSBUF` of linux/fs.h. It has no argument.
 const FLUSH_BUFFERS: Opcode = opcode::none(0x12, 97);
 
+/// `BLKBSZGET` and `BLKBSZSET` of linux/fs.h. Their numbers name a `size_t`, but they take an int.
+const GET_BLOCK_SIZE: Opcode = opcode::read::<usize>(0x12, 112);
+const SET_BLOCK_SIZE: Opcode = opcode::write::<usize>(0x12, 113);
+
 /// `FS_IOC_SHUTDOWN` of ext4, xfs and f2fs. Its argument is a `u32` of flags.
 const SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
 
@@ -64,6 +68,19 @@ pub(crate) fn flush_buffers(device: &OwnedFd) -> Result<(), Errno> {
     // SAFETY: BLKFLSBUF takes no argument and writes nothing. Any other kind of file answers with
     // an error.
     unsafe { ioctl(device, NoArg::<FLUSH_BUFFERS>::new()) }
+}
+
+/// The size of the blocks in the kernel's cache of a block device.
+pub(crate) fn block_size(device: &OwnedFd) -> Result<i32, Errno> {
+    // SAFETY: BLKBSZGET writes one int. Any other kind of file answers with an error.
+    unsafe { ioctl(device, Getter::<GET_BLOCK_SIZE, i32>::new()) }
+}
+
+/// Changes that size. The kernel then drops the whole cache of the device.
+pub(crate) fn set_block_size(device: &OwnedFd, mut bytes: i32) -> Result<(), Errno> {
+    // SAFETY: BLKBSZSET reads one int and writes nothing. Any other kind of file answers with an
+    // error.
+    unsafe { ioctl(device, Updater::<SET_BLOCK_SIZE, i32>::new(&mut bytes)) }
 }
 
 /// Makes the filesystem that holds `file` drop what it has not written, and write nothing more.

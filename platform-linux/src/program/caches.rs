@@ -48,6 +48,11 @@ const FLUSH_SHARE: Step = Step {
     ..FLUSH
 };
 
+const PURGE: Step = Step {
+    run: purge,
+    late: "the kernel's cache of DISK may still have old data (check the path to this disk)",
+};
+
 const AWAIT_READS: Step = Step {
     run: under_way::await_reads,
     late: "DISK may still have a read under way that brings old data (check the path to this disk)",
@@ -99,7 +104,11 @@ impl Disks {
         let late = run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
         // This host writes to a disk whose flush is slow. An unnamed one belongs to another
         // service.
-        late.filter(|_| *self != Self::All).map_or(Ok(()), Err)
+        late.filter(|_| *self != Self::All).map_or(Ok(()), Err)?;
+        // Only named disks, because a purge could drop what another service has just written.
+        let named = self.resolve().into_iter().map(Disk::of);
+        let parts = named.flat_map(|disk| disk.with_all_above()).filter_map(name);
+        run_all(&parts.collect(), PURGE, Instant::now() + REFRESH_TIME).map_or(Ok(()), Err)
     }
 
     /// Makes the kernel write its cache of these disks and of all network filesystems, and waits
@@ -310,6 +319,30 @@ fn flush(disk: &Path) {
     // that cache: each write then succeeds or is dropped. An empty drive has another error.
     if flushed == Err(Errno::NXIO) {
         rustix::fs::sync();
+    }
+}
+
+/// Drops the pages that [`flush`] leaves: those that a process has mapped, or has sent to a pipe or
+/// socket. Only a change of the block size does that, as when ext4 is mounted.
+///
+/// The kernel refuses this for a disk that is mounted or has a device above it. Before Linux 6.15,
+/// it has no second size for a disk with sectors of 4096 bytes.
+fn purge(disk: &Path) {
+    // A disk and its partition cannot be claimed at the same time.
+    static ALONE: Mutex<()> = Mutex::new(());
+    let _alone = ALONE.lock();
+    let Ok(disk) = open(disk, OFlags::EXCL) else {
+        return;
+    };
+    let Ok(usual) = kernel::block_size(&disk) else {
+        return;
+    };
+    for bytes in [usual / 2, usual * 2] {
+        if kernel::set_block_size(&disk, bytes).is_ok() {
+            // The other size works too.
+            let _ = kernel::set_block_size(&disk, usual);
+            return;
+        }
     }
 }
 
