@@ -1,16 +1,15 @@
 //! An exhaustive search for one late write to the client table, with core's own servers and clients.
 //!
 //! A server is fenced during a change of the table. The search tries each write of that change as
-//! the late one. It lets that write land after each write of the successor, and lets the successor
-//! die after each of its writes. No client that the successor has welcomed may lose its record.
+//! the late one. It lets that write land after each step of the successor. The successor may die at
+//! any step. So at each step, the device must have a record of every client that it has welcomed.
+
+use core::cell::Cell;
 
 use crate::format::ids::BlockNo;
 use crate::platform::time::Duration;
 use crate::testing::sessions::World;
 use crate::testing::{FAILS, Io, rid};
-
-/// The successor makes at most this many writes before all clients are connected.
-const WRITES_MAX: u32 = 10;
 
 #[derive(Clone, Copy, Debug)]
 struct Case {
@@ -20,10 +19,8 @@ struct Case {
     late: u32,
     /// The copy of the table that refuses the writes of the successor.
     bad_copy: Option<u64>,
-    /// Writes of the successor before the late write lands.
-    lands_after: u32,
-    /// Writes of the successor before its disk hangs.
-    dies_after: u32,
+    /// Whether a new client comes to the successor.
+    has_newcomer: bool,
 }
 
 /// Runs the first server until its late write. Returns that write, and the client that it concerns.
@@ -43,8 +40,8 @@ fn fence_during_a_change(world: &mut World, case: Case) -> (Io, usize) {
     (late, client)
 }
 
-/// Returns the number of clients that the successor has welcomed.
-fn play(case: Case) -> usize {
+/// Returns whether the write landed before the end of W.
+fn play(case: Case, lands_after: u32) -> bool {
     let mut world = World::with_voters(1, 2);
     let (late, client) = fence_during_a_change(&mut world, case);
     let geometry = world.disk.super_block().geometry;
@@ -52,44 +49,58 @@ fn play(case: Case) -> usize {
         let bad = BlockNo(geometry.clients.0 + copy * u64::from(geometry.clients_blocks));
         world.fault = FAILS.on(move |io| io.writes(bad));
     }
-    world.disk.writes_left = Some(case.dies_after);
-    let lands_at = world.disk.writes + case.lands_after;
     world.serve(1, 2);
     let (now, write_time) = (world.now, world.nodes[1].config.write_time_max);
     world.server(1).expect_late_write(now, now + write_time);
-    let newcomer = world.plain();
+    let nodes = [Some(1), Some(client), case.has_newcomer.then(|| world.plain())];
+    // A step is a completed disk request, or a change of a connection.
+    let before = Cell::new(None);
+    let check_step = |world: &World| {
+        let is_welcomed = |&node: &usize| {
+            let server = world.nodes[node].client.connected_to();
+            server.is_some_and(|(ballot, _)| ballot.term.0 == 2)
+        };
+        let welcomed = nodes.map(|node| node.filter(is_welcomed));
+        let state = Some((
+            world.disk.reads + world.disk.writes + world.disk.flushes,
+            welcomed,
+        ));
+        let is_step = before.replace(state) != state;
+        let has_record = |&node: &usize| world.recorded().contains(&rid(node).value());
+        assert!(
+            !is_step || welcomed.iter().flatten().all(has_record),
+            "{case:?}, step {lands_after}"
+        );
+        is_step
+    };
 
-    let half = Duration(write_time.0 / 2);
-    world.run_until(half, |world| world.disk.writes >= lands_at);
+    let steps = Cell::new(0);
+    let is_due = |world: &World| check_step(world) && steps.replace(steps.get() + 1) == lands_after;
+    let is_early = world.run_until(Duration(write_time.0 - 1), is_due);
     world.disk.carry_out(&late);
-    world.pass(write_time);
-    let welcomed = [1, client, newcomer].map(|node| world.is_connected(node).then(|| rid(node).value()));
-    for rid in welcomed.iter().flatten() {
-        assert!(world.recorded().contains(rid), "{case:?}: {rid} has no record");
-    }
-    welcomed.iter().flatten().count()
+    before.set(None);
+    world.run_until(write_time.times(2), |world| {
+        check_step(world);
+        false
+    });
+    assert!(world.is_connected(1), "{case:?}: nobody was welcomed");
+    is_early
 }
 
 #[test]
 fn no_order_of_a_late_write_and_a_crash_costs_a_welcomed_client_its_record() {
     for (evicts, late) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
         for bad_copy in [None, Some(0), Some(1)] {
-            let mut welcomed = 0;
-            for dies_after in 0..=WRITES_MAX {
-                for lands_after in 0..=dies_after + 1 {
-                    welcomed = play(Case {
-                        evicts,
-                        late,
-                        bad_copy,
-                        lands_after,
-                        dies_after,
-                    });
-                }
+            for has_newcomer in [false, true] {
+                let case = Case {
+                    evicts,
+                    late,
+                    bad_copy,
+                    has_newcomer,
+                };
+                let steps = (0..).take_while(|&step| play(case, step)).count();
+                assert!(steps > 4, "{case:?}: only {steps} steps");
             }
-            assert!(
-                welcomed >= 2,
-                "{evicts}, {late}, {bad_copy:?}: the search ends too early"
-            );
         }
     }
 }
