@@ -89,23 +89,21 @@ fn a_device_that_stays_open_in_the_namespace_of_the_program_is_no_clean_stop() {
     assert_left(host, "is still open");
 }
 
-/// Two things are left: a write in a socket, and an open device. The next mount of this host can
-/// check only the socket. So the end of that write must not be enough.
+/// Two things are wrong at the stop: a disk counts no requests, and a device is open. The next mount
+/// of this host can check only the disk. So a repair of the disk must not be enough.
 #[test]
 fn a_host_that_starts_again_does_not_forget_an_open_device() {
-    let Some(stage) = Stage::new("an open device and a socket") else {
+    let Some(stage) = Stage::new("an open device and no counters") else {
         return;
     };
-    let target = log_in(&stage);
-    let mut first = host(&stage);
+    let mut first = host_with_counters(&stage, "1\n");
     let supervisor = first.wait("program_started")["pid"].clone();
     stage.wait_for("runs");
     let _open = fs::File::open(format!("/proc/{supervisor}/root{}", stage.disks[1])).unwrap();
-    let socket = failed_connection(&target);
+    fs::write(stage.path("iostats"), "0\n").unwrap();
     first.signal(Signal::TERM);
     assert_eq!(first.end().code(), Some(5));
-    drop((target, socket));
-    let report = host(&stage).wait("fence_report");
+    let report = host_with_counters(&stage, "1\n").wait("fence_report");
     assert_eq!(report["done"], json!(false), "{report}");
 }
 
@@ -125,18 +123,17 @@ fn a_user_namespace_with_the_devices_of_its_host_stops_cleanly() {
     if let Err(why) = command("unshare", &[&unshare[..], &["true"]].concat()) {
         return ostrakon_harness::skipped::note(test, &why);
     }
-    let inner = stage.command(1, &[AGENT, &["--disk", "none"]].concat(), RUNS);
+    let options = [AGENT, &["--disk", "none", "--on-exit", "leave"]].concat();
+    let inner = stage.command(1, &options, "true");
     let mut outer = Command::new("unshare");
     outer
-        .args(&unshare[..3])
+        .args(unshare)
         .args(["sh", "-c", "mount --rbind /dev /dev && exec \"$@\"", "sh"])
         .arg(inner.get_program())
         .args(inner.get_args())
         .envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))))
         .stdout(Stdio::null());
     let mut host = Mount::start_run(outer);
-    stage.wait_for("runs");
-    host.signal(Signal::TERM);
     assert_eq!(host.end().code(), Some(0));
 }
 
@@ -157,11 +154,7 @@ fn the_current_folder_and_shared_memory_keep_no_device_open() {
 
 /// The host reads its setting `iostats` of its disk from a file. The real setting would disturb
 /// other tests.
-#[test]
-fn a_disk_that_counts_no_requests_permits_no_clean_stop_and_no_start() {
-    let Some(stage) = Stage::new("a disk without counters") else {
-        return;
-    };
+fn host_with_counters(stage: &Stage, iostats: &str) -> Mount {
     let setting = stage.disks[1].replace("/dev", "/sys/block") + "/queue/iostats";
     let (file, inner) = (stage.path("iostats"), stage.command(1, AGENT, RUNS));
     let mut outer = Command::new("unshare");
@@ -177,8 +170,16 @@ fn a_disk_that_counts_no_requests_permits_no_clean_stop_and_no_start() {
         .args(inner.get_args())
         .envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))))
         .stdout(Stdio::null());
-    fs::write(&file, "0\n").unwrap();
-    let mut host = Mount::start_run(outer);
+    fs::write(&file, iostats).unwrap();
+    Mount::start_run(outer)
+}
+
+#[test]
+fn a_disk_that_counts_no_requests_permits_no_clean_stop_and_no_start() {
+    let Some(stage) = Stage::new("a disk without counters") else {
+        return;
+    };
+    let (file, mut host) = (stage.path("iostats"), host_with_counters(&stage, "0\n"));
     let failed = host.wait("program_failed");
     assert!(failed.to_string().contains("queue/iostats"), "{failed}");
     fs::write(&file, "1\n").unwrap();
