@@ -7,8 +7,8 @@ use std::io::{self, BufRead, BufReader};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::time::Duration;
@@ -32,6 +32,8 @@ pub(super) struct Attendant {
     pub(super) write_time_max: Duration,
     pub(super) orders: UnixStream,
     pub(super) ballot: Ballot,
+    /// The last leadership in which the disks were purged.
+    pub(super) purged: Arc<Mutex<Option<Ballot>>>,
     pub(super) lock: Arc<MountLock>,
     /// `None` if the program has no block devices.
     pub(super) disk_errors: Option<DiskErrors>,
@@ -69,7 +71,7 @@ impl Attendant {
     fn start(&self, mut command: Command) -> io::Result<(Child, Addresses)> {
         let before = Addresses::now()?;
         if self.reaches_disks() {
-            self.options.disks.refresh().map_err(io::Error::other)?;
+            self.drop_caches().map_err(io::Error::other)?;
         }
         let own = File::open("/proc/thread-self/ns/pid")?;
         if self.options.namespaces {
@@ -99,6 +101,18 @@ impl Attendant {
         (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
         order(&self.orders, Order::Start);
         Ok((supervisor, before))
+    }
+
+    /// Purges the disks once in each leadership. Later a writer of the service may be running, which
+    /// --on-elected or an earlier run has started. That hook has its own purge.
+    fn drop_caches(&self) -> Result<(), String> {
+        let mut purged = self.purged.lock().expect("no holder panics");
+        if self.options.has_elected_hook || *purged == Some(self.ballot) {
+            return self.options.disks.refresh();
+        }
+        self.options.disks.purge()?;
+        *purged = Some(self.ballot);
+        Ok(())
     }
 
     /// Notes these devices for the next mount of this host. The filesystems of the service always

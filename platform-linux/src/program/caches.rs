@@ -104,8 +104,16 @@ impl Disks {
         let late = run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
         // This host writes to a disk whose flush is slow. An unnamed one belongs to another
         // service.
-        late.filter(|_| *self != Self::All).map_or(Ok(()), Err)?;
-        // Only named disks, because a purge could drop what another service has just written.
+        late.filter(|_| *self != Self::All).map_or(Ok(()), Err)
+    }
+
+    /// Like [`refresh`](Self::refresh), and also drops the pages of named disks that are in use.
+    /// Call this only before anything of the service runs, because it may drop a new write.
+    ///
+    /// # Errors
+    /// As for `refresh`.
+    pub fn purge(&self) -> Result<(), String> {
+        self.refresh()?;
         let named = self.resolve().into_iter().map(Disk::of);
         let parts = named.flat_map(|disk| disk.with_all_above()).filter_map(name);
         run_all(&parts.collect(), PURGE, Instant::now() + REFRESH_TIME).map_or(Ok(()), Err)

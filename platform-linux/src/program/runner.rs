@@ -135,6 +135,8 @@ pub struct Runner {
     tell: Tell,
     events: mpsc::Receiver<RunnerEvent>,
     run: Option<Run>,
+    /// The last leadership in which the disks were purged.
+    purged: Arc<std::sync::Mutex<Option<Ballot>>>,
     restart_at: Instant,
     restart_pause: Duration,
     ending: Option<Ending>,
@@ -172,6 +174,7 @@ impl Runner {
             tell: Arc::new(tell),
             events,
             run: None,
+            purged: Arc::default(),
             restart_at: Instant(0),
             restart_pause: RESTART_PAUSE_MIN,
             ending: None,
@@ -367,6 +370,7 @@ impl Runner {
             write_time_max: self.write_time_max,
             orders: orders.try_clone()?,
             ballot,
+            purged: Arc::clone(&self.purged),
             lock: Arc::clone(&self.lock),
             disk_errors: self.options.block_devices.then(DiskErrors::watch),
             tell: Arc::clone(&self.tell),
@@ -418,6 +422,7 @@ mod tests {
         let lock = RuntimeDir::at(folder.path()).lock(VolumeId([1; 16]), Rid::new(1).unwrap());
         let options = ProgramOptions {
             has_deposed_hook: false,
+            has_elected_hook: false,
             command: vec!["true".into()],
             service: Service {
                 filesystems: Vec::new(),

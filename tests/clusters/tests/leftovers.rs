@@ -404,23 +404,6 @@ fn a_program_reads_what_other_hosts_wrote_to_a_disk_that_this_host_has_open() {
     first.end();
 }
 
-/// A backup on a host that does not lead has stalled. Its pipe holds a page of the disk's cache.
-#[test]
-fn a_program_reads_no_old_page_that_a_pipe_holds() {
-    let Some(stage) = Stage::new("an old page in a pipe") else {
-        return;
-    };
-    fs::write(&stage.disks[1], "old\n").unwrap();
-    let (backup, (_reader, pipe)) = (File::open(&stage.disks[1]).unwrap(), std::io::pipe().unwrap());
-    rustix::fs::sendfile(&pipe, &backup, None, 4096).unwrap();
-    fs::write(&stage.disks[0], "new\n").unwrap();
-    File::open(&stage.disks[0]).unwrap().sync_all().unwrap();
-    let options = [AGENT, &["--disk", &stage.disks[1]]].concat();
-    let _host = stage.host(1, &options, "head -n 1 $DISK >>$W; echo read >>$W; sleep 300");
-    stage.wait_for("read");
-    assert_eq!(stage.said(), ["new", "read"]);
-}
-
 #[test]
 fn a_filesystem_in_a_namespace_within_the_programs_is_no_clean_stop() {
     let Some(stage) = Stage::new("a filesystem in a nested namespace") else {

@@ -3,7 +3,7 @@
 
 mod common;
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::Path;
 
 use common::Mount;
@@ -98,4 +98,53 @@ fn a_process_of_the_host_that_can_still_write_to_a_named_disk_is_no_clean_stop()
         host.signal(Signal::TERM);
         assert_eq!(host.end().code(), Some(code), "{more:?}, writes: {writes}");
     }
+}
+
+/// A backup on a host that does not lead has stalled. Its pipe holds a page of the disk's cache.
+#[test]
+fn a_program_reads_no_old_page_that_a_pipe_holds() {
+    let Some(stage) = Stage::new("an old page in a pipe") else {
+        return;
+    };
+    fs::write(&stage.disks[1], "old\n").unwrap();
+    let _held = hold_page_and_write_elsewhere(&stage);
+    let options = [AGENT, &["--disk", &stage.disks[1]]].concat();
+    let _host = stage.host(1, &options, "head -n 1 $DISK >>$W; echo read >>$W; sleep 300");
+    stage.wait_for("read");
+    assert_eq!(stage.said(), ["new", "read"]);
+}
+
+/// A purge could drop what a writer of the service has just written. An old page shows whether there
+/// was one.
+#[test]
+fn the_cache_is_not_purged_after_the_hook_or_the_first_run() {
+    let waits = "echo waits >>$W; until grep -q go $W; do sleep 0.01; done";
+    let script =
+        format!("if grep -q go $W; then head -n 1 $DISK >>$W; echo read >>$W; sleep 300; fi; {waits}");
+    let hooks = ["--on-elected", waits, "--on-deposed", "true"];
+    for options in [&hooks[..], &["--on-exit", "restart"]] {
+        let Some(stage) = Stage::new("no second purge") else {
+            return;
+        };
+        fs::write(&stage.disks[1], "old\n").unwrap();
+        let _host = stage.host(
+            1,
+            &[AGENT, &["--disk", &stage.disks[1]], options].concat(),
+            &script,
+        );
+        stage.wait_for("waits");
+        let _held = hold_page_and_write_elsewhere(&stage);
+        fs::write(stage.path("witness"), "go\n").unwrap();
+        stage.wait_for("read");
+        assert_eq!(stage.said(), ["go", "old", "read"]);
+    }
+}
+
+/// Puts the first page of the second host's disk into a pipe. The first host then overwrites it.
+fn hold_page_and_write_elsewhere(stage: &Stage) -> impl Sized + use<> {
+    let (backup, (reader, pipe)) = (File::open(&stage.disks[1]).unwrap(), std::io::pipe().unwrap());
+    rustix::fs::sendfile(&pipe, &backup, None, 4096).unwrap();
+    fs::write(&stage.disks[0], "new\n").unwrap();
+    File::open(&stage.disks[0]).unwrap().sync_all().unwrap();
+    (backup, reader)
 }
