@@ -6,6 +6,7 @@
 
 use core::cell::Cell;
 
+use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::BlockNo;
 use crate::platform::time::Duration;
 use crate::testing::sessions::World;
@@ -25,6 +26,8 @@ struct Case {
 
 /// Runs the first server until its late write. Returns that write, and the client that it concerns.
 fn fence_during_a_change(world: &mut World, case: Case) -> (Io, usize) {
+    // After W, a server writes the whole table once more. That is not the change.
+    world.pass(Duration::from_secs(5));
     let client = world.plain();
     if case.evicts {
         world.settle();
@@ -34,6 +37,7 @@ fn fence_during_a_change(world: &mut World, case: Case) -> (Io, usize) {
     world.disk.writes_left = Some(case.late);
     assert!(world.run_until(Duration::from_secs(120), |world| world.disk.hung));
     let late = world.intercept(0, Duration::ZERO, Io::is_write);
+    assert_eq!(late.bytes.len(), BLOCK_BYTES, "a change has one block");
     world.kill(0);
     world.disk.mend();
     world.hosts[client].frozen = false;
