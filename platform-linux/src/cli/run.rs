@@ -161,7 +161,6 @@ impl Args {
             block_devices: !self.mount.is_lease_alone(),
             disks: self.mount.disks(),
             has_deposed_hook: self.mount.hooks().deposed.is_some(),
-            has_elected_hook: self.mount.hooks().elected.is_some(),
             service,
         })
     }

@@ -171,6 +171,9 @@ impl Duties {
                 if !self.left_behind {
                     self.remains = Remains::Nothing;
                 }
+                if let Some(runner) = &self.runner {
+                    runner.begin(self.hooks.command(Occasion::Elected).is_some());
+                }
                 match self.hooks.begin(Occasion::Elected, ballot) {
                     true => Stage::Elected(ballot),
                     false => Stage::Leads(ballot),

@@ -7,8 +7,8 @@ use std::io::{self, BufRead, BufReader};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::time::Duration;
@@ -32,8 +32,7 @@ pub(super) struct Attendant {
     pub(super) write_time_max: Duration,
     pub(super) orders: UnixStream,
     pub(super) ballot: Ballot,
-    /// The last leadership in which the disks were purged.
-    pub(super) purged: Arc<Mutex<Option<Ballot>>>,
+    pub(super) is_purged: Arc<AtomicBool>,
     pub(super) lock: Arc<MountLock>,
     /// `None` if the program has no block devices.
     pub(super) disk_errors: Option<DiskErrors>,
@@ -103,15 +102,13 @@ impl Attendant {
         Ok((supervisor, before))
     }
 
-    /// Purges the disks once in each leadership. Later a writer of the service may be running, which
-    /// --on-elected or an earlier run has started. That hook has its own purge.
+    /// Purges the disks only before the first run. Later a writer of the service may be running.
     fn drop_caches(&self) -> Result<(), String> {
-        let mut purged = self.purged.lock().expect("no holder panics");
-        if self.options.has_elected_hook || *purged == Some(self.ballot) {
+        if self.is_purged.load(Ordering::SeqCst) {
             return self.options.disks.refresh();
         }
         self.options.disks.purge()?;
-        *purged = Some(self.ballot);
+        self.is_purged.store(true, Ordering::SeqCst);
         Ok(())
     }
 

@@ -136,8 +136,6 @@ pub struct ProgramOptions {
     pub disks: Disks,
     /// Whether --on-deposed runs after the program. It may end a writer or a mount that is left.
     pub has_deposed_hook: bool,
-    /// Whether an --on-elected command runs before the program.
-    pub has_elected_hook: bool,
 }
 
 impl ProgramOptions {

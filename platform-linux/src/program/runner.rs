@@ -135,8 +135,8 @@ pub struct Runner {
     tell: Tell,
     events: mpsc::Receiver<RunnerEvent>,
     run: Option<Run>,
-    /// The last leadership in which the disks were purged.
-    purged: Arc<std::sync::Mutex<Option<Ballot>>>,
+    /// Whether the disks were purged since the service began on this host.
+    is_purged: Arc<AtomicBool>,
     restart_at: Instant,
     restart_pause: Duration,
     ending: Option<Ending>,
@@ -174,7 +174,7 @@ impl Runner {
             tell: Arc::new(tell),
             events,
             run: None,
-            purged: Arc::default(),
+            is_purged: Arc::default(),
             restart_at: Instant(0),
             restart_pause: RESTART_PAUSE_MIN,
             ending: None,
@@ -252,6 +252,12 @@ impl Runner {
         let run = self.run.as_ref()?;
         let stop_by = run.stop_by.filter(|_| !run.is_over.load(Ordering::SeqCst))?;
         Some(stop_by + STUCK_TIME)
+    }
+
+    /// Tells that the service begins on this host, so another host may have written to its disks.
+    /// `has_hook` says that --on-elected runs first, which has its own purge.
+    pub fn begin(&self, has_hook: bool) {
+        self.is_purged.store(has_hook, Ordering::SeqCst);
     }
 
     /// Tells that this host leads under this ballot until `until`, so the program may run.
@@ -370,7 +376,7 @@ impl Runner {
             write_time_max: self.write_time_max,
             orders: orders.try_clone()?,
             ballot,
-            purged: Arc::clone(&self.purged),
+            is_purged: Arc::clone(&self.is_purged),
             lock: Arc::clone(&self.lock),
             disk_errors: self.options.block_devices.then(DiskErrors::watch),
             tell: Arc::clone(&self.tell),
@@ -422,7 +428,6 @@ mod tests {
         let lock = RuntimeDir::at(folder.path()).lock(VolumeId([1; 16]), Rid::new(1).unwrap());
         let options = ProgramOptions {
             has_deposed_hook: false,
-            has_elected_hook: false,
             command: vec!["true".into()],
             service: Service {
                 filesystems: Vec::new(),

@@ -281,6 +281,28 @@ fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
     );
 }
 
+/// The leader keeps its term during the repair, and a pipe holds an old page of its disk.
+#[test]
+fn the_service_sees_a_repair_that_another_host_made_during_a_standby() {
+    let file = "device = \"/dev/disk/by-id/VOTES\"\ndisk = [\"/dev/disk/by-id/DATA\"]\n\
+                [program]\nexec = [\"sleep\", \"300\"]\n";
+    let Some(mut site) = site_of(file) else { return };
+    site.start(0).unwrap();
+    site.await_service(0).unwrap();
+    site.order(0, "standby", &[]).unwrap();
+    let (backup, (_reader, pipe)) = (
+        fs::File::open(&site.disks[0].path).unwrap(),
+        std::io::pipe().unwrap(),
+    );
+    rustix::fs::sendfile(&pipe, &backup, None, 4096).unwrap();
+    let repair = format!("echo repaired | dd of={} conv=fsync", site.disks[1].path);
+    run("sh", &["-c", &repair]).unwrap();
+    site.order(0, "standby", &["--off"]).unwrap();
+    site.await_service(0).unwrap();
+    let seen = run("head", &["-c", "8", &site.disks[0].path]).unwrap();
+    assert_eq!(seen, "repaired");
+}
+
 #[test]
 fn a_service_is_not_reported_as_stopped_while_its_hook_runs() {
     let hooks = "on-elected = \"true\"\non-deposed = \"touch $SITE/hook; while test -e $SITE/hook; do sleep 0.05; done\"";
