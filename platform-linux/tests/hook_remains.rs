@@ -23,7 +23,7 @@ impl Host {
         let bench = Bench::formatted("1");
         let script = "exec unshare --mount --net sh -ec 'ip link set lo up; mkfs.ext4 -q image.ext4 16M >&2; \
                       mkdir data; loop=$(losetup --find --show image.ext4); ln -s $loop disk; \
-                      trap \"losetup --detach $loop\" EXIT; echo ready; cat'";
+                      echo ready; cat'";
         let mut keeper = Command::new("sh")
             .args(["-c", script])
             .current_dir(bench.image().parent().unwrap())
@@ -72,6 +72,10 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         let _ = self.keeper.wait();
+        // From outside, because a test may have made the device unusable in its namespace.
+        let detach = "losetup --associated \"$0\" --noheadings --output NAME | xargs -r losetup --detach";
+        let image = self.bench.image().with_file_name("image.ext4");
+        let _ = Command::new("sh").args(["-c", detach]).arg(image).status();
     }
 }
 
