@@ -171,6 +171,14 @@ fn build(scratch: &Path, test: &str) -> Option<PathBuf> {
     Some(program)
 }
 
+/// Formats a new image beside the program.
+fn new_volume(program: &Path) -> PathBuf {
+    let image = program.with_file_name("shared.img");
+    let format = Command::new(program).arg("format").arg(&image).status();
+    assert!(format.expect("the example runs").success());
+    image
+}
+
 fn free_port() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     listener.local_addr().expect("a bound address").port().to_string()
@@ -197,9 +205,7 @@ fn a_controller_that_leaves_hands_over_without_a_fence() {
     ) else {
         return;
     };
-    let image = scratch.path().join("shared.img");
-    let format = Command::new(&program).arg("format").arg(&image).status();
-    assert!(format.expect("the example runs").success());
+    let image = new_volume(&program);
     let mut first = controller("first", &program, &image);
     first.must_say("ACTIVE");
     let mut second = controller("second", &program, &image);
@@ -220,9 +226,7 @@ fn no_controller_is_active_before_the_cache_of_the_last_one_has_drained() {
     let Some(program) = build(scratch.path(), test) else {
         return;
     };
-    let image = scratch.path().join("shared.img");
-    let format = Command::new(&program).arg("format").arg(&image).status();
-    assert!(format.expect("the example runs").success());
+    let image = new_volume(&program);
     let mut both = controller("first and second", &program, &image);
     both.must_say("ACTIVE");
     both.must_say("connected term=1");
@@ -248,9 +252,7 @@ fn a_controller_whose_port_is_taken_is_never_active() {
     let Some(program) = build(scratch.path(), "a_controller_whose_port_is_taken_is_never_active") else {
         return;
     };
-    let image = scratch.path().join("shared.img");
-    let format = Command::new(&program).arg("format").arg(&image).status();
-    assert!(format.expect("the example runs").success());
+    let image = new_volume(&program);
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = taken.local_addr().expect("a bound address").port().to_string();
     let mut alone = controller_at("alone", &program, &image, &port);
@@ -305,9 +307,7 @@ fn a_fence_spares_the_process_that_got_the_id_of_a_dead_controller() {
     let Some(program) = build(scratch.path(), test) else {
         return;
     };
-    let image = scratch.path().join("shared.img");
-    let format = Command::new(&program).arg("format").arg(&image).status();
-    assert!(format.expect("the example runs").success());
+    let image = new_volume(&program);
     let mut command = in_pid_namespace(REUSE_AN_ID);
     let mut host = Process::start("host", command.arg(program).arg(image).arg(free_port()));
     host.must_say("ACTIVE");
@@ -331,9 +331,7 @@ fn two_controllers_elect_serve_a_linux_mount_and_take_over() {
         return;
     };
     let ostrakon = binary_under_test();
-    let image = scratch.path().join("shared.img");
-    let format = Command::new(&program).arg("format").arg(&image).status();
-    assert!(format.expect("the example runs").success());
+    let image = new_volume(&program);
 
     let mut first = controller("first", &program, &image);
     first.must_say("ACTIVE");
