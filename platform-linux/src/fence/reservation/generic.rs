@@ -21,6 +21,8 @@ const FROM_DEVICE: i32 = -3;
 const SENSE_BYTES: usize = 64;
 const ILLEGAL_REQUEST: u8 = 5;
 const UNIT_ATTENTION: u8 = 6;
+/// An additional sense code. A target that starts or stops may answer so for a while.
+const UNIT_NOT_SUPPORTED: u8 = 0x25;
 
 /// `struct sg_io_hdr` of scsi/sg.h.
 #[repr(C)]
@@ -109,23 +111,25 @@ fn carry_out(
     // mutable ones. A device that knows no such request answers with an error and touches nothing.
     unsafe { ioctl(device, Updater::<SG_IO, Header>::new(&mut header)) }
         .map_err(|errno| Refusal::System(errno.into()))?;
-    judge(&header, &sense)
+    judge(header.status, header.host_status, &sense)
 }
 
-fn judge(header: &Header, sense: &[u8; SENSE_BYTES]) -> Result<(), Refusal> {
-    let key = match sense[0] & 0x7f {
-        0x70 | 0x71 => sense[2] & 0xf,
-        0x72 | 0x73 => sense[1] & 0xf,
-        _ => 0,
+fn judge(status: u8, host_status: u16, sense: &[u8; SENSE_BYTES]) -> Result<(), Refusal> {
+    let (key, code) = match sense[0] & 0x7f {
+        0x70 | 0x71 => (sense[2] & 0xf, sense[12]),
+        0x72 | 0x73 => (sense[1] & 0xf, sense[2]),
+        _ => (0, 0),
     };
-    match (header.status, key) {
-        (0, _) if header.host_status == 0 => Ok(()),
+    match (status, key) {
+        (0, _) if host_status == 0 => Ok(()),
         (0x18, _) => Err(Refusal::Conflict),
+        (0x02, ILLEGAL_REQUEST) if code == UNIT_NOT_SUPPORTED => {
+            Err(Refusal::Other("the target has no such LUN".to_owned()))
+        }
         (0x02, ILLEGAL_REQUEST) => Err(Refusal::Unknown),
         (0x02, UNIT_ATTENTION) => Err(Refusal::Attention),
         (status, key) => Err(Refusal::Other(format!(
-            "status {status:#04x}, sense key {key}, transport {:#06x}",
-            header.host_status
+            "status {status:#04x}, sense key {key}, transport {host_status:#06x}"
         ))),
     }
 }
@@ -211,5 +215,25 @@ pub(super) fn nvme(
         0x83 => Err(Refusal::Conflict),
         0x01 | 0x02 => Err(Refusal::Unknown),
         status => Err(Refusal::Other(format!("NVMe status {status:#05x}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Otherwise a mount would take the disk for one without APTPL, and switch APTPL off for all hosts.
+    #[test]
+    fn a_missing_lun_is_not_an_unknown_command() {
+        const INVALID_FIELD: u8 = 0x24;
+        for (format, key_at, code_at) in [(0x70, 2, 12), (0x72, 1, 2)] {
+            let answer = |code| {
+                let mut sense = [0; SENSE_BYTES];
+                (sense[0], sense[key_at], sense[code_at]) = (format, ILLEGAL_REQUEST, code);
+                judge(0x02, 0, &sense)
+            };
+            assert!(matches!(answer(INVALID_FIELD), Err(Refusal::Unknown)));
+            assert!(matches!(answer(UNIT_NOT_SUPPORTED), Err(Refusal::Other(_))));
+        }
     }
 }
