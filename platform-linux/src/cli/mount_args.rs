@@ -64,6 +64,10 @@ use crate::{clock, machine, offline};
 /// cannot be combined with other ways, because these could confirm a fence while the disks still
 /// accept writes of the victim.
 ///
+/// scsi:volatile: like scsi, but also accepts disks that may forget a fence when the storage
+/// restarts. These are disks without APTPL, and those of Linux's target LIO. You must then switch
+/// all barred hosts off before the storage starts, also after a crash. Otherwise TWO HOSTS MAY WRITE.
+///
 /// lease: time instead of a fence. While this mount leads, it writes only if it has read the device
 /// within --lease-ms. A new leader waits until the lease of the victim is over. This covers a
 /// crash and a cut network. It covers a cut path to the disk, if no failed write arrives when the
@@ -80,8 +84,8 @@ pub(super) struct Args {
     /// it. Choose a port below 512, because other users and the NFS client do not take these
     #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
     server_addr: Option<SocketAddr>,
-    /// How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM, scsi or
-    /// lease. Required for a voter, may be repeated
+    /// How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM, scsi,
+    /// scsi:volatile or lease. Required for a voter, may be repeated
     #[arg(long, value_name = "agent:PROGRAM|script:PROGRAM|scsi|lease", value_parser = parse_fence)]
     fence: Vec<Fence>,
     /// Plug of this host at its power switch or hypervisor, for agents that need one: NAME,
@@ -178,6 +182,7 @@ pub(super) struct Args {
 enum Fence {
     Agent(FenceAgent),
     Scsi,
+    ScsiVolatile,
     Lease,
 }
 
@@ -192,7 +197,10 @@ fn parse_fence(text: &str) -> Result<Fence, String> {
     match text {
         "lease" => Ok(Fence::Lease),
         "scsi" => Ok(Fence::Scsi),
-        _ if !text.contains(':') => Err("expected agent:PROGRAM, script:PROGRAM, scsi or lease".to_owned()),
+        "scsi:volatile" => Ok(Fence::ScsiVolatile),
+        _ if !text.contains(':') || text.starts_with("scsi:") => {
+            Err("expected agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile or lease".to_owned())
+        }
         _ => parse_agent(text).map(Fence::Agent),
     }
 }
@@ -333,7 +341,7 @@ impl Args {
     pub(super) fn plan(&self) -> Result<Plan, String> {
         let agents = self.agents();
         let lease = self.fence.contains(&Fence::Lease);
-        let scsi = self.fence.contains(&Fence::Scsi);
+        let scsi = self.is_scsi();
         self.check_scsi(scsi)?;
         if self.is_lease_alone() && self.on_elected.is_some() {
             return Err(
@@ -361,7 +369,7 @@ impl Args {
             host: machine::host_id(),
             boot: machine::boot_id(),
             voter,
-            write_time_max: ms(self.io_timeout_ms),
+            write_time_max: self.io_timeout(),
             silence_max: ms(self.silence_ms),
             recovery_time: ms(self.recovery_ms),
             unmount_time_max: Some(ms(self.unmount_timeout_ms)),
@@ -430,13 +438,22 @@ impl Args {
 
     /// Whether a reservation bars victims.
     pub(super) fn is_scsi(&self) -> bool {
-        self.fence.contains(&Fence::Scsi)
+        self.fence.contains(&Fence::Scsi) || self.accepts_volatile_disks()
+    }
+
+    /// Whether the operator accepts disks that may forget a fence when the storage restarts.
+    pub(super) fn accepts_volatile_disks(&self) -> bool {
+        self.fence.contains(&Fence::ScsiVolatile)
+    }
+
+    pub(super) const fn io_timeout(&self) -> Duration {
+        Duration::from_millis(self.io_timeout_ms)
     }
 
     fn agents(&self) -> Vec<FenceAgent> {
         let agents = self.fence.iter().filter_map(|fence| match fence {
             Fence::Agent(agent) => Some(agent.clone()),
-            Fence::Scsi | Fence::Lease => None,
+            Fence::Scsi | Fence::ScsiVolatile | Fence::Lease => None,
         });
         agents.collect()
     }
@@ -475,9 +492,9 @@ impl Args {
         // A victim on this host is not fenced: the fencer waits for W, and for the silence of an
         // earlier boot. Core's time limit must cover that, or core would repeat the request for
         // ever.
-        let outwait = Duration::from_millis(self.io_timeout_ms) + DEAD_AFTER_MIN.times(2);
+        let outwait = self.io_timeout() + DEAD_AFTER_MIN.times(2);
         Ok(Some(VoterConfig {
-            can_fence: !agents.is_empty() || self.fence.contains(&Fence::Scsi),
+            can_fence: !agents.is_empty() || self.is_scsi(),
             lease: lease.then_some(Duration::from_millis(self.lease_ms)),
             fence_time_max: Duration::from_millis(self.fence_timeout_ms).max(outwait),
             ..VoterConfig::fencing(server_addr, param)

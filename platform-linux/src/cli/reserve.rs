@@ -38,12 +38,36 @@ pub(super) fn leader(volume: &Volume) -> Option<LogEntry> {
     log.into_values().next_back()
 }
 
+/// Finds the disks to reserve. Refuses those that may forget a fence, unless the operator accepts them.
+pub(super) fn cover(args: &Args) -> Result<Covered, (Exit, String)> {
+    let failed = |why| (Exit::Failed, format!("--fence scsi: {why}"));
+    let covered = Covered::find(&args.device, &args.disks()).map_err(failed)?;
+    if args.accepts_volatile_disks() {
+        return Ok(covered);
+    }
+    match covered
+        .volatile_unit(crate::clock::std_duration(args.io_timeout()))
+        .map_err(failed)?
+    {
+        None => Ok(covered),
+        Some(why) => Err((
+            Exit::Usage,
+            format!(
+                "--fence scsi: {why}; expected a disk that keeps its reservations. A barred host could write again. Use a \
+             fence agent, or a lease with a watchdog. If you will always switch barred hosts off before the storage \
+             starts, give --fence scsi:volatile"
+            ),
+        )),
+    }
+}
+
 /// Registers a voter, which must not write before that. It must have taken its lock, so that of two
 /// mounts that start at once, at least one sees the other.
 ///
 /// The first mount of a process is refused if something is left of an earlier mount. A later one
 /// waits for that, until it has the order to leave.
 pub(super) fn register(
+    args: &Args,
     means: &Means,
     victims: Victims,
     orders: &Orders,
@@ -54,7 +78,7 @@ pub(super) fn register(
     let failed = |why: String| Exit::Failed.because(format_args!("--fence scsi: {why}"));
     let (mut told, mut told_at) = (String::new(), Instant::now());
     loop {
-        let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
+        let covered = cover(args).map_err(|(exit, why)| exit.because(why))?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;
         let Some(why) = obstacle(means, &covered, has_claim) else {
             return Reservation::take(covered, &means.own, victims, means.write_time_max).map_err(failed);

@@ -8,7 +8,6 @@ use super::service::file::ServiceFile;
 use super::{Exit, mount, mount_args, service, show};
 use crate::clock;
 use crate::disk::{Access, is_block_device};
-use crate::fence::Covered;
 use crate::offline::Volume;
 use crate::program::service::{Address, Launch, Service};
 use crate::program::{Disks, OnExit, ProgramOptions, namespace, restore_link};
@@ -151,8 +150,7 @@ impl Args {
             .map_err(failed)?;
         plan.look_at_host(&self.mount).map_err(failed)?;
         if self.mount.is_scsi() {
-            let covered = Covered::find(&self.mount.device, &self.mount.disks());
-            covered.map_err(|why| failed(format!("--fence scsi: {why}")))?;
+            super::reserve::cover(&self.mount).map_err(|(exit, why)| exit.because(file.locate(&why)))?;
         }
         Ok(ProgramOptions {
             command: self.service.command.clone(),

@@ -129,8 +129,8 @@ impl Silencing {
             // and not hosts.
             return Survives::If(
                 "each host and each copy of a virtual machine has its own initiator name, all disks of the \
-                 service are named, and the storage keeps keys through a restart (LIO may not). The storage must \
-                 also finish each accepted write within --io-timeout-ms",
+                 service are named, and the storage keeps keys through a restart (scsi:volatile does not check \
+                 that). The storage must also finish each accepted write within --io-timeout-ms",
             );
         }
         match failure {

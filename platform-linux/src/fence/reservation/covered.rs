@@ -9,6 +9,8 @@ use ostrakon_core::format::ids::VolumeId;
 
 use super::key;
 use super::layout::{self, Layout};
+use super::paths_of;
+use super::unit::{Unit, not_reservable};
 use crate::disk::stack::name;
 use crate::program::{self, DiskSockets, Disks, namespace};
 use crate::runtime::RuntimeDir;
@@ -36,6 +38,23 @@ impl Covered {
         let data_units = layout::below(&devices[1..])?;
         data_units.iter().try_for_each(Layout::check_erasing)?;
         Ok(Self { devices, units })
+    }
+
+    /// Describes a unit that may forget a fence when the storage restarts. `limit` is the time-out
+    /// of each command.
+    ///
+    /// # Errors
+    /// If a unit does not answer, or has no suitable reservations.
+    pub fn volatile_unit(&self, limit: Duration) -> Result<Option<String>, String> {
+        for unit in &self.units {
+            let (name, found) = (name(&unit.top), Unit::why_volatile(&paths_of(unit, limit), limit));
+            if let Some(why) = found.map_err(|why| not_reservable(&name, &why))? {
+                return Ok(Some(format!(
+                    "{name} may forget a fence when the storage restarts ({why})"
+                )));
+            }
+        }
+        Ok(None)
     }
 
     /// Notes that the units belong to this volume, until this host boots again. A path has one

@@ -126,8 +126,8 @@ fn lio_is_not_asked_to_abort_and_not_trusted_to_keep_its_keys() {
         san.data().state().is_lio = is_lio;
         let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
         assert_eq!(new.bar(&first), Ok(barred));
-        let warning = unit::why_forgetful(true, &*san.data().paths(&PATHS[0])[0]);
-        assert_eq!(warning.is_some(), is_lio);
+        let volatile = Unit::why_volatile(&san.data().paths(&PATHS[0]), new.limit);
+        assert_eq!(volatile.unwrap().is_some(), is_lio);
     }
 }
 

@@ -32,6 +32,26 @@ pub(super) struct Unit {
 }
 
 impl Unit {
+    /// Why a restart of the storage may undo a fence on this unit. Changes nothing on the unit.
+    pub(super) fn why_volatile(paths: &[Path], limit: Duration) -> Result<Option<&'static str>, String> {
+        let ask = |path: &dyn UnitPath| {
+            // A disk without any reservations must not pass for a volatile one.
+            keys(path)?;
+            Ok(match persists(path)? {
+                true => path.is_lio().then_some("it is Linux's target LIO"),
+                false => Some("it has no APTPL"),
+            })
+        };
+        let mut found = Err("no path answers".to_owned());
+        for (_, answer) in ask_all(paths, limit, ask) {
+            found = answer;
+            if found.is_ok() {
+                break;
+            }
+        }
+        found
+    }
+
     /// Registers on each path that answers, and makes the reservation if there is none. Also tests
     /// everything that a fence will need. No other function makes a registration.
     pub(super) fn take(name: String, paths: Vec<Path>, key: Key, limit: Duration) -> Result<Self, String> {
@@ -44,26 +64,14 @@ impl Unit {
             persists: false,
             confirmed: Arc::default(),
         };
-        match unit.set_up() {
-            Ok(()) => Ok(unit),
-            Err(why) => Err(format!(
-                "{} cannot be reserved: {why}. If this stays, choose another fence",
-                unit.name
-            )),
-        }
+        unit.set_up().map_err(|why| not_reservable(&unit.name, &why))?;
+        Ok(unit)
     }
 
     fn set_up(&mut self) -> Result<(), String> {
         let paths = self.answering()?;
         let first = &*paths[0];
         self.persists = persists(first)?;
-        if let Some(why) = why_forgetful(self.persists, first) {
-            complain(format_args!(
-                "--fence scsi: {} may forget a fence when the storage restarts ({why}). A barred host can then write \
-                 again. Switch such a host off before the storage starts",
-                self.name
-            ));
-        }
         let held = held(first)?;
         if let Some(other) = held.filter(|held| !is_ours(held)) {
             return Err(format!(
@@ -311,35 +319,46 @@ impl Unit {
         Err(why)
     }
 
-    /// Asks all paths at once, so that a path that hangs delays no other. Yields the answers that
-    /// come in time. The question must be harmless if it arrives late.
     fn ask_all<T: Send + 'static, F>(&self, ask: F) -> impl Iterator<Item = (Path, T)> + use<T, F>
     where
         F: Fn(&dyn UnitPath) -> T + Clone + Send + 'static,
     {
-        let (send, answers) = mpsc::channel();
-        let is_free = |path: &&Path| Arc::strong_count(path) <= USERS_MAX;
-        for path in self.paths().iter().filter(is_free) {
-            let (path, send, ask) = (Arc::clone(path), send.clone(), ask.clone());
-            let body = move || {
-                let answer = ask(&*path);
-                // The receiver is gone if the answer is late.
-                let _ = send.send((path, answer));
-            };
-            // Without a thread, the path does not answer.
-            let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
-            let _ = thread.spawn(body);
-        }
-        let deadline = Instant::now() + self.limit;
-        std::iter::from_fn(move || {
-            let left = deadline.saturating_duration_since(Instant::now());
-            answers.recv_timeout(left).ok()
-        })
+        ask_all(&self.paths(), self.limit, ask)
     }
 
     fn paths(&self) -> MutexGuard<'_, Vec<Path>> {
         self.paths.lock().expect("no holder panics")
     }
+}
+
+/// Asks all paths at once, so that a path that hangs delays no other. Yields the answers that
+/// come in time. The question must be harmless if it arrives late.
+fn ask_all<T: Send + 'static, F>(
+    paths: &[Path],
+    limit: Duration,
+    ask: F,
+) -> impl Iterator<Item = (Path, T)> + use<T, F>
+where
+    F: Fn(&dyn UnitPath) -> T + Clone + Send + 'static,
+{
+    let (send, answers) = mpsc::channel();
+    let is_free = |path: &&Path| Arc::strong_count(path) <= USERS_MAX;
+    for path in paths.iter().filter(is_free) {
+        let (path, send, ask) = (Arc::clone(path), send.clone(), ask.clone());
+        let body = move || {
+            let answer = ask(&*path);
+            // The receiver is gone if the answer is late.
+            let _ = send.send((path, answer));
+        };
+        // Without a thread, the path does not answer.
+        let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
+        let _ = thread.spawn(body);
+    }
+    let deadline = Instant::now() + limit;
+    std::iter::from_fn(move || {
+        let left = deadline.saturating_duration_since(Instant::now());
+        answers.recv_timeout(left).ok()
+    })
 }
 
 /// Checks the capabilities, and returns whether reservations can outlast a loss of power.
@@ -355,12 +374,8 @@ fn persists(path: &dyn UnitPath) -> Result<bool, String> {
     }
 }
 
-/// Why a restart of the storage may undo a fence on this path's unit.
-pub(super) fn why_forgetful(persists: bool, path: &dyn UnitPath) -> Option<&'static str> {
-    match persists {
-        true => path.is_lio().then_some("see LIO in OPERATING.md"),
-        false => Some("no APTPL"),
-    }
+pub(super) fn not_reservable(name: &str, why: &str) -> String {
+    format!("{name} cannot be reserved: {why}. If this stays, choose another fence")
 }
 
 fn keys(path: &dyn UnitPath) -> Result<Vec<Key>, String> {

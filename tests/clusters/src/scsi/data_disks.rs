@@ -10,7 +10,7 @@ use super::guest::Guest;
 use super::image;
 use super::lab::Lab;
 
-const RUN: &str = "run /dev/volume --fence scsi --io-timeout-ms 3000 \
+const RUN: &str = "run /dev/volume --fence scsi:volatile --io-timeout-ms 3000 \
     --filesystem /dev/data=/data,type=ext4 -- scribe write";
 
 /// Keeps the filesystem mounted beyond the end of the program, and makes its cache dirty.
@@ -119,7 +119,7 @@ fn refusals(guest: &mut Guest) -> Result<()> {
     start(guest)?;
     guest.wait("sdb carries dm-0")?;
     guest.must("dmsetup --noudevsync remove pool_tdata")?;
-    guest.start("run /dev/volume --fence scsi --disk none -- true")?;
+    guest.start("run /dev/volume --fence scsi:volatile --disk none -- true")?;
     guest.wait("has other disks")?;
     guest.must("kill $!; wait $!")
 }

@@ -35,7 +35,7 @@ pub(super) const ALL: [Scenario; 21] = [
     ("clean-stop", watchdog::clean_stop),
 ];
 
-const RESERVING_MOUNT: &str = "mount /dev/sda --fence scsi --silence-ms 1000 --io-timeout-ms 2000 --json";
+const RESERVING_MOUNT: &str = "mount /dev/sda --fence scsi:volatile --silence-ms 1000 --io-timeout-ms 2000 --json";
 pub(super) const AGENT: &str = "--fence agent:fence_qemu --fence-map /etc/fences";
 pub(super) const WATCHDOG: &str = "--fence lease --lease-ms 4000 --watchdog /dev/watchdog0";
 
