@@ -86,6 +86,10 @@ fn what_cannot_work_is_refused() {
         ),
         ("--fence scsi", "for voters"),
         (
+            "--server-addr 10.0.0.1:7 --fence scsi:volatile --fence lease",
+            "stands alone",
+        ),
+        (
             "--server-addr 10.0.0.1:7 --fence scsi --fence-param a",
             "has none",
         ),

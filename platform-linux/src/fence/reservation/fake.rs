@@ -23,6 +23,8 @@ pub(crate) struct State {
     pub(crate) holder: Option<u8>,
     /// Whether keys outlast a loss of power. The last registration or removal decides for all.
     pub(crate) persists: bool,
+    /// Whether the disk says that it cannot keep keys through a loss of power.
+    pub(crate) lacks_aptpl: bool,
     /// Whether commands that change the disk fail.
     pub(crate) fails: bool,
     /// Paths on which all commands fail.
@@ -155,8 +157,8 @@ impl UnitPath for FakePath {
     }
 
     fn capabilities(&self) -> Result<Capabilities, Refusal> {
-        self.reach().map(|_| Capabilities {
-            persists: true,
+        self.reach().map(|state| Capabilities {
+            persists: !state.lacks_aptpl,
             registrants_only: Some(true),
         })
     }

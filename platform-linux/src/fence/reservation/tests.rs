@@ -132,6 +132,17 @@ fn lio_is_not_asked_to_abort_and_not_trusted_to_keep_its_keys() {
 }
 
 #[test]
+fn one_path_shows_that_a_disk_lacks_aptpl_and_no_path_is_an_error() {
+    let disk = Disk::new("data");
+    let ask = || Unit::why_volatile(&disk.paths(&PATHS[0]), Duration::from_secs(10));
+    disk.state().lacks_aptpl = true;
+    disk.state().down.insert(PATHS[0][0]);
+    assert_eq!(ask(), Ok(Some("it has no APTPL")));
+    disk.state().down.insert(PATHS[0][1]);
+    assert!(ask().unwrap_err().contains("the path is down"));
+}
+
+#[test]
 fn a_fence_that_ends_between_two_disks_is_not_confirmed_and_the_next_one_completes_it() {
     let san = San::new();
     let ((first, _), (_, new)) = (san.mount(0), san.mount(1));

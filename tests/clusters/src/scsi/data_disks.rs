@@ -21,6 +21,7 @@ const NO_NVME_RESERVATIONS: u8 = 7;
 
 pub(super) fn single_path(lab: &mut Lab) -> Result<()> {
     prepare(lab, "prepare ext4")?;
+    refuses_volatile_disk(&mut lab.guests[0], "it has no APTPL")?;
     lead(&mut lab.guests[0])?;
     refusals(&mut lab.guests[1])?;
     follow(&mut lab.guests[1])?;
@@ -60,12 +61,57 @@ pub(super) fn nvme(lab: &mut Lab) -> Result<()> {
     }
     first.must("use_nvme host")?;
     second.must("use_nvme host")?;
+    first.start(&RUN.replace(":volatile", ""))?;
+    first.wait("it has no APTPL")?;
     lead(first)?;
     follow(second)?;
     second.must("echo 1 >/sys/class/nvme/nvme0/delete_controller")?;
     bar_frozen_leader(lab, &["volume", "data"])?;
     lab.guests[1].type_in("kill $main")?;
     lead_again(lab)
+}
+
+/// The second host is also the target. Only the data disk shows that the target is LIO.
+pub(super) fn lio(lab: &mut Lab) -> Result<()> {
+    prepare(lab, "prepare ext4")?;
+    let [first, second] = &mut lab.guests;
+    second.must("use_lio target && use_lio host")?;
+    first.must("use_lio host")?;
+    refuses_volatile_disk(first, "it is Linux's target LIO")?;
+    first.start(
+        "run /dev/volume --fence scsi --disk none -- sh -c 'echo TERM=$OSTRAKON_TERM; exec sleep 999'",
+    )?;
+    first.wait("TERM=1")?;
+    first.must("kill $!; wait $!")?;
+    lead(first)?;
+    follow(second)?;
+    bar_frozen_leader(lab, &["volume", "data"])?;
+    lab.guests[1].type_in("kill $main")?;
+    lead_again(lab)
+}
+
+/// The key of a barred host returns, as after a restart of the target. The second time, the leader
+/// has mounted again since its fence.
+pub(super) fn forgotten_fence(lab: &mut Lab) -> Result<()> {
+    // The first command collects the unit attention, on which the second would fail.
+    const SET_KEY: &str =
+        "sg_persist -n -k /dev/data; sg_persist -n --out --register-ignore /dev/data --param-sark";
+    prepare(lab, "prepare ext4")?;
+    let [first, second] = &mut lab.guests;
+    lead(first)?;
+    first.must("key=$(sg_persist -n -k /dev/data | tail -n 1)")?;
+    follow(second)?;
+    first.must("kill -9 $main")?;
+    second.wait("DURABLE")?;
+    let mut restore_key = |leader: &mut Guest| {
+        first.must(&format!("{SET_KEY} $key"))?;
+        leader.wait("That host is barred again")?;
+        cannot_write(first, "data")
+    };
+    restore_key(second)?;
+    second.must(&format!("{SET_KEY} 0"))?;
+    second.wait("FOUND")?;
+    restore_key(second)
 }
 
 /// A disk stays open after its program, as for a write that no counter shows. The host must not
@@ -105,6 +151,19 @@ fn lead(guest: &mut Guest) -> Result<()> {
 fn follow(guest: &mut Guest) -> Result<()> {
     start(guest)?;
     guest.wait(" connected ").map(drop)
+}
+
+/// `run` and `mount` end before they register a key, with a code that no service manager restarts.
+fn refuses_volatile_disk(guest: &mut Guest, why: &str) -> Result<()> {
+    for command in [
+        &RUN.replace(":volatile", ""),
+        "mount /dev/volume --fence scsi --disk /dev/data",
+    ] {
+        guest.start(command)?;
+        guest.wait(why)?;
+        guest.must("wait $!; [ $? = 2 ]")?;
+    }
+    guest.must("sg_persist -n -k /dev/volume | grep 'NO registered'")
 }
 
 /// A disk that a barred host could zero is refused, and so is one with a thin pool. A host warns if

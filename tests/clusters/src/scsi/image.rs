@@ -26,15 +26,29 @@ const MODULES: [&str; 10] = [
     "softdog",
 ];
 
-/// Filesystems and the two sides of NVMe over TCP, whose modules are in `/filesystems/NAME`. A
+/// Filesystems, LIO and the two sides of NVMe over TCP. Their modules are in `/optional/NAME`. A
 /// guest loads them only when it needs them.
-const FILESYSTEMS: [&str; 4] = ["ext4", "xfs", "nvme_tcp", "nvmet_tcp"];
+const OPTIONAL_MODULES: [&str; 6] = [
+    "ext4",
+    "xfs",
+    "nvme_tcp",
+    "nvmet_tcp",
+    "iscsi_target_mod",
+    "target_core_iblock",
+];
 
 /// Programs that a guest runs, beside ostrakon.
-pub(super) const PROGRAMS: [&str; 5] = ["busybox", "iscsid", "iscsiadm", "dmsetup", "nbd-client"];
+pub(super) const PROGRAMS: [&str; 6] = [
+    "busybox",
+    "iscsid",
+    "iscsiadm",
+    "dmsetup",
+    "nbd-client",
+    "sg_persist",
+];
 
 /// Scripts of a guest, and where they belong.
-const SCRIPTS: [(&str, &str); 9] = [
+const SCRIPTS: [(&str, &str); 10] = [
     ("init", include_str!("guest_files/init")),
     ("bin/append", include_str!("guest_files/append")),
     ("bin/write_once", include_str!("guest_files/write_once")),
@@ -42,6 +56,7 @@ const SCRIPTS: [(&str, &str); 9] = [
     ("bin/fence_moody", include_str!("guest_files/fence_moody")),
     ("marking/mount", include_str!("guest_files/mount")),
     ("bin/prepare", include_str!("guest_files/prepare")),
+    ("bin/use_lio", include_str!("guest_files/use_lio")),
     ("bin/use_nvme", include_str!("guest_files/use_nvme")),
     ("bin/service", include_str!("guest_files/service")),
 ];
@@ -174,10 +189,10 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
         kernel.add(name, &mut order)?;
     }
     copy_modules(&order, &root.join("modules"))?;
-    for name in FILESYSTEMS {
+    for name in OPTIONAL_MODULES {
         let mut more = order.clone();
         kernel.add(name, &mut more)?;
-        copy_modules(&more[order.len()..], &root.join("filesystems").join(name))?;
+        copy_modules(&more[order.len()..], &root.join("optional").join(name))?;
     }
     for (name, text) in SCRIPTS {
         let script = root.join(name);

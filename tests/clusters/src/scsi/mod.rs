@@ -40,6 +40,8 @@ pub(crate) struct Options {
     /// - barred-data: a frozen host with a mounted ext4 is barred, goes on, and leads again
     /// - barred-paths: the same through multipath and a volume on top, while paths come and go
     /// - barred-nvme: the same with NVMe over TCP; needs Linux 6.13, with its modules decompressed
+    /// - barred-lio: the same with the target LIO, which only --fence scsi:volatile accepts
+    /// - forgotten-fence: the key of a barred host returns; the leader bars it again, and says so
     /// - open-device: a disk stays open after its program; the host does not register again
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power
     /// - watchdog: ostrakon freezes, or writes hang; --fence lease with a watchdog device
@@ -75,7 +77,8 @@ enum Command {
 
 /// How to install what is missing, on Debian.
 const MISSING: &str = "\
-apt-get install --yes qemu-system-x86 qemu-utils tgt open-iscsi busybox-static dmsetup nbd-client gcc e2fsprogs xfsprogs
+apt-get install --yes qemu-system-x86 qemu-utils tgt open-iscsi busybox-static dmsetup nbd-client sg3-utils gcc \
+e2fsprogs xfsprogs
 and a kernel, without installing it: apt-get download linux-image-VERSION-amd64 (what linux-image-amd64 depends on),
 dpkg-deb --extract THAT.deb FOLDER, and --kernel-root FOLDER";
 

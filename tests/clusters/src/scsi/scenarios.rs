@@ -11,13 +11,15 @@ use super::{data_disks, failed_write, under_way, watchdog};
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 21] = [
+pub(super) const ALL: [Scenario; 23] = [
     ("reservation", reservation),
     ("twin", twin),
     ("late-claim", late_claim),
     ("barred-data", data_disks::single_path),
     ("barred-paths", data_disks::multipath),
     ("barred-nvme", data_disks::nvme),
+    ("barred-lio", data_disks::lio),
+    ("forgotten-fence", data_disks::forgotten_fence),
     ("open-device", data_disks::open_device),
     ("power-switch", power_switch),
     ("watchdog", watchdog),
@@ -35,7 +37,8 @@ pub(super) const ALL: [Scenario; 21] = [
     ("clean-stop", watchdog::clean_stop),
 ];
 
-const RESERVING_MOUNT: &str = "mount /dev/sda --fence scsi:volatile --silence-ms 1000 --io-timeout-ms 2000 --json";
+const RESERVING_MOUNT: &str =
+    "mount /dev/sda --fence scsi:volatile --silence-ms 1000 --io-timeout-ms 2000 --json";
 pub(super) const AGENT: &str = "--fence agent:fence_qemu --fence-map /etc/fences";
 pub(super) const WATCHDOG: &str = "--fence lease --lease-ms 4000 --watchdog /dev/watchdog0";
 
