@@ -218,8 +218,8 @@ fn explain_for_service(argument: clap::Arg) -> clap::Arg {
              device or image file",
         ),
         "fence" => argument.value_name("agent:PROGRAM|script:PROGRAM|scsi|lease").help(
-            "How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM, scsi or lease. \
-             Required, may be repeated",
+            "How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile \
+             or lease. Required, may be repeated",
         ),
         "json" => argument.help(
             "Print events as JSON, one object a line, with event, rid, at_ms and, where they apply, term and server_addr",

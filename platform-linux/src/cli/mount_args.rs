@@ -12,7 +12,7 @@ use ostrakon_core::platform::time::Duration;
 use super::exit::Exit;
 use crate::disk::is_block_device;
 use crate::fence::coverage::Silencing;
-use crate::fence::{FenceAgent, FenceMap, fence_param};
+use crate::fence::{FenceAgent, FenceMap, Volatile, fence_param};
 use crate::host::{Guard, HookCommands, Watchdog, WatchdogError};
 use crate::program::{Disks, restore_link};
 use crate::runtime::RuntimeDir;
@@ -66,7 +66,8 @@ use crate::{clock, machine, offline};
 ///
 /// scsi:volatile: like scsi, but also accepts disks that may forget a fence when the storage
 /// restarts. These are disks without APTPL, and those of Linux's target LIO. You must then switch
-/// all barred hosts off before the storage starts, also after a crash. Otherwise TWO HOSTS MAY WRITE.
+/// all hosts off before the storage starts, also after a crash. Otherwise TWO HOSTS MAY WRITE.
+/// ostrakon knows LIO only by the vendor LIO-ORG. Under another name, LIO is accepted and NOT safe.
 ///
 /// lease: time instead of a fence. While this mount leads, it writes only if it has read the device
 /// within --lease-ms. A new leader waits until the lease of the victim is over. This covers a
@@ -438,12 +439,15 @@ impl Args {
 
     /// Whether a reservation bars victims.
     pub(super) fn is_scsi(&self) -> bool {
-        self.fence.contains(&Fence::Scsi) || self.accepts_volatile_disks()
+        self.fence.contains(&Fence::Scsi) || self.fence.contains(&Fence::ScsiVolatile)
     }
 
     /// Whether the operator accepts disks that may forget a fence when the storage restarts.
-    pub(super) fn accepts_volatile_disks(&self) -> bool {
-        self.fence.contains(&Fence::ScsiVolatile)
+    pub(super) fn volatile_disks(&self) -> Volatile {
+        match self.fence.contains(&Fence::ScsiVolatile) {
+            true => Volatile::Accepted,
+            false => Volatile::Refused,
+        }
     }
 
     pub(super) const fn io_timeout(&self) -> Duration {

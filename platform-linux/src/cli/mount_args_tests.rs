@@ -47,7 +47,7 @@ fn what_cannot_work_is_refused() {
         ("--server-addr 10.0.0.1:7 --fence agent:", "names no program"),
         (
             "--server-addr 10.0.0.1:7 --fence none",
-            "expected agent:PROGRAM, script:PROGRAM, scsi or lease",
+            "expected agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile or lease",
         ),
         (
             "--server-addr 10.0.0.1:7 --fence script:/nonexistent/x",

@@ -11,7 +11,7 @@ use super::mount_args::Args;
 use super::notify::Notify;
 use crate::complain::complain;
 use crate::disk::Access;
-use crate::fence::{Covered, Means, Reservation, Victims};
+use crate::fence::{Covered, Means, Reservation, Victims, Volatile};
 use crate::host::{Order, Orders};
 use crate::offline::{Region, Volume};
 use crate::runtime::RuntimeDir;
@@ -38,23 +38,24 @@ pub(super) fn leader(volume: &Volume) -> Option<LogEntry> {
     log.into_values().next_back()
 }
 
-/// Finds the disks to reserve. Refuses those that may forget a fence, unless the operator accepts them.
-pub(super) fn cover(args: &Args) -> Result<Covered, (Exit, String)> {
+/// Checks the disks before any of them is changed. Refuses those that may forget a fence,
+/// unless the operator accepts them.
+pub(super) fn check_disks(args: &Args) -> Result<(), (Exit, String)> {
     let failed = |why| (Exit::Failed, format!("--fence scsi: {why}"));
     let covered = Covered::find(&args.device, &args.disks()).map_err(failed)?;
-    if args.accepts_volatile_disks() {
-        return Ok(covered);
+    if args.volatile_disks() == Volatile::Accepted {
+        return Ok(());
     }
     match covered
         .volatile_unit(crate::clock::std_duration(args.io_timeout()))
         .map_err(failed)?
     {
-        None => Ok(covered),
+        None => Ok(()),
         Some(why) => Err((
             Exit::Usage,
             format!(
                 "--fence scsi: {why}; expected a disk that keeps its reservations. A barred host could write again. Use a \
-             fence agent, or a lease with a watchdog. If you will always switch barred hosts off before the storage \
+             fence agent, or a lease with a watchdog. If you will always switch all hosts off before the storage \
              starts, give --fence scsi:volatile"
             ),
         )),
@@ -76,12 +77,22 @@ pub(super) fn register(
     notify: &Notify,
 ) -> Result<Reservation, Exit> {
     let failed = |why: String| Exit::Failed.because(format_args!("--fence scsi: {why}"));
+    if is_first {
+        check_disks(args).map_err(|(exit, why)| exit.because(why))?;
+    }
     let (mut told, mut told_at) = (String::new(), Instant::now());
     loop {
-        let covered = cover(args).map_err(|(exit, why)| exit.because(why))?;
+        let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;
         let Some(why) = obstacle(means, &covered, has_claim) else {
-            return Reservation::take(covered, &means.own, victims, means.write_time_max).map_err(failed);
+            return Reservation::take(
+                covered,
+                &means.own,
+                victims,
+                args.volatile_disks(),
+                means.write_time_max,
+            )
+            .map_err(failed);
         };
         if is_first {
             return Err(Exit::Refused.because(format_args!("--fence scsi: {why}")));

@@ -150,7 +150,8 @@ impl Args {
             .map_err(failed)?;
         plan.look_at_host(&self.mount).map_err(failed)?;
         if self.mount.is_scsi() {
-            super::reserve::cover(&self.mount).map_err(|(exit, why)| exit.because(file.locate(&why)))?;
+            super::reserve::check_disks(&self.mount)
+                .map_err(|(exit, why)| exit.because(file.locate(&why)))?;
         }
         Ok(ProgramOptions {
             command: self.service.command.clone(),

@@ -26,5 +26,5 @@ pub use agent::{AgentError, FenceAgent};
 pub use fencer::{FenceReport, Fencer, How, Means};
 pub use map::FenceMap;
 pub use params::{fence_param, published};
-pub use reservation::{Covered, Reservation, Victims};
+pub use reservation::{Covered, Reservation, Victims, Volatile};
 pub use trial::Trial;

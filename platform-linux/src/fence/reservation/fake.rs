@@ -104,7 +104,14 @@ pub(super) fn register_after(
         units: disks.iter().map(|disk| disk.layout()).collect(),
     };
     let paths = disks.iter().map(|disk| disk.paths(paths)).collect();
-    let reservation = Reservation::take_on(covered, paths, mount, victims, Duration::from_secs(2))?;
+    let reservation = Reservation::take_on(
+        covered,
+        paths,
+        mount,
+        victims,
+        super::Volatile::Accepted,
+        Duration::from_secs(2),
+    )?;
     mount.fence_param = reservation.param();
     Ok(reservation)
 }

@@ -65,6 +65,15 @@ pub(super) enum Barred {
     Aborted,
 }
 
+/// Whether a mount uses disks that may forget a fence when the storage restarts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Volatile {
+    /// `--fence scsi`.
+    Refused,
+    /// `--fence scsi:volatile`.
+    Accepted,
+}
+
 /// The registrations of one mount.
 #[derive(Debug)]
 pub struct Reservation {
@@ -84,9 +93,15 @@ impl Reservation {
     ///
     /// # Errors
     /// The reason why a disk was refused, and what to do.
-    pub fn take(covered: Covered, own: &LogEntry, victims: Victims, limit: Duration) -> Result<Self, String> {
+    pub fn take(
+        covered: Covered,
+        own: &LogEntry,
+        victims: Victims,
+        volatile: Volatile,
+        limit: Duration,
+    ) -> Result<Self, String> {
         let paths = Vec::from_iter(covered.units.iter().map(|unit| paths_of(unit, limit)));
-        Self::take_on(covered, paths, own, victims, limit)
+        Self::take_on(covered, paths, own, victims, volatile, limit)
     }
 
     fn take_on(
@@ -94,11 +109,12 @@ impl Reservation {
         paths: Vec<Vec<Arc<dyn UnitPath>>>,
         own: &LogEntry,
         victims: Victims,
+        volatile: Volatile,
         limit: Duration,
     ) -> Result<Self, String> {
         let (key, mut units) = (Key::of(own), Vec::new());
         for (layout, paths) in covered.units.iter().zip(paths) {
-            let taken = Unit::take(crate::disk::stack::name(&layout.top), paths, key, limit);
+            let taken = Unit::take(crate::disk::stack::name(&layout.top), paths, key, volatile, limit);
             units.push(taken.inspect_err(|_| units.iter().for_each(Unit::leave))?);
         }
         units.iter().for_each(|unit| victims.bar_again(unit));
@@ -123,7 +139,7 @@ impl Reservation {
         (other.fence_param != self.param()).then(|| {
             format!(
                 "the voter at {} has other disks or another fence: it has published \"{}\", expected \"{}\". Give all \
-                 voters --fence scsi and the same disks",
+                 voters the same --fence and the same disks",
                 other.addr,
                 printable(published(&other.fence_param)),
                 printable(published(&self.param()))
@@ -138,7 +154,7 @@ impl Reservation {
         if key == self.key {
             return Err("the victim has the key of this mount: start this mount again".to_owned());
         }
-        let bar = |unit: &Unit| unit.bar(key).map_err(|why| format!("{}: {why}", unit.name));
+        let bar = |unit: &Unit| unit.bar_host(key).map_err(|why| format!("{}: {why}", unit.name));
         let all = self.units.iter().map(bar).collect::<Result<Vec<_>, _>>()?;
         self.victims.add(victim);
         let same = all.first().filter(|&first| all.iter().all(|each| each == first));

@@ -101,6 +101,24 @@ fn a_victim_whose_key_returns_after_a_power_loss_is_barred_again() {
 }
 
 #[test]
+fn a_fence_removes_the_older_key_that_lio_has_restored_for_the_victim() {
+    for restored in [&PATHS[0][..], &PATHS[0][..1]] {
+        let san = San::new();
+        san.data().state().is_lio = true;
+        let [(older, _), (first, _), (own_earlier, _), (_, new)] = [0, 0, 1, 1].map(|host| san.mount(host));
+        let keys = restored.iter().map(|&path| (path, Key::of(&older).0));
+        san.data().state().keys.extend(keys);
+        assert_eq!(new.bar(&first), Ok(Barred::Removed));
+        assert!(san.is_barred(0));
+        // An earlier mount of the own host must not cost this mount its key.
+        assert_eq!(
+            (new.bar(&own_earlier), new.loss()),
+            (Ok(Barred::Unregistered), None)
+        );
+    }
+}
+
+#[test]
 fn a_check_only_reads_lio_and_still_finds_a_new_path_and_a_fence() {
     let san = San::new();
     san.data().state().is_lio = true;
@@ -140,6 +158,20 @@ fn one_path_shows_that_a_disk_lacks_aptpl_and_no_path_is_an_error() {
     assert_eq!(ask(), Ok(Some("it has no APTPL")));
     disk.state().down.insert(PATHS[0][1]);
     assert!(ask().unwrap_err().contains("the path is down"));
+}
+
+#[test]
+fn a_volatile_disk_gets_no_key_unless_the_operator_accepts_it() {
+    for (is_lio, why) in [(true, "LIO"), (false, "no APTPL")] {
+        let disk = Disk::new("data");
+        disk.state().is_lio = is_lio;
+        disk.state().lacks_aptpl = !is_lio;
+        let (key, limit) = (Key::of(&entry(0)), Duration::from_secs(10));
+        let take = |volatile| Unit::take("data".to_owned(), disk.paths(&PATHS[0]), key, volatile, limit);
+        assert!(take(Volatile::Refused).unwrap_err().contains(why));
+        assert!(disk.state().keys.is_empty());
+        take(Volatile::Accepted).unwrap();
+    }
 }
 
 #[test]

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::time::{Duration, Instant};
 
-use super::Barred;
 use super::command::{Held, NO_SINGLE_HOLDER, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
 use super::key::Key;
 use super::path::{Refusal, UnitPath};
+use super::{Barred, Volatile};
 use crate::complain::complain;
 
 /// A path gets no further question while it has this many users. So a path that hangs holds few
@@ -25,6 +25,7 @@ pub(super) struct Unit {
     /// How long to wait for the answer of a path.
     limit: Duration,
     aborts: bool,
+    is_lio: bool,
     /// Whether the unit can keep reservations through a loss of power.
     persists: bool,
     /// For each path to LIO: how many registrations this mount had when the path last confirmed its own.
@@ -37,10 +38,7 @@ impl Unit {
         let ask = |path: &dyn UnitPath| {
             // A disk without any reservations must not pass for a volatile one.
             keys(path)?;
-            Ok(match persists(path)? {
-                true => path.is_lio().then_some("it is Linux's target LIO"),
-                false => Some("it has no APTPL"),
-            })
+            Ok(why_volatile(persists(path)?, path))
         };
         let mut found = Err("no path answers".to_owned());
         for (_, answer) in ask_all(paths, limit, ask) {
@@ -54,24 +52,42 @@ impl Unit {
 
     /// Registers on each path that answers, and makes the reservation if there is none. Also tests
     /// everything that a fence will need. No other function makes a registration.
-    pub(super) fn take(name: String, paths: Vec<Path>, key: Key, limit: Duration) -> Result<Self, String> {
+    pub(super) fn take(
+        name: String,
+        paths: Vec<Path>,
+        key: Key,
+        volatile: Volatile,
+        limit: Duration,
+    ) -> Result<Self, String> {
         let mut unit = Self {
             name,
             paths: Mutex::new(paths),
             key,
             limit,
             aborts: false,
+            is_lio: false,
             persists: false,
             confirmed: Arc::default(),
         };
-        unit.set_up().map_err(|why| not_reservable(&unit.name, &why))?;
+        unit.set_up(volatile)
+            .map_err(|why| not_reservable(&unit.name, &why))?;
         Ok(unit)
     }
 
-    fn set_up(&mut self) -> Result<(), String> {
+    fn set_up(&mut self, volatile: Volatile) -> Result<(), String> {
         let paths = self.answering()?;
         let first = &*paths[0];
+        self.is_lio = first.is_lio();
         self.persists = persists(first)?;
+        match (why_volatile(self.persists, first), volatile) {
+            (None, _) => {}
+            (Some(why), Volatile::Refused) => return Err(why.to_owned()),
+            (Some(why), Volatile::Accepted) => complain(format_args!(
+                "--fence scsi:volatile: a restart of {} may undo a fence ({why}). Switch all hosts off before the \
+                 storage starts",
+                self.name
+            )),
+        }
         let held = held(first)?;
         if let Some(other) = held.filter(|held| !is_ours(held)) {
             return Err(format!(
@@ -166,6 +182,23 @@ impl Unit {
             register(0)?;
         }
         register(self.key.0)
+    }
+
+    /// Bars a victim, and on LIO all other keys of its host. A restarted LIO may have an older key.
+    /// That looks like the key of a newer mount, so such a mount is barred too.
+    pub(super) fn bar_host(&self, victim: Key) -> Result<Barred, String> {
+        let mut barred = self.bar(victim)?;
+        if self.is_lio && !victim.is_of_same_host(self.key) {
+            let path = self.registered_path()?;
+            for key in keys(&*path)?
+                .into_iter()
+                .filter(|key| key.is_of_same_host(victim))
+            {
+                self.remove(&*path, key)?;
+                barred = Barred::Removed;
+            }
+        }
+        Ok(barred)
     }
 
     /// Bars a victim from this unit, on all of the victim's paths.
@@ -371,6 +404,13 @@ fn persists(path: &dyn UnitPath) -> Result<bool, String> {
         // Older devices support reservations, but not this command.
         Err(Refusal::Unknown) => Ok(false),
         Err(error) => Err(during("asking for its capabilities", &error)),
+    }
+}
+
+fn why_volatile(persists: bool, path: &dyn UnitPath) -> Option<&'static str> {
+    match persists {
+        true => path.is_lio().then_some("it is Linux's target LIO"),
+        false => Some("it has no APTPL"),
     }
 }
 
