@@ -8,6 +8,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+#[expect(dead_code, reason = "only the fence is tested by itself")]
+#[path = "../examples/common/mod.rs"]
+mod common;
+
 /// Cargo builds the examples of a package with its tests, in a folder beside them.
 fn example(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
@@ -102,6 +106,17 @@ fn the_second_controller_is_active_when_the_first_was_killed() {
     second.expect("Silenced");
     second.expect("ACTIVE");
     std::fs::remove_file(image).unwrap();
+}
+
+#[test]
+fn the_fence_spares_a_later_process_with_the_id_of_its_victim() {
+    let mut later = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    // The victim was started when this machine booted.
+    let victim = format!("{}.0", later.id());
+    let mut param = ostrakon_core::FenceParam::default();
+    param.0[..victim.len()].copy_from_slice(victim.as_bytes());
+    assert_eq!(common::kill(param), ostrakon_core::FenceOutcome::Drained);
+    assert!(later.wait().unwrap().success());
 }
 
 #[test]
