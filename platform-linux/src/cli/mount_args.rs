@@ -67,7 +67,7 @@ use crate::{clock, machine, offline};
 /// scsi:volatile: like scsi, but also accepts disks that may forget a fence when the storage
 /// restarts. These are disks without APTPL, and those of Linux's target LIO. You must then switch
 /// all hosts off before the storage starts, also after a crash. Otherwise TWO HOSTS MAY WRITE.
-/// ostrakon knows LIO only by the vendor LIO-ORG. Under another name, LIO is accepted and NOT safe.
+/// A mount knows LIO by its vendor or its WWID. If both were changed, LIO is accepted and NOT safe.
 ///
 /// lease: time instead of a fence. While this mount leads, it writes only if it has read the device
 /// within --lease-ms. A new leader waits until the lease of the victim is over. This covers a

@@ -25,6 +25,14 @@ fn refusal(line: &str) -> String {
 }
 
 #[test]
+fn volatile_disks_are_accepted_only_on_request() {
+    for (fence, volatile) in [("scsi", Volatile::Refused), ("scsi:volatile", Volatile::Accepted)] {
+        let args = Bench::parse_from(["mount", "/dev/x", "--fence", fence]).args;
+        assert_eq!((args.is_scsi(), args.volatile_disks()), (true, volatile));
+    }
+}
+
+#[test]
 fn a_voter_without_a_fence_is_refused_with_an_explanation() {
     let error = refusal("--server-addr 10.0.0.1:7");
     for word in ["agent:PROGRAM", "--fence lease", "plain client", "--help"] {

@@ -23,6 +23,9 @@ const ANSWER_BYTES: u16 = 8 + 8 * 1024;
 /// command.
 const TRIES_MAX: usize = 8;
 
+/// LIO keeps this part of a disk's world-wide name when only its vendor is changed.
+const LIO_WWID_PREFIX: &str = "naa.6001405";
+
 /// Why a command failed.
 #[derive(Debug)]
 pub(super) enum Refusal {
@@ -146,7 +149,8 @@ impl UnitPath for Scsi {
     }
 
     fn is_lio(&self) -> bool {
-        text(&self.0.folder.join("device/vendor")).is_some_and(|vendor| vendor == "LIO-ORG")
+        let read = |name| text(&self.0.folder.join(name)).unwrap_or_default();
+        read("device/vendor") == "LIO-ORG" || read("device/wwid").starts_with(LIO_WWID_PREFIX)
     }
 }
 
@@ -165,10 +169,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lio_is_known_by_its_vendor() {
+    fn lio_is_known_by_its_vendor_or_by_the_wwid() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("device")).unwrap();
-        for (vendor, is_lio) in [("LIO-ORG \n", true), ("NETAPP  \n", false)] {
+        for (vendor, wwid, is_lio) in [
+            ("LIO-ORG \n", "naa.6123456d15c\n", true),
+            ("OTHER   \n", "naa.6001405d15c\n", true),
+            ("NETAPP  \n", "naa.600a098d15c\n", false),
+        ] {
+            std::fs::write(folder.path().join("device/wwid"), wwid).unwrap();
             std::fs::write(folder.path().join("device/vendor"), vendor).unwrap();
             assert_eq!(at(folder.path(), Protocol::Scsi, Duration::ZERO).is_lio(), is_lio);
         }

@@ -16,6 +16,15 @@ const RUN: &str = "run /dev/volume --fence scsi:volatile --io-timeout-ms 3000 \
 /// Keeps the filesystem mounted beyond the end of the program, and makes its cache dirty.
 const INTRUDE: &str = "exec 7>/proc/$(pidof scribe)/root/data/intruder && seq 20000 >&7";
 
+const SAVE_KEY: &str = "key=$(sg_persist -n -k /dev/data | tail -n 1)";
+
+/// The first command collects the unit attention, on which the second would fail.
+const SET_KEY: &str =
+    "sg_persist -n -k /dev/data; sg_persist -n --out --register-ignore /dev/data --param-sark";
+
+/// The company id in the WWIDs of LIO.
+const LIO_COMPANY: u32 = 0x1405;
+
 /// Exit code of `use_nvme target`.
 const NO_NVME_RESERVATIONS: u8 = 7;
 
@@ -71,18 +80,21 @@ pub(super) fn nvme(lab: &mut Lab) -> Result<()> {
     lead_again(lab)
 }
 
-/// The second host is also the target. Only the data disk shows that the target is LIO.
-pub(super) fn lio(lab: &mut Lab) -> Result<()> {
-    prepare(lab, "prepare ext4")?;
-    let [first, second] = &mut lab.guests;
-    second.must("use_lio target && use_lio host")?;
-    first.must("use_lio host")?;
+/// Only the data disk shows that the target is LIO. So `--fence scsi` accepts the volume alone.
+pub(super) fn volatile_data(lab: &mut Lab) -> Result<()> {
+    let [first, _] = prepare_lio(lab, LIO_COMPANY + 1)?;
     refuses_volatile_disk(first, "it is Linux's target LIO")?;
     first.start(
         "run /dev/volume --fence scsi --disk none -- sh -c 'echo TERM=$OSTRAKON_TERM; exec sleep 999'",
     )?;
-    first.wait("TERM=1")?;
-    first.must("kill $!; wait $!")?;
+    first.wait("TERM=1").map(drop)
+}
+
+/// The volume has another vendor, so only its WWID shows that it is on LIO.
+pub(super) fn lio(lab: &mut Lab) -> Result<()> {
+    let [first, second] = prepare_lio(lab, LIO_COMPANY)?;
+    first.start("mount /dev/volume --fence scsi")?;
+    first.wait("expected a disk that keeps its reservations")?;
     lead(first)?;
     follow(second)?;
     bar_frozen_leader(lab, &["volume", "data"])?;
@@ -90,16 +102,27 @@ pub(super) fn lio(lab: &mut Lab) -> Result<()> {
     lead_again(lab)
 }
 
+/// The leader's path has the key of an earlier mount, as after a power cut of LIO.
+pub(super) fn older_key(lab: &mut Lab) -> Result<()> {
+    let [first, second] = prepare_lio(lab, LIO_COMPANY)?;
+    lead(first)?;
+    first.must(&format!("{SAVE_KEY}; kill $main; wait $main"))?;
+    lead(first)?;
+    follow(second)?;
+    second.must("kill -STOP $main")?;
+    first.must(&format!("kill -9 $main; {SET_KEY} $key"))?;
+    second.type_in("kill -CONT $main")?;
+    second.wait("DURABLE")?;
+    cannot_write(first, "data")
+}
+
 /// The key of a barred host returns, as after a restart of the target. The second time, the leader
 /// has mounted again since its fence.
 pub(super) fn forgotten_fence(lab: &mut Lab) -> Result<()> {
-    // The first command collects the unit attention, on which the second would fail.
-    const SET_KEY: &str =
-        "sg_persist -n -k /dev/data; sg_persist -n --out --register-ignore /dev/data --param-sark";
     prepare(lab, "prepare ext4")?;
     let [first, second] = &mut lab.guests;
     lead(first)?;
-    first.must("key=$(sg_persist -n -k /dev/data | tail -n 1)")?;
+    first.must(SAVE_KEY)?;
     follow(second)?;
     first.must("kill -9 $main")?;
     second.wait("DURABLE")?;
@@ -138,6 +161,14 @@ fn prepare(lab: &mut Lab, command: &str) -> Result<()> {
     lab.guests.iter_mut().try_for_each(|guest| guest.must(command))
 }
 
+/// Makes the second host the target. The WWID of the volume names this company.
+fn prepare_lio(lab: &mut Lab, company: u32) -> Result<&mut [Guest; 2]> {
+    prepare(lab, "prepare ext4")?;
+    lab.guests[1].must(&format!("use_lio target {company:#x} && use_lio host"))?;
+    lab.guests[0].must("use_lio host")?;
+    Ok(&mut lab.guests)
+}
+
 fn start(guest: &mut Guest) -> Result<()> {
     guest.start(RUN)?;
     guest.type_in("main=$!")
@@ -163,7 +194,9 @@ fn refuses_volatile_disk(guest: &mut Guest, why: &str) -> Result<()> {
         guest.wait(why)?;
         guest.must("wait $!; [ $? = 2 ]")?;
     }
-    guest.must("sg_persist -n -k /dev/volume | grep 'NO registered'")
+    ["volume", "data"]
+        .iter()
+        .try_for_each(|disk| guest.must(&format!("sg_persist -n -k /dev/{disk} | grep 'NO registered'")))
 }
 
 /// A disk that a barred host could zero is refused, and so is one with a thin pool. A host warns if

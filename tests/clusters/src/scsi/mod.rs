@@ -41,6 +41,8 @@ pub(crate) struct Options {
     /// - barred-paths: the same through multipath and a volume on top, while paths come and go
     /// - barred-nvme: the same with NVMe over TCP; needs Linux 6.13, with its modules decompressed
     /// - barred-lio: the same with the target LIO, which only --fence scsi:volatile accepts
+    /// - volatile-data: --fence scsi accepts the volume, and refuses a data disk of LIO
+    /// - older-key: LIO has an older key of the leader's host; the fence removes it
     /// - forgotten-fence: the key of a barred host returns; the leader bars it again, and says so
     /// - open-device: a disk stays open after its program; the host does not register again
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power

@@ -11,7 +11,7 @@ use super::{data_disks, failed_write, under_way, watchdog};
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 23] = [
+pub(super) const ALL: [Scenario; 25] = [
     ("reservation", reservation),
     ("twin", twin),
     ("late-claim", late_claim),
@@ -19,6 +19,8 @@ pub(super) const ALL: [Scenario; 23] = [
     ("barred-paths", data_disks::multipath),
     ("barred-nvme", data_disks::nvme),
     ("barred-lio", data_disks::lio),
+    ("volatile-data", data_disks::volatile_data),
+    ("older-key", data_disks::older_key),
     ("forgotten-fence", data_disks::forgotten_fence),
     ("open-device", data_disks::open_device),
     ("power-switch", power_switch),
