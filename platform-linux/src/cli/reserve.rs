@@ -85,14 +85,7 @@ pub(super) fn register(
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;
         let Some(why) = obstacle(means, &covered, has_claim) else {
-            return Reservation::take(
-                covered,
-                &means.own,
-                victims,
-                args.volatile_disks(),
-                means.write_time_max,
-            )
-            .map_err(failed);
+            return Reservation::take(covered, means, victims, args.volatile_disks()).map_err(failed);
         };
         if is_first {
             return Err(Exit::Refused.because(format_args!("--fence scsi: {why}")));

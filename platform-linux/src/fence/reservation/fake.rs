@@ -11,6 +11,7 @@ use super::key::Key;
 use super::layout::{Layout, Protocol};
 use super::path::{Refusal, UnitPath};
 use super::{Covered, Reservation, Victims};
+use crate::runtime::RuntimeDir;
 
 /// A logical unit. Paths have numbers.
 #[derive(Clone, Debug, Default)]
@@ -104,10 +105,12 @@ pub(super) fn register_after(
         units: disks.iter().map(|disk| disk.layout()).collect(),
     };
     let paths = disks.iter().map(|disk| disk.paths(paths)).collect();
+    let folder = tempfile::tempdir().unwrap();
     let reservation = Reservation::take_on(
         covered,
         paths,
         mount,
+        &RuntimeDir::at(folder.path()),
         victims,
         super::Volatile::Accepted,
         Duration::from_secs(2),

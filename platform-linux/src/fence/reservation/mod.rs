@@ -11,6 +11,7 @@
 //!   because it may have been barred a moment before. If a path has no registration, the mount
 //!   leaves, and a new mount registers.
 //! - A mount registers only when nothing is left of earlier mounts of its host ([`Covered`]).
+//! - A mount does not register while an earlier registration of its host may still arrive.
 //! - A mount removes the keys of earlier mounts of its host. So every path on which a host can
 //!   write has the key of its current mount.
 //! - A mount publishes its set of disks. It fences only victims that have the same set.
@@ -31,6 +32,7 @@ mod key;
 mod layout;
 mod nvme;
 mod path;
+mod unanswered;
 mod unit;
 mod victims;
 
@@ -44,10 +46,12 @@ pub use covered::Covered;
 use key::Key;
 use layout::Layout;
 use path::UnitPath;
+use unanswered::Unanswered;
 use unit::Unit;
 pub use victims::Victims;
 
-use super::published;
+use super::{Means, published};
+use crate::runtime::RuntimeDir;
 use crate::untrusted::printable;
 
 /// How often a mount checks its registrations.
@@ -89,32 +93,43 @@ pub struct Reservation {
 
 impl Reservation {
     /// Registers a mount at all disks, and makes the reservations that are missing. Call this only
-    /// when [`Covered::remains`] has found nothing. `limit` is the time-out of each command.
+    /// when [`Covered::remains`] has found nothing.
     ///
     /// # Errors
     /// The reason why a disk was refused, and what to do.
     pub fn take(
         covered: Covered,
-        own: &LogEntry,
+        means: &Means,
         victims: Victims,
         volatile: Volatile,
-        limit: Duration,
     ) -> Result<Self, String> {
+        let limit = means.write_time_max;
         let paths = Vec::from_iter(covered.units.iter().map(|unit| paths_of(unit, limit)));
-        Self::take_on(covered, paths, own, victims, volatile, limit)
+        Self::take_on(
+            covered,
+            paths,
+            &means.own,
+            &means.runtime,
+            victims,
+            volatile,
+            limit,
+        )
     }
 
     fn take_on(
         covered: Covered,
         paths: Vec<Vec<Arc<dyn UnitPath>>>,
         own: &LogEntry,
+        runtime: &RuntimeDir,
         victims: Victims,
         volatile: Volatile,
         limit: Duration,
     ) -> Result<Self, String> {
         let (key, mut units) = (Key::of(own), Vec::new());
         for (layout, paths) in covered.units.iter().zip(paths) {
-            let taken = Unit::take(crate::disk::stack::name(&layout.top), paths, key, volatile, limit);
+            let name = crate::disk::stack::name(&layout.top);
+            let taken = Unanswered::of(runtime, &layout.id)
+                .and_then(|note| Unit::take(name, paths, key, note, volatile, limit));
             units.push(taken.inspect_err(|_| units.iter().for_each(Unit::leave))?);
         }
         units.iter().for_each(|unit| victims.bar_again(unit));

@@ -41,6 +41,13 @@ impl San {
     }
 }
 
+/// Registers a new mount of the first host, which keeps its notes in this folder.
+fn take_unit(disk: &Disk, paths: &[u8], folder: &Path, volatile: Volatile) -> Result<Unit, String> {
+    let (key, limit) = (Key::of(&entry(0)), Duration::from_secs(10));
+    let note = Unanswered::of(&RuntimeDir::at(folder), "data")?;
+    Unit::take("data".to_owned(), disk.paths(paths), key, note, volatile, limit)
+}
+
 fn entry(host: usize) -> LogEntry {
     let mut mount = victim(&format!("10.0.0.{host}:7"), "");
     mount.ballot.rid = crate::entropy::rid();
@@ -166,12 +173,31 @@ fn a_volatile_disk_gets_no_key_unless_the_operator_accepts_it() {
         let disk = Disk::new("data");
         disk.state().is_lio = is_lio;
         disk.state().lacks_aptpl = !is_lio;
-        let (key, limit) = (Key::of(&entry(0)), Duration::from_secs(10));
-        let take = |volatile| Unit::take("data".to_owned(), disk.paths(&PATHS[0]), key, volatile, limit);
+        let folder = tempfile::tempdir().unwrap();
+        let take = |volatile| take_unit(&disk, &PATHS[0], folder.path(), volatile);
         assert!(take(Volatile::Refused).unwrap_err().contains(why));
         assert!(disk.state().keys.is_empty());
         take(Volatile::Accepted).unwrap();
     }
+}
+
+#[test]
+fn a_host_does_not_register_while_an_earlier_registration_may_still_arrive() {
+    let (disk, folder) = (Disk::new("data"), tempfile::tempdir().unwrap());
+    let take = |paths: &[u8]| take_unit(&disk, paths, folder.path(), Volatile::Refused);
+    disk.state().fails = true;
+    take(&[10]).unwrap_err();
+    disk.state().fails = false;
+    disk.state().down.insert(10);
+    for listed in [&[10, 11][..], &[11]] {
+        assert!(take(listed).unwrap_err().contains("path10 got no answer"));
+        assert!(disk.state().keys.is_empty());
+    }
+    disk.state().down.clear();
+    take(&[10, 11]).unwrap();
+    // Now each path is enough again.
+    take(&[11]).unwrap();
+    take(&[10]).unwrap();
 }
 
 #[test]

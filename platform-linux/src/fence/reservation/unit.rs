@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::command::{Held, NO_SINGLE_HOLDER, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
 use super::key::Key;
 use super::path::{Refusal, UnitPath};
+use super::unanswered::Unanswered;
 use super::{Barred, Volatile};
 use crate::complain::complain;
 
@@ -24,6 +25,7 @@ pub(super) struct Unit {
     key: Key,
     /// How long to wait for the answer of a path.
     limit: Duration,
+    unanswered: Unanswered,
     aborts: bool,
     is_lio: bool,
     /// Whether the unit can keep reservations through a loss of power.
@@ -56,6 +58,7 @@ impl Unit {
         name: String,
         paths: Vec<Path>,
         key: Key,
+        unanswered: Unanswered,
         volatile: Volatile,
         limit: Duration,
     ) -> Result<Self, String> {
@@ -64,6 +67,7 @@ impl Unit {
             paths: Mutex::new(paths),
             key,
             limit,
+            unanswered,
             aborts: false,
             is_lio: false,
             persists: false,
@@ -76,6 +80,8 @@ impl Unit {
 
     fn set_up(&mut self, volatile: Volatile) -> Result<(), String> {
         let paths = self.answering()?;
+        self.unanswered
+            .settle(&Vec::from_iter(paths.iter().map(|path| path.name())))?;
         let first = &*paths[0];
         self.is_lio = first.is_lio();
         self.persists = persists(first)?;
@@ -317,7 +323,11 @@ impl Unit {
     /// Sets the key of a path, or removes it (0). In both cases `keep` counts for all hosts.
     fn register(&self, path: &dyn UnitPath, key: u64) -> Result<(), Refusal> {
         let keep = self.persists;
-        path.tell(Tell::RegisterIgnoringExisting { key, keep })
+        let tell = || path.tell(Tell::RegisterIgnoringExisting { key, keep });
+        match key {
+            0 => tell(),
+            _ => self.unanswered.during(&path.name(), tell),
+        }
     }
 
     const fn confirmation(&self) -> Tell {
