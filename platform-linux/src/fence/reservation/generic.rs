@@ -226,6 +226,7 @@ mod tests {
     #[test]
     fn a_missing_lun_is_not_an_unknown_command() {
         const INVALID_FIELD: u8 = 0x24;
+        const NO_SUCH_LUN: u8 = 0x25;
         for (format, key_at, code_at) in [(0x70, 2, 12), (0x72, 1, 2)] {
             let answer = |code| {
                 let mut sense = [0; SENSE_BYTES];
@@ -233,7 +234,7 @@ mod tests {
                 judge(0x02, 0, &sense)
             };
             assert!(matches!(answer(INVALID_FIELD), Err(Refusal::Unknown)));
-            assert!(matches!(answer(UNIT_NOT_SUPPORTED), Err(Refusal::Other(_))));
+            assert!(matches!(answer(NO_SUCH_LUN), Err(Refusal::Other(_))));
         }
     }
 }
