@@ -12,6 +12,7 @@
 //!   leaves, and a new mount registers.
 //! - A mount registers only when nothing is left of earlier mounts of its host ([`Covered`]).
 //! - A mount does not register while an earlier registration of its host may still arrive.
+//!   It knows only the registrations since the last boot.
 //! - A mount removes the keys of earlier mounts of its host. So every path on which a host can
 //!   write has the key of its current mount.
 //! - A mount publishes its set of disks. It fences only victims that have the same set.

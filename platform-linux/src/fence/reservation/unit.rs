@@ -325,6 +325,7 @@ impl Unit {
         let keep = self.persists;
         let tell = || path.tell(Tell::RegisterIgnoringExisting { key, keep });
         match key {
+            // A late removal adds no key, so it needs no note.
             0 => tell(),
             _ => self.unanswered.during(&path.name(), tell),
         }
