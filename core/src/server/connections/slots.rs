@@ -156,8 +156,9 @@ impl Conns {
         self.begin(now, slots, slot);
         self.add_unauthenticated(slots, slot);
         self.mark(slots, slot, |due| due.challenge = true);
-        if self.free.head == NONE {
-            self.crowded = true;
+        self.crowded |= self.free.head == NONE;
+        // A connection that is being closed makes room already.
+        if self.free.head == NONE && self.closing.head == NONE {
             self.close_idle(slots);
         }
         Some(slot)
@@ -183,8 +184,11 @@ impl Conns {
     }
 
     /// Whether another connection may come in without pushing out one that had no time to greet
-    /// yet.
+    /// yet. It also waits if it needs the slot of a connection that is being closed.
     pub(crate) fn has_room(&self, now: Instant, slots: &[ConnSlot]) -> bool {
+        if self.free.head == NONE && self.closing.head != NONE {
+            return false;
+        }
         let oldest = self.oldest_unauthenticated(slots);
         self.unauthenticated_count < self.unauthenticated_max
             || oldest.is_none_or(|(since, _)| now.since(since) >= self.grace())
@@ -469,6 +473,23 @@ mod tests {
         let bound = Instant(0) + UNAUTHENTICATED_GRACE_MAX;
         assert!(!conns.has_room(Instant(bound.0 - 1), &slots));
         assert!(conns.has_room(bound, &slots));
+    }
+
+    #[test]
+    fn many_accepts_in_one_turn_close_only_old_strangers() {
+        let mut slots = slots::<{ 4 + UNAUTHENTICATED_MAX }>();
+        let mut conns = Conns::new(&mut slots, 4);
+        let client = conns.open(Instant(0), &mut slots).unwrap();
+        conns.introduced(&mut slots, client);
+        let later = Instant(0) + UNAUTHENTICATED_GRACE;
+        for now in [Instant(0), later] {
+            while conns.has_room(now, &slots) {
+                conns.open(now, &mut slots).expect("there was room");
+                assert_eq!(slots[client as usize].role, Role::Authenticated);
+            }
+        }
+        assert!(conns.next_to_close(&mut slots).is_some());
+        assert!(conns.has_room(later, &slots));
     }
 
     #[test]
