@@ -35,8 +35,9 @@ pub(super) struct Seek {
     retry_lost_at: Instant,
     /// The super block was read for the try that is due.
     has_read: bool,
-    /// A random number that shortens this mount's waits. Without it, thousands of mounts that lose
-    /// one server would all read the device at the same moments.
+    /// A random number that shortens the next wait. Without it, thousands of mounts that lose
+    /// one server would all read the device at the same moments. It changes with each try, because a
+    /// fixed period could always miss the moment at which a flooded server makes room.
     early: u32,
     /// The first try after a loss goes where the last connection went, without reading.
     at_once: bool,
@@ -118,6 +119,7 @@ impl Seek {
         self.has_read = false;
         let wait = self.wait.max(self.pace(now));
         self.next_try = now + (wait - Duration(wait.0 / 4).drawn(self.early));
+        self.early = next_random(self.early);
         if !self.has_just_lost(now) {
             self.wait = wait.max(Duration(wait.0 / 2 * 3).min(RECONNECT_WAIT_MAX));
         }
@@ -199,6 +201,11 @@ impl Seek {
             failures: self.failures,
         }
     }
+}
+
+/// One step of a linear congruential generator that visits all 32-bit numbers.
+const fn next_random(random: u32) -> u32 {
+    random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223)
 }
 
 impl Client {

@@ -127,25 +127,34 @@ fn whoever_waits_at_a_server_leaves_it_for_its_successor_and_for_no_other() {
     assert_eq!(asked, [NetRequest::Close(ConnId::CLIENT), connect]);
 }
 
-#[test]
-fn whoever_finds_nobody_looks_more_and_more_rarely() {
+/// The first waits of a client that finds no server.
+fn waits_without_a_server() -> [Duration; 30] {
     let mut world = World::new(1);
     let plain = world.plain();
     world.settle();
-    let mut waits = Vec::new();
-    while waits.last() < Some(&RECONNECT_WAIT_MAX.times(3).divided(4)) {
+    core::array::from_fn(|_| {
         let next = world.nodes[plain].client.next_deadline().unwrap();
-        waits.push(next.since(world.now));
-        world.pass(next.since(world.now));
-        assert!(waits.len() < 20, "{waits:?}");
+        let wait = next.since(world.now);
+        world.pass(wait);
+        wait
+    })
+}
+
+#[test]
+fn whoever_finds_nobody_looks_more_and_more_rarely() {
+    let (waits, mut longest) = (waits_without_a_server(), RECONNECT_WAIT_MIN);
+    for wait in waits {
+        assert!(wait <= longest && wait.times(4) >= longest.times(3), "{waits:?}");
+        longest = longest.divided(2).times(3).min(RECONNECT_WAIT_MAX);
     }
-    assert!(waits[0] <= RECONNECT_WAIT_MIN && waits[0].times(4) >= RECONNECT_WAIT_MIN.times(3));
-    let half_more = |wait: Duration| wait + wait.divided(2);
-    for pair in waits[..waits.len() - 1].windows(2) {
-        let (least, most) = (half_more(pair[0]), half_more(pair[0]) + Duration(8));
-        assert!((least.0 - 8..=most.0).contains(&pair[1].0), "{waits:?}");
-    }
-    assert!(waits.last() <= Some(&RECONNECT_WAIT_MAX));
+}
+
+/// A flooded server makes room once a second. A client with the same period could always miss that.
+#[test]
+fn the_tries_of_a_client_have_no_fixed_period() {
+    let waits = &waits_without_a_server()[10..];
+    let spread = *waits.iter().max().unwrap() - *waits.iter().min().unwrap();
+    assert!(spread > RECONNECT_WAIT_MAX.divided(8), "{waits:?}");
 }
 
 #[test]
