@@ -1,8 +1,10 @@
 //! Accepted connections that wait until core has room for them.
 //!
 //! Different sources take turns. If the lobby is full, the source with the most connections loses
-//! its newest one. A tie is decided at random. So a flood fills only its own queue, and a flood
-//! from many sources does not keep a client out for good.
+//! one of them. So a flood fills only its own queue.
+//!
+//! The connection is chosen at random. During a flood, the lobby has room for only a moment in each
+//! second. If it closed the newest connection, a client could miss that moment for a minute.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -68,14 +70,11 @@ impl<T> Lobby<T> {
             return None;
         }
         let most = self.queues.values().map(VecDeque::len).max()?;
-        let longest = |queues: &BTreeMap<_, VecDeque<T>>| {
-            queues.values().filter(|queue| queue.len() == most).count() as u64
-        };
-        self.closed += 1;
-        let chosen = self.random.hash_one(self.closed) % longest(&self.queues);
         let mut longest = self.queues.iter().filter(|(_, queue)| queue.len() == most);
-        let source = longest.nth(chosen as usize).map(|(&source, _)| source)?;
-        self.take(source, VecDeque::pop_back)
+        self.closed += 1;
+        let chosen = self.random.hash_one(self.closed) as usize % (longest.clone().count() * most);
+        let (&source, _) = longest.nth(chosen / most)?;
+        self.take(source, chosen % most)
     }
 
     /// The next connection, in turn by source.
@@ -83,12 +82,12 @@ impl<T> Lobby<T> {
         let behind = (Bound::Excluded(self.last), Bound::Unbounded);
         let next = self.queues.range(behind).next().or(self.queues.iter().next());
         self.last = next.map(|(&source, _)| source)?;
-        self.take(self.last, VecDeque::pop_front)
+        self.take(self.last, 0)
     }
 
-    fn take(&mut self, source: Source, end: fn(&mut VecDeque<T>) -> Option<T>) -> Option<T> {
+    fn take(&mut self, source: Source, index: usize) -> Option<T> {
         let queue = self.queues.get_mut(&source)?;
-        let taken = end(queue);
+        let taken = queue.remove(index);
         if queue.is_empty() {
             self.queues.remove(&source);
         }
@@ -122,10 +121,25 @@ mod tests {
         for conn in 0..4 {
             assert_eq!(lobby.enter(host(1), conn), None);
         }
-        assert_eq!(lobby.enter(host(1), 4), Some(4), "the newest goes");
-        assert_eq!(lobby.enter(host(2), 20), Some(3));
-        assert_eq!(lobby.enter(host(1), 5), Some(5));
-        assert_eq!((lobby.next(), lobby.next()), (Some(0), Some(20)));
+        assert!(matches!(lobby.enter(host(2), 200), Some(0..4)));
+        for conn in 4..100 {
+            assert!(matches!(lobby.enter(host(1), conn), Some(0..100)));
+        }
+        assert!(matches!((lobby.next(), lobby.next()), (Some(0..100), Some(200))));
+    }
+
+    /// Core empties the lobby once a second, and the flood fills it again at once.
+    #[test]
+    fn a_client_at_the_address_of_a_flood_need_not_come_at_the_right_moment() {
+        for client in [0, 50, 99] {
+            let stays = |_: &i32| {
+                let mut lobby = Lobby::new(32);
+                (0..100).all(|conn| lobby.enter(host(1), conn) != Some(client))
+            };
+            // The first connection has the worst chance, 12 %.
+            let stayed = (0..1000).filter(stays).count();
+            assert!(stayed > 40, "connection {client} stayed {stayed} times");
+        }
     }
 
     #[test]
