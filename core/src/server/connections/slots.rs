@@ -145,7 +145,7 @@ impl Conns {
     /// Takes a free slot for an unauthenticated connection. If there are too many of these, the
     /// oldest is closed. Its slot is free only when the platform has taken that request.
     pub(crate) fn open(&mut self, now: Instant, slots: &mut [ConnSlot]) -> Option<u32> {
-        if self.unauthenticated_count >= self.unauthenticated_max {
+        if self.has_most_unauthenticated() {
             self.crowded = true;
             self.close(slots, self.unauthenticated.head);
         }
@@ -157,11 +157,23 @@ impl Conns {
         self.add_unauthenticated(slots, slot);
         self.mark(slots, slot, |due| due.challenge = true);
         self.crowded |= self.free.head == NONE;
-        // A connection that is being closed makes room already.
-        if self.free.head == NONE && self.closing.head == NONE {
+        if self.free.head == NONE && !self.will_free_a_slot(slots) {
             self.close_idle(slots);
         }
         Some(slot)
+    }
+
+    /// Whether a new connection replaces the oldest unauthenticated one. On a full volume the limit
+    /// is one lower, because the new connection needs a slot while the old one is being closed.
+    fn has_most_unauthenticated(&self) -> bool {
+        let spare = u32::from(self.free.head == self.free.tail);
+        self.unauthenticated_count >= self.unauthenticated_max.saturating_sub(spare).max(1)
+    }
+
+    /// Whether a connection other than that of the own mount is being closed.
+    fn will_free_a_slot(&self, slots: &[ConnSlot]) -> bool {
+        let lower = self.closing.head.min(self.closing.tail);
+        lower != NONE && name(lower, slots.len()) != ConnId::LOCAL
     }
 
     /// Closes the authenticated connection without a client that has been silent longest. So a peer
@@ -186,12 +198,11 @@ impl Conns {
     /// Whether another connection may come in without pushing out one that had no time to greet
     /// yet. It also waits if it needs the slot of a connection that is being closed.
     pub(crate) fn has_room(&self, now: Instant, slots: &[ConnSlot]) -> bool {
-        if self.free.head == NONE && self.closing.head != NONE {
+        if self.free.head == NONE && self.will_free_a_slot(slots) {
             return false;
         }
         let oldest = self.oldest_unauthenticated(slots);
-        self.unauthenticated_count < self.unauthenticated_max
-            || oldest.is_none_or(|(since, _)| now.since(since) >= self.grace())
+        !self.has_most_unauthenticated() || oldest.is_none_or(|(since, _)| now.since(since) >= self.grace())
     }
 
     /// How long a new connection is left alone while others wait. The time is longer where there is
@@ -379,6 +390,13 @@ mod tests {
         core::array::from_fn(|_| ConnSlot::default())
     }
 
+    fn authenticate(conns: &mut Conns, slots: &mut [ConnSlot], count: u32) {
+        for _ in 0..count {
+            let slot = conns.open(Instant(0), slots).unwrap();
+            conns.introduced(slots, slot);
+        }
+    }
+
     #[test]
     fn names_and_slots_belong_together() {
         assert_eq!(slot(ConnId::LOCAL, 0), None);
@@ -477,19 +495,36 @@ mod tests {
 
     #[test]
     fn many_accepts_in_one_turn_close_only_old_strangers() {
-        let mut slots = slots::<{ 4 + UNAUTHENTICATED_MAX }>();
-        let mut conns = Conns::new(&mut slots, 4);
-        let client = conns.open(Instant(0), &mut slots).unwrap();
-        conns.introduced(&mut slots, client);
-        let later = Instant(0) + UNAUTHENTICATED_GRACE;
-        for now in [Instant(0), later] {
-            while conns.has_room(now, &slots) {
-                conns.open(now, &mut slots).expect("there was room");
-                assert_eq!(slots[client as usize].role, Role::Authenticated);
+        // With three clients and the own mount, the volume is full.
+        for clients in 1..=3 {
+            let mut slots = slots::<{ 4 + UNAUTHENTICATED_MAX }>();
+            let mut conns = Conns::new(&mut slots, 4);
+            authenticate(&mut conns, &mut slots, clients);
+            for turn in 0..4 {
+                let now = Instant(0) + UNAUTHENTICATED_GRACE.times(turn);
+                assert!(conns.has_room(now, &slots));
+                while conns.has_room(now, &slots) {
+                    conns.open(now, &mut slots).expect("there was room");
+                }
+                while let Some(ConnId(closed)) = conns.next_to_close(&mut slots) {
+                    assert!(
+                        turn > 0 && closed >= clients,
+                        "{clients} clients: closed {closed}"
+                    );
+                }
             }
         }
-        assert!(conns.next_to_close(&mut slots).is_some());
-        assert!(conns.has_room(later, &slots));
+    }
+
+    #[test]
+    fn closing_the_own_mount_makes_no_room_for_others() {
+        let mut slots = slots::<8>();
+        let mut conns = Conns::new(&mut slots, 4);
+        let own = conns.open_local(Instant(0), &mut slots, Fingerprint::default());
+        conns.close(&mut slots, own.unwrap());
+        authenticate(&mut conns, &mut slots, 7);
+        while conns.next_to_close(&mut slots).is_some() {}
+        assert!(conns.open(Instant(0), &mut slots).is_some());
     }
 
     #[test]
@@ -562,10 +597,7 @@ mod tests {
     fn a_full_house_takes_nobody_and_keeps_the_place_of_the_own_mount() {
         let mut slots = slots::<3>();
         let mut conns = Conns::new(&mut slots, 3);
-        for _ in 0..2 {
-            let slot = conns.open(Instant(0), &mut slots).unwrap();
-            conns.introduced(&mut slots, slot);
-        }
+        authenticate(&mut conns, &mut slots, 2);
         assert_eq!(conns.open(Instant(0), &mut slots), None);
         assert_eq!(
             conns.open_local(Instant(0), &mut slots, Fingerprint::default()),
