@@ -1,0 +1,232 @@
+//! Tests of the limits and the queues of connection slots.
+
+use super::*;
+
+fn slots<const N: usize>() -> [ConnSlot; N] {
+    core::array::from_fn(|_| ConnSlot::default())
+}
+
+fn authenticate(conns: &mut Conns, slots: &mut [ConnSlot], count: u32) {
+    for _ in 0..count {
+        let slot = conns.open(Instant(0), slots).unwrap();
+        conns.introduced(slots, slot);
+    }
+}
+
+#[test]
+fn names_and_slots_belong_together() {
+    assert_eq!(slot(ConnId::LOCAL, 0), None);
+    assert_eq!(slot(ConnId::LOCAL, 3), Some(2));
+    assert_eq!(slot(ConnId(1), 3), Some(1));
+    assert_eq!(slot(ConnId(2), 3), None, "the last slot has another name");
+    assert_eq!(slot(ConnId::CLIENT, 3), None);
+    assert_eq!(name(2, 3), ConnId::LOCAL);
+    assert_eq!(name(1, 3), ConnId(1));
+}
+
+#[test]
+fn the_oldest_unauthenticated_makes_room() {
+    let mut slots = slots::<{ UNAUTHENTICATED_MAX + 4 }>();
+    let mut conns = Conns::new(&mut slots, 4);
+    let mut first = None;
+    for second in 0..UNAUTHENTICATED_MAX as u64 + 1 {
+        let slot = conns.open(Instant(second), &mut slots).unwrap();
+        first = first.or(Some(slot));
+    }
+    assert_eq!(conns.oldest_unauthenticated(&slots), Some((Instant(1), 1)));
+    assert_eq!(conns.next_to_close(&mut slots), first.map(ConnId));
+    assert_eq!(conns.next_to_close(&mut slots), None);
+    assert_eq!(conns.open_count(), UNAUTHENTICATED_MAX as u32);
+}
+
+#[test]
+fn memory_for_fewer_strangers_than_usual_lets_clients_in_all_the_same() {
+    const CLIENTS: usize = 8;
+    const STRANGERS: u64 = 4;
+    let mut slots = slots::<{ CLIENTS + STRANGERS as usize }>();
+    let mut conns = Conns::new(&mut slots, CLIENTS);
+    conns
+        .open_local(Instant(0), &mut slots, Fingerprint::default())
+        .unwrap();
+    // Each client arrives in a flood of unauthenticated connections.
+    for client in 1..CLIENTS as u64 {
+        for _ in 0..STRANGERS {
+            let _ = conns.open(Instant(client), &mut slots);
+            while conns.next_to_close(&mut slots).is_some() {}
+        }
+        let later = Instant(client) + UNAUTHENTICATED_GRACE;
+        assert!(conns.has_room(later, &slots));
+        let slot = conns.open(later, &mut slots).unwrap();
+        while conns.next_to_close(&mut slots).is_some() {}
+        conns.introduced(&mut slots, slot);
+        slots[slot as usize].role = Role::Client;
+    }
+    for second in 10..100 {
+        let _ = conns.open(Instant(second), &mut slots);
+        while conns.next_to_close(&mut slots).is_some() {}
+    }
+    let strangers = slots.iter().filter(|slot| slot.role == Role::Unauthenticated);
+    assert_eq!(
+        strangers.count() as u64,
+        STRANGERS - 1,
+        "the oldest made room each time"
+    );
+    let clients = slots.iter().filter(|slot| slot.role == Role::Client);
+    assert_eq!(clients.count(), CLIENTS - 1, "no client did");
+}
+
+#[test]
+fn memory_for_more_strangers_holds_more_and_a_young_one_is_not_pushed_out() {
+    const CLIENTS: usize = 4;
+    const MAX: usize = 3 * UNAUTHENTICATED_MAX;
+    let mut slots = slots::<{ CLIENTS + MAX }>();
+    let mut conns = Conns::new(&mut slots, CLIENTS);
+    for second in 0..MAX as u64 {
+        assert!(conns.has_room(Instant(second), &slots));
+        conns.open(Instant(second), &mut slots).unwrap();
+    }
+    assert_eq!(conns.next_to_close(&mut slots), None);
+    let grown_old = Instant(0) + UNAUTHENTICATED_GRACE.times(3);
+    assert!(!conns.has_room(Instant(grown_old.0 - 1), &slots));
+    assert!(conns.has_room(grown_old, &slots), "it had its time");
+    // A connection in the middle authenticates. Its neighbours stay linked.
+    conns.introduced(&mut slots, 1);
+    assert!(conns.has_room(Instant(MAX as u64), &slots));
+    conns.closed(&mut slots, 0);
+    assert_eq!(conns.oldest_unauthenticated(&slots), Some((Instant(2), 2)));
+    let next = |&slot: &u32| Some(slots[slot as usize].age_younger).filter(|&younger| younger != NONE);
+    assert_eq!(core::iter::successors(Some(2), next).count(), MAX - 2);
+}
+
+#[test]
+fn however_many_strangers_there_is_room_for_none_keeps_the_door_shut_for_longer_than_the_bound() {
+    const MAX: usize = 16 * UNAUTHENTICATED_MAX;
+    let mut slots = slots::<{ 4 + MAX }>();
+    let mut conns = Conns::new(&mut slots, 4);
+    (0..MAX).for_each(|_| assert!(conns.open(Instant(0), &mut slots).is_some()));
+    let bound = Instant(0) + UNAUTHENTICATED_GRACE_MAX;
+    assert!(!conns.has_room(Instant(bound.0 - 1), &slots));
+    assert!(conns.has_room(bound, &slots));
+}
+
+#[test]
+fn many_accepts_in_one_turn_close_only_old_strangers() {
+    // With three clients and the own mount, the volume is full.
+    for clients in 1..=3 {
+        let mut slots = slots::<{ 4 + UNAUTHENTICATED_MAX }>();
+        let mut conns = Conns::new(&mut slots, 4);
+        authenticate(&mut conns, &mut slots, clients);
+        for turn in 0..4 {
+            let now = Instant(0) + UNAUTHENTICATED_GRACE.times(turn);
+            assert!(conns.has_room(now, &slots));
+            while conns.has_room(now, &slots) {
+                conns.open(now, &mut slots).expect("there was room");
+            }
+            while let Some(ConnId(closed)) = conns.next_to_close(&mut slots) {
+                assert!(
+                    turn > 0 && closed >= clients,
+                    "{clients} clients: closed {closed}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn closing_the_own_mount_makes_no_room_for_others() {
+    let mut slots = slots::<8>();
+    let mut conns = Conns::new(&mut slots, 4);
+    let own = conns.open_local(Instant(0), &mut slots, Fingerprint::default());
+    conns.close(&mut slots, own.unwrap());
+    authenticate(&mut conns, &mut slots, 7);
+    while conns.next_to_close(&mut slots).is_some() {}
+    assert!(conns.open(Instant(0), &mut slots).is_some());
+}
+
+#[test]
+fn turns_go_round() {
+    let mut slots = slots::<8>();
+    let mut conns = Conns::new(&mut slots, 3);
+    for _ in 0..3 {
+        let slot = conns.open(Instant(0), &mut slots).unwrap();
+        conns.mark(&mut slots, slot, |due| due.ping = true);
+        conns.mark(&mut slots, slot, |due| due.pong = true);
+    }
+    conns.had_its_turn(&mut slots, 0, true);
+    assert_eq!(conns.first_ready(), Some(1));
+    conns.close(&mut slots, 1);
+    assert_eq!(conns.first_ready(), Some(2));
+    conns.had_its_turn(&mut slots, 2, false);
+    assert_eq!(conns.first_ready(), Some(0));
+    conns.closed(&mut slots, 0);
+    assert_eq!(conns.first_ready(), None);
+    assert_eq!(conns.next_to_close(&mut slots), Some(ConnId(1)));
+    assert_eq!(conns.open_count(), 1);
+}
+
+#[test]
+fn a_crowd_that_waits_for_keys_holds_up_nobody_who_has_them() {
+    let mut slots = slots::<10>();
+    let mut conns = Conns::new(&mut slots, 3);
+    for slot in 0..7 {
+        assert_eq!(conns.open(Instant(0), &mut slots), Some(slot));
+        conns.had_its_turn(&mut slots, slot, false);
+        slots[slot as usize].due = Due::default();
+    }
+    (0..5).for_each(|slot| conns.mark(&mut slots, slot, |due| due.reply = true));
+    (5..7).for_each(|slot| conns.mark(&mut slots, slot, |due| due.pong = true));
+    let mut turns = heapless::Vec::<u32, 8>::new();
+    while let Some(slot) = conns.first_ready() {
+        turns.push(slot).unwrap();
+        conns.had_its_turn(&mut slots, slot, false);
+    }
+    // In the order of arrival on either side.
+    assert_eq!(turns, [0, 5, 1, 6, 2, 3, 4]);
+}
+
+#[test]
+fn a_crowd_at_the_door_holds_up_nobody_inside_and_those_inside_do_not_close_the_door() {
+    let mut slots = slots::<12>();
+    let mut conns = Conns::new(&mut slots, 4);
+    for slot in 0..9 {
+        assert_eq!(conns.open(Instant(0), &mut slots), Some(slot));
+        if slot < 3 {
+            // This client is not welcomed yet.
+            conns.had_its_turn(&mut slots, slot, false);
+            conns.introduced(&mut slots, slot);
+            (slots[slot as usize].role, slots[slot as usize].due) = (Role::Client, Due::default());
+        }
+    }
+    conns.mark(&mut slots, 0, |due| due.welcome = true);
+    conns.mark(&mut slots, 1, |due| due.pong = true);
+    conns.mark(&mut slots, 2, |due| due.answers = true);
+    let mut turns = heapless::Vec::<u32, 12>::new();
+    while let Some(slot) = conns.first_ready() {
+        turns.push(slot).unwrap();
+        // The client that got an answer asks again.
+        conns.had_its_turn(&mut slots, slot, slot == 2 && turns.len() < 8);
+    }
+    assert_eq!(turns, [1, 3, 2, 4, 2, 5, 2, 6, 2, 7, 8, 0]);
+}
+
+#[test]
+fn a_full_house_takes_nobody_and_keeps_the_place_of_the_own_mount() {
+    let mut slots = slots::<3>();
+    let mut conns = Conns::new(&mut slots, 3);
+    authenticate(&mut conns, &mut slots, 2);
+    assert_eq!(conns.open(Instant(0), &mut slots), None);
+    assert_eq!(
+        conns.open_local(Instant(0), &mut slots, Fingerprint::default()),
+        Some(2)
+    );
+    assert_eq!(
+        conns.open_local(Instant(0), &mut slots, Fingerprint::default()),
+        None
+    );
+    conns.closed(&mut slots, 2);
+    assert_eq!(conns.open(Instant(0), &mut slots), None, "it is nobody else's");
+    assert_eq!(
+        conns.open_local(Instant(0), &mut slots, Fingerprint::default()),
+        Some(2)
+    );
+}
