@@ -156,9 +156,11 @@ impl Conns {
         self.begin(now, slots, slot);
         self.add_unauthenticated(slots, slot);
         self.mark(slots, slot, |due| due.challenge = true);
-        self.crowded |= self.free.head == NONE;
-        if self.free.head == NONE && !self.will_free_a_slot(slots) {
-            self.close_idle(slots);
+        if self.free.head == NONE {
+            self.crowded = true;
+            if !self.will_free_a_slot(slots) {
+                self.close_idle(slots);
+            }
         }
         Some(slot)
     }
@@ -170,10 +172,11 @@ impl Conns {
         self.unauthenticated_count >= self.unauthenticated_max.saturating_sub(spare).max(1)
     }
 
-    /// Whether a connection other than that of the own mount is being closed.
+    /// Whether a connection other than that of the own mount is being closed. The own mount has
+    /// the last slot.
     fn will_free_a_slot(&self, slots: &[ConnSlot]) -> bool {
         let lower = self.closing.head.min(self.closing.tail);
-        lower != NONE && name(lower, slots.len()) != ConnId::LOCAL
+        (lower as usize) < slots.len().saturating_sub(1)
     }
 
     /// Closes the authenticated connection without a client that has been silent longest. So a peer
@@ -208,11 +211,12 @@ impl Conns {
     /// How long a new connection is left alone while others wait. The time is longer where there is
     /// room for many, because more of them are admitted anyway.
     fn grace(&self) -> Duration {
-        let share = UNAUTHENTICATED_GRACE.divided(UNAUTHENTICATED_MAX as u16);
-        let grace = share
-            .times(u64::from(self.unauthenticated_max))
-            .min(UNAUTHENTICATED_GRACE_MAX);
-        grace.max(UNAUTHENTICATED_GRACE)
+        const SHARE: Duration = UNAUTHENTICATED_GRACE.divided(UNAUTHENTICATED_MAX as u16);
+        const SHARES_MAX: u32 = (UNAUTHENTICATED_GRACE_MAX.0 / SHARE.0) as u32;
+        let shares = self
+            .unauthenticated_max
+            .clamp(UNAUTHENTICATED_MAX as u32, SHARES_MAX);
+        SHARE.times(u64::from(shares))
     }
 
     fn add_unauthenticated(&mut self, slots: &mut [ConnSlot], slot: u32) {
@@ -361,10 +365,9 @@ impl Conns {
 
     /// The opening time and the slot of the oldest unauthenticated connection.
     pub(crate) fn oldest_unauthenticated(&self, slots: &[ConnSlot]) -> Option<(Instant, u32)> {
-        match self.unauthenticated.head {
-            NONE => None,
-            slot => Some((slots[slot as usize].heard, slot)),
-        }
+        // No slot has the index `NONE`.
+        let slot = self.unauthenticated.head;
+        Some((slots.get(slot as usize)?.heard, slot))
     }
 
     /// Connections that the platform may still know.
