@@ -39,6 +39,19 @@ pub(crate) struct State {
     pub(crate) cleared: BTreeSet<u8>,
     /// How often the reservation has ended.
     pub(crate) releases: usize,
+    pause: Option<Pause>,
+}
+
+/// The sender of a command is paused, and something else happens meanwhile.
+struct Pause {
+    after_commands: usize,
+    meanwhile: Box<dyn FnOnce() + Send>,
+}
+
+impl std::fmt::Debug for Pause {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "a pause after {} commands", self.after_commands)
+    }
 }
 
 impl State {
@@ -61,6 +74,41 @@ impl Disk {
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.1.lock().unwrap()
+    }
+
+    /// Runs `action`, and runs `meanwhile` between two of its commands. Returns false if the action
+    /// had too few commands for that.
+    pub(super) fn interrupt(
+        &self,
+        after_commands: usize,
+        action: impl FnOnce(),
+        meanwhile: impl FnOnce() + Send + 'static,
+    ) -> bool {
+        let (done, is_done) = std::sync::mpsc::channel();
+        let meanwhile = Box::new(move || {
+            meanwhile();
+            done.send(()).unwrap();
+        });
+        self.state().pause = Some(Pause {
+            after_commands,
+            meanwhile,
+        });
+        action();
+        let was_reached = self.state().pause.take().is_none();
+        if was_reached {
+            is_done.recv().expect("the interruption has panicked");
+        }
+        was_reached
+    }
+
+    fn count_command(&self) {
+        let mut state = self.state();
+        if let Some(pause) = state.pause.take_if(|pause| pause.after_commands == 0) {
+            drop(state);
+            (pause.meanwhile)();
+        } else if let Some(pause) = &mut state.pause {
+            pause.after_commands -= 1;
+        }
     }
 
     /// The paths among these through which the disk accepts a write.
@@ -134,6 +182,7 @@ struct FakePath(Disk, u8);
 
 impl FakePath {
     fn reach(&self) -> Result<MutexGuard<'_, State>, Refusal> {
+        self.0.count_command();
         while self.0.state().silent.contains(&self.1) {
             std::thread::sleep(Duration::from_millis(10));
         }

@@ -18,7 +18,7 @@
 //! - A mount publishes its set of disks. It fences only victims that have the same set.
 //!
 //! The reservation must not end while a fenced host may still be frozen. So its holder and the last
-//! voters that leave keep their keys.
+//! voters that leave keep their keys. So does a mount that has tried to fence.
 //!
 //! This module does not run `sg_persist`, so a fence needs no other program and parses no text. It
 //! does not use the kernel's `IOC_PR_*` calls: they cannot read keys, and through multipath they

@@ -313,6 +313,55 @@ fn the_holder_keeps_its_keys_and_they_stay_persistent_when_another_voter_leaves(
     assert_eq!(holder.loss(), None);
 }
 
+/// The host is paused before each of its commands in turn. Two other hosts mount meanwhile, and one
+/// bars the other. The paused host then loses a path.
+#[test]
+fn a_failed_first_registration_undoes_no_fence() {
+    for lost in [30, 31] {
+        let is_interrupted = |&commands: &usize| {
+            let san = San::new();
+            let data = san.data().clone();
+            let start = || drop(register(&mut entry(2), &[&data], &[30, 31]));
+            let was_paused = data.interrupt(commands, start, move || {
+                let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+                new.bar(&first).unwrap();
+                san.data().state().down.insert(lost);
+            });
+            assert_eq!(data.writers(&PATHS[0]), [0; 0], "after {commands} commands");
+            was_paused
+        };
+        assert!((0..).take_while(is_interrupted).count() > 10);
+    }
+}
+
+/// A fence runs in its own thread. If its victim holds the reservation, this mount becomes the holder.
+#[test]
+fn a_mount_that_fences_while_it_leaves_does_not_end_the_reservation() {
+    let is_interrupted = |&commands: &usize| {
+        let san = San::new();
+        let ((holder, _), (_, other)) = (san.mount(0), san.mount(1));
+        let leaver = Arc::new(other);
+        let fencer = Arc::clone(&leaver);
+        let volume = &san.0[0];
+        let was_paused = volume.interrupt(commands, || leaver.leave(), move || drop(fencer.bar(&holder)));
+        assert_eq!(volume.state().releases, 0, "after {commands} commands");
+        was_paused
+    };
+    assert!((0..).take_while(is_interrupted).count() > 3);
+}
+
+/// The fence may still be under way, and make this mount the holder.
+#[test]
+fn a_mount_keeps_its_keys_after_a_fence_without_an_answer() {
+    let san = San::new();
+    let ((holder, _), (_, other)) = (san.mount(0), san.mount(1));
+    san.data().state().fails = true;
+    other.bar(&holder).unwrap_err();
+    san.data().state().fails = false;
+    other.leave();
+    assert_eq!(san.data().writers(&PATHS[1]), PATHS[1]);
+}
+
 #[test]
 fn a_disk_belongs_to_one_volume() {
     let folder = tempfile::tempdir().unwrap();

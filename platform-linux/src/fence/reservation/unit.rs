@@ -1,7 +1,7 @@
 //! The registration of one mount at one logical unit, on all its paths.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use super::command::{Held, NO_SINGLE_HOLDER, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
@@ -17,12 +17,21 @@ const USERS_MAX: usize = 4;
 
 type Path = Arc<dyn UnitPath>;
 
+/// A mount does only one of these, whichever comes first. A fence can make it the holder at any
+/// later moment, and the reservation would then end with its keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum KeyUse {
+    Fence,
+    Unregister,
+}
+
 #[derive(Debug)]
 pub(super) struct Unit {
     /// The kernel's name of the disk, or of its multipath device.
     pub(super) name: String,
     paths: Mutex<Vec<Path>>,
     key: Key,
+    key_use: OnceLock<KeyUse>,
     /// How long to wait for the answer of a path.
     limit: Duration,
     unanswered: Unanswered,
@@ -66,6 +75,7 @@ impl Unit {
             name,
             paths: Mutex::new(paths),
             key,
+            key_use: OnceLock::new(),
             limit,
             unanswered,
             aborts: false,
@@ -94,8 +104,7 @@ impl Unit {
                 self.name
             )),
         }
-        let held = held(first)?;
-        if let Some(other) = held.filter(|held| !is_ours(held)) {
+        if let Some(other) = held(first)?.filter(|held| !is_ours(held)) {
             return Err(format!(
                 "somebody else holds a reservation of scope and type {:#04x} with the key {:016x}: if that is a leftover, clear \
                  it with `sg_persist --out --clear` or `nvme resv-release`",
@@ -112,13 +121,11 @@ impl Unit {
             .and_then(|()| self.reserve(first))
             .and_then(|()| self.try_out(first))
             .and_then(|()| self.remove_earlier_keys(&paths));
-        match (&able, held) {
-            (Ok(()), _) => {}
-            // Nobody else relies on a reservation that was made just now.
-            (Err(_), None) => self.withdraw(&paths),
-            (Err(_), Some(_)) => self.leave(),
-        }
-        able
+        // Even a reservation that this mount has just made stays. Others may have fenced with it.
+        able.map_err(|why| {
+            self.leave();
+            format!("{why}. A reservation may be left on it: see \"Keys by hand\" in OPERATING.md")
+        })
     }
 
     fn reserve(&self, path: &dyn UnitPath) -> Result<(), String> {
@@ -209,6 +216,9 @@ impl Unit {
 
     /// Bars a victim from this unit, on all of the victim's paths.
     pub(super) fn bar(&self, victim: Key) -> Result<Barred, String> {
+        if !self.commit_to(KeyUse::Fence) {
+            return Err("this mount is leaving".to_owned());
+        }
         let path = self.registered_path()?;
         let barred = self.remove(&*path, victim)?;
         match held(&*path)? {
@@ -303,21 +313,26 @@ impl Unit {
     /// Removes the registrations of a mount that leaves while others stay. A holder keeps them,
     /// because the reservation could end with them. If the holder cannot be read, they stay too.
     pub(super) fn leave(&self) {
+        if !self.commit_to(KeyUse::Unregister) {
+            return;
+        }
         let Ok(paths) = self.answering() else { return };
         // After a failed registration, the holder may have another key of this host.
         let is_other = |key| key != NO_SINGLE_HOLDER && !Key(key).is_of_same_host(self.key);
-        if matches!(paths[0].held(), Ok(Some(held)) if is_other(held.key)) {
-            self.withdraw(&paths);
+        if !matches!(paths[0].held(), Ok(Some(held)) if is_other(held.key)) {
+            return;
         }
-    }
-
-    fn withdraw(&self, paths: &[Path]) {
-        for path in paths {
+        for path in &paths {
             if let Err(error) = self.register(&**path, 0) {
                 // The next mount of this host removes the key.
                 complain(format_args!("{}: this host's key stays: {error}", path.name()));
             }
         }
+    }
+
+    /// Returns false if this mount is committed to the other use.
+    fn commit_to(&self, wanted: KeyUse) -> bool {
+        *self.key_use.get_or_init(|| wanted) == wanted
     }
 
     /// Sets the key of a path, or removes it (0). In both cases `keep` counts for all hosts.
