@@ -280,6 +280,21 @@ fn a_service_manager_is_told_of_readiness_life_and_the_end() {
     assert_eq!(host.end().code(), Some(0));
 }
 
+/// A process that mounts again may wait for its device longer than `WatchdogSec=`.
+#[test]
+fn a_service_manager_hears_of_life_while_the_device_does_not_answer() {
+    let bench = Bench::formatted("1");
+    let path = bench.image().with_file_name("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    let mut command = bench.command(&["mount", "IMAGE", "--json", "--io-delay-ms", "60000"]);
+    command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "200000");
+    let _host = Mount::start(command);
+    let mut bytes = [0; 4096];
+    let length = socket.recv(&mut bytes).unwrap();
+    assert_eq!(&bytes[..length], b"WATCHDOG=1");
+}
+
 /// The killed leader may have been waiting for the last write of its own victim.
 #[test]
 fn a_kill_skips_the_wait_only_if_nothing_else_has_confirmed_a_fence() {

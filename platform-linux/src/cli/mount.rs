@@ -245,7 +245,7 @@ fn mount_once(
     ears: &mut Ears,
     lasting: &mut Lasting,
 ) -> Result<Unmounted, Exit> {
-    let Some((volume, stack)) = open(args, plan, orders)? else {
+    let Some((volume, stack)) = open(args, plan, orders, &ears.notify)? else {
         return Ok(Unmounted::NeverMounted);
     };
     if plan.config.voter.is_some() {
@@ -370,7 +370,7 @@ fn tell(event: &HostEvent, narrator: &mut Narrator, ears: &mut Ears) {
 
 /// Opens the volume in its own thread, so that the mount can report a device that hangs, and can
 /// leave. `None` if the order to leave came first.
-fn open(args: &Args, plan: &Plan, orders: &Orders) -> Result<Option<(Volume, Stack)>, Exit> {
+fn open(args: &Args, plan: &Plan, orders: &Orders, notify: &Notify) -> Result<Option<(Volume, Stack)>, Exit> {
     let (send, opened) = mpsc::channel();
     let (path, delay) = (args.device.clone(), Duration::from_millis(args.io_delay_ms));
     let (stall, sysfs) = (args.io_stall_file.clone(), args.pretend_sysfs.clone());
@@ -398,7 +398,11 @@ fn open(args: &Args, plan: &Plan, orders: &Orders) -> Result<Option<(Volume, Sta
             }
             Ok(Err(error)) => return Err(Exit::of(&error).because(error)),
             Err(RecvTimeoutError::Timeout) if orders.standing() != Order::Stay => return Ok(None),
-            Err(RecvTimeoutError::Timeout) if begun.elapsed() < limit => {}
+            Err(RecvTimeoutError::Timeout) if begun.elapsed() < limit => {
+                if notify::heartbeat_interval().is_some() {
+                    notify.tell("WATCHDOG=1");
+                }
+            }
             Err(_) => {
                 return Err(Exit::Failed.because(format_args!(
                     "{} does not answer within {} ms",
