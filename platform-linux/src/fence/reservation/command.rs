@@ -28,12 +28,15 @@ pub(super) enum Ask {
 /// PERSISTENT RESERVE OUT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Tell {
-    /// Registers this key, or removes the registration (0), whatever key this path had. `keep` asks
-    /// the device to keep it after a loss of power.
+    /// Registers this key, whatever key this path had. `keep` asks the device to keep it after a
+    /// loss of power.
     RegisterIgnoringExisting { key: u64, keep: bool },
     /// Replaces the key of this path by itself. The answer is a conflict if the path does not have
     /// this key. So this command never makes a registration.
     Confirm { key: u64, keep: bool },
+    /// Removes the registration of this path. The answer is a conflict if the path does not have
+    /// this key. So a late command cannot remove the key of a later mount.
+    Unregister { key: u64, keep: bool },
     /// Makes the reservation.
     Reserve { key: u64 },
     /// Removes the registration of another host.
@@ -58,6 +61,7 @@ impl Tell {
         let (action, of_type, own, other, keep) = match self {
             Self::RegisterIgnoringExisting { key, keep } => (6, 0, 0, key, keep),
             Self::Confirm { key, keep } => (0, 0, key, key, keep),
+            Self::Unregister { key, keep } => (0, 0, key, 0, keep),
             Self::Reserve { key } => (1, of_type, key, 0, false),
             Self::Preempt { key, victim } => (4, of_type, key, victim, false),
             Self::PreemptAndAbort { key, victim } => (5, of_type, key, victim, false),
@@ -155,9 +159,9 @@ mod tests {
                 "00 00 00 00 00 00 00 00 01 02 03 04 05 06 07 08 00 00 00 00 01 00 00 00",
             ),
             (
-                Tell::RegisterIgnoringExisting { key: 0, keep: false },
-                "5f 06 00 00 00 00 00 00 18 00",
-                "00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00",
+                Tell::Unregister { key, keep: false },
+                "5f 00 00 00 00 00 00 00 18 00",
+                "01 02 03 04 05 06 07 08 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00",
             ),
             (
                 Tell::Confirm { key, keep: true },

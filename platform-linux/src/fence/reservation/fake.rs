@@ -231,7 +231,11 @@ impl UnitPath for FakePath {
                 if state.keys.insert(path, key).is_none() {
                     state.cleared.remove(&(path / 10));
                 }
-                state.remove(0);
+                state.persists = keep;
+            }
+            Tell::Unregister { key, keep } if own == Some(key) => {
+                state.keys.remove(&path);
+                state.cleared.insert(path / 10);
                 let released = state.holder.take_if(|holder| !state.keys.contains_key(holder));
                 state.releases += usize::from(released.is_some());
                 state.persists = keep;

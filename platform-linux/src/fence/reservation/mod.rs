@@ -115,6 +115,7 @@ impl Reservation {
             volatile,
             limit,
         )
+        .map_err(|why| format!("{why}. Reservations may be left: see \"Keys by hand\" in OPERATING.md"))
     }
 
     fn take_on(

@@ -108,9 +108,7 @@ impl UnitPath for Nvme {
 
     fn tell(&self, tell: Tell) -> Result<(), Refusal> {
         match tell {
-            Tell::RegisterIgnoringExisting { key: 0, keep } => {
-                self.register(REMOVE | IGNORE_EXISTING, [0, 0], keep)
-            }
+            Tell::Unregister { key, keep } => self.register(REMOVE, [key, 0], keep),
             // A conflict means that this host has another key.
             Tell::RegisterIgnoringExisting { key, keep } => match self.register(ADD, [0, key], keep) {
                 Err(Refusal::Conflict) => self.register(REPLACE | IGNORE_EXISTING, [0, key], keep),

@@ -350,6 +350,20 @@ fn a_mount_that_fences_while_it_leaves_does_not_end_the_reservation() {
     assert!((0..).take_while(is_interrupted).count() > 3);
 }
 
+#[test]
+fn a_late_removal_spares_the_key_of_the_next_mount() {
+    let is_interrupted = |&commands: &usize| {
+        let san = San::new();
+        let ((holder, _), (_, leaver)) = (san.mount(0), san.mount(1));
+        let data = san.data().clone();
+        let next_mount = move || assert!(san.mount(1).1.bar(&holder).is_ok());
+        let was_paused = data.interrupt(commands, || leaver.leave(), next_mount);
+        assert_eq!(data.state().releases, 0, "after {commands} commands");
+        was_paused
+    };
+    assert!((0..).take_while(is_interrupted).count() > 3);
+}
+
 /// The fence may still be under way, and make this mount the holder.
 #[test]
 fn a_mount_keeps_its_keys_after_a_fence_without_an_answer() {

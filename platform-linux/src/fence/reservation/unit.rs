@@ -112,20 +112,13 @@ impl Unit {
             ));
         }
         // A registration that has failed may still arrive, even after a fence. So the mount ends.
-        let register = |path: &Path| {
-            let registered = self.register(&**path, self.key.0);
-            registered.map_err(|error| during(&format!("registering on {}", path.name()), &error))
-        };
-        let able = paths.iter().try_for_each(register);
+        let able = paths.iter().try_for_each(|path| self.register(&**path, self.key));
         let able = able
             .and_then(|()| self.reserve(first))
             .and_then(|()| self.try_out(first))
             .and_then(|()| self.remove_earlier_keys(&paths));
         // Even a reservation that this mount has just made stays. Others may have fenced with it.
-        able.map_err(|why| {
-            self.leave();
-            format!("{why}. A reservation may be left on it: see \"Keys by hand\" in OPERATING.md")
-        })
+        able.inspect_err(|_| self.leave())
     }
 
     fn reserve(&self, path: &dyn UnitPath) -> Result<(), String> {
@@ -184,17 +177,13 @@ impl Unit {
     /// Replaces the registration of a path by a new one. The path that holds the reservation keeps
     /// its registration, because the reservation would end with it.
     fn renew(&self, path: &dyn UnitPath) -> Result<(), String> {
-        let register = |key| {
-            let registered = self.register(path, key);
-            registered.map_err(|error| during(&format!("registering on {}", path.name()), &error))
-        };
         // The disk names the holder only by its key, so this path needs a key of its own.
         let marked = self.key.sibling();
-        register(marked.0)?;
+        self.register(path, marked)?;
         if held(path)?.is_some_and(|held| ![marked.0, NO_SINGLE_HOLDER].contains(&held.key)) {
-            register(0)?;
+            self.unregister(path, marked)?;
         }
-        register(self.key.0)
+        self.register(path, self.key)
     }
 
     /// Bars a victim, and on LIO all other keys of its host. A restarted LIO may have an older key.
@@ -323,9 +312,9 @@ impl Unit {
             return;
         }
         for path in &paths {
-            if let Err(error) = self.register(&**path, 0) {
+            if let Err(why) = self.unregister(&**path, self.key) {
                 // The next mount of this host removes the key.
-                complain(format_args!("{}: this host's key stays: {error}", path.name()));
+                complain(format_args!("this host's key stays: {why}"));
             }
         }
     }
@@ -335,14 +324,20 @@ impl Unit {
         *self.key_use.get_or_init(|| wanted) == wanted
     }
 
-    /// Sets the key of a path, or removes it (0). In both cases `keep` counts for all hosts.
-    fn register(&self, path: &dyn UnitPath, key: u64) -> Result<(), Refusal> {
+    /// Sets the key of a path. `keep` counts for all hosts, here and in a removal.
+    fn register(&self, path: &dyn UnitPath, Key(key): Key) -> Result<(), String> {
         let keep = self.persists;
         let tell = || path.tell(Tell::RegisterIgnoringExisting { key, keep });
-        match key {
-            // A late removal adds no key, so it needs no note.
-            0 => tell(),
-            _ => self.unanswered.during(&path.name(), tell),
+        let registered = self.unanswered.during(&path.name(), tell);
+        registered.map_err(|error| during(&format!("registering on {}", path.name()), &error))
+    }
+
+    /// Removes the registration of a path if it has this key.
+    fn unregister(&self, path: &dyn UnitPath, Key(key): Key) -> Result<(), String> {
+        let keep = self.persists;
+        match path.tell(Tell::Unregister { key, keep }) {
+            Ok(()) | Err(Refusal::Conflict) => Ok(()),
+            Err(error) => Err(during(&format!("unregistering on {}", path.name()), &error)),
         }
     }
 
