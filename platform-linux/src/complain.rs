@@ -15,6 +15,10 @@ const LINE_BYTES_MAX: usize = 4096;
 pub(crate) fn complain(why: impl Display) {
     let line = format!("ostrakon: {why}\n");
     let line = &line.as_bytes()[..line.len().min(LINE_BYTES_MAX)];
+    if cfg!(test) {
+        // The test runner captures only what this macro prints.
+        return eprintln!("ostrakon: {why}");
+    }
     // Bypasses the lock of `Stderr`, because a blocked thread may hold it.
     let stderr = io::stderr();
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
