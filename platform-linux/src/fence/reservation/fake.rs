@@ -39,6 +39,10 @@ pub(crate) struct State {
     pub(crate) cleared: BTreeSet<u8>,
     /// How often the reservation has ended.
     pub(crate) releases: usize,
+    /// Paths that go down after so many more changes. Such a path keeps the next change.
+    pub(super) stalls_after: BTreeMap<u8, usize>,
+    /// The change that each stalled path has kept.
+    late: BTreeMap<u8, Tell>,
     pause: Option<Pause>,
 }
 
@@ -58,6 +62,61 @@ impl State {
     fn lets_write(&self, path: u8) -> bool {
         let is_cleared = self.is_lio && self.cleared.contains(&(path / 10));
         self.holder.is_none_or(|holder| holder == path) || self.keys.contains_key(&path) && !is_cleared
+    }
+
+    /// Returns whether the path fails at this command, and keeps it.
+    fn holds_back(&mut self, path: u8, tell: Tell) -> bool {
+        let Some(left) = self.stalls_after.remove(&path) else {
+            return false;
+        };
+        if left == 0 {
+            self.down.insert(path);
+            self.late.insert(path, tell);
+        } else {
+            self.stalls_after.insert(path, left - 1);
+        }
+        left == 0
+    }
+
+    /// Carries out the command that this path has kept.
+    pub(super) fn deliver_late(&mut self, path: u8) {
+        if let Some(tell) = self.late.remove(&path) {
+            // The sender no longer waits for the answer.
+            let _ = self.carry_out(path, tell);
+        }
+    }
+
+    fn carry_out(&mut self, path: u8, tell: Tell) -> Result<(), Refusal> {
+        let own = self.keys.get(&path).copied();
+        match tell {
+            _ if self.fails => return Err(Refusal::Other("no answer".to_owned())),
+            Tell::RegisterIgnoringExisting { key, keep } => {
+                if self.keys.insert(path, key).is_none() {
+                    self.cleared.remove(&(path / 10));
+                }
+                self.persists = keep;
+            }
+            Tell::Unregister { key, keep } if own == Some(key) => {
+                self.keys.remove(&path);
+                self.cleared.insert(path / 10);
+                let released = self.holder.take_if(|holder| !self.keys.contains_key(holder));
+                self.releases += usize::from(released.is_some());
+                self.persists = keep;
+            }
+            Tell::Confirm { key, keep } if own == Some(key) => self.persists = keep,
+            Tell::Reserve { key } if own == Some(key) && self.holder.is_none() => self.holder = Some(path),
+            Tell::Preempt { key, victim } | Tell::PreemptAndAbort { key, victim }
+                if own == Some(key) && self.lets_write(path) =>
+            {
+                self.remove(victim);
+                let is_left = |holder| self.keys.contains_key(&holder);
+                self.holder = self
+                    .holder
+                    .map(|holder| if is_left(holder) { holder } else { path });
+            }
+            _ => return Err(Refusal::Conflict),
+        }
+        Ok(())
     }
 
     fn remove(&mut self, key: u64) {
@@ -224,35 +283,9 @@ impl UnitPath for FakePath {
 
     fn tell(&self, tell: Tell) -> Result<(), Refusal> {
         let (state, path) = (&mut *self.reach()?, self.1);
-        let own = state.keys.get(&path).copied();
-        match tell {
-            _ if state.fails => return Err(Refusal::Other("no answer".to_owned())),
-            Tell::RegisterIgnoringExisting { key, keep } => {
-                if state.keys.insert(path, key).is_none() {
-                    state.cleared.remove(&(path / 10));
-                }
-                state.persists = keep;
-            }
-            Tell::Unregister { key, keep } if own == Some(key) => {
-                state.keys.remove(&path);
-                state.cleared.insert(path / 10);
-                let released = state.holder.take_if(|holder| !state.keys.contains_key(holder));
-                state.releases += usize::from(released.is_some());
-                state.persists = keep;
-            }
-            Tell::Confirm { key, keep } if own == Some(key) => state.persists = keep,
-            Tell::Reserve { key } if own == Some(key) && state.holder.is_none() => state.holder = Some(path),
-            Tell::Preempt { key, victim } | Tell::PreemptAndAbort { key, victim }
-                if own == Some(key) && state.lets_write(path) =>
-            {
-                state.remove(victim);
-                let is_left = |holder| state.keys.contains_key(&holder);
-                state.holder = state
-                    .holder
-                    .map(|holder| if is_left(holder) { holder } else { path });
-            }
-            _ => return Err(Refusal::Conflict),
+        if state.holds_back(path, tell) {
+            return Err(Refusal::Other("no answer in time".to_owned()));
         }
-        Ok(())
+        state.carry_out(path, tell)
     }
 }

@@ -256,4 +256,6 @@ fn paths_of(unit: &Layout, limit: Duration) -> Vec<Arc<dyn UnitPath>> {
 }
 
 #[cfg(test)]
+mod search;
+#[cfg(test)]
 mod tests;

@@ -1,0 +1,160 @@
+//! A random search for a fence that does not last. Three hosts with two paths each mount, fence and
+//! leave. Hosts are paused between commands, paths fail, and commands arrive after their time-out.
+//!
+//! `OSTRAKON_RESERVATION_RUNS` sets the number of runs. A seed fixes the steps, but not which path
+//! answers first. So a seed that has failed may need several tries.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use fastrand::Rng;
+use tempfile::TempDir;
+
+use super::fake::Disk;
+use super::{Key, Unanswered, Unit, Volatile};
+use crate::runtime::RuntimeDir;
+
+const HOSTS: usize = 3;
+const PATHS: [[u8; 2]; HOSTS] = [[10, 11], [20, 21], [30, 31]];
+const DEFAULT_RUNS: u64 = 100;
+const STEPS_IN_RUN: usize = 30;
+const STEPS_IN_PAUSE: usize = 5;
+/// About as many commands as a mount sends.
+const COMMANDS_BEFORE_PAUSE_MAX: usize = 24;
+/// About as many changes as a mount sends on one path.
+const CHANGES_BEFORE_STALL_MAX: usize = 8;
+
+struct Cluster {
+    seed: u64,
+    disk: Disk,
+    notes: TempDir,
+    mounts: Mutex<Mounts>,
+}
+
+#[derive(Default)]
+struct Mounts {
+    /// The last mount that each host has started, once it is registered.
+    latest: [Option<(Key, Arc<Unit>)>; HOSTS],
+    /// The victims of all confirmed fences.
+    barred: BTreeSet<Key>,
+}
+
+impl Cluster {
+    fn mounts(&self) -> MutexGuard<'_, Mounts> {
+        self.mounts.lock().unwrap()
+    }
+
+    fn latest(&self, host: usize) -> Option<(Key, Arc<Unit>)> {
+        self.mounts().latest[host].clone()
+    }
+
+    fn mount(&self, host: usize, rid: u32) {
+        self.mounts().latest[host] = None;
+        let key = Key(u64::from(PATHS[host][0]) << 32 | u64::from(rid));
+        let note = Unanswered::of(&RuntimeDir::at(self.notes.path()), &host.to_string()).unwrap();
+        let (paths, limit) = (self.disk.paths(&PATHS[host]), Duration::from_secs(60));
+        let unit = Unit::take("data".to_owned(), paths, key, note, Volatile::Accepted, limit);
+        self.mounts().latest[host] = unit.ok().map(|unit| (key, Arc::new(unit)));
+    }
+
+    fn fence(&self, host: usize, victim: usize) {
+        if let Some(((_, unit), (key, _))) = self.latest(host).zip(self.latest(victim)) {
+            let confirmed = unit.bar_host(key).map(|_| key);
+            self.mounts().barred.extend(confirmed);
+        }
+    }
+
+    fn act(&self, host: usize, rng: &mut Rng) {
+        match rng.u8(..8) {
+            _ if self.latest(host).is_none() => self.mount(host, rng.u32(..)),
+            0..3 => self.mount(host, rng.u32(..)),
+            3..7 => self.fence(host, other_than(host, rng)),
+            _ => self.latest(host).iter().for_each(|(_, unit)| unit.leave()),
+        }
+    }
+
+    fn change_path(&self, rng: &mut Rng) {
+        let path = *rng.choice(PATHS.as_flattened()).unwrap();
+        let mut disk = self.disk.state();
+        match rng.u8(..12) {
+            0 => drop(disk.down.insert(path)),
+            1 | 2 => drop(
+                disk.stalls_after
+                    .insert(path, rng.usize(..CHANGES_BEFORE_STALL_MAX)),
+            ),
+            3 => disk.deliver_late(path),
+            _ => {
+                // A path that answers again has no earlier command under way.
+                disk.deliver_late(path);
+                disk.down.remove(&path);
+            }
+        }
+    }
+
+    fn step(&self, host: usize, rng: &mut Rng) {
+        self.change_path(rng);
+        self.check();
+        self.act(host, rng);
+        self.check();
+    }
+
+    /// One step of a host. It may be paused while the other hosts go on.
+    fn step_with_pause(self: &Arc<Self>, rng: &mut Rng) {
+        let (host, commands) = (rng.usize(..HOSTS), rng.usize(..COMMANDS_BEFORE_PAUSE_MAX));
+        let (cluster, mut forked) = (Arc::clone(self), rng.fork());
+        let meanwhile = move || {
+            for _ in 0..STEPS_IN_PAUSE {
+                cluster.step(other_than(host, &mut forked), &mut forked);
+            }
+        };
+        self.disk.interrupt(commands, || self.step(host, rng), meanwhile);
+    }
+
+    fn check(&self) {
+        let (mounts, seed) = (self.mounts(), self.seed);
+        let releases = self.disk.state().releases;
+        assert_eq!(releases, 0, "seed {seed}: the reservation has ended");
+        for (latest, paths) in mounts.latest.iter().zip(PATHS) {
+            if latest
+                .as_ref()
+                .is_some_and(|(key, _)| mounts.barred.contains(key))
+            {
+                let writers = self.disk.writers(&paths);
+                assert!(
+                    writers.is_empty(),
+                    "seed {seed}: a barred host can write on {writers:?}"
+                );
+            }
+        }
+    }
+}
+
+fn other_than(host: usize, rng: &mut Rng) -> usize {
+    (host + rng.usize(1..HOSTS)) % HOSTS
+}
+
+/// Returns how many mounts were barred.
+fn run(seed: u64) -> usize {
+    let mut rng = Rng::with_seed(seed);
+    let cluster = Arc::new(Cluster {
+        seed,
+        disk: Disk::new("data"),
+        notes: tempfile::tempdir().unwrap(),
+        mounts: Mutex::default(),
+    });
+    cluster.disk.state().is_lio = rng.bool();
+    for _ in 0..STEPS_IN_RUN {
+        cluster.step_with_pause(&mut rng);
+    }
+    cluster.mounts().barred.len()
+}
+
+#[test]
+fn a_barred_host_cannot_write_until_it_mounts_again() {
+    let runs = std::env::var("OSTRAKON_RESERVATION_RUNS");
+    let runs = runs.map_or(DEFAULT_RUNS, |runs| runs.parse().expect("a number of runs"));
+    let barred: usize = (0..runs).map(run).sum();
+    println!("{runs} runs barred {barred} mounts");
+    assert!(barred as u64 > runs, "too few fences to show anything");
+}
