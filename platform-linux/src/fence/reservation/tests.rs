@@ -376,6 +376,16 @@ fn a_mount_keeps_its_keys_after_a_fence_without_an_answer() {
     assert_eq!(san.data().writers(&PATHS[1]), PATHS[1]);
 }
 
+/// The removal of the earlier key may be under way, and make this mount the holder.
+#[test]
+fn a_failed_mount_keeps_its_keys_while_an_earlier_key_of_its_host_holds_the_reservation() {
+    let disk = Disk::new("data");
+    register(&mut entry(0), &[&disk], &[10]).unwrap();
+    disk.state().stalls_after.insert(12, 1);
+    register(&mut entry(0), &[&disk], &[11, 12]).unwrap_err();
+    assert_eq!(disk.writers(&[11]), [11]);
+}
+
 #[test]
 fn a_disk_belongs_to_one_volume() {
     let folder = tempfile::tempdir().unwrap();
