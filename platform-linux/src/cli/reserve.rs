@@ -85,7 +85,11 @@ pub(super) fn register(
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;
         let Some(why) = obstacle(means, &covered, has_claim) else {
-            return Reservation::take(covered, means, victims, args.volatile_disks()).map_err(failed);
+            let reservation =
+                Reservation::take(covered, means, victims, args.volatile_disks()).map_err(failed)?;
+            // The kernel may have scanned the disks again, which can let it erase blocks.
+            Covered::find(&means.device, &means.disks).map_err(failed)?;
+            return Ok(reservation);
         };
         if is_first {
             return Err(Exit::Refused.because(format_args!("--fence scsi: {why}")));

@@ -1,5 +1,5 @@
 //! Encodes the commands of SCSI-3 persistent reservations (SPC-4, 6.15 and 6.16), and decodes their
-//! answers.
+//! answers. Also asks for the write cache.
 
 /// Only registrants may write, and everybody may read. The reservation ends when its holder's
 /// registration is removed. If the holder is preempted, the preemptor becomes the holder.
@@ -16,6 +16,18 @@ pub(super) const LIST_BYTES: usize = 24;
 
 /// Length of a command.
 pub(super) const COMMAND_BYTES: usize = 10;
+
+const MODE_SENSE: u8 = 0x5a;
+const NO_BLOCK_DESCRIPTORS: u8 = 8;
+const CACHING_PAGE: u8 = 8;
+
+/// Room for the header, a block descriptor, and the caching page.
+pub(super) const CACHE_ANSWER_BYTES: u8 = 64;
+
+/// MODE SENSE (10) for the current values of the caching page.
+#[rustfmt::skip]
+pub(super) const ASK_CACHE: [u8; COMMAND_BYTES] =
+    [MODE_SENSE, NO_BLOCK_DESCRIPTORS, CACHING_PAGE, 0, 0, 0, 0, 0, CACHE_ANSWER_BYTES, 0];
 
 /// PERSISTENT RESERVE IN.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -109,6 +121,13 @@ pub(super) fn reservation(answer: &[u8]) -> Option<Option<Held>> {
         key: u64::from_be_bytes(list[..8].try_into().ok()?),
         scope_and_type: list[13],
     }))
+}
+
+/// Decodes the bit WCE (write cache enabled) from an answer to [`ASK_CACHE`].
+pub(super) fn has_cache(answer: &[u8]) -> Option<bool> {
+    let descriptor_bytes = u16::from_be_bytes(answer.get(6..8)?.try_into().ok()?);
+    let [page, _, flags] = answer.get(8 + usize::from(descriptor_bytes)..)?.first_chunk()?;
+    (page & 0x3f == CACHING_PAGE).then_some(flags & 4 != 0)
 }
 
 /// Capabilities of a device.
@@ -217,5 +236,17 @@ mod tests {
         assert_eq!((without.persists, without.registrants_only), (false, Some(false)));
         assert_eq!(able([0, 8, 0, 0, 0, 0, 0, 0]).registrants_only, None);
         assert_eq!(capabilities(&[0; 4]), None);
+    }
+
+    #[test]
+    fn the_caching_page_is_found_behind_a_block_descriptor_too() {
+        for descriptor in [&[][..], &[0xff; 8]] {
+            let header = [0, 0, 0, 0, 0, 0, 0, descriptor.len() as u8];
+            let decode = |page: &[u8]| has_cache(&[&header, descriptor, page].concat());
+            assert_eq!(decode(&[0x88, 0x12, 0x14]), Some(true));
+            assert_eq!(decode(&[0x08, 0x12, 0x10]), Some(false));
+            assert_eq!(decode(&[0x0a, 0x0a, 0x04]), None, "another page");
+            assert_eq!(decode(&[0x08, 0x12]), None);
+        }
     }
 }

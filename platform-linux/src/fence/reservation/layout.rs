@@ -156,8 +156,8 @@ pub(super) fn number(folder: &Path) -> Option<Device> {
     namespace::number(&text(&folder.join("dev"))?)
 }
 
-/// A device, and all that is made from it.
-fn stacked(folder: &Path) -> Vec<PathBuf> {
+/// A device, and all that is made from it. Higher layers come first.
+pub(super) fn stacked(folder: &Path) -> Vec<PathBuf> {
     let higher = above(folder).flat_map(|above| stacked(&above));
     higher.chain([folder.to_owned()]).collect()
 }

@@ -24,6 +24,7 @@
 //! does not use the kernel's `IOC_PR_*` calls: they cannot read keys, and through multipath they
 //! fail if one path is down.
 
+mod cache;
 mod command;
 mod covered;
 #[cfg(test)]

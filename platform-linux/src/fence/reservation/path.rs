@@ -10,9 +10,9 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags};
 
 use super::command::{self, Ask, Capabilities, Held, Tell};
-use super::generic;
 use super::layout::{self, Protocol};
 use super::nvme::Nvme;
+use super::{cache, generic};
 use crate::disk::stack::{name, text};
 use crate::program;
 
@@ -64,6 +64,10 @@ pub(super) trait UnitPath: fmt::Debug + Send + Sync {
     fn held(&self) -> Result<Option<Held>, Refusal>;
     fn capabilities(&self) -> Result<Capabilities, Refusal>;
     fn tell(&self, tell: Tell) -> Result<(), Refusal>;
+    /// Makes the kernel flush a write cache that the reservation has hidden. This needs a key.
+    fn enable_flushes(&self) -> Result<(), String> {
+        Ok(())
+    }
     /// Whether the target is Linux's LIO.
     fn is_lio(&self) -> bool {
         false
@@ -146,6 +150,17 @@ impl UnitPath for Scsi {
     fn tell(&self, tell: Tell) -> Result<(), Refusal> {
         let (bytes, mut list) = tell.bytes();
         patiently(|| generic::send(self.running()?, &bytes, &mut list, self.0.limit))
+    }
+
+    fn enable_flushes(&self) -> Result<(), String> {
+        let mut answer = [0; command::CACHE_ANSWER_BYTES as usize];
+        let ask = || generic::receive(self.running()?, &command::ASK_CACHE, &mut answer, self.0.limit);
+        let has_cache = match patiently(ask) {
+            Ok(()) => command::has_cache(&answer),
+            Err(Refusal::Unknown) => None,
+            Err(error) => return Err(format!("asking {} for its write cache: {error}", self.name())),
+        };
+        cache::enable_flushes(&self.0.folder, has_cache)
     }
 
     fn is_lio(&self) -> bool {

@@ -118,7 +118,9 @@ impl Unit {
             .and_then(|()| self.try_out(first))
             .and_then(|()| self.remove_earlier_keys(&paths));
         // Even a reservation that this mount has just made stays. Others may have fenced with it.
-        able.inspect_err(|_| self.leave())
+        able.inspect_err(|_| self.leave())?;
+        // After a failure the keys stay, because the operator needs them for a scan by hand.
+        paths.iter().try_for_each(|path| path.enable_flushes())
     }
 
     fn reserve(&self, path: &dyn UnitPath) -> Result<(), String> {

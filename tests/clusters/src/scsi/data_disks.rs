@@ -154,6 +154,32 @@ pub(super) fn open_device(lab: &mut Lab) -> Result<()> {
     guest.wait(" started ").map(drop)
 }
 
+/// A host boots while the disks are reserved, so they do not tell its kernel of their write caches.
+pub(super) fn hidden_cache(lab: &mut Lab) -> Result<()> {
+    let stack = "prepare ext4 0 true";
+    let layers = |cache| format!("[ $(cat /sys/block/[sd][dm]*/queue/write_cache | grep -c {cache}) = 7 ]");
+    prepare(lab, stack)?;
+    lead(&mut lab.guests[0])?;
+    lab.guests[1].order("quit")?;
+    lab.boot_again(1)?;
+    let [first, second] = &mut lab.guests;
+    second.must(stack)?;
+    second.must(&layers("through"))?;
+    follow(second)?;
+    second.must(&layers("back"))?;
+    println!("  host 2 flushes all four paths, both multipath devices, and the volume on top");
+
+    second.must("kill $main; wait $main; echo 1 >/sys/block/sdb/device/rescan")?;
+    second.must("mount -o remount,ro /sys")?;
+    start(second)?;
+    second.wait("the kernel does not flush sdb")?;
+    second.must("! wait $main && mount -o remount,rw /sys")?;
+    println!("  host 2 did not vote when it could not scan a disk");
+    follow(second)?;
+    first.must("kill -9 $main")?;
+    second.wait("DURABLE").map(drop)
+}
+
 /// Makes the filesystem, and runs a command on both guests.
 fn prepare(lab: &mut Lab, command: &str) -> Result<()> {
     let options = ["-b4096", "-Elazy_itable_init=0,lazy_journal_init=0"];
