@@ -128,9 +128,10 @@ impl Silencing {
             // The device itself refuses late writes, and no agent is needed. It knows initiators,
             // and not hosts.
             return Survives::If(
-                "each host and each copy of a virtual machine has its own initiator name, all disks of the \
-                 service are named, and the storage keeps keys through a restart (scsi:volatile does not check \
-                 that). The storage must also finish each accepted write within --io-timeout-ms",
+                "each host and each copy of a virtual machine has its own initiator name, no saved memory is \
+                 restored, and all disks of the service are named. The storage must keep keys through a restart \
+                 (scsi:volatile does not check that), and finish each accepted write within --io-timeout-ms. \
+                 Nobody may remove a key or a host at the storage while a barred host could still write",
             );
         }
         match failure {
@@ -293,6 +294,17 @@ mod tests {
                 "agent + lease + watchdog: yyiyyyinn",
             ]
         );
+    }
+
+    /// The restored leader writes with the power and the keys that its host has got since.
+    #[test]
+    fn nothing_covers_restored_memory() {
+        for silencing in COMBINATIONS {
+            match silencing.survives(Failure::PausedMachine) {
+                Survives::If(condition) => assert!(condition.contains("no saved memory"), "{silencing}"),
+                other => assert_eq!(other, Survives::No),
+            }
+        }
     }
 
     #[test]
