@@ -393,7 +393,7 @@ fn number(file: &Path) -> Option<i64> {
     text(file)?.parse().ok()
 }
 
-pub(crate) fn dm_table(name: &str) -> Option<String> {
+fn dm_table(name: &str) -> Option<String> {
     let output = Command::new("dmsetup").args(["table", name]).output().ok()?;
     let table = String::from_utf8(output.stdout).ok()?;
     output.status.success().then_some(table)

@@ -68,6 +68,10 @@ pub(super) trait UnitPath: fmt::Debug + Send + Sync {
     fn enable_flushes(&self) -> Result<(), String> {
         Ok(())
     }
+    /// Whether the kernel has forgotten that cache since. It does so in each scan that fails.
+    fn has_lost_flushes(&self) -> bool {
+        false
+    }
     /// Whether the target is Linux's LIO.
     fn is_lio(&self) -> bool {
         false
@@ -82,7 +86,10 @@ pub(super) fn at(folder: &Path, protocol: Protocol, limit: Duration) -> Arc<dyn 
         limit,
     };
     match protocol {
-        Protocol::Scsi => Arc::new(Scsi(node)),
+        Protocol::Scsi => Arc::new(Scsi {
+            node,
+            has_cache: OnceLock::new(),
+        }),
         Protocol::Nvme => Arc::new(Nvme(node)),
     }
 }
@@ -111,28 +118,32 @@ impl Node {
 }
 
 #[derive(Debug)]
-struct Scsi(Node);
+struct Scsi {
+    node: Node,
+    /// Whether the disk had a volatile write cache when this path was registered.
+    has_cache: OnceLock<bool>,
+}
 
 impl Scsi {
     /// A blocked path would keep a command until its session returns.
     fn running(&self) -> Result<&File, Refusal> {
-        match text(&self.0.folder.join("device/state")) {
+        match text(&self.node.folder.join("device/state")) {
             Some(state) if state != "running" => Err(Refusal::Other(format!("the path is {state}"))),
-            _ => self.0.file(),
+            _ => self.node.file(),
         }
     }
 
     fn ask<T>(&self, ask: Ask, decode: fn(&[u8]) -> Option<T>) -> Result<T, Refusal> {
         let mut answer = vec![0; usize::from(ANSWER_BYTES)];
         let bytes = ask.bytes(ANSWER_BYTES);
-        patiently(|| generic::receive(self.running()?, &bytes, &mut answer, self.0.limit))?;
+        patiently(|| generic::receive(self.running()?, &bytes, &mut answer, self.node.limit))?;
         decode(&answer).ok_or_else(|| Refusal::Other("its answer makes no sense".to_owned()))
     }
 }
 
 impl UnitPath for Scsi {
     fn name(&self) -> String {
-        name(&self.0.folder)
+        name(&self.node.folder)
     }
 
     fn keys(&self) -> Result<Vec<u64>, Refusal> {
@@ -149,22 +160,28 @@ impl UnitPath for Scsi {
 
     fn tell(&self, tell: Tell) -> Result<(), Refusal> {
         let (bytes, mut list) = tell.bytes();
-        patiently(|| generic::send(self.running()?, &bytes, &mut list, self.0.limit))
+        patiently(|| generic::send(self.running()?, &bytes, &mut list, self.node.limit))
     }
 
     fn enable_flushes(&self) -> Result<(), String> {
         let mut answer = [0; command::CACHE_ANSWER_BYTES as usize];
-        let ask = || generic::receive(self.running()?, &command::ASK_CACHE, &mut answer, self.0.limit);
+        let ask = || generic::receive(self.running()?, &command::ASK_CACHE, &mut answer, self.node.limit);
         let has_cache = match patiently(ask) {
             Ok(()) => command::has_cache(&answer),
             Err(Refusal::Unknown) => None,
             Err(error) => return Err(format!("asking {} for its write cache: {error}", self.name())),
         };
-        cache::enable_flushes(&self.0.folder, has_cache)
+        let has_cache = cache::enable_flushes(&self.node.folder, has_cache)?;
+        self.has_cache.get_or_init(|| has_cache);
+        Ok(())
+    }
+
+    fn has_lost_flushes(&self) -> bool {
+        self.has_cache.get() == Some(&true) && cache::skips_flushes(&self.node.folder)
     }
 
     fn is_lio(&self) -> bool {
-        let read = |name| text(&self.0.folder.join(name)).unwrap_or_default();
+        let read = |name| text(&self.node.folder.join(name)).unwrap_or_default();
         read("device/vendor") == "LIO-ORG" || read("device/wwid").starts_with(LIO_WWID_PREFIX)
     }
 }

@@ -252,7 +252,7 @@ impl Unit {
         }
     }
 
-    /// Describes a path that answers but has no registration, or a reservation that is gone.
+    /// Describes a path that answers but has no registration or no flushes, or a reservation that is gone.
     pub(super) fn loss(&self) -> Option<String> {
         let check = self.path_check();
         let mut answers = self.ask_all(move |path| check(path).and_then(|()| path.held()));
@@ -262,6 +262,10 @@ impl Unit {
                 path.name()
             )),
             Ok(None) => Some(format!("{} has lost its reservation", self.name)),
+            Ok(Some(_)) if path.has_lost_flushes() => Some(format!(
+                "the kernel no longer flushes the write cache of {}",
+                path.name()
+            )),
             Ok(Some(_)) | Err(_) => None,
         })
     }

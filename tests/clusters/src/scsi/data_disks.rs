@@ -157,17 +157,19 @@ pub(super) fn open_device(lab: &mut Lab) -> Result<()> {
 /// A host boots while the disks are reserved, so they do not tell its kernel of their write caches.
 pub(super) fn hidden_cache(lab: &mut Lab) -> Result<()> {
     let stack = "prepare ext4 0 true";
-    let layers = |cache| format!("[ $(cat /sys/block/[sd][dm]*/queue/write_cache | grep -c {cache}) = 7 ]");
+    let layers = |cache| format!("[ $(cat /sys/block/[sd][dm]*/queue/write_cache | grep -c {cache}) = 8 ]");
     prepare(lab, stack)?;
     lead(&mut lab.guests[0])?;
     lab.guests[1].order("quit")?;
     lab.boot_again(1)?;
     let [first, second] = &mut lab.guests;
     second.must(stack)?;
+    second.must("dmsetup --noudevsync create --readonly view --table '0 8 linear /dev/dm-1 0'")?;
     second.must(&layers("through"))?;
     follow(second)?;
     second.must(&layers("back"))?;
-    println!("  host 2 flushes all four paths, both multipath devices, and the volume on top");
+    second.must("grep 1 /sys/block/dm-3/ro")?;
+    println!("  host 2 flushes all paths and all devices on top, and a read-only one has stayed so");
 
     second.must("kill $main; wait $main; echo 1 >/sys/block/sdb/device/rescan")?;
     second.must("mount -o remount,ro /sys")?;
@@ -176,7 +178,10 @@ pub(super) fn hidden_cache(lab: &mut Lab) -> Result<()> {
     second.must("! wait $main && mount -o remount,rw /sys")?;
     println!("  host 2 did not vote when it could not scan a disk");
     follow(second)?;
-    first.must("kill -9 $main")?;
+    first.must("echo write through >/sys/block/sdb/queue/write_cache")?;
+    first.wait("no longer flushes the write cache of sdb")?;
+    println!("  host 1 left when its kernel forgot a cache");
+    first.must("kill $main")?;
     second.wait("DURABLE").map(drop)
 }
 
