@@ -61,7 +61,9 @@ impl std::fmt::Debug for Pause {
 impl State {
     fn lets_write(&self, path: u8) -> bool {
         let is_cleared = self.is_lio && self.cleared.contains(&(path / 10));
-        self.holder.is_none_or(|holder| holder == path) || self.keys.contains_key(&path) && !is_cleared
+        // LIO takes each path of the holder's host for the holder.
+        let holds = |holder| holder == path || self.is_lio && holder / 10 == path / 10;
+        self.holder.is_none_or(holds) || self.keys.contains_key(&path) && !is_cleared
     }
 
     /// Returns whether the path fails at this command, and keeps it.

@@ -125,6 +125,18 @@ fn a_fence_removes_the_older_key_that_lio_has_restored_for_the_victim() {
     }
 }
 
+/// The victim had another address or machine id then, and another session.
+#[test]
+fn a_fence_on_lio_bars_a_host_that_holds_the_reservation_under_an_earlier_name() {
+    let san = San::new();
+    san.data().state().is_lio = true;
+    register(&mut entry(9), &[san.data()], &[12]).unwrap();
+    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    new.bar(&first).unwrap();
+    assert!(san.is_barred(0));
+    assert_eq!((new.loss(), new.bar(&first)), (None, Ok(Barred::Unregistered)));
+}
+
 #[test]
 fn a_check_only_reads_lio_and_still_finds_a_new_path_and_a_fence() {
     let san = San::new();
@@ -239,8 +251,9 @@ fn a_host_can_write_to_lio_after_it_has_removed_its_earlier_keys() {
         state.cleared.extend(was_cleared.then_some(2));
         drop(state);
         let (mount, _) = san.mount(1);
-        assert_eq!(san.data().writers(&[20, 21, 22, 23]), PATHS[1]);
+        assert_eq!(san.data().writers(&PATHS[1]), PATHS[1]);
         let state = san.data().state();
+        assert_eq!(state.keys.range(22..).next(), None);
         assert_eq!(PATHS[1].map(|path| state.keys[&path]), [Key::of(&mount).0; 2]);
         assert_eq!(state.releases, 0, "a barred host could write");
     }

@@ -190,14 +190,18 @@ impl Unit {
 
     /// Bars a victim, and on LIO all other keys of its host. A restarted LIO may have an older key.
     /// That looks like the key of a newer mount, so such a mount is barred too.
+    ///
+    /// On LIO it also bars the holder. LIO lets every session of the holder's initiator write, and
+    /// the holder may be the victim's host under an earlier address or machine id.
     pub(super) fn bar_host(&self, victim: Key) -> Result<Barred, String> {
         let mut barred = self.bar(victim)?;
         if self.is_lio && !victim.is_of_same_host(self.key) {
             let path = self.registered_path()?;
-            for key in keys(&*path)?
-                .into_iter()
-                .filter(|key| key.is_of_same_host(victim))
-            {
+            let mut others = keys(&*path)?;
+            others.retain(|key| key.is_of_same_host(victim));
+            let holder = held(&*path)?.map(|held| Key(held.key));
+            others.extend(holder.filter(|key| !key.is_of_same_host(self.key)));
+            for key in others {
                 self.remove(&*path, key)?;
                 barred = Barred::Removed;
             }

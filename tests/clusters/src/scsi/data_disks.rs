@@ -116,6 +116,19 @@ pub(super) fn older_key(lab: &mut Lab) -> Result<()> {
     cannot_write(first, "data")
 }
 
+/// The holder is installed anew. Its earlier key stays, because it belongs to another session.
+pub(super) fn renamed_holder(lab: &mut Lab) -> Result<()> {
+    let [first, second] = prepare_lio(lab, LIO_COMPANY)?;
+    lead(first)?;
+    first.must("kill $main; wait $main; printf '%032x\\n' 9 >/etc/machine-id")?;
+    first.must("iscsiadm -m node -T iqn.2026-01.ostrakon:lio --logout && use_lio host")?;
+    lead(first)?;
+    follow(second)?;
+    first.must("kill -9 $main")?;
+    second.wait("DURABLE")?;
+    cannot_write(first, "data")
+}
+
 /// The key of a barred host returns, as after a restart of the target. The second time, the leader
 /// has mounted again since its fence.
 pub(super) fn forgotten_fence(lab: &mut Lab) -> Result<()> {
