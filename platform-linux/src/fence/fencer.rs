@@ -374,9 +374,7 @@ fn bar(means: &Means, victim: &LogEntry) -> Tried {
         Ok(barred) => barred,
         Err(why) => return Tried::failed(format!("scsi: {why}")),
     };
-    if barred == Barred::Unregistered && victim.host == means.own.host {
-        // The device knows hosts and not processes, so the key of this mount may have replaced the
-        // victim's.
+    if barred == Barred::OwnHost {
         if known::look(means, victim) == Known::EarlierBoot {
             return outwait(means, victim);
         }

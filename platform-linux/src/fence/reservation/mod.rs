@@ -2,7 +2,11 @@
 //!
 //! Each voter registers a key on each of its paths to the volume and to the data disks. Each disk
 //! has a reservation of the type *write exclusive, registrants only*: registrants may write, and
-//! everybody may read. To fence a victim, a host removes the victim's key from every disk.
+//! everybody may read. To fence a victim, a host removes all keys but its own from every disk.
+//!
+//! The victim's key alone is not enough, because no host can tell whose another key is. It may be the
+//! victim's: from an earlier address or machine id, from other software, or restored by the storage.
+//! So a fence bars third voters too, and they mount again.
 //!
 //! A disk knows paths from hosts, and not processes. A new registration lets everything on its host
 //! write again. These rules follow from that:
@@ -13,8 +17,8 @@
 //! - A mount registers only when nothing is left of earlier mounts of its host ([`Covered`]).
 //! - A mount does not register while an earlier registration of its host may still arrive.
 //!   It knows only the registrations since the last boot.
-//! - A mount removes the keys of earlier mounts of its host. So every path on which a host can
-//!   write has the key of its current mount.
+//! - A mount removes the keys of earlier mounts of its host. So a path that was down at its start
+//!   cannot write with one of those.
 //! - A mount publishes its set of disks. It fences only victims that have the same set.
 //!
 //! The reservation must not end while a fenced host may still be frozen. So its holder and the last
@@ -42,6 +46,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ostrakon_core::format::ids::HostId;
 use ostrakon_core::format::{FenceParam, LogEntry};
 
 pub use covered::Covered;
@@ -62,6 +67,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// How a victim was barred.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Barred {
+    /// Nobody was barred. The victim has no registration, but has the machine id of this host. So it
+    /// may write with the key of this mount.
+    OwnHost,
     /// The victim had no registration.
     Unregistered,
     /// The victim's registrations are gone.
@@ -86,6 +94,7 @@ pub struct Reservation {
     covered: Covered,
     /// One for each unit of `covered`. Those of the volume come first.
     units: Vec<Unit>,
+    host: HostId,
     key: Key,
     limit: Duration,
     victims: Victims,
@@ -139,6 +148,7 @@ impl Reservation {
         Ok(Self {
             covered,
             units,
+            host: own.host,
             key,
             limit,
             victims,
@@ -165,18 +175,27 @@ impl Reservation {
         })
     }
 
-    /// Bars a victim from all disks. After a failure, it may be barred from some of them.
+    /// Bars a victim, and then all other hosts. After a failure, they may be barred from some disks.
     pub(super) fn bar(&self, victim: &LogEntry) -> Result<Barred, String> {
         self.mismatch(victim).map_or(Ok(()), Err)?;
         let key = Key::of(victim);
         if key == self.key {
             return Err("the victim has the key of this mount: start this mount again".to_owned());
         }
-        let bar = |unit: &Unit| unit.bar_host(key).map_err(|why| format!("{}: {why}", unit.name));
-        let all = self.units.iter().map(bar).collect::<Result<Vec<_>, _>>()?;
+        // The victim comes first, so that a host that cannot reach a disk leaves third voters alone.
+        let mut all = self.on_each_unit(|unit| unit.bar(key))?;
         self.victims.add(victim);
+        if victim.host == self.host && all.iter().all(|&each| each == Barred::Unregistered) {
+            return Ok(Barred::OwnHost);
+        }
+        all.extend(self.on_each_unit(Unit::bar_all_others)?.concat());
         let same = all.first().filter(|&first| all.iter().all(|each| each == first));
         Ok(same.copied().unwrap_or(Barred::Removed))
+    }
+
+    fn on_each_unit<T>(&self, act: impl Fn(&Unit) -> Result<T, String>) -> Result<Vec<T>, String> {
+        let named = |unit: &Unit| act(unit).map_err(|why| format!("{}: {why}", unit.name));
+        self.units.iter().map(named).collect()
     }
 
     /// Removes the registrations of a mount that leaves while others stay.

@@ -49,9 +49,11 @@ impl Cluster {
         self.mounts().latest[host].clone()
     }
 
-    fn mount(&self, host: usize, rid: u32) {
+    fn mount(&self, host: usize, rng: &mut Rng) {
         self.mounts().latest[host] = None;
-        let key = Key(u64::from(PATHS[host][0]) << 32 | u64::from(rid));
+        // Each host has two names, as before and after a new installation.
+        let name = PATHS[host][0] + u8::from(rng.u8(..8) == 0);
+        let key = Key(u64::from(name) << 32 | u64::from(rng.u32(..)));
         let note = Unanswered::of(&RuntimeDir::at(self.notes.path()), &host.to_string()).unwrap();
         let (paths, limit) = (self.disk.paths(&PATHS[host]), Duration::from_secs(60));
         let unit = Unit::take("data".to_owned(), paths, key, note, Volatile::Accepted, limit);
@@ -60,15 +62,15 @@ impl Cluster {
 
     fn fence(&self, host: usize, victim: usize) {
         if let Some(((_, unit), (key, _))) = self.latest(host).zip(self.latest(victim)) {
-            let confirmed = unit.bar_host(key).map(|_| key);
+            let confirmed = unit.bar(key).and_then(|_| unit.bar_all_others()).map(|_| key);
             self.mounts().barred.extend(confirmed);
         }
     }
 
     fn act(&self, host: usize, rng: &mut Rng) {
         match rng.u8(..8) {
-            _ if self.latest(host).is_none() => self.mount(host, rng.u32(..)),
-            0..3 => self.mount(host, rng.u32(..)),
+            _ if self.latest(host).is_none() => self.mount(host, rng),
+            0..3 => self.mount(host, rng),
             3..7 => self.fence(host, other_than(host, rng)),
             _ => self.latest(host).iter().for_each(|(_, unit)| unit.leave()),
         }

@@ -50,6 +50,7 @@ fn take_unit(disk: &Disk, paths: &[u8], folder: &Path, volatile: Volatile) -> Re
 
 fn entry(host: usize) -> LogEntry {
     let mut mount = victim(&format!("10.0.0.{host}:7"), "");
+    mount.host = HostId(1 + host as u64);
     mount.ballot.rid = crate::entropy::rid();
     mount
 }
@@ -118,10 +119,7 @@ fn a_fence_removes_the_older_key_that_lio_has_restored_for_the_victim() {
         assert_eq!(new.bar(&first), Ok(Barred::Removed));
         assert!(san.is_barred(0));
         // An earlier mount of the own host must not cost this mount its key.
-        assert_eq!(
-            (new.bar(&own_earlier), new.loss()),
-            (Ok(Barred::Unregistered), None)
-        );
+        assert_eq!((new.bar(&own_earlier), new.loss()), (Ok(Barred::OwnHost), None));
     }
 }
 
@@ -135,6 +133,47 @@ fn a_fence_on_lio_bars_a_host_that_holds_the_reservation_under_an_earlier_name()
     new.bar(&first).unwrap();
     assert!(san.is_barred(0));
     assert_eq!((new.loss(), new.bar(&first)), (None, Ok(Barred::Unregistered)));
+}
+
+#[test]
+fn a_fence_bars_a_path_that_returns_with_an_unknown_key() {
+    let san = San::new();
+    let (_, new) = san.mount(1);
+    san.data().state().keys.insert(10, 0xf0e1);
+    san.data().state().down.insert(10);
+    new.bar(&san.mount(0).0).unwrap();
+    assert!(san.is_barred(0));
+}
+
+/// LIO refuses a host's preempts once it has lost a key, unless that host is the holder.
+#[test]
+fn a_fence_on_lio_survives_the_removal_of_an_unknown_key_of_its_own_host() {
+    let san = San::new();
+    san.data().state().is_lio = true;
+    register(&mut entry(2), &[san.data()], &[30]).unwrap();
+    san.data().state().keys.insert(22, 0xf0e1);
+    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    new.bar(&first).unwrap();
+    assert_eq!(san.data().writers(&[10, 11, 20, 21, 30]), PATHS[1]);
+}
+
+/// Only the other host can bar this victim.
+#[test]
+fn a_fence_of_the_own_host_bars_nobody() {
+    let san = San::new();
+    let [(earlier, _), (_, own), (_, other)] = [0, 0, 1].map(|host| san.mount(host));
+    assert_eq!((own.bar(&earlier), other.loss()), (Ok(Barred::OwnHost), None));
+}
+
+/// That voter may be the only one that can complete the fence.
+#[test]
+fn a_host_that_cannot_reach_a_data_disk_bars_no_third_voter() {
+    let san = San::new();
+    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    let third = register(&mut entry(2), &san.0.each_ref(), &[30]).unwrap();
+    san.data().state().down.extend(PATHS[1]);
+    new.bar(&first).unwrap_err();
+    assert_eq!(third.loss(), None);
 }
 
 #[test]

@@ -36,7 +36,6 @@ pub(super) struct Unit {
     limit: Duration,
     unanswered: Unanswered,
     aborts: bool,
-    is_lio: bool,
     /// Whether the unit can keep reservations through a loss of power.
     persists: bool,
     /// For each path to LIO: how many registrations this mount had when the path last confirmed its own.
@@ -79,7 +78,6 @@ impl Unit {
             limit,
             unanswered,
             aborts: false,
-            is_lio: false,
             persists: false,
             confirmed: Arc::default(),
         };
@@ -93,7 +91,6 @@ impl Unit {
         self.unanswered
             .settle(&Vec::from_iter(paths.iter().map(|path| path.name())))?;
         let first = &*paths[0];
-        self.is_lio = first.is_lio();
         self.persists = persists(first)?;
         match (why_volatile(self.persists, first), volatile) {
             (None, _) => {}
@@ -188,33 +185,21 @@ impl Unit {
         self.register(path, self.key)
     }
 
-    /// Bars a victim, and on LIO all other keys of its host. A restarted LIO may have an older key.
-    /// That looks like the key of a newer mount, so such a mount is barred too.
-    ///
-    /// On LIO it also bars the holder. LIO lets every session of the holder's initiator write, and
-    /// the holder may be the victim's host under an earlier address or machine id.
-    pub(super) fn bar_host(&self, victim: Key) -> Result<Barred, String> {
-        let mut barred = self.bar(victim)?;
-        if self.is_lio && !victim.is_of_same_host(self.key) {
-            let path = self.registered_path()?;
-            let mut others = keys(&*path)?;
-            others.retain(|key| key.is_of_same_host(victim));
-            let holder = held(&*path)?.map(|held| Key(held.key));
-            others.extend(holder.filter(|key| !key.is_of_same_host(self.key)));
-            for key in others {
-                self.remove(&*path, key)?;
-                barred = Barred::Removed;
-            }
-        }
-        Ok(barred)
+    /// Removes every key but that of this mount, and tells how each was removed.
+    pub(super) fn bar_all_others(&self) -> Result<Vec<Barred>, String> {
+        let path = self.fencing_path()?;
+        let holder = held(&*path)?.map(|held| Key(held.key));
+        let mut others = keys(&*path)?;
+        others.retain(|&key| key != self.key);
+        // The holder comes first. Another key may be of this host, which LIO then obeys only as holder.
+        others.sort_by_key(|&key| (Some(key) != holder, key));
+        others.dedup();
+        others.into_iter().map(|key| self.remove(&*path, key)).collect()
     }
 
     /// Bars a victim from this unit, on all of the victim's paths.
     pub(super) fn bar(&self, victim: Key) -> Result<Barred, String> {
-        if !self.commit_to(KeyUse::Fence) {
-            return Err("this mount is leaving".to_owned());
-        }
-        let path = self.registered_path()?;
+        let path = self.fencing_path()?;
         let barred = self.remove(&*path, victim)?;
         match held(&*path)? {
             Some(held) if is_ours(&held) => Ok(barred),
@@ -370,8 +355,11 @@ impl Unit {
         if paths.is_empty() { Err(why) } else { Ok(paths) }
     }
 
-    /// The first path that confirms the registration of this mount.
-    fn registered_path(&self) -> Result<Path, String> {
+    /// Commits this mount to fencing, and returns the first path that confirms its registration.
+    fn fencing_path(&self) -> Result<Path, String> {
+        if !self.commit_to(KeyUse::Fence) {
+            return Err("this mount is leaving".to_owned());
+        }
         let (confirm, mut why) = (self.confirmation(), "no path answers".to_owned());
         for (path, answer) in self.ask_all(move |path| path.tell(confirm)) {
             why = match answer {
