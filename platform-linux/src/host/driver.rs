@@ -19,6 +19,7 @@ use ostrakon_core::server::service::Service;
 
 use super::duties::Duties;
 use super::hooks::environment;
+use super::rejoin::Rejoin;
 use super::store;
 use super::system::{DISK, EVENTS_MAX, LockedDevice, System, WAKER};
 use super::waits::{Situation, Waits};
@@ -204,7 +205,7 @@ impl<S: Service> Host<S> {
             write_time_max,
             settles: false,
             device_is_gone: false,
-            is_unregistered: false,
+            rejoin: Rejoin::default(),
             guard,
             right_until: None,
             heartbeat,
@@ -349,6 +350,7 @@ impl Platform for Driver<'_> {
             _ => {}
         }
         self.system.waits.heard(&event);
+        self.system.rejoin.heard(&event);
         let settles = match event {
             Event::Silenced {
                 how: Silenced::Fenced,

@@ -19,6 +19,7 @@ pub(crate) mod hooks;
 mod keeper;
 mod memory;
 mod orders;
+mod rejoin;
 mod steer;
 mod store;
 mod system;

@@ -14,6 +14,7 @@ use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
 use super::duties::{Duties, Wants};
+use super::rejoin::Rejoin;
 use super::waits::Waits;
 use super::{Guard, Heartbeat, HostEvent, Notice, Order, Orders};
 use crate::clock;
@@ -88,8 +89,7 @@ pub(super) struct System {
     /// The storage may still have a write of the leader that was fenced last.
     pub(super) settles: bool,
     pub(super) device_is_gone: bool,
-    /// The mount leaves because it has lost a registration.
-    pub(super) is_unregistered: bool,
+    pub(super) rejoin: Rejoin,
     pub(super) guard: Option<Guard>,
     /// When the right to write ends. The loop checks it at that time.
     pub(super) right_until: Option<Instant>,
@@ -140,6 +140,9 @@ impl System {
             // The kernel may make the device anew, at the same path. This mount has the old one.
             mount.force();
         }
+        if self.rejoins_at().is_some_and(|at| at <= now) {
+            mount.force();
+        }
         let order = self.orders.standing();
         if order <= self.obeyed {
             return;
@@ -154,6 +157,12 @@ impl System {
             }
         }
         self.obeyed = order;
+    }
+
+    /// When this mount makes room for one that registers again.
+    fn rejoins_at(&self) -> Option<Instant> {
+        let may_end = self.obeyed == Order::Stay && !self.duties.acts() && self.ended.is_none();
+        self.rejoin.deadline().filter(|_| may_end)
     }
 
     pub(super) fn take_disk<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
@@ -195,8 +204,7 @@ impl System {
             self.news.push(HostEvent::Notice(Notice::FenceForgotten(what)));
         }
         let lost = self.fencer.as_ref().and_then(Fencer::lost_registration);
-        if let Some(why) = lost.filter(|_| !self.is_unregistered && self.obeyed == Order::Stay) {
-            self.is_unregistered = true;
+        if let Some(why) = lost.filter(|_| self.obeyed == Order::Stay && self.rejoin.begin(clock::now())) {
             self.news
                 .push(HostEvent::Notice(Notice::Unregistered(why.to_owned())));
             mount.unmount(clock::now());
@@ -270,6 +278,7 @@ impl System {
             self.net.next_deadline(),
             self.duties.next_deadline(now),
             self.waits.next_deadline(),
+            self.rejoins_at(),
             self.right_until,
             self.heartbeat.as_ref().map(|_| self.heartbeat_at),
             Some(self.killed_by).filter(|&at| at > now),

@@ -150,6 +150,23 @@ pub(super) fn forgotten_fence(lab: &mut Lab) -> Result<()> {
     restore_key(second)
 }
 
+/// The server does not answer the farewell of a voter that it needs for a quorum.
+pub(super) fn barred_voter(lab: &mut Lab) -> Result<()> {
+    prepare(lab, "prepare ext4")?;
+    let [first, second] = &mut lab.guests;
+    first.must("ostrakon set-quorum-count /dev/volume 2")?;
+    start(first)?;
+    first.wait(" started ")?;
+    start(second)?;
+    let first_leads = first.wait(" connected ")?.text.contains("10.0.0.1:");
+    second.wait(" connected ")?;
+    let voter = if first_leads { second } else { first };
+    voter.must(&format!("{SET_KEY} 7"))?;
+    let end = voter.wait(" unmounted ")?.text;
+    ensure(end.contains("forced"), || format!("expected a forced end: {end}"))?;
+    voter.wait(" connected ").map(drop)
+}
+
 /// A disk stays open after its program, as for a write that no counter shows. The host must not
 /// register again, because the disk would then accept that write.
 pub(super) fn open_device(lab: &mut Lab) -> Result<()> {

@@ -45,6 +45,7 @@ pub(crate) struct Options {
     /// - older-key: LIO has an older key of the leader's host; the fence removes it
     /// - forgotten-fence: the key of a barred host returns; the leader bars it again, and says so
     /// - renamed-holder: the leader holds the reservation of LIO under an earlier machine id; it is barred
+    /// - barred-voter: a voter of the last quorum loses its key; it does not wait for other voters
     /// - hidden-cache: a host boots without a key; its kernel must still flush the write caches
     /// - open-device: a disk stays open after its program; the host does not register again
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power

@@ -11,7 +11,7 @@ use super::{data_disks, failed_write, under_way, watchdog};
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 27] = [
+pub(super) const ALL: [Scenario; 28] = [
     ("reservation", reservation),
     ("twin", twin),
     ("late-claim", late_claim),
@@ -23,6 +23,7 @@ pub(super) const ALL: [Scenario; 27] = [
     ("older-key", data_disks::older_key),
     ("forgotten-fence", data_disks::forgotten_fence),
     ("renamed-holder", data_disks::renamed_holder),
+    ("barred-voter", data_disks::barred_voter),
     ("hidden-cache", data_disks::hidden_cache),
     ("open-device", data_disks::open_device),
     ("power-switch", power_switch),

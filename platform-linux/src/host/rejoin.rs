@@ -1,0 +1,60 @@
+//! Limits how long a mount stays after it has lost a registration.
+//!
+//! The last quorum of voters waits before it leaves, so that it can still vote. But a barred voter
+//! can vote only after it has mounted again.
+
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::time::{Duration, Instant};
+
+/// How long such a mount waits for the answer to its farewell, which frees its voter's place.
+const FAREWELL_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Rejoin {
+    lost_at: Option<Instant>,
+    /// A leader gets the time to stop cleanly, because that spares a fence.
+    is_elected: bool,
+}
+
+impl Rejoin {
+    pub(super) const fn heard(&mut self, event: &Event) {
+        match event {
+            Event::Elected(_) => self.is_elected = true,
+            Event::GaveUp { .. } | Event::StoppedServing { clean: true, .. } => self.is_elected = false,
+            _ => {}
+        }
+    }
+
+    /// Notes that a registration is lost. Returns false if that was known.
+    pub(super) fn begin(&mut self, now: Instant) -> bool {
+        let is_new = self.lost_at.is_none();
+        self.lost_at.get_or_insert(now);
+        is_new
+    }
+
+    /// When the mount leaves by force.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.lost_at
+            .filter(|_| !self.is_elected)
+            .map(|at| at + FAREWELL_TIME)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::ids::{Ballot, Term};
+
+    use super::*;
+
+    #[test]
+    fn a_leader_has_no_deadline_until_it_has_stopped() {
+        let (term, rid) = (Term(1), crate::entropy::rid());
+        let (ballot, mut rejoin) = (Ballot { term, rid }, Rejoin::default());
+        assert_eq!(rejoin.deadline(), None);
+        rejoin.heard(&Event::Elected(ballot));
+        assert!(rejoin.begin(Instant(5)) && !rejoin.begin(Instant(9)));
+        assert_eq!(rejoin.deadline(), None);
+        rejoin.heard(&Event::StoppedServing { ballot, clean: true });
+        assert_eq!(rejoin.deadline(), Some(Instant(5) + FAREWELL_TIME));
+    }
+}
