@@ -37,6 +37,8 @@ pub(crate) struct State {
     pub(crate) is_lio: bool,
     /// The hosts whose flag is clear. A host has the paths with the same tens digit.
     pub(crate) cleared: BTreeSet<u8>,
+    /// The keys whose commands were aborted.
+    pub(super) aborted: BTreeSet<u64>,
     /// How often the reservation has ended.
     pub(crate) releases: usize,
     /// Paths that go down after so many more changes. Such a path keeps the next change.
@@ -111,6 +113,9 @@ impl State {
                 if own == Some(key) && self.lets_write(path) =>
             {
                 self.remove(victim);
+                if matches!(tell, Tell::PreemptAndAbort { .. }) {
+                    self.aborted.insert(victim);
+                }
                 let is_left = |holder| self.keys.contains_key(&holder);
                 self.holder = self
                     .holder

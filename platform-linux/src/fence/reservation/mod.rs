@@ -183,12 +183,13 @@ impl Reservation {
             return Err("the victim has the key of this mount: start this mount again".to_owned());
         }
         // The victim comes first, so that a host that cannot reach a disk leaves third voters alone.
-        let mut all = self.on_each_unit(|unit| unit.bar(key))?;
+        let all = self.on_each_unit(|unit| unit.bar(key))?;
         self.victims.add(victim);
         if victim.host == self.host && all.iter().all(|&each| each == Barred::Unregistered) {
             return Ok(Barred::OwnHost);
         }
-        all.extend(self.on_each_unit(Unit::bar_all_others)?.concat());
+        // A write under way with one of these keys may land within W, which assumption A4 allows.
+        self.on_each_unit(Unit::bar_all_others)?;
         let same = all.first().filter(|&first| all.iter().all(|each| each == first));
         Ok(same.copied().unwrap_or(Barred::Removed))
     }

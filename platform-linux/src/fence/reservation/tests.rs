@@ -141,8 +141,12 @@ fn a_fence_bars_a_path_that_returns_with_an_unknown_key() {
     let (_, new) = san.mount(1);
     san.data().state().keys.insert(10, 0xf0e1);
     san.data().state().down.insert(10);
-    new.bar(&san.mount(0).0).unwrap();
+    assert_eq!(new.bar(&san.mount(0).0), Ok(Barred::Aborted));
     assert!(san.is_barred(0));
+    assert!(
+        !san.data().state().aborted.contains(&0xf0e1),
+        "it may be a third voter's"
+    );
 }
 
 /// LIO refuses a host's preempts once it has lost a key, unless that host is the holder.

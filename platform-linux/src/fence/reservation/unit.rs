@@ -25,6 +25,13 @@ enum KeyUse {
     Unregister,
 }
 
+/// What happens to the commands under way when their key is removed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Commands {
+    Finish,
+    Abort,
+}
+
 #[derive(Debug)]
 pub(super) struct Unit {
     /// The kernel's name of the disk, or of its multipath device.
@@ -35,7 +42,7 @@ pub(super) struct Unit {
     /// How long to wait for the answer of a path.
     limit: Duration,
     unanswered: Unanswered,
-    aborts: bool,
+    victims_commands: Commands,
     /// Whether the unit can keep reservations through a loss of power.
     persists: bool,
     /// For each path to LIO: how many registrations this mount had when the path last confirmed its own.
@@ -77,7 +84,7 @@ impl Unit {
             key_use: OnceLock::new(),
             limit,
             unanswered,
-            aborts: false,
+            victims_commands: Commands::Finish,
             persists: false,
             confirmed: Arc::default(),
         };
@@ -145,14 +152,14 @@ impl Unit {
         let (key, victim) = (self.key.0, nobody.0);
         // LIO can hang in an abort, and the next fence then locks up the whole target.
         if path.is_lio() {
-            return self.preempt(path, nobody).map(drop);
+            return self.preempt(path, nobody, Commands::Finish).map(drop);
         }
         match path.tell(Tell::PreemptAndAbort { key, victim }) {
             Ok(()) | Err(Refusal::Conflict) => {
-                self.aborts = true;
+                self.victims_commands = Commands::Abort;
                 Ok(())
             }
-            Err(Refusal::Unknown) => self.preempt(path, nobody).map(drop),
+            Err(Refusal::Unknown) => self.preempt(path, nobody, Commands::Finish).map(drop),
             Err(error) => Err(during("preempting", &error)),
         }
     }
@@ -168,9 +175,10 @@ impl Unit {
         earlier.retain(|&key| key != self.key && key.is_of_same_host(self.key));
         let renew_all = || paths.iter().try_for_each(|path| self.renew(&**path));
         renew_all()?;
-        earlier
-            .into_iter()
-            .try_for_each(|key| self.remove(first, key).and_then(|_| renew_all()))
+        earlier.into_iter().try_for_each(|key| {
+            self.remove(first, key, self.victims_commands)
+                .and_then(|_| renew_all())
+        })
     }
 
     /// Replaces the registration of a path by a new one. The path that holds the reservation keeps
@@ -185,8 +193,9 @@ impl Unit {
         self.register(path, self.key)
     }
 
-    /// Removes every key but that of this mount, and tells how each was removed.
-    pub(super) fn bar_all_others(&self) -> Result<Vec<Barred>, String> {
+    /// Removes every key but that of this mount. It aborts no commands, because a disk may drop them
+    /// without an answer. A third voter would then hang until its kernel gives up.
+    pub(super) fn bar_all_others(&self) -> Result<(), String> {
         let path = self.fencing_path()?;
         let holder = held(&*path)?.map(|held| Key(held.key));
         let mut others = keys(&*path)?;
@@ -194,13 +203,15 @@ impl Unit {
         // The holder comes first. Another key may be of this host, which LIO then obeys only as holder.
         others.sort_by_key(|&key| (Some(key) != holder, key));
         others.dedup();
-        others.into_iter().map(|key| self.remove(&*path, key)).collect()
+        others
+            .into_iter()
+            .try_for_each(|key| self.remove(&*path, key, Commands::Finish).map(drop))
     }
 
     /// Bars a victim from this unit, on all of the victim's paths.
     pub(super) fn bar(&self, victim: Key) -> Result<Barred, String> {
         let path = self.fencing_path()?;
-        let barred = self.remove(&*path, victim)?;
+        let barred = self.remove(&*path, victim, self.victims_commands)?;
         match held(&*path)? {
             Some(held) if is_ours(&held) => Ok(barred),
             Some(held) => Err(format!("somebody else reserved the device: {held:?}")),
@@ -216,25 +227,25 @@ impl Unit {
     }
 
     /// Removes all registrations with this key, and checks that they are gone.
-    fn remove(&self, path: &dyn UnitPath, victim: Key) -> Result<Barred, String> {
+    fn remove(&self, path: &dyn UnitPath, victim: Key, commands: Commands) -> Result<Barred, String> {
         if !keys(path)?.contains(&victim) {
             return Ok(Barred::Unregistered);
         }
-        let barred = self.preempt(path, victim)?;
+        let barred = self.preempt(path, victim, commands)?;
         match keys(path)?.contains(&victim) {
             true => Err(format!("the device keeps the key {:016x}", victim.0)),
             false => Ok(barred),
         }
     }
 
-    fn preempt(&self, path: &dyn UnitPath, Key(victim): Key) -> Result<Barred, String> {
+    fn preempt(&self, path: &dyn UnitPath, Key(victim): Key, commands: Commands) -> Result<Barred, String> {
         let key = self.key.0;
-        let preempt = match self.aborts {
-            true => Tell::PreemptAndAbort { key, victim },
-            false => Tell::Preempt { key, victim },
+        let preempt = match commands {
+            Commands::Abort => Tell::PreemptAndAbort { key, victim },
+            Commands::Finish => Tell::Preempt { key, victim },
         };
         match path.tell(preempt) {
-            Ok(()) if self.aborts => Ok(Barred::Aborted),
+            Ok(()) if commands == Commands::Abort => Ok(Barred::Aborted),
             // After a conflict, another host may have been faster.
             Ok(()) | Err(Refusal::Conflict) => Ok(Barred::Removed),
             Err(error) => Err(during("preempting", &error)),
