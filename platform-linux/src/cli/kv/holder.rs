@@ -126,6 +126,8 @@ impl Drop for Keeper {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt;
+
     use ostrakon_core::platform::time::Duration;
 
     use super::*;
@@ -135,6 +137,10 @@ mod tests {
     fn a_program_starts_only_before_its_deadline() {
         let start = |until| Holder::start(Command::new("true"), until).map(|(_, mut child)| child.wait());
         assert!(start(clock::now() + Duration::from_secs(60)).is_ok());
-        assert_eq!(start(clock::now()).unwrap_err().kind(), io::ErrorKind::TimedOut);
+        match start(clock::now()) {
+            Err(error) => assert_eq!(error.kind(), io::ErrorKind::TimedOut),
+            // The keeper may kill the child before the child has looked at the clock.
+            Ok(status) => assert_eq!(status.unwrap().signal(), Some(Signal::KILL.as_raw())),
+        }
     }
 }
