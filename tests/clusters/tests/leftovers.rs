@@ -106,13 +106,33 @@ fn a_filesystem_that_somebody_else_holds_is_no_clean_stop() {
 
 #[test]
 fn a_host_whose_killed_mount_left_a_filesystem_does_not_call_itself_silent() {
+    kill_with_a_filesystem_left(false);
+}
+
+#[test]
+fn a_filesystem_on_a_named_disk_is_found_even_if_the_killed_mount_never_heard_of_it() {
+    kill_with_a_filesystem_left(true);
+}
+
+fn kill_with_a_filesystem_left(is_named: bool) {
     let Some(stage) = Stage::new("a filesystem that outlives a killed mount") else {
         return;
     };
-    let options = ["--fence", "agent:false", "--io-timeout-ms", "500"];
-    let mut first = stage.host(0, &options, &format!("{MOUNT} sleep 300"));
+    let mut options = vec!["--fence", "agent:false", "--io-timeout-ms", "500"];
+    let mut script = format!("echo up >>$W; until [ -e $W.go ]; do sleep 0.01; done; {MOUNT}");
+    match is_named {
+        true => options.extend(["--disk", &stage.disks[0]]),
+        // Only the mount's note tells of a disk that is not named.
+        false => script += "until [ -s ${W%/*}/ostrakon/*/*.mounted ]; do sleep 0.01; done; ",
+    }
+    let mut first = stage.host(0, &options, &format!("{script} echo ready >>$W; sleep 300"));
     let (rid, supervisor) = (first.rid(), first.wait("program_started")["pid"].to_string());
-    stage.wait_for("mounted");
+    stage.wait_for("up");
+    if is_named {
+        first.signal(Signal::STOP);
+    }
+    fs::write(stage.path("witness.go"), "").unwrap();
+    stage.wait_for("ready");
     let mut shell = enter(&supervisor);
     first.signal(Signal::KILL);
     first.end();
