@@ -25,7 +25,7 @@ enum KeyUse {
     Unregister,
 }
 
-/// What happens to the commands under way when their key is removed.
+/// A disk that removes a key either finishes or aborts the commands under way with that key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Commands {
     Finish,
@@ -200,7 +200,8 @@ impl Unit {
         let holder = held(&*path)?.map(|held| Key(held.key));
         let mut others = keys(&*path)?;
         others.retain(|&key| key != self.key);
-        // The holder comes first. Another key may be of this host, which LIO then obeys only as holder.
+        // The holder comes first. If this host loses an old key, LIO refuses its preempts unless it holds
+        // the reservation.
         others.sort_by_key(|&key| (Some(key) != holder, key));
         others.dedup();
         others
