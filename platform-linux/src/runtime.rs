@@ -397,10 +397,17 @@ impl MountLock {
 
     fn note(&self, extension: &str, text: &str) {
         // Without the note, the end of this process does not prove that nothing is left.
-        if fs::write(self.path.with_extension(extension), text).is_err() {
+        if write_note(&self.path.with_extension(extension), text).is_err() {
             self.remove();
         }
     }
+}
+
+/// Replaces a note in one step, so that a kill or a full disk leaves the earlier text.
+pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
+    let mut new = tempfile::NamedTempFile::new_in(path.with_file_name(""))?;
+    new.write_all(text.as_bytes())?;
+    Ok(new.persist(path).map(drop)?)
 }
 
 /// The name has the boot, because a runtime directory may survive a reboot.

@@ -230,3 +230,15 @@ fn a_confirmation_does_not_cover_a_later_leadership_of_the_same_mount() {
     assert!(dir.is_confirmed(VOLUME, leader(3)));
     assert!(!dir.is_confirmed(VOLUME, leader(4)));
 }
+
+/// A kill during a write in place could leave an empty note.
+#[test]
+fn a_note_is_never_changed_in_place() {
+    let (_folder, dir, rid) = bench();
+    let lock = dir.lock(VOLUME, rid).unwrap();
+    lock.note_mounted("8:16");
+    let mut earlier = File::open(lock.path.with_extension("mounted")).unwrap();
+    lock.note_mounted("8:16 8:32");
+    assert_eq!(io::read_to_string(&mut earlier).unwrap(), "8:16");
+    assert_eq!(dir.mounted(VOLUME, rid).unwrap(), "8:16 8:32");
+}

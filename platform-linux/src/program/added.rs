@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use super::namespace::{self, Device};
 use super::remains::Addresses;
+use crate::runtime::write_note;
 
 /// What appeared while an --on-elected command ran. The kernel does not tell who added it.
 #[derive(Debug, Default)]
@@ -44,7 +45,7 @@ impl Added {
             .iter()
             .map(|(major, minor)| format!("{major}:{minor}\n"));
         let addresses = self.addresses.iter().map(|address| format!("{address}\n"));
-        fs::write(Self::note(hooked), String::from_iter(devices.chain(addresses)))
+        write_note(&Self::note(hooked), &String::from_iter(devices.chain(addresses)))
     }
 
     /// Reads the note of a dead mount. There is none if the mount died while its command ran.

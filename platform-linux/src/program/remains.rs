@@ -17,6 +17,7 @@ use super::Added;
 use super::namespace::{self, Device};
 use super::wire::Report;
 use crate::netlink::{self, Link, number};
+use crate::runtime::write_note;
 
 /// How long a device may stay busy after the last process of the program and its mount table are
 /// gone.
@@ -133,7 +134,7 @@ pub fn unmount(
     let note = hooked.filter(|_| !unmounted.is_empty());
     let noted = note.map_or(Ok(()), |hooked| {
         let devices = Report::Mounted(unmounted.clone()).to_string();
-        fs::write(hooked.with_extension("mounted"), devices)
+        write_note(&hooked.with_extension("mounted"), &devices)
     });
     if noted.is_ok() {
         // If the file stays, the command runs once more than needed.
