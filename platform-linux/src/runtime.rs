@@ -72,17 +72,30 @@ pub(crate) enum Note {
     Agent,
     /// The program may add addresses. The note lists those that this host had before.
     Addresses,
+    /// The note lists the devices that the program has mounted.
+    Mounted,
+    /// The note lists the devices that --on-deposed has unmounted, until they are free.
+    Unmounted,
 }
 
 impl Note {
-    const ALL: [Self; 4] = [Self::Duties, Self::Writes, Self::Agent, Self::Addresses];
+    const ALL: [Self; 6] = [
+        Self::Duties,
+        Self::Writes,
+        Self::Agent,
+        Self::Addresses,
+        Self::Mounted,
+        Self::Unmounted,
+    ];
 
-    const fn extension(self) -> &'static str {
+    pub(crate) const fn extension(self) -> &'static str {
         match self {
             Self::Duties => "duties",
             Self::Writes => "writes",
             Self::Agent => "agent",
             Self::Addresses => "addresses",
+            Self::Mounted => "mounted",
+            Self::Unmounted => "unmounted",
         }
     }
 }
@@ -273,9 +286,10 @@ impl RuntimeDir {
         Ok(self.make_dir(volume)?.join(format!("{rid}.copy")))
     }
 
-    /// The devices noted by [`MountLock::note_mounted`].
-    pub fn mounted(&self, volume: VolumeId, rid: Rid) -> Option<String> {
-        fs::read_to_string(self.volume_dir(volume).join(format!("{rid}.mounted"))).ok()
+    /// The notes of a mount that list devices, a line each.
+    pub(crate) fn mounted(&self, volume: VolumeId, rid: Rid) -> String {
+        let read = |note| fs::read_to_string(self.note(volume, rid, note)).unwrap_or_default();
+        [Note::Mounted, Note::Unmounted].map(read).join("\n")
     }
 
     /// The file of a mount's note.
@@ -359,16 +373,10 @@ impl MountLock {
     pub fn remove(&self) {
         // A file that stays does no harm, and the next boot removes it.
         let _ = fs::remove_file(&self.path);
-        for note in ["mounted"].into_iter().chain(Note::ALL.map(Note::extension)) {
+        for note in Note::ALL.map(Note::extension) {
             let _ = fs::remove_file(self.path.with_extension(note));
         }
         let _ = fs::remove_file(self.supervisor_lock());
-    }
-
-    /// Notes the devices that the program has mounted. If this process is killed, the next mount of
-    /// this host reads the note.
-    pub fn note_mounted(&self, devices: &str) {
-        self.note("mounted", devices);
     }
 
     /// Notes until the next boot that a device of the program has stayed open. No later mount can
@@ -381,23 +389,19 @@ impl MountLock {
         self.remove();
     }
 
-    /// Leaves [`Note::Addresses`] with this text.
-    pub(crate) fn note_addresses(&self, addresses: &str) {
-        self.note(Note::Addresses.extension(), addresses);
-    }
-
     /// Leaves a note for the next mount of this host, or takes it back.
     pub(crate) fn set_note(&self, note: Note, holds: bool) {
         match holds {
-            true => self.note(note.extension(), ""),
+            true => self.note(note, ""),
             // A note that stays only makes the next mount more careful.
             false => drop(fs::remove_file(self.path.with_extension(note.extension()))),
         }
     }
 
-    fn note(&self, extension: &str, text: &str) {
+    /// Leaves a note with this text.
+    pub(crate) fn note(&self, note: Note, text: &str) {
         // Without the note, the end of this process does not prove that nothing is left.
-        if write_note(&self.path.with_extension(extension), text).is_err() {
+        if write_note(&self.path.with_extension(note.extension()), text).is_err() {
             self.remove();
         }
     }

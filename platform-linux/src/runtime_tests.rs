@@ -106,7 +106,7 @@ fn without_a_note_of_what_is_mounted_the_end_of_a_mount_proves_nothing() {
     let lock = dir.lock(VOLUME, rid).unwrap();
     // A full filesystem would refuse the note too.
     fs::create_dir(dir.volume_dir(VOLUME).join(format!("{rid}.mounted"))).unwrap();
-    lock.note_mounted("mounted 7:0");
+    lock.note(Note::Mounted, "mounted 7:0");
     drop(lock);
     assert!(matches!(dir.look(VOLUME, rid), Found::Unknown));
 }
@@ -236,9 +236,9 @@ fn a_confirmation_does_not_cover_a_later_leadership_of_the_same_mount() {
 fn a_note_is_never_changed_in_place() {
     let (_folder, dir, rid) = bench();
     let lock = dir.lock(VOLUME, rid).unwrap();
-    lock.note_mounted("8:16");
+    lock.note(Note::Mounted, "8:16");
     let mut earlier = File::open(lock.path.with_extension("mounted")).unwrap();
-    lock.note_mounted("8:16 8:32");
+    lock.note(Note::Mounted, "8:16 8:32");
     assert_eq!(io::read_to_string(&mut earlier).unwrap(), "8:16");
-    assert_eq!(dir.mounted(VOLUME, rid).unwrap(), "8:16 8:32");
+    assert_eq!(dir.mounted(VOLUME, rid).trim(), "8:16 8:32");
 }

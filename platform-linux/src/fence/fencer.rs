@@ -341,9 +341,7 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
         return Tried::failed(why);
     }
     let mounted = means.runtime.mounted(means.volume, victim.ballot.rid);
-    let disks = means
-        .disks
-        .and(program::noted_disks(&mounted.unwrap_or_default()));
+    let disks = means.disks.and(program::noted_disks(&mounted));
     if means
         .runtime
         .has_note(means.volume, victim.ballot.rid, Note::Duties)

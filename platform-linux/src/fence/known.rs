@@ -111,7 +111,7 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
         return Ok(());
     }
     let noted = means.runtime.mounted(means.volume, victim.ballot.rid);
-    if let Some(held) = noted.and_then(|note| program::still_in_use(&note)) {
+    if let Some(held) = program::still_in_use(&noted) {
         return Err(format!(
             "the victim died on this host, but a device that its program or hook mounted is left: {held}"
         ));

@@ -97,7 +97,7 @@ impl Attendant {
             .set_note(Note::Agent, self.options.service.launch.is_open_agent());
         self.note_mounted(&BTreeSet::new());
         if self.may_add_addresses() {
-            self.lock.note_addresses(&before.to_note());
+            self.lock.note(Note::Addresses, &before.to_note());
         }
         (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
         order(&self.orders, Order::Start);
@@ -124,7 +124,7 @@ impl Attendant {
         let own = own.filter_map(|filesystem| namespace::block_device(&filesystem.device));
         let all = BTreeSet::from_iter(own.chain(devices.iter().copied()));
         if !all.is_empty() {
-            self.lock.note_mounted(&Report::Mounted(all).to_string());
+            self.lock.note(Note::Mounted, &Report::Mounted(all).to_string());
         }
     }
 

@@ -166,10 +166,11 @@ pub fn noted_disks(note: &str) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 fn noted_devices(note: &str) -> BTreeSet<namespace::Device> {
-    match note.parse() {
+    let devices = |line: &str| match line.parse() {
         Ok(wire::Report::Mounted(devices)) => devices,
         _ => BTreeSet::new(),
-    }
+    };
+    note.lines().flat_map(devices).collect()
 }
 
 /// Looks the working directory up again, because a filesystem may have been mounted over it. A

@@ -17,7 +17,7 @@ use super::Added;
 use super::namespace::{self, Device};
 use super::wire::Report;
 use crate::netlink::{self, Link, number};
-use crate::runtime::write_note;
+use crate::runtime::{Note, write_note};
 
 /// How long a device may stay busy after the last process of the program and its mount table are
 /// gone.
@@ -132,10 +132,9 @@ pub fn unmount(
     }
     let unmounted = &(&before - &namespace::mounted_here()) | &added.devices;
     let note = hooked.filter(|_| !unmounted.is_empty());
-    let noted = note.map_or(Ok(()), |hooked| {
-        let devices = Report::Mounted(unmounted.clone()).to_string();
-        write_note(&hooked.with_extension("mounted"), &devices)
-    });
+    let note = note.map(|hooked| hooked.with_extension(Note::Unmounted.extension()));
+    let devices = Report::Mounted(unmounted.clone()).to_string();
+    let noted = note.as_ref().map_or(Ok(()), |note| write_note(note, &devices));
     if noted.is_ok() {
         // If the file stays, the command runs once more than needed.
         let _ = hooked.map(fs::remove_file);
@@ -143,7 +142,7 @@ pub fn unmount(
     }
     let Some(held) = held(&unmounted) else {
         // A later leadership of this mount may mount the device again.
-        let _ = note.map(|hooked| fs::remove_file(hooked.with_extension("mounted")));
+        let _ = note.map(fs::remove_file);
         return None;
     };
     Some(match noted {
@@ -340,6 +339,18 @@ mod tests {
                 "{flags:#x} {protocol}"
             );
         }
+    }
+
+    #[test]
+    fn a_hook_that_unmounts_leaves_the_note_of_the_program_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let hooked = folder.path().join("1.hooked");
+        let of_program = hooked.with_extension(Note::Mounted.extension());
+        fs::write(&of_program, "mounted 4095:2").unwrap();
+        let mut added = Added::default();
+        added.devices.insert((4095, 1));
+        assert_eq!(unmount(Some(&hooked), &added, || None), None);
+        assert_eq!(fs::read_to_string(of_program).unwrap(), "mounted 4095:2");
     }
 
     #[test]
