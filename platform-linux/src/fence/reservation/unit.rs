@@ -446,7 +446,9 @@ fn why_volatile(persists: bool, path: &dyn UnitPath) -> Option<&'static str> {
 }
 
 pub(super) fn not_reservable(name: &str, why: &str) -> String {
-    format!("{name} cannot be reserved: {why}. If this stays, choose another fence")
+    format!(
+        "{name} cannot be reserved: {why}. Check the paths to the disk. If they work, choose another fence"
+    )
 }
 
 fn keys(path: &dyn UnitPath) -> Result<Vec<Key>, String> {
