@@ -108,8 +108,8 @@ pub(super) struct Args {
     lease_ms: u64,
     /// Watchdog device, such as /dev/watchdog0, for --fence lease. It resets this host if the host
     /// freezes while it leads, and also if ostrakon is killed. Other hosts wait for
-    /// the lease and then for twice the time-out of the watchdog. The kernel needs the parameter
-    /// watchdog.stop_on_reboot=0
+    /// the lease and then for up to 4.5 time-outs of the watchdog. The kernel needs the parameter
+    /// watchdog.stop_on_reboot=0. Test the reset once on each host, as OPERATING.md shows
     #[arg(long, value_name = "DEVICE")]
     watchdog: Option<PathBuf>,
     /// Use a file in place of the watchdog, with this time-out

@@ -36,6 +36,16 @@ const MISC_MAJOR: u32 = 10;
 /// Unless this is 0, the kernel may stop a watchdog at the begin of a reboot, which may then hang.
 const STOP_ON_REBOOT: &str = "/sys/module/watchdog/parameters/stop_on_reboot";
 
+/// Watchdogs that reset the host at their first time-out, by their identity in sysfs. Others may only
+/// raise an interrupt then, and count once more. `iTCO_wdt` does so, and the kernel does not tell.
+const COUNT_ONCE: [&str; 2] = ["i6300ESB timer", "Software Watchdog"];
+
+/// A watchdog may be late by one part in this many. QEMU's i6300ESB was late by 1 %.
+const CLOCK_ERROR_PARTS: u64 = 8;
+
+/// Longest time-out that is tried if a watchdog refuses shorter ones, in seconds.
+const TRIED_SECONDS_MAX: i32 = 60;
+
 /// Why a watchdog cannot be used.
 #[derive(Debug)]
 pub enum WatchdogError {
@@ -130,6 +140,8 @@ pub struct Watchdog {
     device: Option<File>,
     keeper: Option<Keeper>,
     timeout: Duration,
+    /// Longest time from a feeding until the reset.
+    reset_time: Duration,
     fed_at: Instant,
     note: ResetNote,
 }
@@ -158,9 +170,11 @@ impl Watchdog {
         }
         // In whole seconds. 0 would mean "for ever", or be an error.
         let wanted = i32::try_from(lease.0 / 1_000_000).unwrap_or(i32::MAX).max(1);
-        let set = kernel::set_watchdog_timeout(&device, wanted);
+        // A longer one is refused below, but the error then names the shortest lease that works.
+        let set = (wanted..=wanted.max(TRIED_SECONDS_MAX))
+            .find_map(|seconds| kernel::set_watchdog_timeout(&device, seconds).ok());
         // A watchdog with a fixed time-out may be fast enough.
-        let seconds = set.or_else(|_| kernel::watchdog_timeout(&device));
+        let seconds = set.map_or_else(|| kernel::watchdog_timeout(&device), Ok);
         let seconds = seconds.map_err(|error| WatchdogError::NotAWatchdog(path.to_owned(), error))?;
         let timeout = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         Self::with(path, (device, note), timeout, lease, now)
@@ -194,6 +208,7 @@ impl Watchdog {
             device: None,
             keeper: None,
             timeout,
+            reset_time: settings(path).map_or(timeout, |folder| reset_time(&folder, timeout)),
             fed_at: now,
             note,
         };
@@ -218,7 +233,7 @@ impl Watchdog {
     /// Longest time from the last feeding until the reset. The kernel feeds the watchdog once more
     /// when the process ends.
     pub const fn linger(&self) -> Duration {
-        self.timeout.times(2)
+        self.reset_time.times(2)
     }
 
     /// Notes whether this host acts as leader. If this process then ends, a reset is due.
@@ -347,6 +362,13 @@ fn settings(watchdog: &Path) -> Option<PathBuf> {
     (!is_other).then(|| format!("/sys/class/watchdog/watchdog{number}").into())
 }
 
+/// Longest time from a feeding until the reset, for the watchdog with this folder in sysfs.
+fn reset_time(settings: &Path, timeout: Duration) -> Duration {
+    let counts_once = COUNT_ONCE.contains(&read_setting(&settings.join("identity")).as_str());
+    let counted = timeout.times(if counts_once { 1 } else { 2 });
+    counted + Duration(counted.0 / CLOCK_ERROR_PARTS)
+}
+
 fn read_setting(path: &Path) -> String {
     fs::read_to_string(path).map_or_else(|_| "missing".to_owned(), |text| text.trim().to_owned())
 }
@@ -401,6 +423,16 @@ mod tests {
             b"V",
             "it does not run any more"
         );
+    }
+
+    #[test]
+    fn an_unknown_watchdog_may_count_its_time_out_twice() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(reset_time(folder.path(), LEASE), Duration::from_millis(6750));
+        for (identity, millis) in [("iTCO_wdt\n", 6750), ("i6300ESB timer\n", 3375)] {
+            fs::write(folder.path().join("identity"), identity).unwrap();
+            assert_eq!(reset_time(folder.path(), LEASE), Duration::from_millis(millis));
+        }
     }
 
     #[test]

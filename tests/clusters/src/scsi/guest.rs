@@ -27,6 +27,8 @@ pub(super) struct World {
     pub(super) target: Target,
     /// Ports of 127.0.0.1 at which each guest reaches the target.
     pub(super) portals: [u16; 2],
+    /// QEMU's arguments for the chipset and its watchdog.
+    pub(super) machine: &'static str,
     /// More variables for the script `init`.
     pub(super) variables: String,
     /// Ports of both machines' monitors on 127.0.0.1.
@@ -66,7 +68,7 @@ impl Guest {
         command
             .args(["-accel", "tcg", "-cpu", "max", "-m", "512", "-nodefaults"])
             .args(["-display", "none", "-no-reboot", "-serial", "stdio"])
-            .args(["-device", "i6300esb"])
+            .args(world.machine.split(' '))
             .arg("-monitor")
             .arg(format!("tcp:127.0.0.1:{monitor},server=on,wait=off"))
             .arg("-kernel")

@@ -26,9 +26,11 @@ const MODULES: [&str; 10] = [
     "softdog",
 ];
 
-/// Filesystems, LIO and the two sides of NVMe over TCP. Their modules are in `/optional/NAME`. A
-/// guest loads them only when it needs them.
-const OPTIONAL_MODULES: [&str; 6] = [
+/// Intel's watchdog, filesystems, LIO and the two sides of NVMe over TCP. Their modules are in
+/// `/optional/NAME`. A guest loads them only when it needs them.
+const OPTIONAL_MODULES: [&str; 8] = [
+    "lpc_ich",
+    "iTCO_wdt",
     "ext4",
     "xfs",
     "nvme_tcp",

@@ -41,6 +41,13 @@ impl Lab {
         self.guests[index].wait("READY").map(drop)
     }
 
+    /// Boots a guest on another kind of machine.
+    pub(super) fn replace_machine(&mut self, index: usize, machine: &'static str) -> Result<()> {
+        self.guests[index].order("quit")?;
+        self.world.machine = machine;
+        self.boot_again(index)
+    }
+
     /// Offers the data disk by NBD too, and returns the port.
     pub(super) fn export_by_nbd(&mut self) -> Result<u16> {
         let port = free_port()?;
@@ -74,6 +81,7 @@ pub(super) fn world(kernel: &Kernel, ostrakon: &Path, data_bytes: u64, verbose: 
         initrd: image::initrd(kernel, ostrakon, sandbox.folder())?,
         target: Target::start(sandbox.folder(), port, data_bytes, &reaper)?,
         portals: [port; 2],
+        machine: "-device i6300esb",
         variables: String::new(),
         monitors: [free_port()?, free_port()?],
         cable: [sandbox.free_addr()?, sandbox.free_addr()?],

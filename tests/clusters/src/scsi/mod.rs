@@ -61,6 +61,7 @@ pub(crate) struct Options {
     /// - stale-read: an old read is under way on the successor; its program sees the new data
     /// - reboot: a watchdog that a reboot stops is refused; another one ends a reboot that hangs
     /// - wdctl: ostrakon is killed, and another program tries to stop the watchdog
+    /// - slow-reset: the watchdog counts its time-out twice, and a late kill of ostrakon feeds it
     /// - clean-stop: a leader with a watchdog leaves; its host is not reset
     #[arg(value_parser = scenario, verbatim_doc_comment)]
     scenarios: Vec<Scenario>,

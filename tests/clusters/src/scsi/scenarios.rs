@@ -11,7 +11,7 @@ use super::{data_disks, failed_write, under_way, watchdog};
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 28] = [
+pub(super) const ALL: [Scenario; 29] = [
     ("reservation", reservation),
     ("twin", twin),
     ("late-claim", late_claim),
@@ -39,6 +39,7 @@ pub(super) const ALL: [Scenario; 28] = [
     ("stale-read", under_way::stale_read),
     ("reboot", watchdog::reboot),
     ("wdctl", watchdog::wdctl),
+    ("slow-reset", watchdog::slow_reset),
     ("clean-stop", watchdog::clean_stop),
 ];
 

@@ -73,3 +73,18 @@ pub(super) fn wdctl(lab: &mut Lab) -> Result<()> {
     ];
     fail_over(lab, WATCHDOG, &failures)
 }
+
+/// Intel's watchdog counts its time-out twice. The end of ostrakon feeds it just before its reset.
+pub(super) fn slow_reset(lab: &mut Lab) -> Result<()> {
+    lab.replace_machine(0, "-machine q35 -global ICH9-LPC.noreboot=false")?;
+    let guest = &mut lab.guests[0];
+    guest.must(
+        "rmmod softdog; for module in /optional/lpc_ich/* /optional/iTCO_wdt/*; do insmod $module; done",
+    )?;
+    guest.must("grep iTCO_wdt /sys/class/watchdog/watchdog0/identity")?;
+    let fence = "--fence lease --watchdog /dev/watchdog0";
+    let late_kill: Failure = ("had ostrakon frozen, and killed later", |guest| {
+        guest.type_in("kill -STOP $!; sleep 38; kill -9 $!; sleep 1; killall -9 sleep")
+    });
+    fail_over(lab, &format!("{fence} --lease-ms 24000"), &[late_kill])
+}
