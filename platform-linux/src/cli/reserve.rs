@@ -99,7 +99,6 @@ pub(super) fn register(
             notify.tell(&format!("STATUS=waiting to register again: {why}"));
             (told, told_at) = (why, Instant::now());
         }
-        notify.tell("WATCHDOG=1");
         std::thread::sleep(LOOK_INTERVAL);
         if orders.standing() != Order::Stay {
             return Err(Exit::NotClean);
