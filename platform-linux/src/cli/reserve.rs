@@ -43,13 +43,12 @@ pub(super) fn leader(volume: &Volume) -> Option<LogEntry> {
 pub(super) fn check_disks(args: &Args) -> Result<(), (Exit, String)> {
     let failed = |why| (Exit::Failed, format!("--fence scsi: {why}"));
     let covered = Covered::find(&args.device, &args.disks()).map_err(failed)?;
+    let limit = crate::clock::std_duration(args.io_timeout());
+    covered.check_stalls(limit).map_err(failed)?;
     if args.volatile_disks() == Volatile::Accepted {
         return Ok(());
     }
-    match covered
-        .volatile_unit(crate::clock::std_duration(args.io_timeout()))
-        .map_err(failed)?
-    {
+    match covered.volatile_unit(limit).map_err(failed)? {
         None => Ok(()),
         Some(why) => Err((
             Exit::Usage,

@@ -224,7 +224,7 @@ pub(crate) fn writes_by_itself(folder: &Path) -> bool {
 
 /// The paths of a disk with NVMe's own multipath. Only they have time-outs. The path to `nvme0n1`
 /// through controller 2 is `nvme0c2n1`.
-fn nvme_paths(folder: &Path) -> Vec<PathBuf> {
+pub(crate) fn nvme_paths(folder: &Path) -> Vec<PathBuf> {
     let disk = name(folder);
     let Some((subsystem, number)) = disk.strip_prefix("nvme").and_then(|rest| rest.split_once('n')) else {
         return Vec::new();

@@ -9,8 +9,8 @@ use ostrakon_core::format::ids::VolumeId;
 
 use super::key;
 use super::layout::{self, Layout};
-use super::paths_of;
 use super::unit::{Unit, not_reservable};
+use super::{paths_of, stall};
 use crate::disk::stack::name;
 use crate::program::{self, DiskSockets, Disks, namespace};
 use crate::runtime::RuntimeDir;
@@ -55,6 +55,15 @@ impl Covered {
             }
         }
         Ok(None)
+    }
+
+    /// Checks that no write can wait at a target for longer than `limit`, as far as this host knows.
+    ///
+    /// # Errors
+    /// The disk with longer time-outs, and what to do.
+    pub fn check_stalls(&self, limit: Duration) -> Result<(), String> {
+        let mut paths = self.units.iter().flat_map(|unit| &unit.paths);
+        paths.try_for_each(|path| stall::check(path, limit))
     }
 
     /// Notes that the units belong to this volume, until this host boots again. A path has one

@@ -38,6 +38,7 @@ mod key;
 mod layout;
 mod nvme;
 mod path;
+mod stall;
 mod unanswered;
 mod unit;
 mod victims;
@@ -115,6 +116,7 @@ impl Reservation {
         volatile: Volatile,
     ) -> Result<Self, String> {
         let limit = means.write_time_max;
+        covered.check_stalls(limit)?;
         let paths = Vec::from_iter(covered.units.iter().map(|unit| paths_of(unit, limit)));
         Self::take_on(
             covered,
@@ -247,7 +249,9 @@ impl Reservation {
     fn check(&self) -> Option<String> {
         let change = self.follow_layout();
         self.units.iter().for_each(|unit| self.victims.bar_again(unit));
-        change.or_else(|| self.loss())
+        change
+            .or_else(|| self.loss())
+            .or_else(|| self.covered.check_stalls(self.limit).err())
     }
 
     fn loss(&self) -> Option<String> {

@@ -10,7 +10,7 @@ use super::guest::Guest;
 use super::image;
 use super::lab::Lab;
 
-const RUN: &str = "run /dev/volume --fence scsi:volatile --io-timeout-ms 3000 \
+const RUN: &str = "run /dev/volume --fence scsi:volatile --io-timeout-ms ${limit:-3000} \
     --filesystem /dev/data=/data,type=ext4 -- scribe write";
 
 /// Keeps the filesystem mounted beyond the end of the program, and makes its cache dirty.
@@ -70,8 +70,17 @@ pub(super) fn nvme(lab: &mut Lab) -> Result<()> {
     }
     first.must("use_nvme host")?;
     second.must("use_nvme host")?;
+    start(first)?;
+    first.wait("Give --io-timeout-ms 20000")?;
+    first.must("limit=20000")?;
+    second.must("limit=20000")?;
     first.start(&RUN.replace(":volatile", ""))?;
     first.wait("it has no APTPL")?;
+    lead(first)?;
+    first.must("echo 9000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
+    first.wait("Give --io-timeout-ms 21000")?;
+    first.must("! wait $main && echo 8000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
+    println!("  host 1 did not vote while a write could stall for too long");
     lead(first)?;
     follow(second)?;
     second.must("echo 1 >/sys/class/nvme/nvme0/delete_controller")?;

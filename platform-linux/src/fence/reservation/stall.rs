@@ -1,0 +1,82 @@
+//! Checks that a stalled write of NVMe over Fabrics ends within W.
+//!
+//! A target may check the reservation when a command arrives, and take its data much later. A
+//! preempt need not abort that write. So only the end of the connection limits its time.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::disk::stack::{name, nvme_paths, text};
+
+/// The kernels of host and target may both round their timers up.
+const TIMER_SLACK: Duration = Duration::from_secs(2);
+
+/// Refuses a disk on which a write may stall for longer than `limit`. `disk` is a folder in sysfs.
+pub(super) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
+    let mut longest = Duration::ZERO;
+    for path in nvme_paths(disk).into_iter().chain([disk.to_owned()]) {
+        // The transport is read last, because the path may just be vanishing.
+        let time = stall_time(&path);
+        if text(&path.join("device/transport")).is_none_or(|transport| transport == "pcie") {
+            continue;
+        }
+        longest = longest.max(time.ok_or_else(|| {
+            format!(
+                "{} shows no keep-alive time-out, so a write of a barred host may land at any time. Connect with \
+                 --keep-alive-tmo, on Linux 5.13 or later",
+                name(&path)
+            )
+        })?);
+    }
+    if longest <= limit {
+        return Ok(());
+    }
+    let (disk, found, limit) = (name(disk), longest.as_millis(), limit.as_millis());
+    Err(format!(
+        "{disk} may carry out a write {found} ms after its host was barred; expected at most {limit} ms. Give \
+         --io-timeout-ms {found} on all hosts, or see \"NVMe over Fabrics\" in OPERATING.md"
+    ))
+}
+
+/// The host gives a connection up when a command times out. The target then needs up to two
+/// keep-alive periods to notice the silence.
+fn stall_time(path: &Path) -> Option<Duration> {
+    let read = |file| text(&path.join(file))?.parse::<u32>().ok().map(u64::from);
+    let keep_alive = Duration::from_secs(read("device/kato").filter(|&seconds| seconds > 0)?);
+    Some(Duration::from_millis(read("queue/io_timeout")?) + 2 * keep_alive + TIMER_SLACK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The folders are a forged sysfs, with and without NVMe's own multipath.
+    #[test]
+    fn a_connection_must_end_within_the_time_of_a_write() {
+        for path in ["", "device/nvme1/nvme0c1n1"] {
+            for (transport, keep_alive, limit, refusal) in [
+                ("tcp", "5", 42, None),
+                ("tcp", "5", 41, Some("--io-timeout-ms 42000")),
+                ("rdma", "0", 999, Some("no keep-alive")),
+                ("pcie", "0", 1, None),
+            ] {
+                let sys = tempfile::tempdir().unwrap();
+                let disk = sys.path().join("nvme0n1");
+                for (file, value) in [
+                    ("device/transport", transport),
+                    ("device/kato", keep_alive),
+                    ("queue/io_timeout", "30000"),
+                ] {
+                    let file = disk.join(path).join(file);
+                    std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+                    std::fs::write(file, value).unwrap();
+                }
+                let result = check(&disk, Duration::from_secs(limit));
+                match refusal {
+                    None => result.unwrap(),
+                    Some(words) => assert!(result.unwrap_err().contains(words)),
+                }
+            }
+        }
+    }
+}
