@@ -278,8 +278,7 @@ fn mount_once(
         // Nobody asks for a mount that never wrote, and a service manager may try again for ever.
         let forget = |_: &Exit| options.lock.iter().for_each(MountLock::remove);
         let victims = lasting.victims.clone();
-        let register = || reserve::register(args, means, victims, orders, is_first, has_claim, &ears.notify);
-        let reservation = ears.notify.alive_during(notify::heartbeat_interval(), register);
+        let reservation = reserve::register(args, means, victims, orders, is_first, has_claim, &ears.notify);
         let reservation = reservation.inspect_err(forget)?;
         if !has_claim {
             // An earlier mount had the claim, and is gone now.

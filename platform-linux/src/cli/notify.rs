@@ -6,7 +6,6 @@ use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 /// Tries to report readiness while the manager's queue is full, and the pause between two tries.
@@ -31,22 +30,6 @@ impl Notify {
             .0
             .as_ref()
             .is_some_and(|socket| socket.send(text.as_bytes()).is_err_and(full))
-    }
-
-    /// Sends a sign of life in each `interval` while a long step runs.
-    pub(super) fn alive_during<T>(&self, interval: Option<Duration>, step: impl FnOnce() -> T) -> T {
-        let Some(interval) = interval else { return step() };
-        std::thread::scope(|scope| {
-            let (_running, ended) = mpsc::channel::<()>();
-            // Without the thread, the manager may restart this process.
-            let _ = std::thread::Builder::new().spawn_scoped(scope, move || {
-                self.tell("WATCHDOG=1");
-                while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                    self.tell("WATCHDOG=1");
-                }
-            });
-            step()
-        })
     }
 
     /// Reports an event. `is_ending` says that the process will not mount again.
@@ -101,19 +84,6 @@ fn connect(name: OsString) -> Option<UnixDatagram> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn signs_of_life_go_on_during_a_long_step() {
-        let (manager, service) = UnixDatagram::pair().unwrap();
-        manager.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        service.set_nonblocking(true).unwrap();
-        Notify(Some(service)).alive_during(Some(RETRY_PAUSE), || {
-            for mut heard in [[0; 10]; 3] {
-                manager.recv(&mut heard).unwrap();
-                assert_eq!(&heard, b"WATCHDOG=1");
-            }
-        });
-    }
 
     #[test]
     fn both_kinds_of_sockets_are_reached() {

@@ -22,6 +22,10 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// A mount that waits to register repeats the reason after this time.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The service manager allows one try to register this time, and this many times W.
+const TRY_TIME: Duration = Duration::from_secs(30);
+const WAITS_OF_A_TRY: u32 = 4;
+
 /// Another mount of this volume on this host.
 pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
     let dirs = RuntimeDir::candidates();
@@ -81,6 +85,10 @@ pub(super) fn register(
     }
     let (mut told, mut told_at) = (String::new(), Instant::now());
     loop {
+        // The try waits W once, and again for each unit with a path that hangs. This extends both the
+        // start's time-out and `WatchdogSec=`.
+        let allowed = TRY_TIME + means.write_time_max * WAITS_OF_A_TRY;
+        notify.tell(&format!("EXTEND_TIMEOUT_USEC={}", allowed.as_micros()));
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;
         let Some(why) = obstacle(means, &covered, has_claim) else {
@@ -98,6 +106,7 @@ pub(super) fn register(
             notify.tell(&format!("STATUS=waiting to register again: {why}"));
             (told, told_at) = (why, Instant::now());
         }
+        notify.tell("WATCHDOG=1");
         std::thread::sleep(LOOK_INTERVAL);
         if orders.standing() != Order::Stay {
             return Err(Exit::NotClean);
