@@ -242,3 +242,17 @@ fn a_note_is_never_changed_in_place() {
     assert_eq!(io::read_to_string(&mut earlier).unwrap(), "8:16");
     assert_eq!(dir.mounted(VOLUME, rid).trim(), "8:16 8:32");
 }
+
+#[test]
+fn an_unchanged_note_needs_no_new_file() {
+    let (_folder, dir, rid) = bench();
+    let lock = dir.lock(VOLUME, rid).unwrap();
+    let [first, second] = [(); 2].map(|()| {
+        lock.note(Note::Unmounted, "8:16");
+        fs::metadata(dir.note(VOLUME, rid, Note::Unmounted))
+            .unwrap()
+            .ino()
+    });
+    assert_eq!(first, second);
+    assert_eq!(dir.mounted(VOLUME, rid).trim(), "8:16");
+}

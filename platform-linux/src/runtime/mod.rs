@@ -22,6 +22,8 @@
 //! kill processes. So every part of the path must belong to root or to this user, and nobody else
 //! may be able to write there.
 
+mod note;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
@@ -32,6 +34,8 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags};
+
+pub(crate) use note::{Note, write_note};
 
 use crate::complain::complain;
 use crate::disk::stack::entries;
@@ -58,45 +62,6 @@ pub struct MountLock {
 impl std::os::fd::AsFd for MountLock {
     fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
         self.file.as_fd()
-    }
-}
-
-/// A fact about a mount that matters if it is killed.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Note {
-    /// The mount has a program or hooks, which may leave writes in the kernel's caches.
-    Duties,
-    /// The program has ended while a write was still under way.
-    Writes,
-    /// An OCF agent was started, and has not confirmed its stop.
-    Agent,
-    /// The program may add addresses. The note lists those that this host had before.
-    Addresses,
-    /// The note lists the devices that the program has mounted.
-    Mounted,
-    /// The note lists the devices that --on-deposed has unmounted, until they are free.
-    Unmounted,
-}
-
-impl Note {
-    const ALL: [Self; 6] = [
-        Self::Duties,
-        Self::Writes,
-        Self::Agent,
-        Self::Addresses,
-        Self::Mounted,
-        Self::Unmounted,
-    ];
-
-    pub(crate) const fn extension(self) -> &'static str {
-        match self {
-            Self::Duties => "duties",
-            Self::Writes => "writes",
-            Self::Agent => "agent",
-            Self::Addresses => "addresses",
-            Self::Mounted => "mounted",
-            Self::Unmounted => "unmounted",
-        }
     }
 }
 
@@ -400,18 +365,16 @@ impl MountLock {
 
     /// Leaves a note with this text.
     pub(crate) fn note(&self, note: Note, text: &str) {
+        let path = self.path.with_extension(note.extension());
         // Without the note, the end of this process does not prove that nothing is left.
-        if write_note(&self.path.with_extension(note.extension()), text).is_err() {
+        if let Err(error) = write_note(&path, text) {
+            complain(format_args!(
+                "{}: {error}. If this process is killed, another host must fence this one",
+                path.display()
+            ));
             self.remove();
         }
     }
-}
-
-/// Replaces a note in one step, so that a kill or a full disk leaves the earlier text.
-pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
-    let mut new = tempfile::NamedTempFile::new_in(path.with_file_name(""))?;
-    new.write_all(text.as_bytes())?;
-    Ok(new.persist(path).map(drop)?)
 }
 
 /// The name has the boot, because a runtime directory may survive a reboot.
@@ -596,5 +559,4 @@ fn pid_namespace() -> String {
 }
 
 #[cfg(test)]
-#[path = "runtime_tests.rs"]
 mod tests;

@@ -1,0 +1,55 @@
+//! Files in which a mount leaves facts for the next mount of its host.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+
+/// A fact about a mount that matters if it is killed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Note {
+    /// The mount has a program or hooks, which may leave writes in the kernel's caches.
+    Duties,
+    /// The program has ended while a write was still under way.
+    Writes,
+    /// An OCF agent was started, and has not confirmed its stop.
+    Agent,
+    /// The program may add addresses. The note lists those that this host had before.
+    Addresses,
+    /// The note lists the devices that the program has mounted.
+    Mounted,
+    /// The note lists the devices that --on-deposed has unmounted, until they are free.
+    Unmounted,
+}
+
+impl Note {
+    pub(super) const ALL: [Self; 6] = [
+        Self::Duties,
+        Self::Writes,
+        Self::Agent,
+        Self::Addresses,
+        Self::Mounted,
+        Self::Unmounted,
+    ];
+
+    pub(crate) const fn extension(self) -> &'static str {
+        match self {
+            Self::Duties => "duties",
+            Self::Writes => "writes",
+            Self::Agent => "agent",
+            Self::Addresses => "addresses",
+            Self::Mounted => "mounted",
+            Self::Unmounted => "unmounted",
+        }
+    }
+}
+
+/// Replaces a note in one step, so that a kill leaves the earlier text.
+pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
+    // A new file needs space, and `/run` may be full.
+    if fs::read_to_string(path).is_ok_and(|earlier| earlier == text) {
+        return Ok(());
+    }
+    let mut new = tempfile::NamedTempFile::new_in(path.with_file_name(""))?;
+    new.write_all(text.as_bytes())?;
+    Ok(new.persist(path).map(drop)?)
+}
