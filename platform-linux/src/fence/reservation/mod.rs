@@ -75,8 +75,8 @@ pub(super) enum Barred {
     Unregistered,
     /// The victim's registrations are gone.
     Removed,
-    /// The disks removed the victim's registrations and aborted its commands, so nobody has to wait
-    /// for them.
+    /// The disks removed the victim's registrations and aborted its commands, so the fence does not
+    /// wait for them. A program still waits W.
     Aborted,
 }
 

@@ -8,8 +8,11 @@ use std::time::Duration;
 
 use crate::disk::stack::{name, nvme_paths, text};
 
-/// The kernels of host and target may both round their timers up.
-const TIMER_SLACK: Duration = Duration::from_secs(2);
+/// A timer of Linux may be late by one part in this many.
+const TIMER_ERROR_PARTS: u32 = 8;
+
+/// Time for the target to carry out the write once it has the data.
+const WRITE_TIME: Duration = Duration::from_secs(2);
 
 /// Refuses a disk on which a write may stall for longer than `limit`. `disk` is a folder in sysfs.
 pub(super) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
@@ -28,7 +31,7 @@ pub(super) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
             )
         })?);
     }
-    if longest <= limit {
+    if longest.as_millis() <= limit.as_millis() {
         return Ok(());
     }
     let (disk, found, limit) = (name(disk), longest.as_millis(), limit.as_millis());
@@ -43,7 +46,8 @@ pub(super) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
 fn stall_time(path: &Path) -> Option<Duration> {
     let read = |file| text(&path.join(file))?.parse::<u32>().ok().map(u64::from);
     let keep_alive = Duration::from_secs(read("device/kato").filter(|&seconds| seconds > 0)?);
-    Some(Duration::from_millis(read("queue/io_timeout")?) + 2 * keep_alive + TIMER_SLACK)
+    let timers = Duration::from_millis(read("queue/io_timeout")?) + 2 * keep_alive;
+    Some(timers + timers / TIMER_ERROR_PARTS + WRITE_TIME)
 }
 
 #[cfg(test)]
@@ -55,8 +59,8 @@ mod tests {
     fn a_connection_must_end_within_the_time_of_a_write() {
         for path in ["", "device/nvme1/nvme0c1n1"] {
             for (transport, keep_alive, limit, refusal) in [
-                ("tcp", "5", 42, None),
-                ("tcp", "5", 41, Some("--io-timeout-ms 42000")),
+                ("tcp", "5", 47, None),
+                ("tcp", "5", 46, Some("--io-timeout-ms 47000")),
                 ("rdma", "0", 999, Some("no keep-alive")),
                 ("pcie", "0", 1, None),
             ] {

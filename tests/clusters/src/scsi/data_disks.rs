@@ -71,14 +71,14 @@ pub(super) fn nvme(lab: &mut Lab) -> Result<()> {
     first.must("use_nvme host")?;
     second.must("use_nvme host")?;
     start(first)?;
-    first.wait("Give --io-timeout-ms 20000")?;
-    first.must("limit=20000")?;
-    second.must("limit=20000")?;
+    first.wait("Give --io-timeout-ms 22250")?;
+    first.must("limit=22250")?;
+    second.must("limit=22250")?;
     first.start(&RUN.replace(":volatile", ""))?;
     first.wait("it has no APTPL")?;
     lead(first)?;
     first.must("echo 9000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
-    first.wait("Give --io-timeout-ms 21000")?;
+    first.wait("Give --io-timeout-ms 23375")?;
     first.must("! wait $main && echo 8000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
     println!("  host 1 did not vote while a write could stall for too long");
     lead(first)?;
