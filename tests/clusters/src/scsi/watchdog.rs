@@ -84,7 +84,7 @@ pub(super) fn slow_reset(lab: &mut Lab) -> Result<()> {
     guest.must("grep iTCO_wdt /sys/class/watchdog/watchdog0/identity")?;
     let fence = "--fence lease --watchdog /dev/watchdog0";
     let late_kill: Failure = ("had ostrakon frozen, and killed later", |guest| {
-        guest.type_in("kill -STOP $!; sleep 38; kill -9 $!; sleep 1; killall -9 sleep")
+        guest.must("kill -STOP $!; sleep 38; kill -9 $!; sleep 1; killall -9 sleep")
     });
     fail_over(lab, &format!("{fence} --lease-ms 24000"), &[late_kill])
 }
