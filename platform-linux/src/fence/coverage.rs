@@ -131,7 +131,8 @@ impl Silencing {
                 "each host and each copy of a virtual machine has its own initiator name, no saved memory is \
                  restored, and all disks of the service are named. The storage must keep keys through a restart \
                  (scsi:volatile does not check that), and finish each accepted write within --io-timeout-ms. \
-                 Nobody may remove a key or a host at the storage while a barred host could still write",
+                 Nobody may remove a key or a host at the storage while a barred host could still write. On NVMe \
+                 over Fabrics, no virtual machine may be paused again and again",
             );
         }
         match failure {
