@@ -374,10 +374,15 @@ fn open(args: &Args, plan: &Plan, orders: &Orders, notify: &Notify) -> Result<Op
     let (send, opened) = mpsc::channel();
     let (path, delay) = (args.device.clone(), Duration::from_millis(args.io_delay_ms));
     let (stall, sysfs) = (args.io_stall_file.clone(), args.pretend_sysfs.clone());
-    std::thread::spawn(move || {
+    let started = std::thread::Builder::new().spawn(move || {
         // The receiver is gone once the limit has passed.
         let _ = send.send(open_now(&path, delay, stall, sysfs));
     });
+    started.map_err(|error| {
+        Exit::Failed.because(format_args!(
+            "no thread to open the device: {error}. Raise the limit of tasks"
+        ))
+    })?;
     let limit = clock::std_duration(plan.config.write_time_max) * OPEN_TIMEOUTS;
     let begun = std::time::Instant::now();
     loop {
