@@ -17,6 +17,7 @@ pub(super) const LIST_BYTES: usize = 24;
 /// Length of a command.
 pub(super) const COMMAND_BYTES: usize = 10;
 
+const MODE_SENSE_6: u8 = 0x1a;
 const MODE_SENSE: u8 = 0x5a;
 const NO_BLOCK_DESCRIPTORS: u8 = 8;
 const CACHING_PAGE: u8 = 8;
@@ -28,6 +29,16 @@ pub(super) const CACHE_ANSWER_BYTES: u8 = 64;
 #[rustfmt::skip]
 pub(super) const ASK_CACHE: [u8; COMMAND_BYTES] =
     [MODE_SENSE, NO_BLOCK_DESCRIPTORS, CACHING_PAGE, 0, 0, 0, 0, 0, CACHE_ANSWER_BYTES, 0];
+
+/// The same question as MODE SENSE (6).
+pub(super) const ASK_CACHE_6: [u8; 6] = [
+    MODE_SENSE_6,
+    NO_BLOCK_DESCRIPTORS,
+    CACHING_PAGE,
+    0,
+    CACHE_ANSWER_BYTES,
+    0,
+];
 
 /// PERSISTENT RESERVE IN.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -126,7 +137,16 @@ pub(super) fn reservation(answer: &[u8]) -> Option<Option<Held>> {
 /// Decodes the bit WCE (write cache enabled) from an answer to [`ASK_CACHE`].
 pub(super) fn has_cache(answer: &[u8]) -> Option<bool> {
     let descriptor_bytes = u16::from_be_bytes(answer.get(6..8)?.try_into().ok()?);
-    let [page, _, flags] = answer.get(8 + usize::from(descriptor_bytes)..)?.first_chunk()?;
+    is_cache_enabled(answer.get(8 + usize::from(descriptor_bytes)..)?)
+}
+
+/// The same for an answer to [`ASK_CACHE_6`].
+pub(super) fn has_cache_6(answer: &[u8]) -> Option<bool> {
+    is_cache_enabled(answer.get(4 + usize::from(*answer.get(3)?)..)?)
+}
+
+fn is_cache_enabled(mode_page: &[u8]) -> Option<bool> {
+    let [page, _, flags] = mode_page.first_chunk()?;
     (page & 0x3f == CACHING_PAGE).then_some(flags & 4 != 0)
 }
 
@@ -242,7 +262,11 @@ mod tests {
     fn the_caching_page_is_found_behind_a_block_descriptor_too() {
         for descriptor in [&[][..], &[0xff; 8]] {
             let header = [0, 0, 0, 0, 0, 0, 0, descriptor.len() as u8];
-            let decode = |page: &[u8]| has_cache(&[&header, descriptor, page].concat());
+            let decode = |page: &[u8]| {
+                let answer = [&header, descriptor, page].concat();
+                assert_eq!(has_cache_6(&answer[4..]), has_cache(&answer));
+                has_cache(&answer)
+            };
             assert_eq!(decode(&[0x88, 0x12, 0x14]), Some(true));
             assert_eq!(decode(&[0x08, 0x12, 0x10]), Some(false));
             assert_eq!(decode(&[0x0a, 0x0a, 0x04]), None, "another page");

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use rustix::ioctl::{Ioctl, IoctlOutput, Opcode, Updater, ioctl, opcode};
 
-use super::command::COMMAND_BYTES;
 use super::path::Refusal;
 
 /// `SG_IO` of scsi/sg.h.
@@ -55,19 +54,14 @@ struct Header {
 const _: () = assert!(size_of::<Header>() == 88);
 
 /// Sends a command with `data` for the device.
-pub(super) fn send(
-    device: &File,
-    command: &[u8; COMMAND_BYTES],
-    data: &mut [u8],
-    limit: Duration,
-) -> Result<(), Refusal> {
+pub(super) fn send(device: &File, command: &[u8], data: &mut [u8], limit: Duration) -> Result<(), Refusal> {
     carry_out(device, command, data, TO_DEVICE, limit)
 }
 
 /// Sends a command, and stores the device's answer in `data`.
 pub(super) fn receive(
     device: &File,
-    command: &[u8; COMMAND_BYTES],
+    command: &[u8],
     data: &mut [u8],
     limit: Duration,
 ) -> Result<(), Refusal> {
@@ -76,7 +70,7 @@ pub(super) fn receive(
 
 fn carry_out(
     device: &File,
-    command: &[u8; COMMAND_BYTES],
+    command: &[u8],
     data: &mut [u8],
     direction: i32,
     limit: Duration,
@@ -85,7 +79,7 @@ fn carry_out(
     let mut header = Header {
         interface_id: i32::from(b'S'),
         direction,
-        command_bytes: COMMAND_BYTES as u8,
+        command_bytes: command.len() as u8,
         sense_bytes_max: SENSE_BYTES as u8,
         vectors: 0,
         data_bytes: u32::try_from(data.len()).map_err(|_| Refusal::Other("too much data".to_owned()))?,

@@ -164,12 +164,18 @@ impl UnitPath for Scsi {
     }
 
     fn enable_flushes(&self) -> Result<(), String> {
-        let mut answer = [0; command::CACHE_ANSWER_BYTES as usize];
-        let ask = || generic::receive(self.running()?, &command::ASK_CACHE, &mut answer, self.node.limit);
-        let has_cache = match patiently(ask) {
-            Ok(()) => command::has_cache(&answer),
+        let ask = |question: &[u8]| {
+            let mut answer = [0; command::CACHE_ANSWER_BYTES as usize];
+            patiently(|| generic::receive(self.running()?, question, &mut answer, self.node.limit))
+                .map(|()| answer)
+        };
+        let has_cache = match ask(&command::ASK_CACHE) {
+            Ok(answer) => command::has_cache(&answer),
             Err(Refusal::Unknown) => None,
-            Err(error) => return Err(format!("asking {} for its write cache: {error}", self.name())),
+            // A standby path of LIO answers only the short command.
+            Err(error) => ask(&command::ASK_CACHE_6)
+                .map(|answer| command::has_cache_6(&answer))
+                .map_err(|_| format!("asking {} for its write cache: {error}", self.name()))?,
         };
         let has_cache = cache::enable_flushes(&self.node.folder, has_cache)?;
         self.has_cache.get_or_init(|| has_cache);

@@ -224,6 +224,16 @@ pub(super) fn hidden_cache(lab: &mut Lab) -> Result<()> {
     second.wait("DURABLE").map(drop)
 }
 
+/// A standby path of LIO takes reservations, but refuses MODE SENSE (10).
+pub(super) fn standby_path(lab: &mut Lab) -> Result<()> {
+    let [first, second] = prepare_lio(lab, LIO_COMPANY)?;
+    second.must(
+        "echo 2 >/sys/kernel/config/target/core/iblock_1/sdb/alua/default_tg_pt_gp/alua_access_state",
+    )?;
+    first.start("mount /dev/volume --fence scsi:volatile --disk /dev/data")?;
+    first.wait(" serving ").map(drop)
+}
+
 /// Makes the filesystem, and runs a command on both guests.
 fn prepare(lab: &mut Lab, command: &str) -> Result<()> {
     let options = ["-b4096", "-Elazy_itable_init=0,lazy_journal_init=0"];
