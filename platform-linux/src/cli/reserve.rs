@@ -22,8 +22,10 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// A mount that waits to register repeats the reason after this time.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The service manager allows one try to register this time, and this many times W.
+/// Time for one try to register, without its waits.
 const TRY_TIME: Duration = Duration::from_secs(30);
+
+/// How often a try may wait W: once in any case, and once for each unit with a path that hangs.
 const WAITS_OF_A_TRY: u32 = 4;
 
 /// Another mount of this volume on this host.
@@ -85,8 +87,7 @@ pub(super) fn register(
     }
     let (mut told, mut told_at) = (String::new(), Instant::now());
     loop {
-        // The try waits W once, and again for each unit with a path that hangs. This extends both the
-        // start's time-out and `WatchdogSec=`.
+        // This extends both the start's time-out and `WatchdogSec=`.
         let allowed = TRY_TIME + means.write_time_max * WAITS_OF_A_TRY;
         notify.tell(&format!("EXTEND_TIMEOUT_USEC={}", allowed.as_micros()));
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;

@@ -170,7 +170,7 @@ impl Watchdog {
         }
         // In whole seconds. 0 would mean "for ever", or be an error.
         let wanted = i32::try_from(lease.0 / 1_000_000).unwrap_or(i32::MAX).max(1);
-        // A longer one is refused below, but the error then names the shortest lease that works.
+        // Tries longer time-outs too, so that a refusal can name the shortest lease that works.
         let set = (wanted..=wanted.max(TRIED_SECONDS_MAX))
             .find_map(|seconds| kernel::set_watchdog_timeout(&device, seconds).ok());
         // A watchdog with a fixed time-out may be fast enough.

@@ -14,7 +14,7 @@ const RESERVE_OUT: u8 = 0x5f;
 /// Length of the parameter list of all PERSISTENT RESERVE OUT commands here.
 pub(super) const LIST_BYTES: usize = 24;
 
-/// Length of a command.
+/// Length of each command but [`ASK_CACHE_6`].
 pub(super) const COMMAND_BYTES: usize = 10;
 
 const MODE_SENSE_6: u8 = 0x1a;

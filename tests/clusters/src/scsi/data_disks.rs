@@ -10,6 +10,7 @@ use super::guest::Guest;
 use super::image;
 use super::lab::Lab;
 
+/// A scenario may set `limit` in the guest's shell.
 const RUN: &str = "run /dev/volume --fence scsi:volatile --io-timeout-ms ${limit:-3000} \
     --filesystem /dev/data=/data,type=ext4 -- scribe write";
 
