@@ -139,7 +139,9 @@ impl Disk {
             Setting::Command(command) => format!("{command} {}", share / SECOND.0),
             Setting::Words(words) => words.clone(),
         });
-        (words.collect(), limit.max(Duration(share * count)))
+        let mut words = Vec::from_iter(words);
+        words.dedup();
+        (words, limit.max(Duration(share * count)))
     }
 }
 
@@ -360,7 +362,28 @@ fn nvme(folder: &Path) -> Vec<Wait> {
         let fast = timer(controller.join("fast_io_fail_tmo")).filter(|wait| wait.time.is_some());
         fast.or_else(|| timer(controller.join("ctrl_loss_tmo")))
     });
-    command.into_iter().chain(lost).collect()
+    // A new connection resets the other settings, so it comes first.
+    keep_alive(folder)
+        .into_iter()
+        .chain(command)
+        .chain(lost)
+        .collect()
+}
+
+/// A target of NVMe over Fabrics takes the data of a write until it notices that the host has given
+/// the connection up. That lasts up to two keep-alive periods.
+fn keep_alive(folder: &Path) -> Vec<Wait> {
+    if text(&folder.join("device/transport")).is_none_or(|transport| transport == "pcie") {
+        return Vec::new();
+    }
+    let seconds = number(&folder.join("device/kato")).filter(|&seconds| seconds > 0);
+    let period = Wait {
+        time: seconds.map(|seconds| Duration::from_secs(seconds.unsigned_abs())),
+        settings: vec![Setting::Command(
+            "a new connection on Linux 5.13 or later, with --keep-alive-tmo".to_owned(),
+        )],
+    };
+    vec![period; 2]
 }
 
 /// A file with a number of seconds. "off" and negative numbers mean for ever.
