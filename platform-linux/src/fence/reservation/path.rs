@@ -68,8 +68,9 @@ pub(super) trait UnitPath: fmt::Debug + Send + Sync {
     fn enable_flushes(&self) -> Result<(), String> {
         Ok(())
     }
-    /// Whether the kernel has forgotten that cache since. It does so in each scan that fails.
-    fn has_lost_flushes(&self) -> bool {
+    /// Whether the disk has a cache that the kernel does not flush. The kernel forgets a cache in
+    /// each scan that fails, and it does not notice when the storage turns one on.
+    fn has_unflushed_cache(&self) -> bool {
         false
     }
     /// Whether the target is Linux's LIO.
@@ -139,6 +140,23 @@ impl Scsi {
         patiently(|| generic::receive(self.running()?, &bytes, &mut answer, self.node.limit))?;
         decode(&answer).ok_or_else(|| Refusal::Other("its answer makes no sense".to_owned()))
     }
+
+    /// Whether the disk has a volatile write cache now. `None` if it does not say.
+    fn ask_for_cache(&self) -> Result<Option<bool>, String> {
+        let ask = |question: &[u8]| {
+            let mut answer = [0; command::CACHE_ANSWER_BYTES as usize];
+            patiently(|| generic::receive(self.running()?, question, &mut answer, self.node.limit))
+                .map(|()| answer)
+        };
+        match ask(&command::ASK_CACHE) {
+            Ok(answer) => Ok(command::has_cache(&answer)),
+            Err(Refusal::Unknown) => Ok(None),
+            // A standby path of LIO answers only the short command.
+            Err(error) => ask(&command::ASK_CACHE_6)
+                .map(|answer| command::has_cache_6(&answer))
+                .map_err(|_| format!("asking {} for its write cache: {error}", self.name())),
+        }
+    }
 }
 
 impl UnitPath for Scsi {
@@ -164,26 +182,24 @@ impl UnitPath for Scsi {
     }
 
     fn enable_flushes(&self) -> Result<(), String> {
-        let ask = |question: &[u8]| {
-            let mut answer = [0; command::CACHE_ANSWER_BYTES as usize];
-            patiently(|| generic::receive(self.running()?, question, &mut answer, self.node.limit))
-                .map(|()| answer)
-        };
-        let has_cache = match ask(&command::ASK_CACHE) {
-            Ok(answer) => command::has_cache(&answer),
-            Err(Refusal::Unknown) => None,
-            // A standby path of LIO answers only the short command.
-            Err(error) => ask(&command::ASK_CACHE_6)
-                .map(|answer| command::has_cache_6(&answer))
-                .map_err(|_| format!("asking {} for its write cache: {error}", self.name()))?,
-        };
-        let has_cache = cache::enable_flushes(&self.node.folder, has_cache)?;
+        let has_cache = cache::enable_flushes(&self.node.folder, self.ask_for_cache()?)?;
         self.has_cache.get_or_init(|| has_cache);
         Ok(())
     }
 
-    fn has_lost_flushes(&self) -> bool {
-        self.has_cache.get() == Some(&true) && cache::skips_flushes(&self.node.folder)
+    fn has_unflushed_cache(&self) -> bool {
+        let folder = &self.node.folder;
+        match self.has_cache.get() {
+            Some(true) => cache::skips_flushes(folder),
+            // A scan tells the path of a new cache, but not the devices on top.
+            Some(false) => {
+                layout::stacked(folder)
+                    .iter()
+                    .any(|layer| cache::skips_flushes(layer))
+                    && self.ask_for_cache() == Ok(Some(true))
+            }
+            None => false,
+        }
     }
 
     fn is_lio(&self) -> bool {

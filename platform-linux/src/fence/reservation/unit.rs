@@ -255,20 +255,20 @@ impl Unit {
 
     /// Describes a path that answers but has no registration or no flushes, or a reservation that is gone.
     pub(super) fn loss(&self) -> Option<String> {
-        let check = self.path_check();
-        let mut answers = self.ask_all(move |path| check(path).and_then(|()| path.held()));
-        answers.find_map(|(path, answer)| match answer {
+        let (check, name) = (self.path_check(), self.name.clone());
+        let ask = move |path: &dyn UnitPath| match check(path).and_then(|()| path.held()) {
             Err(Refusal::Conflict) => Some(format!(
                 "the path {} has no registration: this host was barred, or the path is new",
                 path.name()
             )),
-            Ok(None) => Some(format!("{} has lost its reservation", self.name)),
-            Ok(Some(_)) if path.has_lost_flushes() => Some(format!(
-                "the kernel no longer flushes the write cache of {}",
+            Ok(None) => Some(format!("{name} has lost its reservation")),
+            Ok(Some(_)) if path.has_unflushed_cache() => Some(format!(
+                "the kernel does not flush the write cache of {}",
                 path.name()
             )),
             Ok(Some(_)) | Err(_) => None,
-        })
+        };
+        self.ask_all(ask).find_map(|(_, loss)| loss)
     }
 
     /// A question that ends with a conflict if a path has no registration.

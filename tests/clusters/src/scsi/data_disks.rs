@@ -219,7 +219,7 @@ pub(super) fn hidden_cache(lab: &mut Lab) -> Result<()> {
     println!("  host 2 did not vote when it could not scan a disk");
     follow(second)?;
     first.must("echo write through >/sys/block/sdb/queue/write_cache")?;
-    first.wait("no longer flushes the write cache of sdb")?;
+    first.wait("does not flush the write cache of sdb")?;
     println!("  host 1 left when its kernel forgot a cache");
     first.must("kill $main")?;
     second.wait("DURABLE").map(drop)
