@@ -225,6 +225,20 @@ pub(super) fn hidden_cache(lab: &mut Lab) -> Result<()> {
     second.wait("DURABLE").map(drop)
 }
 
+/// The storage turns a write cache on under a leader, as SCST may do in a LUN reset.
+pub(super) fn late_cache(lab: &mut Lab) -> Result<()> {
+    lab.target().set_write_cache(false)?;
+    prepare(lab, "echo 1 >/sys/block/sdb/device/rescan && prepare ext4 0 true")?;
+    lead(&mut lab.guests[0])?;
+    lab.guests[0].must("grep through /sys/block/dm-2/queue/write_cache")?;
+    lab.target().set_write_cache(true)?;
+    let leader = &mut lab.guests[0];
+    leader.wait("does not flush the write cache")?;
+    leader.wait("The kernel now flushes dm-2")?;
+    leader.wait("DURABLE")?;
+    leader.must("! grep through /sys/block/[sd][dm]*/queue/write_cache")
+}
+
 /// A standby path of LIO takes reservations, but refuses MODE SENSE (10).
 pub(super) fn standby_path(lab: &mut Lab) -> Result<()> {
     let [first, second] = prepare_lio(lab, LIO_COMPANY)?;

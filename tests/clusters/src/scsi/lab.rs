@@ -54,6 +54,10 @@ impl Lab {
         self.world.target.export_by_nbd(port).map(|()| port)
     }
 
+    pub(super) const fn target(&self) -> &Target {
+        &self.world.target
+    }
+
     /// The file behind a disk.
     pub(super) fn disk(&self, name: &str) -> PathBuf {
         self.world.target.disk(name)

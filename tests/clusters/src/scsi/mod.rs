@@ -47,6 +47,7 @@ pub(crate) struct Options {
     /// - renamed-holder: the leader holds the reservation of LIO under an earlier machine id; it is barred
     /// - barred-voter: a voter of the last quorum loses its key; it does not wait for other voters
     /// - hidden-cache: a host boots without a key; its kernel must still flush the write caches
+    /// - late-cache: the storage turns a write cache on; the leader mounts again, and flushes it
     /// - standby-path: a path of LIO is in the ALUA state standby; a mount still registers
     /// - open-device: a disk stays open after its program; the host does not register again
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power

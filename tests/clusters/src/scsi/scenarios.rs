@@ -11,7 +11,7 @@ use super::{data_disks, failed_write, under_way, watchdog};
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 30] = [
+pub(super) const ALL: [Scenario; 31] = [
     ("reservation", reservation),
     ("twin", twin),
     ("late-claim", late_claim),
@@ -25,6 +25,7 @@ pub(super) const ALL: [Scenario; 30] = [
     ("renamed-holder", data_disks::renamed_holder),
     ("barred-voter", data_disks::barred_voter),
     ("hidden-cache", data_disks::hidden_cache),
+    ("late-cache", data_disks::late_cache),
     ("standby-path", data_disks::standby_path),
     ("open-device", data_disks::open_device),
     ("power-switch", power_switch),

@@ -89,6 +89,15 @@ impl Target {
         self.folder.join(format!("{name}.img"))
     }
 
+    /// Switches the write cache of the data disk. The hosts are not told.
+    pub(super) fn set_write_cache(&self, is_on: bool) -> Result<()> {
+        // WCE is bit 2 in the first of the 18 bytes of the caching page.
+        let page = format!("8:0:18:{}{}", u8::from(is_on) << 2, ":0".repeat(17));
+        self.admin(&format!(
+            "logicalunit --op update --tid 2 --lun 1 --params mode_page={page}"
+        ))
+    }
+
     /// Runs `tgtadm` in a mode, with arguments that contain no blanks.
     fn admin(&self, command: &str) -> Result<()> {
         let mut tgtadm = Command::new("tgtadm");
