@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use ostrakon_harness::cargo::{build, cargo};
+use ostrakon_harness::cargo::{build, cargo, target_folder};
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::processes::{beside, is_there, output, succeed};
 use ostrakon_harness::skipped::without_target;
@@ -36,24 +36,9 @@ const STEPS: &[Step] = &[
         run: sources::check,
     },
     Step {
-        name: "clippy",
-        about: "no compiler or clippy warnings, also in tests",
-        run: || all(&mut cargo("clippy --workspace --all-targets -- -D warnings")),
-    },
-    Step {
-        name: "doc",
-        about: "the documentation builds without a warning and has no broken link",
-        run: || all(cargo("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
-    },
-    Step {
         name: "deny",
         about: "licences, sources and known vulnerabilities of our dependencies (cargo-deny)",
         run: deny,
-    },
-    Step {
-        name: "rules-off",
-        about: "the simulator finds a violation for each safety rule that is left out of core",
-        run: rules_off,
     },
     Step {
         name: "size",
@@ -86,18 +71,37 @@ const STEPS: &[Step] = &[
         run: || check("counts"),
     },
     Step {
+        name: "clippy",
+        about: "no compiler or clippy warnings, also in tests",
+        run: || {
+            all(&mut cargo_apart(
+                "clippy --workspace --all-targets -- -D warnings",
+            ))
+        },
+    },
+    Step {
+        name: "doc",
+        about: "the documentation builds without a warning and has no broken link",
+        run: || all(cargo_apart("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
+    },
+    Step {
+        name: "rules-off",
+        about: "the simulator finds a violation for each safety rule that is left out of core",
+        run: rules_off,
+    },
+    Step {
         name: "test",
         about: "every test passes (`cargo xtask test`), and the simulator and the exhaustive search find nothing",
         run: tests_and_searches,
     },
 ];
 
-/// These steps only compute. They run at the lowest priority beside the steps of [`WAITING`].
-/// `size` comes first in [`STEPS`], because its builds do not lock the folder of the other builds.
-const COMPUTING: [&str; 3] = ["size", "no-std", "big-endian"];
+/// These steps only compute. They run at the lowest priority beside their neighbours in [`WAITING`].
+/// `size` is the first of them, because its builds do not lock the folder of the other builds.
+const COMPUTING: [&str; 6] = ["size", "no-std", "big-endian", "clippy", "doc", "rules-off"];
 
-/// These steps mostly wait for emulated machines.
-const WAITING: [&str; 2] = ["qemu", "firmware"];
+/// These steps mostly wait for emulated machines or for time-outs.
+const WAITING: [&str; 3] = ["qemu", "firmware", "test"];
 
 /// Arguments of the simulator in CI. The seeds are fixed, so a failure never depends on luck.
 /// Longer runs are started by hand.
@@ -177,6 +181,13 @@ fn all(command: &mut Command) -> Result<Vec<String>> {
     succeed(command).map(|()| Vec::new())
 }
 
+/// Cargo with a build folder of its own. The tests run cargo too, and must not wait for its lock.
+fn cargo_apart(arguments: &str) -> Command {
+    let mut command = cargo(arguments);
+    command.env("CARGO_TARGET_DIR", target_folder().join("checks"));
+    command
+}
+
 /// Runs `cargo xtask NAME --check`.
 fn check(name: &str) -> Result<Vec<String>> {
     let mut skipped = Vec::new();
@@ -199,7 +210,7 @@ fn tests_and_searches() -> Result<Vec<String>> {
 }
 
 fn rules_off() -> Result<Vec<String>> {
-    all(cargo("test --workspace --test rules_off").arg("--features=ostrakon-tests/rules-off"))
+    all(cargo_apart("test --workspace --test rules_off").arg("--features=ostrakon-tests/rules-off"))
 }
 
 /// `deny.toml` has the rules.
