@@ -371,7 +371,8 @@ fn nvme(folder: &Path) -> Vec<Wait> {
 }
 
 /// A target of NVMe over Fabrics takes the data of a write until it notices that the host has given
-/// the connection up. That lasts up to two keep-alive periods.
+/// the connection up. That lasts up to two keep-alive periods. A third is for late timers, and for
+/// the write itself.
 fn keep_alive(folder: &Path) -> Vec<Wait> {
     if text(&folder.join("device/transport")).is_none_or(|transport| transport == "pcie") {
         return Vec::new();
@@ -383,7 +384,7 @@ fn keep_alive(folder: &Path) -> Vec<Wait> {
             "a new connection on Linux 5.13 or later, with --keep-alive-tmo".to_owned(),
         )],
     };
-    vec![period; 2]
+    vec![period; 3]
 }
 
 /// A file with a number of seconds. "off" and negative numbers mean for ever.

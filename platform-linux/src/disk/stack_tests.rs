@@ -190,17 +190,17 @@ fn fibre_channel_and_nvme_have_times_of_their_own() {
 }
 
 #[test]
-fn a_target_of_nvme_over_fabrics_takes_a_write_for_two_keep_alive_periods() {
+fn a_target_of_nvme_over_fabrics_takes_a_write_for_three_keep_alive_periods() {
     let sys = Sys::new();
     for (transport, keep_alive, seconds) in
-        [("pcie", "0", Some(0)), ("tcp", "5", Some(10)), ("tcp", "0", None)]
+        [("pcie", "0", Some(0)), ("tcp", "5", Some(15)), ("tcp", "0", None)]
     {
         sys.write("nvme0n1/device/transport", transport);
         sys.write("nvme0n1/device/kato", keep_alive);
         let stack = Stack::read_with(&sys.path("nvme0n1"), &nothing);
         assert_eq!(stack.disks[0].write_time(), seconds.map(Duration::from_secs));
         match &stack.advice(W).0[..] {
-            [advice] => assert!(advice.ends_with("--keep-alive-tmo 2"), "{advice}"),
+            [advice] => assert!(advice.ends_with("--keep-alive-tmo 1"), "{advice}"),
             advice => assert!(advice.is_empty() && transport == "pcie", "{advice:?}"),
         }
     }
