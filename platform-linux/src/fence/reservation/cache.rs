@@ -11,13 +11,60 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
+use super::command::ModeSense;
 use super::layout::stacked;
+use super::path::Refusal;
 use crate::complain::complain;
 use crate::disk::stack::{name, text};
 
-/// Makes the kernel flush a path, and each device on top of it. The path must be registered.
+/// Whether a disk has a volatile write cache now. `None` if its answer does not say.
+pub(super) type Answer = Result<Option<bool>, Refusal>;
+
+/// What a path showed of its write cache when it was registered.
+#[derive(Debug)]
+pub(super) struct Cache {
+    was_on: bool,
+    /// Only this form is sent again, because each command that fails delays a clean stop.
+    answered: Option<ModeSense>,
+}
+
+impl Cache {
+    /// Makes the kernel flush a path, and each device on top of it. The path must be registered.
+    pub(super) fn enable_flushes(path: &Path, ask: impl Fn(ModeSense) -> Answer) -> Result<Self, String> {
+        let failed = |error| format!("asking {} for its write cache: {error}", name(path));
+        let (answered, has_cache) = first_answer(ask).map_err(failed)?.unzip();
+        let was_on = refresh_layers(path, has_cache)?;
+        Ok(Self { was_on, answered })
+    }
+
+    pub(super) fn is_unflushed(&self, path: &Path, ask: impl Fn(ModeSense) -> Answer) -> bool {
+        if self.was_on {
+            return skips_flushes(path);
+        }
+        let is_on = || match self.answered {
+            Some(form) => matches!(ask(form), Ok(Some(true))),
+            None => !skips_flushes(path),
+        };
+        // A scan tells the path of a new cache, but not the devices on top.
+        stacked(path).iter().any(|layer| skips_flushes(layer)) && is_on()
+    }
+}
+
+/// The short form comes first, because a standby path of LIO answers no other.
+fn first_answer(ask: impl Fn(ModeSense) -> Answer) -> Result<Option<(ModeSense, bool)>, Refusal> {
+    let mut result = Ok(None);
+    for form in [ModeSense::Six, ModeSense::Ten] {
+        match ask(form) {
+            Ok(Some(has_cache)) => return Ok(Some((form, has_cache))),
+            Ok(None) | Err(Refusal::Unknown) => {}
+            Err(error) => result = Err(error),
+        }
+    }
+    result
+}
+
 /// `has_cache` is the answer of the disk, if it has given one. Returns whether there is a cache.
-pub(super) fn enable_flushes(path: &Path, has_cache: Option<bool>) -> Result<bool, String> {
+fn refresh_layers(path: &Path, has_cache: Option<bool>) -> Result<bool, String> {
     if has_cache.is_none() && skips_flushes(path) {
         // The kernel has other ways to ask. If it finds no cache either, nothing shows one.
         refresh(path).map_err(|error| {
@@ -50,7 +97,7 @@ pub(super) fn enable_flushes(path: &Path, has_cache: Option<bool>) -> Result<boo
     Ok(true)
 }
 
-pub(super) fn skips_flushes(layer: &Path) -> bool {
+fn skips_flushes(layer: &Path) -> bool {
     text(&layer.join("queue/write_cache")).is_some_and(|cache| cache == "write through")
 }
 
@@ -101,7 +148,44 @@ fn dmsetup(command: &str, device: &str, input: Stdio) -> io::Result<String> {
 mod tests {
     use super::*;
 
-    /// The folders are a forged sysfs, in which no refresh has an effect.
+    /// A forged sysfs with a disk and a device on top. No refresh has an effect there.
+    fn sysfs(lower: &str, upper: &str) -> tempfile::TempDir {
+        let sys = tempfile::tempdir().unwrap();
+        for (layer, mode) in [("sda", lower), ("sda/holders/dm-0", upper)] {
+            let queue = sys.path().join(layer).join("queue");
+            std::fs::create_dir_all(&queue).unwrap();
+            std::fs::write(queue.join("write_cache"), format!("write {mode}\n")).unwrap();
+        }
+        sys
+    }
+
+    #[test]
+    fn a_later_cache_is_found_without_a_command_that_has_failed() {
+        for known in [None, Some(ModeSense::Six), Some(ModeSense::Ten)] {
+            let sys = sysfs("through", "through");
+            std::fs::create_dir(sys.path().join("sda/device")).unwrap();
+            let ask = |form| {
+                (Some(form) == known)
+                    .then_some(Some(false))
+                    .ok_or(Refusal::Unknown)
+            };
+            let cache = Cache::enable_flushes(&sys.path().join("sda"), ask).unwrap();
+            for (is_on, lower, upper, is_unflushed) in [
+                (false, "through", "through", false),
+                (true, "through", "through", known.is_some()),
+                (true, "back", "through", true),
+                (true, "back", "back", false),
+            ] {
+                let ask = |form| {
+                    assert_eq!(Some(form), known);
+                    Ok(Some(is_on))
+                };
+                let sys = sysfs(lower, upper);
+                assert_eq!(cache.is_unflushed(&sys.path().join("sda"), ask), is_unflushed);
+            }
+        }
+    }
+
     #[test]
     fn a_disk_with_a_cache_is_refused_unless_every_layer_flushes() {
         for (has_cache, lower, upper, refusal) in [
@@ -112,13 +196,8 @@ mod tests {
             (None, "through", "through", Some("a scan failed")),
             (None, "back", "through", Some("not flush dm-0")),
         ] {
-            let sys = tempfile::tempdir().unwrap();
-            for (layer, mode) in [("sda", lower), ("sda/holders/dm-0", upper)] {
-                let queue = sys.path().join(layer).join("queue");
-                std::fs::create_dir_all(&queue).unwrap();
-                std::fs::write(queue.join("write_cache"), format!("write {mode}\n")).unwrap();
-            }
-            let result = enable_flushes(&sys.path().join("sda"), has_cache);
+            let sys = sysfs(lower, upper);
+            let result = refresh_layers(&sys.path().join("sda"), has_cache);
             match refusal {
                 None => assert_eq!(result.ok(), has_cache),
                 Some(words) => assert!(result.unwrap_err().contains(words)),

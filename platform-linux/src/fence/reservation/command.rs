@@ -14,7 +14,7 @@ const RESERVE_OUT: u8 = 0x5f;
 /// Length of the parameter list of all PERSISTENT RESERVE OUT commands here.
 pub(super) const LIST_BYTES: usize = 24;
 
-/// Length of each command but [`ASK_CACHE_6`].
+/// Length of each command but [`ModeSense::Six`].
 pub(super) const COMMAND_BYTES: usize = 10;
 
 const MODE_SENSE_6: u8 = 0x1a;
@@ -25,20 +25,12 @@ const CACHING_PAGE: u8 = 8;
 /// Room for the header, a block descriptor, and the caching page.
 pub(super) const CACHE_ANSWER_BYTES: u8 = 64;
 
-/// MODE SENSE (10) for the current values of the caching page.
-#[rustfmt::skip]
-pub(super) const ASK_CACHE: [u8; COMMAND_BYTES] =
-    [MODE_SENSE, NO_BLOCK_DESCRIPTORS, CACHING_PAGE, 0, 0, 0, 0, 0, CACHE_ANSWER_BYTES, 0];
-
-/// The same question as MODE SENSE (6).
-pub(super) const ASK_CACHE_6: [u8; 6] = [
-    MODE_SENSE_6,
-    NO_BLOCK_DESCRIPTORS,
-    CACHING_PAGE,
-    0,
-    CACHE_ANSWER_BYTES,
-    0,
-];
+/// The two forms of MODE SENSE, by their length. Both ask for the current values of the caching page.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ModeSense {
+    Six,
+    Ten,
+}
 
 /// PERSISTENT RESERVE IN.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -134,20 +126,24 @@ pub(super) fn reservation(answer: &[u8]) -> Option<Option<Held>> {
     }))
 }
 
-/// Decodes the bit WCE (write cache enabled) from an answer to [`ASK_CACHE`].
-pub(super) fn has_cache(answer: &[u8]) -> Option<bool> {
-    let descriptor_bytes = u16::from_be_bytes(answer.get(6..8)?.try_into().ok()?);
-    is_cache_enabled(answer.get(8 + usize::from(descriptor_bytes)..)?)
-}
+impl ModeSense {
+    #[rustfmt::skip]
+    pub(super) const fn bytes(self) -> &'static [u8] {
+        match self {
+            Self::Six => &[MODE_SENSE_6, NO_BLOCK_DESCRIPTORS, CACHING_PAGE, 0, CACHE_ANSWER_BYTES, 0],
+            Self::Ten => &[MODE_SENSE, NO_BLOCK_DESCRIPTORS, CACHING_PAGE, 0, 0, 0, 0, 0, CACHE_ANSWER_BYTES, 0],
+        }
+    }
 
-/// The same for an answer to [`ASK_CACHE_6`].
-pub(super) fn has_cache_6(answer: &[u8]) -> Option<bool> {
-    is_cache_enabled(answer.get(4 + usize::from(*answer.get(3)?)..)?)
-}
-
-fn is_cache_enabled(mode_page: &[u8]) -> Option<bool> {
-    let [page, _, flags] = mode_page.first_chunk()?;
-    (page & 0x3f == CACHING_PAGE).then_some(flags & 4 != 0)
+    /// Decodes the bit WCE (write cache enabled). The page follows a header and block descriptors.
+    pub(super) fn has_cache(self, answer: &[u8]) -> Option<bool> {
+        let start = match self {
+            Self::Six => 4 + usize::from(*answer.get(3)?),
+            Self::Ten => 8 + usize::from(u16::from_be_bytes(answer.get(6..8)?.try_into().ok()?)),
+        };
+        let [page, _, flags] = answer.get(start..)?.first_chunk()?;
+        (page & 0x3f == CACHING_PAGE).then_some(flags & 4 != 0)
+    }
 }
 
 /// Capabilities of a device.
@@ -264,8 +260,9 @@ mod tests {
             let header = [0, 0, 0, 0, 0, 0, 0, descriptor.len() as u8];
             let decode = |page: &[u8]| {
                 let answer = [&header, descriptor, page].concat();
-                assert_eq!(has_cache_6(&answer[4..]), has_cache(&answer));
-                has_cache(&answer)
+                let has_cache = ModeSense::Ten.has_cache(&answer);
+                assert_eq!(ModeSense::Six.has_cache(&answer[4..]), has_cache);
+                has_cache
             };
             assert_eq!(decode(&[0x88, 0x12, 0x14]), Some(true));
             assert_eq!(decode(&[0x08, 0x12, 0x10]), Some(false));

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 
-use super::command::{self, Ask, Capabilities, Held, Tell};
+use super::cache::{self, Cache};
+use super::command::{self, Ask, Capabilities, Held, ModeSense, Tell};
+use super::generic;
 use super::layout::{self, Protocol};
 use super::nvme::Nvme;
-use super::{cache, generic};
 use crate::disk::stack::{name, text};
 use crate::program;
 
@@ -89,7 +90,7 @@ pub(super) fn at(folder: &Path, protocol: Protocol, limit: Duration) -> Arc<dyn 
     match protocol {
         Protocol::Scsi => Arc::new(Scsi {
             node,
-            has_cache: OnceLock::new(),
+            cache: OnceLock::new(),
         }),
         Protocol::Nvme => Arc::new(Nvme(node)),
     }
@@ -121,8 +122,7 @@ impl Node {
 #[derive(Debug)]
 struct Scsi {
     node: Node,
-    /// Whether the disk had a volatile write cache when this path was registered.
-    has_cache: OnceLock<bool>,
+    cache: OnceLock<Cache>,
 }
 
 impl Scsi {
@@ -141,21 +141,10 @@ impl Scsi {
         decode(&answer).ok_or_else(|| Refusal::Other("its answer makes no sense".to_owned()))
     }
 
-    /// Whether the disk has a volatile write cache now. `None` if it does not say.
-    fn ask_for_cache(&self) -> Result<Option<bool>, String> {
-        let ask = |question: &[u8]| {
-            let mut answer = [0; command::CACHE_ANSWER_BYTES as usize];
-            patiently(|| generic::receive(self.running()?, question, &mut answer, self.node.limit))
-                .map(|()| answer)
-        };
-        match ask(&command::ASK_CACHE) {
-            Ok(answer) => Ok(command::has_cache(&answer)),
-            Err(Refusal::Unknown) => Ok(None),
-            // A standby path of LIO answers only the short command.
-            Err(error) => ask(&command::ASK_CACHE_6)
-                .map(|answer| command::has_cache_6(&answer))
-                .map_err(|_| format!("asking {} for its write cache: {error}", self.name())),
-        }
+    fn ask_for_cache(&self, form: ModeSense) -> cache::Answer {
+        let mut answer = [0; command::CACHE_ANSWER_BYTES as usize];
+        patiently(|| generic::receive(self.running()?, form.bytes(), &mut answer, self.node.limit))?;
+        Ok(form.has_cache(&answer))
     }
 }
 
@@ -182,24 +171,16 @@ impl UnitPath for Scsi {
     }
 
     fn enable_flushes(&self) -> Result<(), String> {
-        let has_cache = cache::enable_flushes(&self.node.folder, self.ask_for_cache()?)?;
-        self.has_cache.get_or_init(|| has_cache);
+        let cache = Cache::enable_flushes(&self.node.folder, |form| self.ask_for_cache(form))?;
+        self.cache.get_or_init(|| cache);
         Ok(())
     }
 
     fn has_unflushed_cache(&self) -> bool {
-        let folder = &self.node.folder;
-        match self.has_cache.get() {
-            Some(true) => cache::skips_flushes(folder),
-            // A scan tells the path of a new cache, but not the devices on top.
-            Some(false) => {
-                layout::stacked(folder)
-                    .iter()
-                    .any(|layer| cache::skips_flushes(layer))
-                    && self.ask_for_cache() == Ok(Some(true))
-            }
-            None => false,
-        }
+        let ask = |form| self.ask_for_cache(form);
+        self.cache
+            .get()
+            .is_some_and(|cache| cache.is_unflushed(&self.node.folder, ask))
     }
 
     fn is_lio(&self) -> bool {
