@@ -8,6 +8,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
@@ -20,33 +22,53 @@ use crate::disk::stack::{name, text};
 /// Whether a disk has a volatile write cache now. `None` if its answer does not say.
 pub(super) type Answer = Result<Option<bool>, Refusal>;
 
-/// What a path showed of its write cache when it was registered.
-#[derive(Debug)]
+/// What is known of the write cache behind one path.
+#[derive(Default, Debug)]
 pub(super) struct Cache {
-    was_on: bool,
+    /// Whether each layer flushed a cache at the registration. Later layers inherit that setting.
+    was_flushed: AtomicBool,
     /// Only this form is sent again, because each command that fails delays a clean stop.
-    answered: Option<ModeSense>,
+    answered: OnceLock<Option<ModeSense>>,
 }
 
 impl Cache {
     /// Makes the kernel flush a path, and each device on top of it. The path must be registered.
-    pub(super) fn enable_flushes(path: &Path, ask: impl Fn(ModeSense) -> Answer) -> Result<Self, String> {
+    pub(super) fn enable_flushes(
+        &self,
+        path: &Path,
+        ask: impl Fn(ModeSense) -> Answer,
+    ) -> Result<(), String> {
         let failed = |error| format!("asking {} for its write cache: {error}", name(path));
-        let (answered, has_cache) = first_answer(ask).map_err(failed)?.unzip();
-        let was_on = refresh_layers(path, has_cache)?;
-        Ok(Self { was_on, answered })
+        let is_on = refresh_layers(path, self.is_on(ask).map_err(failed)?)?;
+        self.was_flushed.store(is_on, Ordering::Relaxed);
+        Ok(())
     }
 
+    /// Also works for a path that this mount has not registered. A path that the kernel removes and
+    /// finds again may keep its key.
     pub(super) fn is_unflushed(&self, path: &Path, ask: impl Fn(ModeSense) -> Answer) -> bool {
-        if self.was_on {
+        if self.was_flushed.load(Ordering::Relaxed) {
             return skips_flushes(path);
         }
-        let is_on = || match self.answered {
-            Some(form) => matches!(ask(form), Ok(Some(true))),
-            None => !skips_flushes(path),
-        };
+        if !self
+            .is_on(ask)
+            .is_ok_and(|is_on| is_on.unwrap_or_else(|| !skips_flushes(path)))
+        {
+            return false;
+        }
         // A scan tells the path of a new cache, but not the devices on top.
-        stacked(path).iter().any(|layer| skips_flushes(layer)) && is_on()
+        stacked(path)
+            .iter()
+            .any(|layer| skips_flushes(layer) && has_blocks(layer))
+    }
+
+    fn is_on(&self, ask: impl Fn(ModeSense) -> Answer) -> Answer {
+        if let Some(form) = self.answered.get() {
+            return form.map_or(Ok(None), ask);
+        }
+        let (form, is_on) = first_answer(ask)?.unzip();
+        self.answered.get_or_init(|| form);
+        Ok(is_on)
     }
 }
 
@@ -99,6 +121,11 @@ fn refresh_layers(path: &Path, has_cache: Option<bool>) -> Result<bool, String> 
 
 fn skips_flushes(layer: &Path) -> bool {
     text(&layer.join("queue/write_cache")).is_some_and(|cache| cache == "write through")
+}
+
+/// A new device-mapper device has no blocks and no flushes until its first table is active.
+fn has_blocks(layer: &Path) -> bool {
+    text(&layer.join("size")).is_none_or(|size| size != "0")
 }
 
 fn refresh(layer: &Path) -> io::Result<()> {
@@ -160,6 +187,16 @@ mod tests {
     }
 
     #[test]
+    fn a_new_path_is_checked_with_each_active_layer() {
+        let sys = sysfs("back", "through");
+        for (size, is_unflushed) in [("0", false), ("8", true)] {
+            std::fs::write(sys.path().join("sda/holders/dm-0/size"), size).unwrap();
+            let found = Cache::default().is_unflushed(&sys.path().join("sda"), |_| Ok(Some(true)));
+            assert_eq!(found, is_unflushed);
+        }
+    }
+
+    #[test]
     fn a_later_cache_is_found_without_a_command_that_has_failed() {
         for known in [None, Some(ModeSense::Six), Some(ModeSense::Ten)] {
             let sys = sysfs("through", "through");
@@ -169,7 +206,8 @@ mod tests {
                     .then_some(Some(false))
                     .ok_or(Refusal::Unknown)
             };
-            let cache = Cache::enable_flushes(&sys.path().join("sda"), ask).unwrap();
+            let cache = Cache::default();
+            cache.enable_flushes(&sys.path().join("sda"), ask).unwrap();
             for (is_on, lower, upper, is_unflushed) in [
                 (false, "through", "through", false),
                 (true, "through", "through", known.is_some()),

@@ -90,7 +90,7 @@ pub(super) fn at(folder: &Path, protocol: Protocol, limit: Duration) -> Arc<dyn 
     match protocol {
         Protocol::Scsi => Arc::new(Scsi {
             node,
-            cache: OnceLock::new(),
+            cache: Cache::default(),
         }),
         Protocol::Nvme => Arc::new(Nvme(node)),
     }
@@ -122,7 +122,7 @@ impl Node {
 #[derive(Debug)]
 struct Scsi {
     node: Node,
-    cache: OnceLock<Cache>,
+    cache: Cache,
 }
 
 impl Scsi {
@@ -171,16 +171,13 @@ impl UnitPath for Scsi {
     }
 
     fn enable_flushes(&self) -> Result<(), String> {
-        let cache = Cache::enable_flushes(&self.node.folder, |form| self.ask_for_cache(form))?;
-        self.cache.get_or_init(|| cache);
-        Ok(())
+        self.cache
+            .enable_flushes(&self.node.folder, |form| self.ask_for_cache(form))
     }
 
     fn has_unflushed_cache(&self) -> bool {
-        let ask = |form| self.ask_for_cache(form);
         self.cache
-            .get()
-            .is_some_and(|cache| cache.is_unflushed(&self.node.folder, ask))
+            .is_unflushed(&self.node.folder, |form| self.ask_for_cache(form))
     }
 
     fn is_lio(&self) -> bool {
