@@ -25,8 +25,8 @@ pub(super) type Answer = Result<Option<bool>, Refusal>;
 /// What is known of the write cache behind one path.
 #[derive(Default, Debug)]
 pub(super) struct Cache {
-    /// Whether each layer flushed a cache at the registration. Later layers inherit that setting.
-    was_flushed: AtomicBool,
+    /// Whether the cache was on when the path was registered.
+    was_on: AtomicBool,
     /// Only this form is sent again, because each command that fails delays a clean stop.
     answered: OnceLock<Option<ModeSense>>,
 }
@@ -40,26 +40,19 @@ impl Cache {
     ) -> Result<(), String> {
         let failed = |error| format!("asking {} for its write cache: {error}", name(path));
         let is_on = refresh_layers(path, self.is_on(ask).map_err(failed)?)?;
-        self.was_flushed.store(is_on, Ordering::Relaxed);
+        self.was_on.store(is_on, Ordering::Relaxed);
         Ok(())
     }
 
     /// Also works for a path that this mount has not registered. A path that the kernel removes and
     /// finds again may keep its key.
     pub(super) fn is_unflushed(&self, path: &Path, ask: impl Fn(ModeSense) -> Answer) -> bool {
-        if self.was_flushed.load(Ordering::Relaxed) {
-            return skips_flushes(path);
-        }
-        if !self
-            .is_on(ask)
-            .is_ok_and(|is_on| is_on.unwrap_or_else(|| !skips_flushes(path)))
-        {
-            return false;
-        }
-        // A scan tells the path of a new cache, but not the devices on top.
+        let is_on = |answer: Option<bool>| answer.unwrap_or_else(|| !skips_flushes(path));
+        // A scan tells the path of a cache, but not the devices on top.
         stacked(path)
             .iter()
-            .any(|layer| skips_flushes(layer) && has_blocks(layer))
+            .any(|layer| skips_flushes(layer) && takes_writes(layer))
+            && (self.was_on.load(Ordering::Relaxed) || self.is_on(ask).is_ok_and(is_on))
     }
 
     fn is_on(&self, ask: impl Fn(ModeSense) -> Answer) -> Answer {
@@ -124,8 +117,9 @@ fn skips_flushes(layer: &Path) -> bool {
 }
 
 /// A new device-mapper device has no blocks and no flushes until its first table is active.
-fn has_blocks(layer: &Path) -> bool {
-    text(&layer.join("size")).is_none_or(|size| size != "0")
+fn takes_writes(layer: &Path) -> bool {
+    let is = |file, value| text(&layer.join(file)).as_deref() == Some(value);
+    !is("size", "0") && !is("ro", "1")
 }
 
 fn refresh(layer: &Path) -> io::Result<()> {
@@ -187,12 +181,16 @@ mod tests {
     }
 
     #[test]
-    fn a_new_path_is_checked_with_each_active_layer() {
-        let sys = sysfs("back", "through");
-        for (size, is_unflushed) in [("0", false), ("8", true)] {
-            std::fs::write(sys.path().join("sda/holders/dm-0/size"), size).unwrap();
-            let found = Cache::default().is_unflushed(&sys.path().join("sda"), |_| Ok(Some(true)));
-            assert_eq!(found, is_unflushed);
+    fn each_layer_that_takes_writes_is_checked_on_old_and_new_paths() {
+        let (old, new, ask) = (Cache::default(), Cache::default(), |_| Ok(Some(true)));
+        old.enable_flushes(&sysfs("back", "back").path().join("sda"), ask)
+            .unwrap();
+        for (file, value, is_unflushed) in [("size", "0", false), ("ro", "1", false), ("size", "8", true)] {
+            let sys = sysfs("back", "through");
+            std::fs::write(sys.path().join("sda/holders/dm-0").join(file), value).unwrap();
+            for cache in [&old, &new] {
+                assert_eq!(cache.is_unflushed(&sys.path().join("sda"), ask), is_unflushed);
+            }
         }
     }
 
