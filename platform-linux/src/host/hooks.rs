@@ -129,7 +129,7 @@ impl Hooks {
                     let mut error = run_noted(job, hooked.as_deref(), &mut begun, (&disks, &volume));
                     if let (Occasion::Deposed, None, Some(errors)) = (occasion, &error, &disk_errors) {
                         // `umount` succeeds even if its writes fail.
-                        error = errors.outwait(clock::std_duration(write_time_max));
+                        error = errors.outwait(&disks, clock::std_duration(write_time_max));
                     }
                     if send.send(HookReport { occasion, error }).is_err() {
                         return;

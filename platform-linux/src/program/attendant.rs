@@ -255,8 +255,9 @@ impl Attendant {
             self.lock.set_note(Note::Writes, true);
             Ok(End::Left(what))
         };
+        let disks = self.options.disks.and(devices);
         let late = match self.reaches_disks() {
-            true => self.options.disks.and(devices).write_out(),
+            true => disks.write_out(),
             false => caches::write_out_shares(&BTreeSet::new()),
         };
         if let Some(written) = late {
@@ -269,7 +270,7 @@ impl Attendant {
         let ended = std::time::Instant::now();
         // A signal may have ended the program before it could tell of a failed write.
         if let Some(errors) = &self.disk_errors
-            && let Some(unsent) = errors.outwait(write_time_max)
+            && let Some(unsent) = errors.outwait(&disks, write_time_max)
         {
             return under_way(unsent);
         }

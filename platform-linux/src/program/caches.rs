@@ -164,6 +164,14 @@ impl Disks {
         (0..2).find_map(round).or_else(|| disks.uncounted())
     }
 
+    /// Describes a path to one of these disks whose iSCSI session may still deliver a write.
+    pub(super) fn lost_session(&self) -> Option<String> {
+        FreeDisks::among(self)
+            .all
+            .iter()
+            .find_map(|disk| under_way::lost_session(disk))
+    }
+
     /// Whether a named disk has vanished, or cannot be read. Its last writes may have failed too.
     pub fn has_failed(&self) -> bool {
         matches!(self, Self::Named(named) if named.iter().any(|disk| under_way::fails(disk)))

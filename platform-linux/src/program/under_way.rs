@@ -47,6 +47,7 @@ static ERRORS: Mutex<BTreeMap<PathBuf, (String, Instant)>> = Mutex::new(BTreeMap
 /// Positions of numbers in the files `inflight` and `stat`.
 const READS: usize = 0;
 const WRITES: usize = 1;
+const ENDED_WRITES: usize = 4;
 
 /// The folder of a block device in sysfs.
 pub(super) struct Disk(PathBuf);
@@ -89,6 +90,18 @@ pub(super) fn uncounted(node: &Path) -> Option<String> {
             disk.0.display()
         )
     })
+}
+
+/// Describes a disk that this host has written to, and whose iSCSI session is down.
+///
+/// A closed socket withdraws nothing from the queues of the network card. The target takes such a
+/// write until it learns that the connection has ended. Only a new login proves that it has.
+pub(super) fn lost_session(node: &Path) -> Option<String> {
+    let session = Disk::of(numbers(fs::metadata(node).ok()?.rdev())).lost_session()?;
+    Some(format!(
+        "the iSCSI {session} of {} is down, and may still deliver a write (see \"Lost iSCSI paths\" in OPERATING.md)",
+        node.display()
+    ))
 }
 
 /// The disks of each btrfs that the kernel has mounted.
@@ -137,6 +150,19 @@ impl Disk {
     /// own queue passes them on to a disk, or keeps them in memory.
     fn is_uncounted(&self) -> bool {
         self.0.join("mq").exists() && self.text("queue/iostats").trim() == "0" && self.number("size", 0) > 0
+    }
+
+    fn lost_session(&self) -> Option<String> {
+        let is_down = |folder: &&Path| {
+            let session = folder.join("iscsi_session").join(stack::name(folder));
+            stack::text(&session.join("state")).is_some_and(|state| state != "LOGGED_IN")
+        };
+        let session = fs::canonicalize(&self.0)
+            .ok()?
+            .ancestors()
+            .find(is_down)
+            .map(stack::name);
+        session.filter(|_| self.number("stat", ENDED_WRITES) > 0)
     }
 
     /// `inflight` leaves out raw SCSI commands, and `device_busy` those of a blocked disk.
@@ -358,6 +384,22 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let disk = disk(folder.path(), &[("holders/dm-0/dm/uuid", uuid)]);
             assert_eq!(disk.takes_reads(), takes_reads, "{uuid}");
+        }
+    }
+
+    #[test]
+    fn a_session_that_is_down_counts_if_its_disk_was_written() {
+        for (state, stat, counts) in [
+            ("LOGGED_IN", "9 9 9 9 1", false),
+            ("FAILED", "9 9 9 9 1", true),
+            ("FREE", "9 9 9 9 1", true),
+            ("FREE", "9 9 9 9 0", false),
+        ] {
+            let sys = tempfile::tempdir().unwrap();
+            let session = sys.path().join("session2");
+            disk(&session, &[("iscsi_session/session2/state", state)]);
+            let disk = disk(&session.join("target/lun/block/sdb"), &[("stat", stat)]);
+            assert_eq!(disk.lost_session().as_deref(), counts.then_some("session2"));
         }
     }
 }

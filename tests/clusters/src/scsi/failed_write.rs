@@ -1,9 +1,8 @@
 //! A write fails on a silent path, and then the leader leaves. If `iscsid` hangs, the write stays
-//! in the TCP socket. With NBD it always stays there.
+//! in the TCP socket. With NBD it always stays there. It can also wait in the network card.
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use super::guest::Guest;
 use super::lab::Lab;
 use super::scenarios::{AGENT, WATCHDOG, report_records};
 
@@ -16,19 +15,35 @@ const HOOKS: Writer = (
     "--disk /dev/sdb --on-elected 'write_once >&2 &' --on-deposed true",
 );
 
+/// QEMU keeps what the guest sends to its data disk, for half an hour.
+const STALL_CARD: &str = "object_add filter-buffer,id=stall,netdev=data,queue=rx,interval=1800000000";
+const CUT_PATH: &str = "set_link data off";
+
+const IN_SOCKET: &str = "connection to port";
+
 pub(super) fn iscsid_works(lab: &mut Lab) -> Result<()> {
-    let is_off = hand_over(lab, AGENT, PROGRAM, "true")?;
-    ensure(!is_off, || "host 1 was fenced, expected a clean stop".to_owned())
+    fail_write(lab, AGENT, PROGRAM, "true", CUT_PATH)?;
+    lab.guests[0].order("set_link data on")?;
+    lab.guests[0].must("until grep LOGGED_IN /sys/class/iscsi_session/session2/state; do sleep 1; done")?;
+    ensure(!hand_over(lab)?, || {
+        "host 1 was fenced, expected a clean stop".to_owned()
+    })?;
+    report_records(lab, "data")
+}
+
+pub(super) fn stalled_card(lab: &mut Lab) -> Result<()> {
+    fail_write(lab, AGENT, PROGRAM, "true", STALL_CARD)?;
+    expect_fence(lab, "session2 of /dev/sdb is down")
 }
 
 pub(super) fn iscsid_hangs(lab: &mut Lab) -> Result<()> {
-    let is_off = hand_over(lab, AGENT, PROGRAM, "killall -STOP iscsid")?;
-    ensure(is_off, || "host 1 was not fenced".to_owned())
+    fail_write(lab, AGENT, PROGRAM, "killall -STOP iscsid", CUT_PATH)?;
+    expect_fence(lab, IN_SOCKET)
 }
 
 pub(super) fn iscsid_hook(lab: &mut Lab) -> Result<()> {
-    let is_off = hand_over(lab, WATCHDOG, HOOKS, "killall -STOP iscsid")?;
-    ensure(is_off, || "host 1 was not reset".to_owned())
+    fail_write(lab, WATCHDOG, HOOKS, "killall -STOP iscsid", CUT_PATH)?;
+    expect_fence(lab, IN_SOCKET)
 }
 
 pub(super) fn nbd(lab: &mut Lab) -> Result<()> {
@@ -41,13 +56,12 @@ pub(super) fn nbd(lab: &mut Lab) -> Result<()> {
         "run",
         "--disk /dev/nbd0 -- sh -c 'write_once /dev/nbd0; exec sleep 999'",
     );
-    let is_off = hand_over(lab, AGENT, writer, "true")?;
-    ensure(is_off, || "host 1 was not fenced".to_owned())
+    fail_write(lab, AGENT, writer, "true", CUT_PATH)?;
+    expect_fence(lab, IN_SOCKET)
 }
 
-/// The first host runs the command `harm` before it loses its path. Returns whether that host was
-/// off when the next program began.
-fn hand_over(lab: &mut Lab, fence: &str, (command, writer): Writer, harm: &str) -> Result<bool> {
+/// The first host leads, and runs the command `harm`. Then its QEMU gets the `order`.
+fn fail_write(lab: &mut Lab, fence: &str, (command, writer): Writer, harm: &str, order: &str) -> Result<()> {
     let [first, second] = &mut lab.guests;
     first.run("echo 1 >/sys/class/iscsi_session/session2/recovery_tmo")?;
     first.start(&format!("{command} /dev/sda {fence} {writer}"))?;
@@ -56,29 +70,23 @@ fn hand_over(lab: &mut Lab, fence: &str, (command, writer): Writer, harm: &str) 
     second.wait("connected")?;
 
     first.run(harm)?;
-    first.order("set_link data off")?;
+    first.order(order)?;
     first.type_in("touch /tmp/go")?;
-    first.wait("CANNOT WRITE")?;
+    first.wait("CANNOT WRITE").map(drop)
+}
+
+/// Returns whether the first host was off when the next program began.
+fn hand_over(lab: &mut Lab) -> Result<bool> {
+    let [first, second] = &mut lab.guests;
     first.type_in("kill $!")?;
     let begins = second.wait("BEGINS")?.at;
     second.wait("DURABLE")?;
-
-    let is_off = first.was_off_before(begins);
-    if is_off {
-        first.wait("may still deliver a write")?;
-        println!("  host 1 named the connection, and was off before the next program began");
-    } else {
-        restore_path(first)?;
-        println!("  host 1 stayed on, and its path returned");
-    }
-    report_records(lab, "data")?;
-    Ok(is_off)
+    Ok(first.was_off_before(begins))
 }
 
-/// Waits until no socket to the data disk (10.0.3.2) is in the state `FIN_WAIT1`.
-fn restore_path(guest: &mut Guest) -> Result<()> {
-    guest.order("set_link data on")?;
-    guest
-        .run("while grep -q ' 0203000A:.... 04 ' /proc/net/tcp; do sleep 1; done; sleep 2")
-        .map(drop)
+fn expect_fence(lab: &mut Lab, reason: &str) -> Result<()> {
+    ensure(hand_over(lab)?, || "host 1 was not fenced".to_owned())?;
+    lab.guests[0].wait(reason)?;
+    println!("  host 1 named the connection, and was off before the next program began");
+    report_records(lab, "data")
 }

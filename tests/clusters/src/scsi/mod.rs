@@ -53,7 +53,8 @@ pub(crate) struct Options {
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power
     /// - watchdog: ostrakon freezes, or writes hang; --fence lease with a watchdog device
     /// - time-outs: --fence lease alone; the kernel's time-outs are refused, and the advice holds
-    /// - iscsid-works: a write fails on a silent path; the host stops cleanly
+    /// - iscsid-works: a write fails on a silent path; after a new login the host stops cleanly
+    /// - stalled-card: a failed write stays in the network card; the host is fenced
     /// - iscsid-hangs: a program's failed write stays in its socket; the host is fenced
     /// - iscsid-hook: a hook's failed write stays in its socket; the watchdog resets the host
     /// - nbd: a failed write stays in the socket of an NBD device; the host is fenced

@@ -11,7 +11,7 @@ use super::{data_disks, failed_write, under_way, watchdog};
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 31] = [
+pub(super) const ALL: [Scenario; 32] = [
     ("reservation", reservation),
     ("twin", twin),
     ("late-claim", late_claim),
@@ -32,6 +32,7 @@ pub(super) const ALL: [Scenario; 31] = [
     ("watchdog", watchdog),
     ("time-outs", time_outs),
     ("iscsid-works", failed_write::iscsid_works),
+    ("stalled-card", failed_write::stalled_card),
     ("iscsid-hangs", failed_write::iscsid_hangs),
     ("iscsid-hook", failed_write::iscsid_hook),
     ("nbd", failed_write::nbd),
