@@ -27,9 +27,10 @@ use crate::program::{Disks, OnExit, ProgramOptions, namespace, restore_link};
 ///
 /// PROGRAM runs in its own pid and mount namespaces. When it ends, every process that it started is
 /// killed, and every filesystem that it mounted is unmounted. This host stops cleanly only if
-/// PROGRAM ended in time and left nothing behind: no device in use, and no IP address. Otherwise
-/// the next leader fences this host, or waits until its lease has ended. OPERATING.md lists what
-/// this check misses. It misses an address that a --user other than root adds.
+/// PROGRAM ended in time and left nothing behind: no device in use, no IP address, and no lost
+/// iSCSI path. Otherwise the next leader fences this host, or waits until its lease has ended.
+/// OPERATING.md lists what this check misses. It misses an address that a --user other than root
+/// adds.
 ///
 /// With --fence lease and no --watchdog, PROGRAM can neither open nor mount block devices, because
 /// the kernel could still write to them after the lease. If this user may not make namespaces,

@@ -165,11 +165,13 @@ impl Disks {
     }
 
     /// Describes a path to one of these disks whose iSCSI session may still deliver a write.
+    /// A path counts even if it has no name in `/dev`, as in a container.
     pub(super) fn lost_session(&self) -> Option<String> {
-        FreeDisks::among(self)
-            .all
-            .iter()
-            .find_map(|disk| under_way::lost_session(disk))
+        let counts = |device| {
+            is_related(device, &self.resolve())
+                || (self.devices().is_none() && !Disk::of(device).carries(&in_use()))
+        };
+        all_devices().find_map(|device| Disk::of(device).lost_session().filter(|_| counts(device)))
     }
 
     /// Whether a named disk has vanished, or cannot be read. Its last writes may have failed too.
@@ -296,6 +298,11 @@ fn is_over(disk: &Path, step: Step, begun: &mut BTreeSet<PathBuf>) -> bool {
     false
 }
 
+fn all_devices() -> impl Iterator<Item = Device> {
+    let disks = fs::read_dir("/sys/dev/block").into_iter().flatten().flatten();
+    disks.filter_map(|disk| namespace::number(disk.file_name().to_str()?))
+}
+
 /// Devices that are mounted, or that the kernel swaps to. It may write to these all the time.
 fn in_use() -> BTreeSet<Device> {
     let mut devices = namespace::mounted_anywhere();
@@ -326,9 +333,10 @@ impl FreeDisks {
         }
         let mounted = in_use();
         let counts = |device: &Device| named.as_ref().is_none_or(|named| is_related(*device, named));
-        let disks = fs::read_dir("/sys/dev/block").into_iter().flatten().flatten();
-        let disks = disks.filter_map(|disk| namespace::number(disk.file_name().to_str()?));
-        for device in disks.filter(|device| !mounted.contains(device)).filter(counts) {
+        for device in all_devices()
+            .filter(|device| !mounted.contains(device))
+            .filter(counts)
+        {
             let Some(node) = name(device) else { continue };
             if !Disk::of(device).carries(&mounted) {
                 free.unshared.insert(node.clone());

@@ -92,18 +92,6 @@ pub(super) fn uncounted(node: &Path) -> Option<String> {
     })
 }
 
-/// Describes a disk that this host has written to, and whose iSCSI session is down.
-///
-/// A closed socket withdraws nothing from the queues of the network card. The target takes such a
-/// write until it learns that the connection has ended. Only a new login proves that it has.
-pub(super) fn lost_session(node: &Path) -> Option<String> {
-    let session = Disk::of(numbers(fs::metadata(node).ok()?.rdev())).lost_session()?;
-    Some(format!(
-        "the iSCSI {session} of {} is down, and may still deliver a write (see \"Lost iSCSI paths\" in OPERATING.md)",
-        node.display()
-    ))
-}
-
 /// The disks of each btrfs that the kernel has mounted.
 pub(super) fn disks_of_each_btrfs() -> impl Iterator<Item = BTreeSet<Device>> {
     let filesystems = fs::read_dir("/sys/fs/btrfs").into_iter().flatten().flatten();
@@ -152,17 +140,24 @@ impl Disk {
         self.0.join("mq").exists() && self.text("queue/iostats").trim() == "0" && self.number("size", 0) > 0
     }
 
-    fn lost_session(&self) -> Option<String> {
+    /// Describes the iSCSI session of this disk, if it is down and has carried writes.
+    ///
+    /// A closed socket withdraws nothing from the queues of the network card. The target takes such
+    /// a write until it learns that the connection has ended. Only a new login proves that it has.
+    pub(super) fn lost_session(&self) -> Option<String> {
         let is_down = |folder: &&Path| {
             let session = folder.join("iscsi_session").join(stack::name(folder));
             stack::text(&session.join("state")).is_some_and(|state| state != "LOGGED_IN")
         };
-        let session = fs::canonicalize(&self.0)
-            .ok()?
-            .ancestors()
-            .find(is_down)
-            .map(stack::name);
-        session.filter(|_| self.number("stat", ENDED_WRITES) > 0)
+        let disk = fs::canonicalize(&self.0).ok()?;
+        let session = disk.ancestors().find(is_down)?;
+        (self.number("stat", ENDED_WRITES) > 0).then(|| {
+            format!(
+                "the iSCSI {} of {} is down, and may still deliver a write (see \"Lost iSCSI paths\" in OPERATING.md)",
+                stack::name(session),
+                stack::name(&disk)
+            )
+        })
     }
 
     /// `inflight` leaves out raw SCSI commands, and `device_busy` those of a blocked disk.
@@ -399,7 +394,7 @@ mod tests {
             let session = sys.path().join("session2");
             disk(&session, &[("iscsi_session/session2/state", state)]);
             let disk = disk(&session.join("target/lun/block/sdb"), &[("stat", stat)]);
-            assert_eq!(disk.lost_session().as_deref(), counts.then_some("session2"));
+            assert_eq!(disk.lost_session().is_some(), counts, "{state}, {stat}");
         }
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn iscsid_works(lab: &mut Lab) -> Result<()> {
 
 pub(super) fn stalled_card(lab: &mut Lab) -> Result<()> {
     fail_write(lab, AGENT, PROGRAM, "true", STALL_CARD)?;
-    expect_fence(lab, "session2 of /dev/sdb is down")
+    expect_fence(lab, "session2 of sdb is down")
 }
 
 pub(super) fn iscsid_hangs(lab: &mut Lab) -> Result<()> {
