@@ -28,7 +28,7 @@ use crate::program::{Disks, OnExit, ProgramOptions, namespace, restore_link};
 /// PROGRAM runs in its own pid and mount namespaces. When it ends, every process that it started is
 /// killed, and every filesystem that it mounted is unmounted. This host stops cleanly only if
 /// PROGRAM ended in time and left nothing behind: no device in use, no IP address, and no lost
-/// iSCSI path. Otherwise the next leader fences this host, or waits until its lease has ended.
+/// disk path. Otherwise the next leader fences this host, or waits until its lease has ended.
 /// OPERATING.md lists what this check misses. It misses an address that a --user other than root
 /// adds.
 ///

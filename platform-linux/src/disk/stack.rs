@@ -238,6 +238,11 @@ pub(crate) fn nvme_paths(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
+/// Whether this is a path of NVMe over Fabrics.
+pub(crate) fn is_on_fabric(folder: &Path) -> bool {
+    text(&folder.join("device/transport")).is_some_and(|transport| transport != "pcie")
+}
+
 pub(crate) fn is_multipath(folder: &Path) -> bool {
     text(&folder.join("dm/uuid")).is_some_and(|uuid| uuid.starts_with("mpath-"))
 }
@@ -374,7 +379,7 @@ fn nvme(folder: &Path) -> Vec<Wait> {
 /// the connection up. That lasts up to two keep-alive periods. A third is for late timers, and for
 /// the write itself.
 fn keep_alive(folder: &Path) -> Vec<Wait> {
-    if text(&folder.join("device/transport")).is_none_or(|transport| transport == "pcie") {
+    if !is_on_fabric(folder) {
         return Vec::new();
     }
     let seconds = number(&folder.join("device/kato")).filter(|&seconds| seconds > 0);

@@ -164,14 +164,14 @@ impl Disks {
         (0..2).find_map(round).or_else(|| disks.uncounted())
     }
 
-    /// Describes a path to one of these disks whose iSCSI session may still deliver a write.
+    /// Describes a path to one of these disks whose lost connection may still deliver a write.
     /// A path counts even if it has no name in `/dev`, as in a container.
-    pub(super) fn lost_session(&self) -> Option<String> {
+    pub(super) fn lost_connection(&self) -> Option<String> {
         let counts = |device| {
             is_related(device, &self.resolve())
                 || (self.devices().is_none() && !Disk::of(device).carries(&in_use()))
         };
-        all_devices().find_map(|device| Disk::of(device).lost_session().filter(|_| counts(device)))
+        all_devices().find_map(|device| Disk::of(device).lost_connection().filter(|_| counts(device)))
     }
 
     /// Whether a named disk has vanished, or cannot be read. Its last writes may have failed too.

@@ -57,9 +57,9 @@ impl DiskErrors {
     /// which no wait is long enough.
     #[must_use]
     pub(crate) fn outwait(&self, disks: &Disks, write_time_max: Duration) -> Option<String> {
-        // The sessions come last, because one may log in again during the wait.
+        // The connections come last, because one may return during the wait.
         self.outwait_errors(write_time_max)
-            .or_else(|| disks.lost_session())
+            .or_else(|| disks.lost_connection())
     }
 
     fn outwait_errors(&self, write_time_max: Duration) -> Option<String> {

@@ -140,24 +140,33 @@ impl Disk {
         self.0.join("mq").exists() && self.text("queue/iostats").trim() == "0" && self.number("size", 0) > 0
     }
 
-    /// Describes the iSCSI session of this disk, if it is down and has carried writes.
+    /// Describes a connection of this disk that has carried writes, and is down.
     ///
     /// A closed socket withdraws nothing from the queues of the network card. The target takes such
-    /// a write until it learns that the connection has ended. Only a new login proves that it has.
-    pub(super) fn lost_session(&self) -> Option<String> {
-        let is_down = |folder: &&Path| {
-            let session = folder.join("iscsi_session").join(stack::name(folder));
-            stack::text(&session.join("state")).is_some_and(|state| state != "LOGGED_IN")
-        };
+    /// a write until it learns that the connection has ended.
+    pub(super) fn lost_connection(&self) -> Option<String> {
         let disk = fs::canonicalize(&self.0).ok()?;
-        let session = disk.ancestors().find(is_down)?;
-        (self.number("stat", ENDED_WRITES) > 0).then(|| {
-            format!(
-                "the iSCSI {} of {} is down, and may still deliver a write (see \"Lost iSCSI paths\" in OPERATING.md)",
-                stack::name(session),
-                stack::name(&disk)
-            )
+        let paths = stack::nvme_paths(&disk).into_iter().chain([disk]).map(Self);
+        paths.filter(|path| path.number("stat", ENDED_WRITES) > 0).find_map(|path| {
+            Some(format!(
+                "the {} of {} is down, and may still deliver a write (see \"Lost paths\" in OPERATING.md)",
+                path.lost_session().or_else(|| path.lost_controller())?,
+                stack::name(&path.0)
+            ))
         })
+    }
+
+    fn lost_session(&self) -> Option<String> {
+        self.0.ancestors().find_map(|folder| {
+            let session = stack::name(folder);
+            let state = stack::text(&folder.join("iscsi_session").join(&session).join("state"))?;
+            (state != "LOGGED_IN").then(|| format!("iSCSI {session}"))
+        })
+    }
+
+    fn lost_controller(&self) -> Option<String> {
+        let is_lost = stack::is_on_fabric(&self.0) && self.text("device/state").trim() != "live";
+        is_lost.then(|| "NVMe connection".to_owned())
     }
 
     /// `inflight` leaves out raw SCSI commands, and `device_busy` those of a blocked disk.
@@ -394,7 +403,28 @@ mod tests {
             let session = sys.path().join("session2");
             disk(&session, &[("iscsi_session/session2/state", state)]);
             let disk = disk(&session.join("target/lun/block/sdb"), &[("stat", stat)]);
-            assert_eq!(disk.lost_session().is_some(), counts, "{state}, {stat}");
+            assert_eq!(disk.lost_connection().is_some(), counts, "{state}, {stat}");
+        }
+    }
+
+    #[test]
+    fn each_path_of_nvme_over_fabrics_must_be_live() {
+        for path in ["", "device/nvme1/nvme0c1n1"] {
+            for (transport, state, counts) in [
+                ("tcp", "live", false),
+                ("tcp", "connecting", true),
+                ("pcie", "resetting", false),
+            ] {
+                let sys = tempfile::tempdir().unwrap();
+                let top = sys.path().join("nvme0n1");
+                let files = [
+                    ("stat", "9 9 9 9 1"),
+                    ("device/transport", transport),
+                    ("device/state", state),
+                ];
+                disk(&top.join(path), &files);
+                assert_eq!(Disk(top).lost_connection().is_some(), counts, "{path}, {state}");
+            }
         }
     }
 }

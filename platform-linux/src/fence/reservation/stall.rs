@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::disk::stack::{name, nvme_paths, text};
+use crate::disk::stack::{is_on_fabric, name, nvme_paths, text};
 
 /// A timer of Linux may be late by one part in this many.
 const TIMER_ERROR_PARTS: u32 = 8;
@@ -20,7 +20,7 @@ pub(super) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
     for path in nvme_paths(disk).into_iter().chain([disk.to_owned()]) {
         // The transport is read last, because the path may just be vanishing.
         let time = stall_time(&path);
-        if text(&path.join("device/transport")).is_none_or(|transport| transport == "pcie") {
+        if !is_on_fabric(&path) {
             continue;
         }
         longest = longest.max(time.ok_or_else(|| {
