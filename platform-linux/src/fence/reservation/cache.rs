@@ -22,7 +22,7 @@ use crate::disk::stack::{name, text};
 /// Whether a disk has a volatile write cache now. `None` if its answer does not say.
 pub(super) type Answer = Result<Option<bool>, Refusal>;
 
-/// What is known of the write cache behind one path.
+/// The write cache behind one path.
 #[derive(Default, Debug)]
 pub(super) struct Cache {
     /// Whether the cache was on when the path was registered.
