@@ -6,10 +6,12 @@ mod common;
 use std::fs;
 use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use common::namespace::within;
 use common::stage::{AGENT, Stage, command};
 use common::{Mount, free_addr};
 use ostrakon_harness::processes::Wrapper;
@@ -155,20 +157,18 @@ fn the_current_folder_and_shared_memory_keep_no_device_open() {
 /// other tests.
 fn host_with_counters(stage: &Stage, iostats: &str) -> Mount {
     let setting = stage.disks[1].replace("/dev", "/sys/block") + "/queue/iostats";
-    let (file, inner) = (stage.path("iostats"), stage.command(1, AGENT, RUNS));
-    let mut outer = Command::new("unshare");
-    outer
-        .args([
-            "--mount",
-            "sh",
-            "-c",
-            "mount --bind $0 $1 && shift && exec \"$@\"",
-        ])
-        .args([&file, &setting])
-        .wrap(&inner)
-        .stdout(Stdio::null());
+    let file = stage.path("iostats");
     fs::write(&file, iostats).unwrap();
-    Mount::start_run(outer)
+    start_with_fake(&file, &setting, &stage.command(1, AGENT, RUNS))
+}
+
+/// Starts a host that sees the file or folder `fake` in place of `real`.
+fn start_with_fake(fake: &str, real: &str, host: &Command) -> Mount {
+    let script = "mount --bind $0 $1 && shift && exec \"$@\"";
+    Mount::start_run(within(
+        &["unshare", "--mount", "sh", "-c", script, fake, real],
+        host,
+    ))
 }
 
 #[test]
@@ -254,17 +254,11 @@ fn host(stage: &Stage) -> Mount {
     let options = ["--fence", "agent:false", "--io-timeout-ms", "500"];
     let addr = free_addr();
     let own = ["run", "IMAGE", "--json", "--server-addr", &addr];
-    let inner = stage
+    let mut inner = stage
         .bench
         .command(&[&own, &options[..], &["--", "sh", "-c", RUNS]].concat());
-    let mut outer = Command::new("unshare");
-    outer
-        .args(["--mount", "sh", "-c", "mount --bind $0 /sys/class && exec \"$@\""])
-        .arg(stage.path("class"))
-        .wrap(&inner)
-        .env("W", stage.path("witness"))
-        .stdout(Stdio::null());
-    Mount::start_run(outer)
+    inner.env("W", stage.path("witness"));
+    start_with_fake(&stage.path("class"), "/sys/class", &inner)
 }
 
 fn pretend(stage: &Stage, file: &str, text: &str) {
@@ -311,6 +305,34 @@ fn the_socket_of_a_session_that_was_logged_out_is_no_clean_stop() {
     let _socket = failed_connection(&target);
     fs::remove_dir_all(stage.path("class/iscsi_connection/connection1:0")).unwrap();
     assert_left(host, "a failed iSCSI connection");
+}
+
+/// A failed write may wait in the network card. No counter and no socket shows it there.
+#[test]
+fn a_stop_is_clean_only_while_each_path_that_has_carried_writes_is_up() {
+    let session = "session1/iscsi_session/session1/state";
+    for (state, writes, is_clean) in [("LOGGED_IN", 1, true), ("FREE", 0, true), ("FREE", 1, false)] {
+        let Some(stage) = Stage::new("a lost path") else {
+            return;
+        };
+        pretend(&stage, session, "LOGGED_IN");
+        pretend(&stage, "session1/sdz/stat", &format!("0 0 0 0 {writes}"));
+        let devices = stage.path("devices");
+        fs::create_dir(&devices).unwrap();
+        symlink(stage.path("class/session1/sdz"), format!("{devices}/4000:0")).unwrap();
+        let mut host = start_with_fake(&devices, "/sys/dev/block", &stage.command(1, AGENT, RUNS));
+        stage.wait_for("runs");
+
+        pretend(&stage, session, state);
+        host.signal(Signal::TERM);
+        let gone = host.wait("program_gone").to_string();
+        assert_eq!(
+            gone.contains("iSCSI session1 of sdz is down"),
+            !is_clean,
+            "{gone}"
+        );
+        assert_eq!(host.end().code(), Some(if is_clean { 0 } else { 5 }));
+    }
 }
 
 #[test]
