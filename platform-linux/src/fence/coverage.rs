@@ -253,7 +253,8 @@ const PROGRAMS: &str = "\nWhen a program is killed, the kernel still writes its 
 /// What the table takes for granted.
 const LIMITS: &str = "\nNobody is fenced after a clean stop. The stop waits for writes that the kernel holds back, but it \
     cannot see all of them: OPERATING.md lists the exceptions. With scsi, the same holds when a host registers \
-    again. A watchdog must reset the host even if the kernel is frozen, which softdog does not.";
+    again. A watchdog must reset the host even if the kernel is frozen, which softdog does not. \
+    With every fence, iSCSI and NVMe over Fabrics need the settings in \"Lost paths\" of OPERATING.md.";
 
 /// The whole table, for `--help`.
 pub fn table() -> String {
