@@ -102,11 +102,17 @@ pub(super) fn check(path: &Path, stack: &Stack, plan: &Plan) -> Result<Vec<Notic
 fn refusal(stack: &Stack, disk: &Disk, limit: Duration) -> String {
     let (settings, needed) = stack.advice(limit);
     let mut text = format!(
-        "--fence lease cannot hold on {}: {}, but other hosts wait for only --io-timeout-ms ({}). Either set:\n",
+        "--fence lease cannot hold on {}: {}, but other hosts wait for only --io-timeout-ms ({}). ",
         disk.name,
         disk.patience(),
         limit.as_millis_ceil()
     );
+    if stack.disks.iter().any(|disk| disk.needs_long_waits) {
+        return text
+            + "Do not shorten the time-outs of iSCSI with multipath: see \"Lost paths\" in OPERATING.md. \
+               Give --watchdog too, or use a fence agent without a lease";
+    }
+    text += "Either set:\n";
     for setting in settings {
         text += &format!("  {setting}\n");
     }

@@ -44,6 +44,9 @@ pub struct Disk {
     waits: Vec<Wait>,
     /// Number of paths that a write may try in turn. This disk is one of them.
     paths: u64,
+    /// Whether this is an iSCSI path of a multipath device. With short time-outs, multipath would
+    /// repeat a write while the target may still take its first copy. That breaks assumption A2.
+    pub needs_long_waits: bool,
 }
 
 /// One thing that the kernel waits for before it gives up a write.
@@ -127,8 +130,11 @@ impl Disk {
     }
 
     /// Settings with which a write ends in time, and the time limit that they need. The limit is
-    /// longer than `limit` if whole seconds do not fit into it.
+    /// longer than `limit` if whole seconds do not fit into it. No settings if shorter waits are unsafe.
     pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
+        if self.needs_long_waits {
+            return (Vec::new(), limit);
+        }
         let count = self.waits.iter().map(Wait::times).sum::<u64>().max(1) * self.paths;
         let share = (limit.0 / count / SECOND.0).max(1) * SECOND.0;
         let fits = |wait: &&Wait| wait.time.is_some_and(|time| time.0 <= share * wait.times());
@@ -189,6 +195,10 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stac
                 .is_some_and(|cache| cache == "write back"),
             waits,
             paths: 1,
+            needs_long_waits: folder
+                .ancestors()
+                .any(|above| above.join("iscsi_session").exists())
+                && entries(&folder.join("holders")).any(|above| is_multipath(&above)),
         });
         return;
     }

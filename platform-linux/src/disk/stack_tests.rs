@@ -251,6 +251,25 @@ fn one_advice_covers_all_paths_and_repeats_nothing() {
 }
 
 #[test]
+fn no_advice_shortens_the_waits_of_an_iscsi_path_under_multipath() {
+    for (link, uuid, has_advice) in [
+        ("session1", "mpath-36001405", false),
+        ("session1", "LVM-x", true),
+        ("sas", "mpath-36001405", true),
+    ] {
+        let sys = Sys::new();
+        sys.write("session1/iscsi_session/session1/recovery_tmo", "7");
+        let path = sys.scsi(&format!("{link}/lun"), "sda");
+        let device = sys.dm(1, uuid, &path);
+        fs::create_dir(path.join("holders")).unwrap();
+        symlink(&device, path.join("holders/dm-1")).unwrap();
+        let stack = Stack::read_with(&device, &|_| Some("0 2048 multipath 0".to_owned()));
+        assert!(stack.slower_than(W).is_some());
+        assert_eq!(!stack.advice(W).0.is_empty(), has_advice, "{link}, {uuid}");
+    }
+}
+
+#[test]
 fn nvme_with_its_own_multipath_has_the_time_outs_of_its_paths() {
     let sys = Sys::new();
     sys.write("subsys/nvme0n1/ro", "0");
