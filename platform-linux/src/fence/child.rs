@@ -3,8 +3,9 @@
 
 use std::io::{self, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec};
@@ -37,17 +38,20 @@ pub(super) enum Ended {
 /// # Errors
 /// An error of the system, if the program cannot be started.
 pub(super) fn run(mut command: Command, input: String, limit: Duration) -> io::Result<Ended> {
+    // The threads come first, so that no child runs without its input.
+    let (stdin, mut to_stdin) = io::pipe()?;
+    let (from_stderr, to_stderr) = io::pipe()?;
+    let stderr = read_stderr(from_stderr)?;
+    // In a thread, because the child may not read. Only the child's exit status counts.
+    thread::Builder::new().spawn(move || to_stdin.write_all(input.as_bytes()))?;
     let mut child = command
-        .stdin(Stdio::piped())
+        .stdin(stdin)
         .stdout(Stdio::null())
-        .stderr(Stdio::piped())
+        .stderr(to_stderr)
         .process_group(0)
         .spawn()?;
-    let stderr = read_stderr(&mut child);
-    if let Some(mut stdin) = child.stdin.take() {
-        // In a thread, because the child may not read. Only the child's exit status counts.
-        std::thread::spawn(move || stdin.write_all(input.as_bytes()));
-    }
+    // The command keeps the child's ends of the pipes open.
+    drop(command);
     let pid = Pid::from_child(&child);
     // The child was not collected yet, so its pid still belongs to it.
     let pidfd = rustix::process::pidfd_open(pid, PidfdFlags::empty())?;
@@ -61,30 +65,29 @@ pub(super) fn run(mut command: Command, input: String, limit: Duration) -> io::R
     if wait_for_end(&pidfd, KILL_PATIENCE)? {
         child.wait()?;
     } else {
-        std::thread::spawn(move || child.wait());
+        // Without this thread, only a zombie is left.
+        let _ = thread::Builder::new().spawn(move || child.wait());
     }
     let stderr = stderr.recv_timeout(STDERR_PATIENCE).unwrap_or_default();
     Ok(Ended::TimedOut { stderr })
 }
 
 /// Reads all of stderr, so that the child never blocks, and keeps the beginning.
-fn read_stderr(child: &mut Child) -> mpsc::Receiver<String> {
+fn read_stderr(mut pipe: io::PipeReader) -> io::Result<mpsc::Receiver<String>> {
     let (send, receive) = mpsc::channel();
-    if let Some(mut pipe) = child.stderr.take() {
-        std::thread::spawn(move || {
-            let mut kept = Vec::new();
-            let _ = pipe.by_ref().take(STDERR_BYTES_MAX).read_to_end(&mut kept);
-            let _ = io::copy(&mut pipe, &mut io::sink());
-            if kept.len() as u64 == STDERR_BYTES_MAX {
-                // A line that was cut may end with half a password, which nobody would find.
-                let end = kept.iter().rposition(|&byte| byte == b'\n');
-                kept.truncate(end.unwrap_or(0));
-            }
-            let lines = kept.trim_ascii().split(|&byte| byte == b'\n').map(printable);
-            let _ = send.send(lines.collect::<Vec<_>>().join(" / "));
-        });
-    }
-    receive
+    thread::Builder::new().spawn(move || {
+        let mut kept = Vec::new();
+        let _ = pipe.by_ref().take(STDERR_BYTES_MAX).read_to_end(&mut kept);
+        let _ = io::copy(&mut pipe, &mut io::sink());
+        if kept.len() as u64 == STDERR_BYTES_MAX {
+            // A line that was cut may end with half a password, which nobody would find.
+            let end = kept.iter().rposition(|&byte| byte == b'\n');
+            kept.truncate(end.unwrap_or(0));
+        }
+        let lines = kept.trim_ascii().split(|&byte| byte == b'\n').map(printable);
+        let _ = send.send(lines.collect::<Vec<_>>().join(" / "));
+    })?;
+    Ok(receive)
 }
 
 /// Waits until the process has ended. `false` if the time limit passes first.

@@ -52,7 +52,7 @@ pub fn are_granted() -> io::Result<bool> {
         own_mounts(false)
     };
     // The namespaces are removed when the thread ends.
-    let tried = std::thread::spawn(try_all).join();
+    let tried = std::thread::Builder::new().spawn(try_all)?.join();
     match tried.expect("it does not panic") {
         Ok(()) => Ok(true),
         Err(error) => match error.kind() {

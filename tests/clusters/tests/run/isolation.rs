@@ -1,5 +1,7 @@
 //! What a program of `ostrakon run` inherits, sees and may open.
 
+use std::os::unix::fs::PermissionsExt;
+
 use ostrakon_harness::processes::Wrapper;
 
 use super::*;
@@ -61,24 +63,51 @@ fn no_process_that_holds_the_volumes_key_dumps_core() {
     assert!(!mount.end().core_dumped());
 }
 
+/// A stage whose files belong to this user. `None` if the tests cannot become another user.
+fn stage_of(user: u32) -> Option<Stage> {
+    if !rustix::process::geteuid().is_root() {
+        skipped::note("a user without rights", "only root can become another user");
+        return None;
+    }
+    let stage = Stage::new();
+    let folder = stage.bench.image().parent().unwrap().to_owned();
+    let files = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+    for path in files.chain([folder]) {
+        std::os::unix::fs::chown(path, Some(user), Some(user)).unwrap();
+    }
+    Some(stage)
+}
+
+/// Each limit refuses another thread or process of the start.
+#[test]
+fn no_limit_of_tasks_causes_a_panic_or_an_agent_without_its_input() {
+    // The kernel counts the tasks of each user, so no other test may have this one.
+    let user = 40_000 + std::process::id() % 10_000;
+    let mut inputs = Vec::new();
+    for limit in 1..=20 {
+        let Some(stage) = stage_of(user) else { return };
+        let agent = stage.witness().with_file_name("fence_test");
+        let script = "#!/bin/sh\nif read -r line; then echo some; else echo none; fi >>${0%/*}/witness\n";
+        fs::write(&agent, script).unwrap();
+        fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
+        let fence = format!("--fence=agent:{}", agent.display());
+        let options = [&fence, "--fence-param=1", "--disk=none", "--on-exit=leave"];
+        let output = std::process::Command::new("timeout")
+            .args(["--signal=KILL", "10", "setpriv", &format!("--reuid={user}")])
+            .args(["prlimit", &format!("--nproc={limit}")])
+            .wrap(&stage.command(&options, "true"))
+            .output();
+        let said = String::from_utf8(output.unwrap().stderr).unwrap();
+        assert!(!said.contains("panicked"), "{limit} tasks: {said}");
+        inputs.extend(stage.lines());
+    }
+    inputs.dedup();
+    assert_eq!(inputs, ["some"]);
+}
+
 #[test]
 fn whoever_may_not_make_namespaces_runs_programs_without_and_is_told() {
-    let stage = Stage::new();
-    if !rustix::process::geteuid().is_root() {
-        ostrakon_harness::skipped::note(
-            "a user without rights",
-            "this user is none other than that already",
-        );
-        return;
-    }
-    let folder = stage.bench.image().parent().unwrap().to_owned();
-    for path in fs::read_dir(&folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .chain([folder])
-    {
-        std::os::unix::fs::chown(path, Some(65534), Some(65534)).unwrap();
-    }
+    let Some(stage) = stage_of(65534) else { return };
     let child = "sh -c 'while :; do sleep 0.1; done' $W.child";
     let host = stage.command(AGENT, &format!("(setsid {child} &); {WITNESS}"));
     let mut command = std::process::Command::new("setpriv");
