@@ -30,6 +30,10 @@ const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// How often a file server that cannot be reached is asked again.
 const SHARE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// File descriptors for the step of one disk, and for a walk through the layers of a disk in sysfs.
+const FILES_PER_DISK: usize = 2;
+const FILES_PER_WALK: usize = 24;
+
 /// A step for one disk or network filesystem. It may hang.
 #[derive(Clone, Copy)]
 struct Step {
@@ -113,7 +117,7 @@ impl Disks {
     /// does not drop a page while it reads it.
     pub fn refresh(&self) -> Result<(), String> {
         self.restore_links();
-        let disks = FreeDisks::among(self);
+        let disks = FreeDisks::among(self)?;
         disks.uncounted().map_or(Ok(()), Err)?;
         let deadline = Instant::now() + REFRESH_TIME;
         run_all(&disks.unshared, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
@@ -156,7 +160,10 @@ impl Disks {
     }
 
     fn write_out_by(&self, deadline: Instant) -> Option<String> {
-        let disks = FreeDisks::among(self);
+        let disks = match FreeDisks::among(self) {
+            Ok(disks) => disks,
+            Err(why) => return Some(why),
+        };
         let round = |_| {
             run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.unshared, AWAIT_WRITES, deadline))
         };
@@ -326,10 +333,11 @@ struct FreeDisks {
 }
 
 impl FreeDisks {
-    fn among(disks: &Disks) -> Self {
+    /// Fails if this process is short of file descriptors. A disk or a write could then go unnoticed.
+    fn among(disks: &Disks) -> Result<Self, String> {
         let (named, mut free) = (disks.devices(), Self::default());
         if named.as_ref().is_some_and(BTreeSet::is_empty) {
-            return free;
+            return Ok(free);
         }
         let mounted = in_use();
         let counts = |device: &Device| named.as_ref().is_none_or(|named| is_related(*device, named));
@@ -343,12 +351,20 @@ impl FreeDisks {
             }
             free.all.insert(node);
         }
-        free
+        ensure_spare_files(FILES_PER_WALK + FILES_PER_DISK * free.all.len())?;
+        Ok(free)
     }
 
     fn uncounted(&self) -> Option<String> {
         self.unshared.iter().find_map(|disk| under_way::uncounted(disk))
     }
+}
+
+fn ensure_spare_files(count: usize) -> Result<(), String> {
+    let files = (0..count).map(|_| open(Path::new("/"), OFlags::PATH));
+    files.collect::<Result<Vec<_>, _>>().map(drop).map_err(|errno| {
+        format!("the checks of the disks need {count} free file descriptors: {errno}. Raise the limit of open files")
+    })
 }
 
 /// Whether a device is one of the `named`, is made from one, or is a part of what one is made from.
@@ -368,7 +384,11 @@ fn flush(disk: &Path) {
     });
     // An offline disk cannot be opened, but keeps its cache until its path returns. `sync` reaches
     // that cache: each write then succeeds or is dropped. An empty drive has another error.
-    if flushed == Err(Errno::NXIO) {
+    // `sync` also needs no file descriptor.
+    if matches!(
+        flushed,
+        Err(Errno::NXIO | Errno::MFILE | Errno::NFILE | Errno::NOMEM)
+    ) {
         rustix::fs::sync();
     }
 }

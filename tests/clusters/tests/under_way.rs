@@ -186,6 +186,20 @@ fn a_disk_that_counts_no_requests_permits_no_clean_stop_and_no_start() {
     assert_left(host, "counts no requests");
 }
 
+/// A check that cannot open a file finds no disk, and so no write.
+#[test]
+fn a_host_that_is_short_of_file_descriptors_does_not_stop_cleanly() {
+    let Some(stage) = Stage::new("few file descriptors") else {
+        return;
+    };
+    let host = stage.host(1, &[AGENT, &["--disk", &stage.disks[1]]].concat(), RUNS);
+    stage.wait_for("runs");
+    let pid = host.pid().as_raw_nonzero().to_string();
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
+    command("prlimit", &["--pid", &pid, &format!("--nofile={}", open + 12)]).unwrap();
+    assert_left(host, "Raise the limit of open files");
+}
+
 /// Starts a host that sees no process with more rights than its own, as in the unit `ostrakon@`.
 fn host_in_sandbox(stage: &Stage) -> Mount {
     let inner = stage.command(1, AGENT, RUNS);
