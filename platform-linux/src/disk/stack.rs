@@ -198,7 +198,7 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stac
             needs_long_waits: folder
                 .ancestors()
                 .any(|above| above.join("iscsi_session").exists())
-                && entries(&folder.join("holders")).any(|above| is_multipath(&above)),
+                && is_under_multipath(folder),
         });
         return;
     }
@@ -255,6 +255,10 @@ pub(crate) fn is_on_fabric(folder: &Path) -> bool {
 
 pub(crate) fn is_multipath(folder: &Path) -> bool {
     text(&folder.join("dm/uuid")).is_some_and(|uuid| uuid.starts_with("mpath-"))
+}
+
+pub(crate) fn is_under_multipath(folder: &Path) -> bool {
+    entries(&folder.join("holders")).any(|above| is_multipath(&above))
 }
 
 /// A multipath device that has lost its last path may keep writes until a path returns.

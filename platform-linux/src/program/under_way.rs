@@ -128,10 +128,7 @@ impl Disk {
     /// A drive for removable media may need long for a read. A read of one path of a multipath
     /// device may make the storage change its controller.
     fn takes_reads(&self) -> bool {
-        let is_path = self
-            .holders()
-            .any(|above| above.text("dm/uuid").starts_with("mpath-"));
-        !is_path && self.number("removable", 0) == 0
+        !stack::is_under_multipath(&self.0) && self.number("removable", 0) == 0
     }
 
     /// Whether the kernel leaves the requests of this disk out of `inflight`. A device without its
