@@ -211,8 +211,8 @@ impl Shared {
 const STALLED: &str =
     "this leader was held up for longer than its lease: the process ends before it writes again";
 
-const HUNG: &str = "a write of this leader hangs in the device for longer than --io-timeout-ms: the process ends, and \
-                    a watchdog resets the host";
+const HUNG: &str = "a write of this leader hangs in the device for longer than --io-timeout-ms: the process ends. If \
+                    there is a watchdog, it resets the host";
 
 #[cfg(test)]
 mod tests {
