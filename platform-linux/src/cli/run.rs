@@ -10,7 +10,7 @@ use crate::clock;
 use crate::disk::{Access, is_block_device};
 use crate::offline::Volume;
 use crate::program::service::{Address, Launch, Service};
-use crate::program::{Disks, OnExit, ProgramOptions, namespace, restore_link};
+use crate::program::{Disks, ProgramOptions, namespace, restore_link};
 
 /// Run a service on exactly one host: the host that leads, and only while it leads.
 ///
@@ -52,7 +52,7 @@ use crate::program::{Disks, OnExit, ProgramOptions, namespace, restore_link};
 ///
 /// Exit code: with --on-exit leave it is the exit code of PROGRAM, if PROGRAM ended by itself and
 /// this host left cleanly. If a signal ended PROGRAM, it is 128 plus the signal's number.
-/// Otherwise:
+/// The code is 1 if PROGRAM could not start, or has failed a check. Otherwise:
 #[derive(clap::Args, Debug)]
 #[group(skip)]
 pub(super) struct Args {
@@ -80,7 +80,7 @@ pub(super) fn run(mut args: Args, file: &ServiceFile) -> ExitCode {
         }
     };
     match mount::run_with(&args.mount, Some((options, args.service.policy(file))), printer) {
-        (Exit::Done, Some(ending)) if args.service.on_exit == OnExit::Leave => ending.exit_code().into(),
+        (Exit::Done, Some(ending)) => ending.exit_code().into(),
         (exit, _) => exit.into(),
     }
 }

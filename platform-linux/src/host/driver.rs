@@ -284,8 +284,8 @@ impl<S: Service> Host<S> {
         }
     }
 
-    /// How the program ended, if it ended by itself.
-    pub fn program_ending(&self) -> Option<Ending> {
+    /// How the program ended, if this host leaves for that reason.
+    pub const fn program_ending(&self) -> Option<Ending> {
         self.system.duties.program_ending()
     }
 }

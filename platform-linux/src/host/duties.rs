@@ -8,6 +8,9 @@ use ostrakon_core::platform::time::Instant;
 use super::{Course, HookReport, Hooks, Notice, Occasion};
 use crate::program::{End, Ending, OnExit, Runner, RunnerEvent};
 
+/// The ending of a program that could not start, or has failed a check.
+const NO_OWN_ENDING: Ending = Ending::Code(1);
+
 /// The current step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
@@ -34,6 +37,8 @@ pub(super) struct Duties {
     over: Option<Ballot>,
     /// Whether something is left that may act for ever.
     left_behind: bool,
+    /// How the program failed, if this host leaves for that reason.
+    ending: Option<Ending>,
 }
 
 /// A request to the mount.
@@ -62,6 +67,7 @@ impl Duties {
             remains: Remains::Nothing,
             over: None,
             left_behind: false,
+            ending: None,
         }
     }
 
@@ -96,6 +102,12 @@ impl Duties {
             if matches!(event, RunnerEvent::Gone(End::Left(_))) {
                 self.give_up(Wants::Resign, &mut told);
             }
+            if failure.is_some() && on_exit == OnExit::Leave && !is_left_alone {
+                self.ending.get_or_insert(match event {
+                    RunnerEvent::Ended(ending) => ending,
+                    _ => NO_OWN_ENDING,
+                });
+            }
             told.notices.push(Notice::Program(event));
             if let Some(why) = failure {
                 self.fail(why, on_exit, &mut told);
@@ -116,7 +128,9 @@ impl Duties {
 
     /// Starts nothing more under this ballot.
     fn give_up(&mut self, wants: Wants, told: &mut Told) {
-        told.wants = Some(wants);
+        if told.wants != Some(Wants::Leave) {
+            told.wants = Some(wants);
+        }
         self.over = self.ballot();
     }
 
@@ -251,9 +265,9 @@ impl Duties {
         self.runner.as_ref().is_none_or(Runner::is_idle)
     }
 
-    /// How the program ended, if it ended by itself.
-    pub(super) fn program_ending(&self) -> Option<Ending> {
-        self.runner.as_ref().and_then(Runner::ending)
+    /// How the program ended, if this host leaves for that reason.
+    pub(super) const fn program_ending(&self) -> Option<Ending> {
+        self.ending
     }
 
     /// The latest time for the next call of [`step`](Self::step).

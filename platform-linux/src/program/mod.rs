@@ -91,7 +91,7 @@ pub enum OnExit {
     Resign,
     /// This host starts the program again, after a pause that doubles from 1 s to 30 s
     Restart,
-    /// This host leaves the volume, and the exit code is the program's
+    /// This host leaves the volume, and the exit code is the program's, or 1 if its start or a check failed
     Leave,
 }
 

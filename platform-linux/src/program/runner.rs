@@ -139,7 +139,6 @@ pub struct Runner {
     is_purged: Arc<AtomicBool>,
     restart_at: Instant,
     restart_pause: Duration,
-    ending: Option<Ending>,
 }
 
 impl Runner {
@@ -177,7 +176,6 @@ impl Runner {
             is_purged: Arc::default(),
             restart_at: Instant(0),
             restart_pause: RESTART_PAUSE_MIN,
-            ending: None,
         }
     }
 
@@ -189,12 +187,11 @@ impl Runner {
         let counts = |event: &RunnerEvent| !is_stopping || !matches!(event, RunnerEvent::Condition(_));
         let event = self.events.try_iter().find(counts)?;
         let failure = match &event {
-            RunnerEvent::Ended(ending) => {
-                let by_itself = self.ended(now, Some(*ending));
-                by_itself.then(|| format!("the program ended with {ending}"))
-            }
+            RunnerEvent::Ended(ending) => self
+                .ended(now)
+                .then(|| format!("the program ended with {ending}")),
             // Without a run, not even the supervisor could be started.
-            RunnerEvent::Failed(why) => (self.run.is_none() || self.ended(now, None)).then(|| why.clone()),
+            RunnerEvent::Failed(why) => (self.run.is_none() || self.ended(now)).then(|| why.clone()),
             RunnerEvent::Condition(Condition::Failed(why)) if !is_left_alone => {
                 self.pause_before_restart(now);
                 self.stop(now, Instant::NEVER);
@@ -219,14 +216,13 @@ impl Runner {
     }
 
     /// Returns whether the program ended by itself. Other processes of it may still exist.
-    fn ended(&mut self, now: Instant, ending: Option<Ending>) -> bool {
+    fn ended(&mut self, now: Instant) -> bool {
         let Some(run) = &mut self.run else { return false };
         // The program was asked to end, by an order or because its right was running out.
         if run.stop_by.is_some() || now >= run.right.warn_at() {
             return false;
         }
         run.stop_by = Some(now);
-        self.ending = ending.or(self.ending);
         self.pause_before_restart(now);
         true
     }
@@ -332,11 +328,6 @@ impl Runner {
     /// Whether no process of the program is left.
     pub const fn is_idle(&self) -> bool {
         self.run.is_none()
-    }
-
-    /// How the program ended, if it ended by itself.
-    pub const fn ending(&self) -> Option<Ending> {
-        self.ending
     }
 
     /// The latest time for the next call of [`lead`](Self::lead).

@@ -83,7 +83,7 @@ fn stage_of(user: u32) -> Option<Stage> {
 fn no_limit_of_tasks_causes_a_panic_or_an_agent_without_its_input() {
     // The kernel counts the tasks of each user, so no other test may have this one.
     let user = 40_000 + std::process::id() % 10_000;
-    let mut inputs = Vec::new();
+    let (mut inputs, mut successes) = (Vec::new(), 0);
     for limit in 1..=20 {
         let Some(stage) = stage_of(user) else { return };
         let agent = stage.witness().with_file_name("fence_test");
@@ -93,14 +93,24 @@ fn no_limit_of_tasks_causes_a_panic_or_an_agent_without_its_input() {
         let fence = format!("--fence=agent:{}", agent.display());
         let options = [&fence, "--fence-param=1", "--disk=none", "--on-exit=leave"];
         let output = std::process::Command::new("timeout")
-            .args(["--signal=KILL", "10", "setpriv", &format!("--reuid={user}")])
+            .args(["--signal=KILL", "40", "setpriv", &format!("--reuid={user}")])
             .args(["prlimit", &format!("--nproc={limit}")])
             .wrap(&stage.command(&options, "true"))
-            .output();
-        let said = String::from_utf8(output.unwrap().stderr).unwrap();
+            .output()
+            .unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
         assert!(!said.contains("panicked"), "{limit} tasks: {said}");
+        assert!(
+            matches!(output.status.code(), Some(0..=5)),
+            "a hang with {limit} tasks: {said}"
+        );
+        if output.status.success() {
+            assert!(said.contains("program_ended"), "{limit} tasks: {said}");
+            successes += 1;
+        }
         inputs.extend(stage.lines());
     }
+    assert!(successes > 0, "every limit was too low");
     inputs.dedup();
     assert_eq!(inputs, ["some"]);
 }
