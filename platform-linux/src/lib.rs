@@ -27,6 +27,7 @@ pub mod disk;
 pub mod entropy;
 pub mod fence;
 pub mod host;
+mod inspect;
 mod kernel;
 pub mod kv;
 pub mod machine;

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use ostrakon_core::format::ids::{BootId, HostId};
 
+use crate::inspect;
+
 /// Identity of this machine, the same after each boot. 0 if `/etc/machine-id` has none.
 ///
 /// This is a hash, because the machine id itself must not be published.
@@ -38,7 +40,7 @@ fn kernels_boot_id(path: &Path) -> BootId {
 }
 
 fn host_id_from(path: &Path) -> HostId {
-    let text = fs::read_to_string(path).unwrap_or_default();
+    let text = inspect::read_to_string(path).unwrap_or_default();
     let id = text.trim();
     let drawn = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     // The file of an image that was never booted says "uninitialized", or is empty.
@@ -50,7 +52,7 @@ fn host_id_from(path: &Path) -> HostId {
 }
 
 fn boot_id_from(path: &Path) -> BootId {
-    let text = fs::read_to_string(path).unwrap_or_default();
+    let text = inspect::read_to_string(path).unwrap_or_default();
     let digits: String = text.trim().chars().filter(|&digit| digit != '-').collect();
     let value = (digits.len() == 32)
         .then(|| u128::from_str_radix(&digits, 16).ok())

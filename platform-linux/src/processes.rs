@@ -1,14 +1,13 @@
 //! The processes of this host, as `/proc` shows them.
 
-use std::fs;
-
 use rustix::process::{Pid, Signal};
+
+use crate::inspect::{self, entries};
 
 /// The group and the session of each process that has not ended. Zombies count as ended.
 pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    processes.filter_map(|process| {
-        let stat = stat_of(process.file_name().to_str()?.parse().ok()?)?;
+    entries("/proc".as_ref()).filter_map(|process| {
+        let stat = stat_of(process.file_name()?.to_str()?.parse().ok()?)?;
         let field = |number: usize| stat.split_whitespace().nth(number - 3);
         // The state is that of the first thread, which may end before the others.
         let has_ended = ["Z", "X"].contains(&field(3)?) && ["0", "1"].contains(&field(20)?);
@@ -38,7 +37,7 @@ pub(crate) fn start_of(pid: i32) -> Option<u64> {
 /// Fields of a process from its `stat` file in `/proc`, from the third on. The second is the name
 /// in parentheses, which may contain anything.
 pub(crate) fn stat_of(pid: i32) -> Option<String> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let stat = inspect::read(format!("/proc/{pid}/stat")).ok()?;
     Some(String::from_utf8_lossy(&stat).rsplit_once(')')?.1.to_owned())
 }
 

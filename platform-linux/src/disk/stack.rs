@@ -4,12 +4,13 @@
 //! Assumption A3 needs every write to end within `--io-timeout-ms`. By default, SCSI, iSCSI and
 //! multipath try for minutes, or for ever.
 
-use std::fs;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ostrakon_core::platform::time::Duration;
+
+use crate::inspect::{self, entries};
 
 /// Largest number of layers above a disk. A deeper tree contains a loop.
 const DEPTH_MAX: usize = 16;
@@ -161,9 +162,9 @@ impl Wait {
 
 /// Adds the disks below a device to `stack`, each with the waits of the layers above it.
 fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stack: &mut Stack) {
-    let folder = fs::canonicalize(folder).unwrap_or_else(|_| folder.to_owned());
+    let folder = inspect::canonicalize(folder).unwrap_or_else(|_| folder.to_owned());
     // A partition uses the queue of its disk.
-    let folder = match (folder.join("partition").exists(), folder.parent()) {
+    let folder = match (inspect::exists(&folder.join("partition")), folder.parent()) {
         (true, Some(disk)) => disk,
         _ => &folder,
     };
@@ -178,7 +179,7 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stac
     if depth == 0 || below.is_empty() {
         // The path that people know.
         let known = Path::new("/sys/block").join(name(folder));
-        let known = match fs::canonicalize(&known) {
+        let known = match inspect::canonicalize(&known) {
             Ok(found) if found == *folder => known,
             _ => folder.to_owned(),
         };
@@ -197,7 +198,7 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stac
             paths: 1,
             needs_long_waits: folder
                 .ancestors()
-                .any(|above| above.join("iscsi_session").exists())
+                .any(|above| inspect::exists(&above.join("iscsi_session")))
                 && is_under_multipath(folder),
         });
         return;
@@ -217,11 +218,11 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stac
 /// mirrors that work.
 pub(crate) fn is_private(folder: &Path) -> bool {
     let has = |file, test: fn(&str) -> bool| text(&folder.join(file)).is_some_and(|text| test(&text));
-    let is_disk = |path: &str| fs::metadata(path).is_ok_and(|found| found.file_type().is_block_device());
+    let is_disk = |path: &str| inspect::metadata(path).is_ok_and(|found| found.file_type().is_block_device());
     has("md/level", |level| !["raid0", "linear"].contains(&level))
         || has("dm/name", |name| LVM_PARTS.iter().any(|part| name.contains(part)))
         || has("loop/backing_file", is_disk)
-        || folder.join("bcache/cache_mode").exists()
+        || inspect::exists(&folder.join("bcache/cache_mode"))
 }
 
 /// Whether this layer may write although nobody uses it. Besides the private layers, these are a
@@ -290,7 +291,7 @@ fn scsi(folder: &Path) -> Vec<Wait> {
     };
     let tries = entries(&device.join("scsi_disk"))
         .map(|disk| disk.join("max_retries"))
-        .find(|file| file.exists());
+        .find(|file| inspect::exists(file));
     // -1 means without a limit.
     let retries = match tries.as_deref().map(number) {
         Some(Some(retries)) => u64::try_from(retries).ok(),
@@ -415,11 +416,6 @@ fn timer(file: PathBuf) -> Option<Wait> {
     })
 }
 
-pub(crate) fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path())
-}
-
 pub(crate) fn name(folder: &Path) -> String {
     folder
         .file_name()
@@ -429,7 +425,7 @@ pub(crate) fn name(folder: &Path) -> String {
 }
 
 pub(crate) fn text(file: &Path) -> Option<String> {
-    Some(fs::read_to_string(file).ok()?.trim().to_owned())
+    Some(inspect::read_to_string(file).ok()?.trim().to_owned())
 }
 
 fn number(file: &Path) -> Option<i64> {

@@ -1,5 +1,6 @@
 //! Tests with copies of sysfs from other machines.
 
+use std::fs;
 use std::os::unix::fs::symlink;
 
 use super::*;

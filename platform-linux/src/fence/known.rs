@@ -16,6 +16,7 @@ use super::{FenceAgent, Means};
 use crate::clock;
 use crate::disk::Access;
 use crate::host::hooks;
+use crate::inspect;
 use crate::offline::{Damage, Region, RegionState, Volume};
 use crate::program;
 use crate::runtime::{self, Found, Note};
@@ -79,7 +80,7 @@ pub(super) fn await_silence(means: &Means, victim: &LogEntry) -> Result<(), Stri
     );
     let note = means.runtime.copy_note(means.volume, rid);
     let note = note.map_err(|error| error.to_string())?;
-    if note.exists() {
+    if inspect::exists(&note) {
         return Err(runs_elsewhere);
     }
     let time = clock::std_duration(DEAD_AFTER_MIN) + means.write_time_max;
@@ -144,7 +145,7 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
 /// Runs --on-deposed if it is due, after the victim's last hook has ended.
 fn run_on_deposed(means: &Means, victim: &LogEntry) -> Result<(), String> {
     let hooked = means.runtime.hooked(means.volume, victim.ballot.rid);
-    if !hooked.exists() {
+    if !inspect::exists(&hooked) {
         return Ok(());
     }
     let (rid, term) = (victim.ballot.rid.to_string(), victim.ballot.term.0.to_string());

@@ -6,6 +6,7 @@ use std::{fs, io};
 use ostrakon_core::format::ids::VolumeId;
 
 use super::Directives;
+use crate::inspect;
 
 /// The folder of one service on one host.
 #[derive(Clone, Debug)]
@@ -41,7 +42,7 @@ impl StateDir {
 
     /// Without a valid file there are no directives, until another host tells them.
     pub(super) fn directives(&self) -> Directives {
-        let text = fs::read(self.0.join("directives")).unwrap_or_default();
+        let text = inspect::read(self.0.join("directives")).unwrap_or_default();
         serde_json::from_slice(&text).unwrap_or_default()
     }
 

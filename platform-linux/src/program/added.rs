@@ -1,12 +1,13 @@
 //! The mounts and addresses that an --on-elected command has added to this host.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use super::namespace::{self, Device};
 use super::remains::Addresses;
+use crate::inspect;
 use crate::runtime::write_note;
 
 /// What appeared while an --on-elected command ran. The kernel does not tell who added it.
@@ -50,7 +51,7 @@ impl Added {
 
     /// Reads the note of a dead mount. There is none if the mount died while its command ran.
     pub fn read(hooked: &Path) -> Self {
-        let note = fs::read_to_string(Self::note(hooked)).unwrap_or_default();
+        let note = inspect::read_to_string(Self::note(hooked)).unwrap_or_default();
         Self {
             devices: note.lines().filter_map(namespace::number).collect(),
             addresses: note.lines().filter_map(|line| line.parse().ok()).collect(),

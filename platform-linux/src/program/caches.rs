@@ -1,7 +1,6 @@
 //! Writes and drops the kernel's caches of disks and network filesystems, within a time limit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
@@ -15,6 +14,7 @@ use super::namespace::{self, Device};
 use super::remains::{held, is_busy, name, numbers, open};
 use super::under_way::{self, Disk};
 use super::{names, writers};
+use crate::inspect::{self, entries};
 use crate::kernel;
 
 /// How long writes may take after the program has ended. Less than the mount waits for its platform
@@ -29,10 +29,6 @@ const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
 /// How often a file server that cannot be reached is asked again.
 const SHARE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// File descriptors for the step of one disk, and for a walk through the layers of a disk in sysfs.
-const FILES_PER_DISK: usize = 2;
-const FILES_PER_WALK: usize = 24;
 
 /// A step for one disk or network filesystem. It may hang.
 #[derive(Clone, Copy)]
@@ -117,7 +113,7 @@ impl Disks {
     /// does not drop a page while it reads it.
     pub fn refresh(&self) -> Result<(), String> {
         self.restore_links();
-        let disks = FreeDisks::among(self)?;
+        let disks = FreeDisks::among(self);
         disks.uncounted().map_or(Ok(()), Err)?;
         let deadline = Instant::now() + REFRESH_TIME;
         run_all(&disks.unshared, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
@@ -160,10 +156,7 @@ impl Disks {
     }
 
     fn write_out_by(&self, deadline: Instant) -> Option<String> {
-        let disks = match FreeDisks::among(self) {
-            Ok(disks) => disks,
-            Err(why) => return Some(why),
-        };
+        let disks = FreeDisks::among(self);
         let round = |_| {
             run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.unshared, AWAIT_WRITES, deadline))
         };
@@ -306,8 +299,7 @@ fn is_over(disk: &Path, step: Step, begun: &mut BTreeSet<PathBuf>) -> bool {
 }
 
 fn all_devices() -> impl Iterator<Item = Device> {
-    let disks = fs::read_dir("/sys/dev/block").into_iter().flatten().flatten();
-    disks.filter_map(|disk| namespace::number(disk.file_name().to_str()?))
+    entries("/sys/dev/block".as_ref()).filter_map(|disk| namespace::number(disk.file_name()?.to_str()?))
 }
 
 /// Devices that are mounted, or that the kernel swaps to. It may write to these all the time.
@@ -316,10 +308,10 @@ fn in_use() -> BTreeSet<Device> {
     // The mount table names only one disk of a btrfs.
     let members = under_way::disks_of_each_btrfs().filter(|disks| !disks.is_disjoint(&devices));
     devices.extend(BTreeSet::from_iter(members.flatten()));
-    let swaps = fs::read_to_string("/proc/swaps").unwrap_or_default();
+    let swaps = inspect::read_to_string("/proc/swaps").unwrap_or_default();
     let swaps = swaps
         .lines()
-        .filter_map(|line| fs::metadata(line.split_whitespace().next()?).ok());
+        .filter_map(|line| inspect::metadata(line.split_whitespace().next()?).ok());
     devices.extend(swaps.map(|swap| numbers(swap.rdev())));
     devices
 }
@@ -333,11 +325,10 @@ struct FreeDisks {
 }
 
 impl FreeDisks {
-    /// Fails if this process is short of file descriptors. A disk or a write could then go unnoticed.
-    fn among(disks: &Disks) -> Result<Self, String> {
+    fn among(disks: &Disks) -> Self {
         let (named, mut free) = (disks.devices(), Self::default());
         if named.as_ref().is_some_and(BTreeSet::is_empty) {
-            return Ok(free);
+            return free;
         }
         let mounted = in_use();
         let counts = |device: &Device| named.as_ref().is_none_or(|named| is_related(*device, named));
@@ -351,20 +342,12 @@ impl FreeDisks {
             }
             free.all.insert(node);
         }
-        ensure_spare_files(FILES_PER_WALK + FILES_PER_DISK * free.all.len())?;
-        Ok(free)
+        free
     }
 
     fn uncounted(&self) -> Option<String> {
         self.unshared.iter().find_map(|disk| under_way::uncounted(disk))
     }
-}
-
-fn ensure_spare_files(count: usize) -> Result<(), String> {
-    let files = (0..count).map(|_| open(Path::new("/"), OFlags::PATH));
-    files.collect::<Result<Vec<_>, _>>().map(drop).map_err(|errno| {
-        format!("the checks of the disks need {count} free file descriptors: {errno}. Raise the limit of open files")
-    })
 }
 
 /// Whether a device is one of the `named`, is made from one, or is a part of what one is made from.
@@ -384,11 +367,7 @@ fn flush(disk: &Path) {
     });
     // An offline disk cannot be opened, but keeps its cache until its path returns. `sync` reaches
     // that cache: each write then succeeds or is dropped. An empty drive has another error.
-    // `sync` also needs no file descriptor.
-    if matches!(
-        flushed,
-        Err(Errno::NXIO | Errno::MFILE | Errno::NFILE | Errno::NOMEM)
-    ) {
+    if matches!(flushed, Err(Errno::NXIO | Errno::NOMEM)) {
         rustix::fs::sync();
     }
 }
@@ -436,6 +415,8 @@ fn flush_share(root: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use super::{DiskSockets, Disks};
-use crate::disk::stack::entries;
+use crate::inspect::{self, entries};
 
 /// How often the counters are read. They also grow on healthy hosts, for example by SMART queries,
 /// so the time of the last error matters.
@@ -96,11 +96,11 @@ impl DiskErrors {
 
 /// The counters of failed and timed-out commands. Leaves out empty drives, where every poll fails.
 fn counters() -> BTreeMap<PathBuf, String> {
-    let is_empty = |disk: PathBuf| fs::read(disk.join("size")).is_ok_and(|size| size == b"0\n");
+    let is_empty = |disk: PathBuf| inspect::read(disk.join("size")).is_ok_and(|size| size == b"0\n");
     entries(Path::new("/sys/class/scsi_disk"))
         .filter(|disk| !entries(&disk.join("device/block")).any(is_empty))
         .flat_map(|disk| ["device/ioerr_cnt", "device/iotmo_cnt"].map(|name| disk.join(name)))
-        .filter_map(|file| fs::read_to_string(&file).ok().map(|count| (file, count)))
+        .filter_map(|file| inspect::read_to_string(&file).ok().map(|count| (file, count)))
         .collect()
 }
 

@@ -8,9 +8,11 @@
 //! tell which socket that is. So every outgoing connection counts on a host that has used NBD.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::{fs, io};
+
+use crate::inspect::{self, entries};
 
 /// The usual port of a target. It also counts if no session has named it.
 const USUAL_PORT: u16 = 3260;
@@ -79,12 +81,9 @@ impl DiskSockets {
 
     /// Notes what is in use now, and returns the [`connections`](Self::connections) of iSCSI.
     fn look_at_disks(&mut self) -> Option<Vec<Connection>> {
-        let disks = fs::read_dir(self.root.join("sys/class/block"))
-            .into_iter()
-            .flatten();
-        self.has_nbd |= disks.flatten().any(|disk| {
-            let stat = || fs::read_to_string(disk.path().join("stat")).unwrap_or_default();
-            disk.file_name().as_encoded_bytes().starts_with(b"nbd")
+        self.has_nbd |= entries(&self.root.join("sys/class/block")).any(|disk| {
+            let stat = || inspect::read_to_string(disk.join("stat")).unwrap_or_default();
+            crate::disk::stack::name(&disk).starts_with("nbd")
                 && stat().split_whitespace().any(|count| count != "0")
         });
         let connections = self.connections()?;
@@ -108,7 +107,7 @@ impl DiskSockets {
     }
 
     fn outgoing_ports(&self) -> Option<RangeInclusive<u16>> {
-        let range = fs::read_to_string(self.root.join(OUTGOING_PORTS)).ok()?;
+        let range = inspect::read_to_string(self.root.join(OUTGOING_PORTS)).ok()?;
         let (first, last) = range.trim().split_once('\t')?;
         Some(first.parse().ok()?..=last.parse().ok()?)
     }
@@ -138,20 +137,20 @@ impl DiskSockets {
 
     /// `None` if the kernel has not loaded iSCSI.
     fn connections(&self) -> Option<Vec<Connection>> {
-        let folders = fs::read_dir(self.root.join("sys/class/iscsi_connection")).ok()?;
-        let connections = folders.flatten().map(|folder| {
-            let text = |name| fs::read_to_string(folder.path().join(name)).unwrap_or_default();
+        let class = self.root.join("sys/class/iscsi_connection");
+        let connections = entries(&class).map(|folder| {
+            let text = |name| inspect::read_to_string(folder.join(name)).unwrap_or_default();
             Connection {
                 // The file `port` cannot be read after a failure.
                 port: text("persistent_port").trim().parse().ok(),
                 has_failed: ["failed", "down"].contains(&text("state").trim()),
             }
         });
-        Some(connections.collect())
+        inspect::exists(&class).then(|| connections.collect())
     }
 
     fn sockets(&self) -> io::Result<Vec<Socket>> {
-        let table = |name| fs::read_to_string(self.root.join("proc/net").join(name));
+        let table = |name| inspect::read_to_string(self.root.join("proc/net").join(name));
         let ipv6 = match table("tcp6") {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read?,
@@ -183,6 +182,8 @@ impl Socket {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::fs;
+
     use super::*;
 
     /// A folder in place of sysfs and procfs, with one connection to port 3261.

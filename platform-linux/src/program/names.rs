@@ -13,6 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::namespace::{self, Device};
+use crate::inspect;
 use crate::machine;
 use crate::runtime::RuntimeDir;
 
@@ -40,18 +41,18 @@ pub fn restore_link(name: &Path) {
     // The caller reports a name that is still missing.
     let _ = match namespace::block_device(name) {
         Some(device) => note_of(name).and_then(|note| fs::write(note, describe(device)).ok()),
-        None if name.exists() => None,
+        None if inspect::exists(name) => None,
         None => ask_udev(name),
     };
 }
 
 fn ask_udev(name: &Path) -> Option<()> {
-    let noted = fs::read_to_string(note_of(name)?).ok()?;
+    let noted = inspect::read_to_string(note_of(name)?).ok()?;
     let (number, _) = noted.split_once(' ')?;
     namespace::number(number).filter(|&device| describe(device) == noted)?;
     fs::write(format!("/sys/dev/block/{number}/uevent"), "change").ok()?;
     let deadline = Instant::now() + LINK_TIME;
-    while !name.exists() && Instant::now() < deadline {
+    while !inspect::exists(name) && Instant::now() < deadline {
         thread::sleep(LINK_INTERVAL);
     }
     Some(())
@@ -68,6 +69,6 @@ fn describe(device @ (major, minor): Device) -> String {
 
 /// The inode of a device in sysfs. A later device with the same number has another inode.
 fn identity((major, minor): Device) -> Option<u64> {
-    let folder = fs::metadata(format!("/sys/dev/block/{major}:{minor}"));
+    let folder = inspect::metadata(format!("/sys/dev/block/{major}:{minor}"));
     folder.ok().map(|folder| folder.ino())
 }

@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
 use rustix::thread::{CapabilitySet, CapabilitySets, UnshareFlags};
 
+use crate::inspect::{self, entries};
 use crate::kernel;
 
 /// A block device, by its major and minor number.
@@ -116,7 +117,7 @@ fn hide_block_devices() -> io::Result<()> {
 /// Unmounts `/dev` in the program's namespace. Returns `false` if a device that was opened there is
 /// still open. A write of Linux AIO keeps its file open, wherever in the kernel it waits.
 pub(super) fn release_devices() -> bool {
-    let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let table = inspect::read("/proc/self/mountinfo").unwrap_or_default();
     let table = String::from_utf8_lossy(&table);
     let paths = table.lines().filter_map(|line| line.split(' ').nth(4));
     // Without a table, the mounts below `/dev` keep it busy.
@@ -149,7 +150,7 @@ pub(crate) fn backing_device(file: &str) -> Option<Device> {
 }
 
 fn is_in_user_namespace() -> bool {
-    let map = fs::read_to_string("/proc/self/uid_map");
+    let map = inspect::read_to_string("/proc/self/uid_map");
     map.is_ok_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"]))
 }
 
@@ -231,7 +232,7 @@ impl Mounts {
             // This fails if something else is mounted over it, or if the filesystem does not
             // support it. The kernel then goes on writing, and this host is not silent before it
             // has finished.
-            let _ = File::open(&mounted.path).and_then(|root| match is_on(&root, mounted.device)? {
+            let _ = inspect::open(&mounted.path).and_then(|root| match is_on(&root, mounted.device)? {
                 true => kernel::shut_down_filesystem(&root),
                 false => Ok(()),
             });
@@ -247,7 +248,7 @@ pub(super) fn mounted_here() -> BTreeSet<Device> {
 
 /// Mount points of the writable network and cluster filesystems of this process.
 pub(super) fn shares() -> BTreeSet<PathBuf> {
-    let table = fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let table = inspect::read("/proc/self/mountinfo").unwrap_or_default();
     let share = |line: &str| {
         let (mount, filesystem) = line.split_once(" - ")?;
         let mut fields = filesystem.split(' ');
@@ -261,7 +262,7 @@ pub(super) fn shares() -> BTreeSet<PathBuf> {
 }
 
 fn mounted_in(process: &Path, left_out: &[&str]) -> BTreeSet<Device> {
-    let table = fs::read(process.join("mountinfo")).unwrap_or_default();
+    let table = inspect::read(process.join("mountinfo")).unwrap_or_default();
     let mounted = String::from_utf8_lossy(&table);
     mounted
         .lines()
@@ -278,16 +279,16 @@ fn mounted_in(process: &Path, left_out: &[&str]) -> BTreeSet<Device> {
 pub(super) fn mounted_anywhere() -> BTreeSet<Device> {
     let (mut namespaces, mut devices) = (BTreeSet::new(), BTreeSet::new());
     let mut first_mounts = BTreeSet::new();
-    let user = fs::read_link("/proc/self/ns/user").ok();
-    for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let namespace = |kind| fs::read_link(process.path().join("ns").join(kind)).ok();
+    let user = inspect::read_link("/proc/self/ns/user").ok();
+    for process in entries("/proc".as_ref()) {
+        let namespace = |kind| inspect::read_link(process.join("ns").join(kind)).ok();
         // A process without a namespace has ended. Some entries are not processes.
         let is_new = match namespace("mnt") {
             Some(link) => namespace("user") == user && namespaces.insert(link),
-            None => first_mount(&process.path()).is_some_and(|line| first_mounts.insert(line)),
+            None => first_mount(&process).is_some_and(|line| first_mounts.insert(line)),
         };
         if is_new {
-            devices.extend(mounted_in(&process.path(), &[]));
+            devices.extend(mounted_in(&process, &[]));
         }
     }
     devices
@@ -297,10 +298,10 @@ pub(super) fn mounted_anywhere() -> BTreeSet<Device> {
 /// sandbox can read this line, but not the links to the namespaces. `None` if the process has
 /// another user namespace.
 fn first_mount(process: &Path) -> Option<Vec<u8>> {
-    if fs::read(process.join("uid_map")).ok() != fs::read("/proc/self/uid_map").ok() {
+    if inspect::read(process.join("uid_map")).ok() != inspect::read("/proc/self/uid_map").ok() {
         return None;
     }
-    let table = BufReader::new(File::open(process.join("mountinfo")).ok()?);
+    let table = BufReader::new(inspect::open(process.join("mountinfo")).ok()?);
     table.split(b'\n').next()?.ok()
 }
 
@@ -336,7 +337,7 @@ fn parse(line: &str) -> Option<Mounted> {
 }
 
 pub(crate) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
-    let found = fs::metadata(path).ok()?;
+    let found = inspect::metadata(path).ok()?;
     let device = found.rdev();
     found
         .file_type()

@@ -16,6 +16,7 @@ use rustix::io::Errno;
 use super::Added;
 use super::namespace::{self, Device};
 use super::wire::Report;
+use crate::inspect::{self, entries};
 use crate::netlink::{self, Link, number};
 use crate::runtime::{Note, write_note};
 
@@ -82,7 +83,7 @@ impl Addresses {
 /// # Errors
 /// An error of the system, if the note or the addresses cannot be read.
 pub(crate) fn added_since_note(note: &Path) -> io::Result<Option<IpAddr>> {
-    let text = match fs::read(note) {
+    let text = match inspect::read(note) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         text => text?,
     };
@@ -158,14 +159,14 @@ pub(super) fn is_busy(node: &Path) -> bool {
 
 pub(super) fn open(path: &Path, more: OFlags) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | more;
-    rustix::fs::open(path, flags, Mode::empty())
+    inspect::outwait_shortage(path, |path| rustix::fs::open(path, flags, Mode::empty()))
 }
 
 /// Path of a device. `None` if the device is gone. In a container, the device may have another name
 /// than the kernel's, also in a subfolder.
 pub(crate) fn name(device: Device) -> Option<PathBuf> {
     let (major, minor) = device;
-    let told = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
+    let told = inspect::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
     let name = told.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
     let usual = Path::new("/dev").join(name);
     let named = Some(&usual).filter(|usual| is_node(usual, device)).cloned();
@@ -177,7 +178,7 @@ pub(crate) fn name(device: Device) -> Option<PathBuf> {
 }
 
 fn is_node(path: &Path, device: Device) -> bool {
-    let found = fs::metadata(path)
+    let found = inspect::metadata(path)
         .ok()
         .filter(|node| node.file_type().is_block_device());
     found.is_some_and(|node| numbers(node.rdev()) == device)
@@ -185,9 +186,8 @@ fn is_node(path: &Path, device: Device) -> bool {
 
 /// Looks for the device in a folder and below. Skips world-writable folders and links to folders.
 fn find_node(folder: &Path, device: Device) -> Option<PathBuf> {
-    let mut entries = fs::read_dir(folder).ok()?.flatten();
-    entries.find_map(|entry| {
-        let (path, found) = (entry.path(), entry.metadata().ok()?);
+    entries(folder).find_map(|path| {
+        let found = inspect::symlink_metadata(&path).ok()?;
         match found.is_dir() {
             true if found.mode() & 0o002 == 0 => find_node(&path, device),
             true => None,

@@ -15,7 +15,6 @@
 //! has happened there since the read began, the device must answer another read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -28,6 +27,7 @@ use rustix::io::Errno;
 use super::namespace::{self, Device};
 use super::remains::{numbers, open};
 use crate::disk::{AlignedBuffer, stack};
+use crate::inspect::{self, entries};
 
 /// Shortest pause between two looks at the counters. The pause grows while a disk hangs.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);
@@ -54,7 +54,7 @@ pub(super) struct Disk(PathBuf);
 
 /// Returns when the disk has no write that began before this call.
 pub(super) fn await_writes(node: &Path) {
-    if let Ok(found) = fs::metadata(node) {
+    if let Ok(found) = inspect::metadata(node) {
         Disk::of(numbers(found.rdev())).await_writes(|| Disk::ask(node).is_some());
     }
 }
@@ -76,12 +76,14 @@ pub(super) fn fails(node: &Path) -> bool {
 
 fn read_first_block(node: &Path) -> Result<usize, Errno> {
     let (file, mut block) = (open(node, OFlags::DIRECT)?, AlignedBuffer::blocks(1));
-    rustix::io::retry_on_intr(|| rustix::io::pread(&file, block.bytes_mut(), 0))
+    inspect::outwait_shortage(node, |_| {
+        rustix::io::retry_on_intr(|| rustix::io::pread(&file, block.bytes_mut(), 0))
+    })
 }
 
 /// Describes a disk whose requests the kernel does not count. Nobody can wait for these requests.
 pub(super) fn uncounted(node: &Path) -> Option<String> {
-    let disk = Disk::of(numbers(fs::metadata(node).ok()?.rdev()));
+    let disk = Disk::of(numbers(inspect::metadata(node).ok()?.rdev()));
     let is_hidden = || matches!(open(node, OFlags::empty()), Err(Errno::ACCESS | Errno::PERM));
     (disk.is_uncounted() && !is_hidden()).then(|| {
         format!(
@@ -94,9 +96,8 @@ pub(super) fn uncounted(node: &Path) -> Option<String> {
 
 /// The disks of each btrfs that the kernel has mounted.
 pub(super) fn disks_of_each_btrfs() -> impl Iterator<Item = BTreeSet<Device>> {
-    let filesystems = fs::read_dir("/sys/fs/btrfs").into_iter().flatten().flatten();
-    filesystems.map(|filesystem| {
-        let disks = Disk::all_in(&filesystem.path().join("devices"));
+    entries("/sys/fs/btrfs".as_ref()).map(|filesystem| {
+        let disks = Disk::all_in(&filesystem.join("devices"));
         disks.filter_map(|disk| disk.device()).collect()
     })
 }
@@ -117,7 +118,7 @@ impl Disk {
     /// up earlier requests as well. `None` if the disk is hidden from this process, and so from all
     /// that it starts.
     fn ask(node: &Path) -> Option<Self> {
-        let disk = Self::of(numbers(fs::metadata(node).ok()?.rdev()));
+        let disk = Self::of(numbers(inspect::metadata(node).ok()?.rdev()));
         let answer = match disk.takes_reads() {
             true => read_first_block(node).map(drop),
             false => open(node, OFlags::DIRECT).map(drop),
@@ -134,7 +135,9 @@ impl Disk {
     /// Whether the kernel leaves the requests of this disk out of `inflight`. A device without its
     /// own queue passes them on to a disk, or keeps them in memory.
     fn is_uncounted(&self) -> bool {
-        self.0.join("mq").exists() && self.text("queue/iostats").trim() == "0" && self.number("size", 0) > 0
+        inspect::exists(&self.0.join("mq"))
+            && self.text("queue/iostats").trim() == "0"
+            && self.number("size", 0) > 0
     }
 
     /// Describes a connection of this disk that has carried writes, and is down.
@@ -142,7 +145,7 @@ impl Disk {
     /// A closed socket withdraws nothing from the queues of the network card. The target takes such
     /// a write until it learns that the connection has ended.
     pub(super) fn lost_connection(&self) -> Option<String> {
-        let disk = fs::canonicalize(&self.0).ok()?;
+        let disk = inspect::canonicalize(&self.0).ok()?;
         let paths = stack::nvme_paths(&disk).into_iter().chain([disk]).map(Self);
         paths.filter(|path| path.number("stat", ENDED_WRITES) > 0).find_map(|path| {
             Some(format!(
@@ -247,7 +250,7 @@ impl Disk {
     }
 
     fn above(&self) -> impl Iterator<Item = Self> + use<> {
-        let partitions = Self::all_in(&self.0).filter(|part| part.0.join("partition").exists());
+        let partitions = Self::all_in(&self.0).filter(|part| inspect::exists(&part.0.join("partition")));
         self.holders().chain(partitions)
     }
 
@@ -260,8 +263,7 @@ impl Disk {
     }
 
     fn all_in(folder: &Path) -> impl Iterator<Item = Self> + use<> {
-        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-        entries.map(|entry| Self(entry.path()))
+        entries(folder).map(Self)
     }
 
     /// 0 if this kind of disk has no such number.
@@ -272,12 +274,14 @@ impl Disk {
     }
 
     fn text(&self, file: &str) -> String {
-        fs::read_to_string(self.0.join(file)).unwrap_or_default()
+        inspect::read_to_string(self.0.join(file)).unwrap_or_default()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn disk(folder: &Path, files: &[(&str, &str)]) -> Disk {

@@ -4,7 +4,8 @@
 //! disk succeeds beside such a process.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -15,7 +16,7 @@ use rustix::thread::CapabilitySet;
 
 use super::namespace::Device;
 use super::remains::BUSY_TIME;
-use crate::disk::stack::entries;
+use crate::inspect::{self, entries};
 
 /// Pause between two looks at all processes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -47,16 +48,16 @@ pub(super) fn may_inspect_all() -> bool {
 
 fn find(devices: &BTreeSet<Device>) -> Option<String> {
     // This process opens the disks to register its keys.
-    let own = fs::read_link("/proc/self").ok();
-    fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
-        let pid: u32 = process.file_name().to_str()?.parse().ok()?;
-        if own.as_deref() == Some(Path::new(&process.file_name())) {
+    let own = inspect::read_link("/proc/self").ok();
+    entries("/proc".as_ref()).find_map(|process| {
+        let pid: u32 = process.file_name()?.to_str()?.parse().ok()?;
+        if own.as_deref() == process.file_name().map(Path::new) {
             return None;
         }
-        let thread = living_thread(&process.path())?;
+        let thread = living_thread(&process)?;
         let mut files = entries(&thread.join("fd")).chain(shared_mappings(&thread));
         let node = files.find_map(|file| written_node(&file, devices))?;
-        let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
+        let name = inspect::read_to_string(process.join("comm")).unwrap_or_default();
         Some(format!(
             "process {pid} ({}) has {} open for writing",
             name.trim_end().escape_debug(),
@@ -69,7 +70,7 @@ fn find(devices: &BTreeSet<Device>) -> Option<String> {
 /// thread has ended. `/proc` does not list the other threads, but has a folder for each.
 fn living_thread(process: &Path) -> Option<PathBuf> {
     let mut threads = entries(&process.join("task"));
-    let thread = threads.find(|thread| fs::read_link(thread.join("exe")).is_ok())?;
+    let thread = threads.find(|thread| inspect::read_link(thread.join("exe")).is_ok())?;
     Some(process.with_file_name(thread.file_name()?))
 }
 
@@ -82,18 +83,26 @@ fn shared_mappings(thread: &Path) -> Vec<PathBuf> {
         let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).ok());
         Some(thread.join(format!("map_files/{:x}-{:x}", start?, end?)))
     };
-    let maps = fs::read(thread.join("maps")).unwrap_or_default();
-    String::from_utf8_lossy(&maps).lines().filter_map(link).collect()
+    // Line by line, because any user can make this file very large.
+    let links = inspect::outwait_shortage(thread, |thread| {
+        let mut links = Vec::new();
+        for line in BufReader::new(File::open(thread.join("maps"))?).split(b'\n') {
+            links.extend(link(&String::from_utf8_lossy(&line?)));
+        }
+        io::Result::Ok(links)
+    });
+    links.unwrap_or_default()
 }
 
 /// The path of this open file, if it is one of the devices and is open for writing.
 fn written_node(link: &Path, devices: &BTreeSet<Device>) -> Option<PathBuf> {
-    if fs::symlink_metadata(link).ok()?.mode() & WRITABLE == 0 {
+    if inspect::symlink_metadata(link).ok()?.mode() & WRITABLE == 0 {
         return None;
     }
     // The file may be on a share that hangs. With this flag the kernel answers from its cache.
-    let found = statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE).ok()?;
+    let ask = |link| statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
+    let found = inspect::outwait_shortage(link, ask).ok()?;
     let is_block = FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice;
     let is_named = is_block && devices.contains(&(found.stx_rdev_major, found.stx_rdev_minor));
-    is_named.then(|| fs::read_link(link).unwrap_or_default())
+    is_named.then(|| inspect::read_link(link).unwrap_or_default())
 }

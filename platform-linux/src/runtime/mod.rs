@@ -38,7 +38,7 @@ use rustix::process::{Pid, PidfdFlags};
 pub(crate) use note::{Note, write_note};
 
 use crate::complain::complain;
-use crate::disk::stack::entries;
+use crate::inspect::{self, entries};
 use crate::machine;
 use crate::processes::{group_lives, start_of};
 
@@ -198,7 +198,7 @@ impl RuntimeDir {
     pub fn is_confirmed(&self, volume: VolumeId, leader: Ballot) -> bool {
         let dir = self.volume_dir(volume);
         let term = || {
-            fs::read_to_string(dir.join(format!("{}.fenced", leader.rid)))
+            inspect::read_to_string(dir.join(format!("{}.fenced", leader.rid)))
                 .ok()?
                 .parse()
                 .ok()
@@ -219,7 +219,7 @@ impl RuntimeDir {
     /// Why this host could not fence a leader in its last try.
     pub(crate) fn unfenced(&self, volume: VolumeId, leader: Ballot) -> Option<String> {
         check(&self.volume_dir(volume)).ok()?;
-        fs::read_to_string(self.unfenced_note(volume, leader)).ok()
+        inspect::read_to_string(self.unfenced_note(volume, leader)).ok()
     }
 
     fn unfenced_note(&self, volume: VolumeId, leader: Ballot) -> PathBuf {
@@ -228,16 +228,15 @@ impl RuntimeDir {
 
     /// Whether [`confirm`](Self::confirm) was called for any leader less than `time` ago.
     pub(crate) fn has_confirmed_within(&self, volume: VolumeId, time: std::time::Duration) -> bool {
-        let age = |note: &Path| fs::metadata(note).ok()?.modified().ok()?.elapsed().ok();
+        let age = |note: &Path| inspect::metadata(note).ok()?.modified().ok()?.elapsed().ok();
         self.files(volume, "fenced")
             .any(|note| age(&note).is_none_or(|age| age < time))
     }
 
     /// The files of a volume with this extension.
     fn files(&self, volume: VolumeId, extension: &str) -> impl Iterator<Item = PathBuf> {
-        let files = fs::read_dir(self.volume_dir(volume)).into_iter().flatten();
-        let paths = files.flatten().map(|file| file.path());
-        paths.filter(move |path| path.extension().is_some_and(|found| found == extension))
+        entries(&self.volume_dir(volume))
+            .filter(move |path| path.extension().is_some_and(|found| found == extension))
     }
 
     /// A file that exists while the --on-deposed command of a mount is due on this host.
@@ -253,7 +252,7 @@ impl RuntimeDir {
 
     /// The notes of a mount that list devices, a line each.
     pub(crate) fn mounted(&self, volume: VolumeId, rid: Rid) -> String {
-        let read = |note| fs::read_to_string(self.note(volume, rid, note)).unwrap_or_default();
+        let read = |note| inspect::read_to_string(self.note(volume, rid, note)).unwrap_or_default();
         [Note::Mounted, Note::Unmounted].map(read).join("\n")
     }
 
@@ -266,7 +265,7 @@ impl RuntimeDir {
     /// The file of [`MountLock::note_open_device`], if it exists.
     pub(crate) fn open_device(&self, volume: VolumeId) -> Option<PathBuf> {
         let note = self.volume_dir(volume).join(open_device_note());
-        (check(&self.volume_dir(volume)).is_ok() && note.exists()).then_some(note)
+        (check(&self.volume_dir(volume)).is_ok() && inspect::exists(&note)).then_some(note)
     }
 
     /// Whether this mount has left this note.
@@ -278,7 +277,7 @@ impl RuntimeDir {
     /// whether it was such a mount. A full confirmation would skip that command.
     pub(crate) fn confirm_agent_stop(&self, volume: VolumeId, rid: Rid) -> bool {
         let hooked = self.hooked(volume, rid);
-        let is_due = hooked.exists() && matches!(self.look(volume, rid), Found::Dead);
+        let is_due = inspect::exists(&hooked) && matches!(self.look(volume, rid), Found::Dead);
         is_due && fs::remove_file(hooked.with_extension(Note::Agent.extension())).is_ok()
     }
 
@@ -304,12 +303,8 @@ impl RuntimeDir {
 
     /// State of a mount of any volume. Rids are random, so no two volumes have the same.
     pub fn look_everywhere(&self, rid: Rid) -> Found {
-        let volumes = fs::read_dir(self.0.join("ostrakon"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        volumes
-            .map(|volume| look_at(&volume.path().join(format!("{rid}.lock"))))
+        entries(&self.0.join("ostrakon"))
+            .map(|volume| look_at(&volume.join(format!("{rid}.lock"))))
             .find(|found| !matches!(found, Found::Unknown))
             .unwrap_or(Found::Unknown)
     }
@@ -347,11 +342,12 @@ impl MountLock {
     /// Notes until the next boot that a device of the program has stayed open. No later mount can
     /// check that again, so this also removes the lock file.
     pub(crate) fn note_open_device(&self) {
+        // First, because the process may end while it waits for a file descriptor.
+        self.remove();
         let note = self.path.with_file_name(open_device_note());
-        if let Err(error) = File::create(&note) {
+        if let Err(error) = inspect::outwait_shortage(&note, File::create) {
             complain(format_args!("{}: {error}. Reboot this host", note.display()));
         }
-        self.remove();
     }
 
     /// Leaves a note for the next mount of this host, or takes it back.
@@ -394,7 +390,7 @@ pub(crate) fn note_process(path: &Path, pid: u32) -> io::Result<()> {
 
 /// The pid of the process noted in a file, if it or another process of its group has not ended.
 pub(crate) fn noted_process(path: &Path) -> Option<i32> {
-    let note = fs::read_to_string(path).ok()?;
+    let note = inspect::read_to_string(path).ok()?;
     let (pid, started) = note.split_once(' ')?;
     let process = Holder {
         pid: pid.parse().ok()?,
@@ -428,7 +424,7 @@ fn check(path: &Path) -> Result<(), String> {
     let path = std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let own = rustix::process::geteuid().as_raw();
     for part in path.ancestors() {
-        let meta = match fs::symlink_metadata(part) {
+        let meta = match inspect::symlink_metadata(part) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             found => found.map_err(|error| format!("{}: {error}", part.display()))?,
         };
@@ -453,7 +449,7 @@ fn look_at(path: &Path) -> Found {
     if path.parent().is_none_or(|dir| check(dir).is_err()) {
         return Found::Unknown;
     }
-    let Ok(mut file) = File::open(path) else {
+    let Ok(mut file) = inspect::open(path) else {
         return Found::Unknown;
     };
     // A shared lock, so that two processes that look at once do not take each other for the mount.
@@ -552,7 +548,7 @@ fn has_not_ended(process: &Holder) -> bool {
 }
 
 fn pid_namespace() -> String {
-    fs::read_link("/proc/self/ns/pid").map_or_else(
+    inspect::read_link("/proc/self/ns/pid").map_or_else(
         |_| "unknown".to_owned(),
         |link| link.to_string_lossy().into_owned(),
     )

@@ -7,6 +7,7 @@ use std::fs;
 use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::symlink;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -22,7 +23,7 @@ const RUNS: &str = "exec 2>/dev/null; trap 'exit 0' TERM; echo runs >>$W; while 
 
 /// The disk is a file in a frozen filesystem. So it answers reads, but holds a write.
 /// `DISK` in the options stands for it. Checks whether the stop waits for the write.
-fn stop_beside_a_direct_write(options: &[&str], waits: bool) {
+fn stop_beside_a_direct_write(options: &[&str], waits: bool, meanwhile: fn(&Mount)) {
     let Some(stage) = Stage::new("a write under way") else {
         return;
     };
@@ -57,6 +58,7 @@ fn stop_beside_a_direct_write(options: &[&str], waits: bool) {
         true => std::thread::sleep(Duration::from_millis(400)),
         false => drop(host.wait("program_gone")),
     }
+    meanwhile(&host);
     let was_gone = host.so_far().iter().any(|told| told["event"] == "program_gone");
     command("fsfreeze", &["--unfreeze", &folder]).unwrap();
 
@@ -69,13 +71,25 @@ fn stop_beside_a_direct_write(options: &[&str], waits: bool) {
 
 #[test]
 fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
-    stop_beside_a_direct_write(&[], true);
-    stop_beside_a_direct_write(&["--disk", "DISK"], true);
+    stop_beside_a_direct_write(&[], true, |_| ());
+    stop_beside_a_direct_write(&["--disk", "DISK"], true, |_| ());
+}
+
+/// A counter that cannot be read must not count as zero.
+#[test]
+fn a_shortage_of_file_descriptors_does_not_end_the_wait_for_a_write() {
+    stop_beside_a_direct_write(&[], true, |host| {
+        let pid = host.pid().as_raw_nonzero().to_string();
+        for limit in ["--nofile=3:", "--nofile=1024:"] {
+            command("prlimit", &["--pid", &pid, limit]).expect("the host still runs");
+            std::thread::sleep(Duration::from_millis(400));
+        }
+    });
 }
 
 #[test]
 fn a_clean_stop_does_not_wait_for_a_disk_that_is_not_named() {
-    stop_beside_a_direct_write(&["--disk", "none"], false);
+    stop_beside_a_direct_write(&["--disk", "none"], false, |_| ());
 }
 
 /// No counter has a write that waits in the I/O scheduler. But it keeps its file open, as this test
@@ -186,18 +200,21 @@ fn a_disk_that_counts_no_requests_permits_no_clean_stop_and_no_start() {
     assert_left(host, "counts no requests");
 }
 
-/// A check that cannot open a file finds no disk, and so no write.
 #[test]
-fn a_host_that_is_short_of_file_descriptors_does_not_stop_cleanly() {
-    let Some(stage) = Stage::new("few file descriptors") else {
+fn a_lasting_shortage_of_file_descriptors_ends_the_process() {
+    let Some(stage) = Stage::new("no file descriptors") else {
         return;
     };
-    let host = stage.host(1, &[AGENT, &["--disk", &stage.disks[1]]].concat(), RUNS);
+    let events = stage.path("events");
+    let mut host = stage.command(1, &[AGENT, &["--events", &events]].concat(), RUNS);
+    host.stderr(fs::File::create(stage.path("said")).unwrap());
+    let mut host = Mount::start(host);
     stage.wait_for("runs");
     let pid = host.pid().as_raw_nonzero().to_string();
-    let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
-    command("prlimit", &["--pid", &pid, &format!("--nofile={}", open + 12)]).unwrap();
-    assert_left(host, "Raise the limit of open files");
+    command("prlimit", &["--pid", &pid, "--nofile=3", "--core=0"]).unwrap();
+    assert_eq!(host.end().signal(), Some(Signal::ABORT.as_raw()));
+    let said = fs::read_to_string(stage.path("said")).unwrap();
+    assert!(said.contains("Raise the limit of open files"), "{said}");
 }
 
 /// Starts a host that sees no process with more rights than its own, as in the unit `ostrakon@`.

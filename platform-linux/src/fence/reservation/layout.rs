@@ -4,10 +4,10 @@
 //! always covers a whole unit.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::disk::stack::{entries, is_multipath, is_private, name, text};
+use crate::disk::stack::{is_multipath, is_private, name, text};
+use crate::inspect::{self, entries};
 use crate::program::namespace::{self, Device};
 
 /// The commands that a unit understands.
@@ -43,7 +43,7 @@ pub(super) fn below(devices: &[PathBuf]) -> Result<Vec<Layout>, String> {
 }
 
 fn folder_of(path: &Path) -> Result<PathBuf, String> {
-    fs::metadata(path).map_err(|error| error.to_string())?;
+    inspect::metadata(path).map_err(|error| error.to_string())?;
     let (major, minor) =
         namespace::block_device(path).ok_or("expected a block device: a file has no reservations")?;
     Ok(format!("/sys/dev/block/{major}:{minor}").into())
@@ -51,7 +51,10 @@ fn folder_of(path: &Path) -> Result<PathBuf, String> {
 
 fn descend(folder: &Path, units: &mut Vec<Layout>) -> Result<(), String> {
     let folder = real(folder);
-    if let Some(disk) = folder.parent().filter(|_| folder.join("partition").exists()) {
+    if let Some(disk) = folder
+        .parent()
+        .filter(|_| inspect::exists(&folder.join("partition")))
+    {
         return descend(disk, units);
     }
     let lower = Vec::from_iter(linked(&folder.join("slaves")));
@@ -147,7 +150,9 @@ fn identify(path: &Path) -> Option<(Protocol, String)> {
         (Protocol::Scsi, "device/scsi_disk", "device/wwid"),
         (Protocol::Nvme, "nsid", "wwid"),
     ];
-    let (protocol, _, id) = kinds.into_iter().find(|(_, sign, _)| path.join(sign).exists())?;
+    let (protocol, _, id) = kinds
+        .into_iter()
+        .find(|(_, sign, _)| inspect::exists(&path.join(sign)))?;
     Some((protocol, text(&path.join(id)).filter(|id| !id.is_empty())?))
 }
 
@@ -163,7 +168,7 @@ pub(super) fn stacked(folder: &Path) -> Vec<PathBuf> {
 }
 
 fn above(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let partitions = entries(folder).filter(|part| part.join("partition").exists());
+    let partitions = entries(folder).filter(|part| inspect::exists(&part.join("partition")));
     linked(&folder.join("holders")).chain(partitions)
 }
 
@@ -173,11 +178,13 @@ fn linked(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 fn real(folder: &Path) -> PathBuf {
-    fs::canonicalize(folder).unwrap_or_else(|_| folder.to_owned())
+    inspect::canonicalize(folder).unwrap_or_else(|_| folder.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// A forged sysfs.

@@ -1,0 +1,119 @@
+//! Reads the state of this host: `/proc`, `/sys`, devices, and the notes of mounts.
+//!
+//! A check takes a file that it cannot read for a process, disk or note that is gone. That is wrong
+//! if this process is short of file descriptors or memory. So these functions wait until such a
+//! shortage is over. If it lasts, they end the process. That is no clean stop, so the next leader
+//! fences this host.
+
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use rustix::io::Errno;
+
+use crate::complain::complain;
+
+/// Pause between two tries.
+const TRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Longest wait. It needs a limit, because the waiting thread may be the only one that closes files.
+const SHORTAGE_TIME_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) fn open(path: impl AsRef<Path>) -> io::Result<File> {
+    outwait_shortage(path.as_ref(), File::open)
+}
+
+pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    outwait_shortage(path.as_ref(), fs::read)
+}
+
+pub(crate) fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
+    outwait_shortage(path.as_ref(), fs::read_to_string)
+}
+
+pub(crate) fn read_link(path: impl AsRef<Path>) -> io::Result<PathBuf> {
+    outwait_shortage(path.as_ref(), fs::read_link)
+}
+
+pub(crate) fn canonicalize(path: impl AsRef<Path>) -> io::Result<PathBuf> {
+    outwait_shortage(path.as_ref(), fs::canonicalize)
+}
+
+pub(crate) fn metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
+    outwait_shortage(path.as_ref(), fs::metadata)
+}
+
+pub(crate) fn symlink_metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
+    outwait_shortage(path.as_ref(), fs::symlink_metadata)
+}
+
+pub(crate) fn exists(path: &Path) -> bool {
+    metadata(path).is_ok()
+}
+
+/// The paths in a folder, or none if it cannot be read. The folder is closed at the return, so the
+/// caller holds no file descriptor while it waits for the next one.
+pub(crate) fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let list = |folder| -> io::Result<Vec<_>> {
+        let paths = fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
+        paths
+            .filter(|path| path.as_ref().err().is_none_or(Failure::is_shortage))
+            .collect()
+    };
+    outwait_shortage(folder, list).unwrap_or_default().into_iter()
+}
+
+/// Repeats `action` while it fails for lack of file descriptors or memory.
+pub(crate) fn outwait_shortage<'a, T, E: Failure>(
+    path: &'a Path,
+    mut action: impl FnMut(&'a Path) -> Result<T, E>,
+) -> Result<T, E> {
+    let begun = Instant::now();
+    loop {
+        let error = match action(path) {
+            Err(error) if error.is_shortage() => error,
+            result => return result,
+        };
+        if begun.elapsed() >= SHORTAGE_TIME_MAX {
+            complain(format_args!(
+                "{}: {error}. The process ends, because it cannot check this host. Raise the limit of open files, or free memory",
+                path.display()
+            ));
+            std::process::abort();
+        }
+        std::thread::sleep(TRY_INTERVAL);
+    }
+}
+
+/// An error of a system call.
+pub(crate) trait Failure: std::fmt::Display {
+    fn is_shortage(&self) -> bool;
+}
+
+impl Failure for Errno {
+    fn is_shortage(&self) -> bool {
+        [Self::MFILE, Self::NFILE, Self::NOMEM].contains(self)
+    }
+}
+
+impl Failure for io::Error {
+    fn is_shortage(&self) -> bool {
+        self.kind() == io::ErrorKind::OutOfMemory
+            || Errno::from_io_error(self).is_some_and(|errno| errno.is_shortage())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_shortage_is_waited_out() {
+        let shortages = [Errno::MFILE, Errno::NFILE, Errno::NOMEM].map(io::Error::from);
+        let more = [io::ErrorKind::OutOfMemory, io::ErrorKind::NotFound].map(io::Error::from);
+        let mut errors = shortages.into_iter().chain(more);
+        let result = outwait_shortage(Path::new("/"), |_| errors.next().map_or(Ok(()), Err));
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
+}
