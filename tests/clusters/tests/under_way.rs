@@ -23,7 +23,7 @@ const RUNS: &str = "exec 2>/dev/null; trap 'exit 0' TERM; echo runs >>$W; while 
 
 /// The disk is a file in a frozen filesystem. So it answers reads, but holds a write.
 /// `DISK` in the options stands for it. Checks whether the stop waits for the write.
-fn stop_beside_a_direct_write(options: &[&str], waits: bool, meanwhile: fn(&Mount)) {
+fn stop_beside_a_direct_write(options: &[&str], waits: bool) {
     let Some(stage) = Stage::new("a write under way") else {
         return;
     };
@@ -58,7 +58,6 @@ fn stop_beside_a_direct_write(options: &[&str], waits: bool, meanwhile: fn(&Moun
         true => std::thread::sleep(Duration::from_millis(400)),
         false => drop(host.wait("program_gone")),
     }
-    meanwhile(&host);
     let was_gone = host.so_far().iter().any(|told| told["event"] == "program_gone");
     command("fsfreeze", &["--unfreeze", &folder]).unwrap();
 
@@ -71,25 +70,38 @@ fn stop_beside_a_direct_write(options: &[&str], waits: bool, meanwhile: fn(&Moun
 
 #[test]
 fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
-    stop_beside_a_direct_write(&[], true, |_| ());
-    stop_beside_a_direct_write(&["--disk", "DISK"], true, |_| ());
+    stop_beside_a_direct_write(&[], true);
+    stop_beside_a_direct_write(&["--disk", "DISK"], true);
 }
 
 /// A counter that cannot be read must not count as zero.
 #[test]
 fn a_shortage_of_file_descriptors_does_not_end_the_wait_for_a_write() {
-    stop_beside_a_direct_write(&[], true, |host| {
-        let pid = host.pid().as_raw_nonzero().to_string();
-        for limit in ["--nofile=3:", "--nofile=1024:"] {
-            command("prlimit", &["--pid", &pid, limit]).expect("the host still runs");
-            std::thread::sleep(Duration::from_millis(400));
-        }
-    });
+    let Some(stage) = Stage::new("a passing shortage") else {
+        return;
+    };
+    let (fake, counter) = (
+        stage.path("inflight"),
+        stage.disks[1].replace("/dev", "/sys/block") + "/inflight",
+    );
+    fs::write(&fake, "0 1\n").unwrap();
+    let options = [AGENT, &["--disk", &stage.disks[1]]].concat();
+    let mut host = start_with_fake(&fake, &counter, &stage.command(1, &options, RUNS));
+    stage.wait_for("runs");
+    host.signal(Signal::TERM);
+    host.wait("program_ended");
+    let pid = host.pid().as_raw_nonzero().to_string();
+    for limit in ["--nofile=3:", "--nofile=1024:"] {
+        std::thread::sleep(Duration::from_secs(2));
+        command("prlimit", &["--pid", &pid, limit]).expect("the host still waits");
+    }
+    let gone = host.wait("program_gone");
+    assert!(gone["left"].to_string().contains("a write under way"), "{gone}");
 }
 
 #[test]
 fn a_clean_stop_does_not_wait_for_a_disk_that_is_not_named() {
-    stop_beside_a_direct_write(&["--disk", "none"], false, |_| ());
+    stop_beside_a_direct_write(&["--disk", "none"], false);
 }
 
 /// No counter has a write that waits in the I/O scheduler. But it keeps its file open, as this test
