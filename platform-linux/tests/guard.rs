@@ -69,7 +69,7 @@ fn a_watchdog_is_fed_while_the_lease_holds_and_stopped_only_by_who_leaves() {
         let status = bench.status();
         assert_eq!(
             status["log"][0]["quiet_ms"],
-            json!(600 + 2 * 400 + 500),
+            json!(600 + 3 * 400 + 500),
             "others wait for it too"
         );
         let (begun, before) = (Instant::now(), fed().len());

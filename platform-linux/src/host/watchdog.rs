@@ -24,6 +24,10 @@ use crate::{kernel, machine};
 /// How often the watchdog is fed within its time-out, so that some feedings may be late.
 const MEALS: u64 = 4;
 
+/// Feedings after the end of the lease. Each may come just before the reset. The guard makes one if
+/// it stalls between its check and its write. The kernel makes one when the watchdog is closed.
+const LATE_FEEDINGS_MAX: u64 = 2;
+
 /// `WDIOF_MAGICCLOSE`: the watchdog goes on when its process ends, unless that process stopped it.
 const GOES_ON: u32 = 0x100;
 
@@ -230,10 +234,9 @@ impl Watchdog {
         Ok(watchdog)
     }
 
-    /// Longest time from the last feeding until the reset. The kernel feeds the watchdog once more
-    /// when the process ends.
+    /// Longest time from the end of the lease until the reset.
     pub const fn linger(&self) -> Duration {
-        self.reset_time.times(2)
+        self.reset_time.times(1 + LATE_FEEDINGS_MAX)
     }
 
     /// Notes whether this host acts as leader. If this process then ends, a reset is due.
