@@ -318,6 +318,18 @@ fn a_new_path_is_reported_and_not_registered() {
     assert_eq!(san.data().writers(&[11, 12]), [11]);
 }
 
+/// Repeats the test above in a process that gets no thread, because no stack of this size fits.
+#[test]
+fn the_paths_are_checked_at_the_limit_of_tasks() {
+    let output = Command::new(std::env::current_exe().unwrap())
+        .arg("a_new_path_is_reported_and_not_registered")
+        .env("RUST_MIN_STACK", (1_u64 << 60).to_string())
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("ok. 1 passed"), "{output:?}");
+}
+
 #[test]
 fn a_path_that_hangs_does_not_delay_a_fence() {
     let san = San::new();

@@ -397,6 +397,8 @@ impl Unit {
 
 /// Asks all paths at once, so that a path that hangs delays no other. Yields the answers that
 /// come in time. The question must be harmless if it arrives late.
+///
+/// At the limit of tasks, the paths are asked in turn. A check must not pass because nobody has asked.
 fn ask_all<T: Send + 'static, F>(
     paths: &[Path],
     limit: Duration,
@@ -414,9 +416,10 @@ where
             // The receiver is gone if the answer is late.
             let _ = send.send((path, answer));
         };
-        // Without a thread, the path does not answer.
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
-        let _ = thread.spawn(body);
+        if thread.spawn(body.clone()).is_err() {
+            body();
+        }
     }
     let deadline = Instant::now() + limit;
     std::iter::from_fn(move || {
