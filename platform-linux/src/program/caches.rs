@@ -11,7 +11,7 @@ use rustix::fs::{Advice, OFlags};
 use rustix::io::Errno;
 
 use super::namespace::{self, Device};
-use super::remains::{held, is_busy, name, numbers, open};
+use super::remains::{BUSY_INTERVAL, held, is_busy, name, numbers, open};
 use super::under_way::{self, Disk};
 use super::{names, writers};
 use crate::inspect::{self, entries};
@@ -49,8 +49,18 @@ const FLUSH_SHARE: Step = Step {
 };
 
 const PURGE: Step = Step {
-    run: purge,
+    run: |disk| _ = purge(disk),
     late: "the kernel's cache of DISK may still have old data (check the path to this disk)",
+};
+
+/// For a disk that was just found free. Another process may claim it for a moment, to test it.
+const PURGE_FREE: Step = Step {
+    run: |disk| {
+        while purge(disk) == Err(Errno::BUSY) {
+            thread::sleep(BUSY_INTERVAL);
+        }
+    },
+    ..PURGE
 };
 
 const AWAIT_READS: Step = Step {
@@ -130,7 +140,8 @@ impl Disks {
     /// As for `refresh`, or if a part other than the `volume` is in use.
     pub fn purge(&self, volume: &Path) -> Result<(), NoStart> {
         self.refresh()?;
-        let mut claimed = self.parts(volume, Disk::uppermost);
+        let uppermost = self.parts(volume, Disk::uppermost);
+        let mut claimed = uppermost.clone();
         claimed.retain(|&part| name(part).is_some_and(|node| is_busy(&node)));
         if let Some(held) = held(&claimed) {
             return Err(NoStart::InUse(format!(
@@ -138,8 +149,12 @@ impl Disks {
             )));
         }
         let named = self.resolve().into_iter().map(Disk::of);
-        let parts = named.flat_map(|disk| disk.with_all_above()).filter_map(name);
-        Ok(run_all(&parts.collect(), PURGE, Instant::now() + REFRESH_TIME).map_or(Ok(()), Err)?)
+        let parts = BTreeSet::from_iter(named.flat_map(|disk| disk.with_all_above()));
+        let deadline = Instant::now() + REFRESH_TIME;
+        for (parts, step) in [(&parts - &uppermost, PURGE), (&parts & &uppermost, PURGE_FREE)] {
+            run_all(&parts.into_iter().filter_map(name).collect(), step, deadline).map_or(Ok(()), Err)?;
+        }
+        Ok(())
     }
 
     /// Makes the kernel write its cache of these disks and of all network filesystems, and waits
@@ -377,23 +392,14 @@ fn flush(disk: &Path) {
 ///
 /// The kernel refuses this for a disk that is mounted or has a device above it. Before Linux 6.15,
 /// it has no second size for a disk with sectors of 4096 bytes.
-fn purge(disk: &Path) {
+fn purge(disk: &Path) -> Result<(), Errno> {
     // A disk and its partition cannot be claimed at the same time.
     static ALONE: Mutex<()> = Mutex::new(());
     let _alone = ALONE.lock();
-    let Ok(disk) = open(disk, OFlags::EXCL) else {
-        return;
-    };
-    let Ok(usual) = kernel::block_size(&disk) else {
-        return;
-    };
-    for bytes in [usual / 2, usual * 2] {
-        if kernel::set_block_size(&disk, bytes).is_ok() {
-            // The other size works too.
-            let _ = kernel::set_block_size(&disk, usual);
-            return;
-        }
-    }
+    let disk = open(disk, OFlags::EXCL)?;
+    let usual = kernel::block_size(&disk)?;
+    kernel::set_block_size(&disk, usual / 2).or_else(|_| kernel::set_block_size(&disk, usual * 2))?;
+    kernel::set_block_size(&disk, usual)
 }
 
 /// Writes the cache of a network filesystem, and waits for an answer of its server.
