@@ -1,5 +1,6 @@
 //! Claims the device of a mount, and checks the device of a voter, when it starts.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
@@ -64,8 +65,8 @@ pub(super) fn check_sysfs(volume: &Path, data: Option<&Disks>) -> Result<(), Exi
 }
 
 /// Refuses a device on which this voter could not lead, or could not be succeeded safely. Otherwise
-/// returns warnings for its operator.
-pub(super) fn check(path: &Path, stack: &Stack, plan: &Plan) -> Result<Vec<Notice>, Exit> {
+/// returns warnings for its operator, also about the `data` disks.
+pub(super) fn check(path: &Path, stack: &Stack, data: &Disks, plan: &Plan) -> Result<Vec<Notice>, Exit> {
     let Some(voter) = plan.config.voter else {
         return Ok(Vec::new());
     };
@@ -94,8 +95,9 @@ pub(super) fn check(path: &Path, stack: &Stack, plan: &Plan) -> Result<Vec<Notic
         disk: disk.clone(),
         limit,
     });
-    let volatile = stack.disks.iter().find(|disk| disk.volatile_cache);
-    let volatile = volatile.map(|disk| Notice::VolatileCache(disk.name.clone()));
+    let volatile = data.resolve().into_iter().filter_map(Stack::volatile_below);
+    let volatile = BTreeSet::from_iter(volatile.chain(stack.volatile()));
+    let volatile = volatile.into_iter().map(Notice::VolatileCache);
     Ok(slow.into_iter().chain(volatile).collect())
 }
 

@@ -256,7 +256,7 @@ fn mount_once(
         let has_duties = program.is_some() || hooks.deposed.is_some();
         device::check_sysfs(&args.device, has_duties.then_some(&hooks.disks))?;
     }
-    let mut notices = device::check(&args.device, &stack, plan)?;
+    let mut notices = device::check(&args.device, &stack, &args.disks(), plan)?;
     let (id, rid) = (volume.state().volume, entropy::rid());
     let claim = device::claim(&args.device, || neighbour(id, rid).is_some());
     notices.extend(claim.as_ref().err().cloned());

@@ -80,6 +80,17 @@ impl Stack {
         Self::read_with(folder, &dm_table)
     }
 
+    /// The name of a disk with a volatile cache, at or below the device with these numbers.
+    pub fn volatile_below((major, minor): (u32, u32)) -> Option<String> {
+        Self::read_with(format!("/sys/dev/block/{major}:{minor}").as_ref(), &|_| None).volatile()
+    }
+
+    /// The name of a disk with a volatile cache.
+    pub fn volatile(&self) -> Option<String> {
+        let disk = self.disks.iter().find(|disk| disk.volatile_cache)?;
+        Some(disk.name.clone())
+    }
+
     fn read_with(folder: &Path, table: TableOf<'_>) -> Self {
         let mut stack = Self {
             read_only: number(&folder.join("ro")) == Some(1),

@@ -242,7 +242,7 @@ impl Disks {
     }
 
     /// The devices that the named disks are, or were at an earlier call.
-    fn resolve(&self) -> BTreeSet<Device> {
+    pub(crate) fn resolve(&self) -> BTreeSet<Device> {
         match self {
             Self::All => BTreeSet::new(),
             Self::Named(named) => named.iter().flat_map(|name| names::devices_of(name)).collect(),

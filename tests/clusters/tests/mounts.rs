@@ -104,6 +104,20 @@ fn a_process_of_the_host_that_can_still_write_to_a_named_disk_is_no_clean_stop()
     }
 }
 
+/// A loop device reports a cache.
+#[test]
+fn a_volatile_cache_of_a_data_disk_is_reported() {
+    let Some(stage) = Stage::new("the cache of a data disk") else {
+        return;
+    };
+    let options = [AGENT, &["--disk", &stage.disks[0]]].concat();
+    let mut host = stage.host(0, &options, "sleep 300");
+    assert_eq!(
+        host.wait("volatile_cache")["disk"].as_str(),
+        stage.disks[0].strip_prefix("/dev/")
+    );
+}
+
 /// A backup on a host that does not lead has stalled. Its pipe holds a page of the disk's cache.
 #[test]
 fn a_program_reads_no_old_page_that_a_pipe_holds() {
