@@ -425,7 +425,7 @@ fn fault_words(fault: &Fault) -> (&'static str, String) {
         Fault::Unproven(addr) => (
             "unproven",
             format!(
-                "the program at {addr} does not know the volume's key: it is not ostrakon, or the server of another volume"
+                "the program at {addr} has not proved that it knows the volume's key: it hangs, is not ostrakon, or serves another volume"
             ),
         ),
         Fault::LeaseRanOut => (
