@@ -409,16 +409,17 @@ where
 {
     let (send, answers) = mpsc::channel();
     let is_free = |path: &&Path| Arc::strong_count(path) <= USERS_MAX;
-    for path in paths.iter().filter(is_free) {
-        let (path, send, ask) = (Arc::clone(path), send.clone(), ask.clone());
+    let mut unasked = Vec::new();
+    for free in paths.iter().filter(is_free) {
+        let (path, send, ask) = (Arc::clone(free), send.clone(), ask.clone());
         let body = move || {
             let answer = ask(&*path);
             // The receiver is gone if the answer is late.
             let _ = send.send((path, answer));
         };
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
-        if thread.spawn(body.clone()).is_err() {
-            body();
+        if thread.spawn(body).is_err() {
+            unasked.push(Arc::clone(free));
         }
     }
     let deadline = Instant::now() + limit;
@@ -426,6 +427,11 @@ where
         let left = deadline.saturating_duration_since(Instant::now());
         answers.recv_timeout(left).ok()
     })
+    .chain(
+        unasked
+            .into_iter()
+            .map(move |path| (Arc::clone(&path), ask(&*path))),
+    )
 }
 
 /// Checks the capabilities, and returns whether reservations can outlast a loss of power.
