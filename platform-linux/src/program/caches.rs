@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use rustix::fs::{Advice, OFlags};
 use rustix::io::Errno;
 
 use super::namespace::{self, Device};
-use super::remains::{BUSY_INTERVAL, held, is_busy, name, numbers, open};
+use super::remains::{held, is_busy, name, numbers, open};
 use super::under_way::{self, Disk};
 use super::{names, writers};
 use crate::inspect::{self, entries};
@@ -33,43 +34,49 @@ const SHARE_INTERVAL: Duration = Duration::from_secs(1);
 /// A step for one disk or network filesystem. It may hang.
 #[derive(Clone, Copy)]
 struct Step {
-    run: fn(&Path),
+    /// Returns false if the step must be repeated.
+    run: fn(&Path) -> bool,
     /// The message if the step takes too long, with `DISK` for the path. It also names the step.
     late: &'static str,
 }
 
+/// Runs a step that is never repeated.
+fn once<T>(run: fn(&Path) -> T, disk: &Path) -> bool {
+    run(disk);
+    true
+}
+
+/// For each disk whose step has begun: whether it needs no repeat.
+type Begun = BTreeMap<PathBuf, Arc<AtomicBool>>;
+
 const FLUSH: Step = Step {
-    run: flush,
+    run: |disk| once(flush, disk),
     late: "the kernel's cache of DISK is not written yet",
 };
 
 const FLUSH_SHARE: Step = Step {
-    run: flush_share,
+    run: |disk| once(flush_share, disk),
     ..FLUSH
 };
 
 const PURGE: Step = Step {
-    run: |disk| _ = purge(disk),
-    late: "the kernel's cache of DISK may still have old data (check the path to this disk)",
+    run: |disk| once(purge, disk),
+    late: "the kernel's cache of DISK may still have old data (check the path to this disk, and who uses it)",
 };
 
 /// For a disk that was just found free. Another process may claim it for a moment, to test it.
 const PURGE_FREE: Step = Step {
-    run: |disk| {
-        while purge(disk) == Err(Errno::BUSY) {
-            thread::sleep(BUSY_INTERVAL);
-        }
-    },
+    run: |disk| purge(disk) != Err(Errno::BUSY),
     ..PURGE
 };
 
 const AWAIT_READS: Step = Step {
-    run: under_way::await_reads,
+    run: |disk| once(under_way::await_reads, disk),
     late: "DISK may still have a read under way that brings old data (check the path to this disk)",
 };
 
 const AWAIT_WRITES: Step = Step {
-    run: under_way::await_writes,
+    run: |disk| once(under_way::await_writes, disk),
     late: "DISK may still have a write under way (check the path to this disk)",
 };
 
@@ -141,18 +148,14 @@ impl Disks {
     pub fn purge(&self, volume: &Path) -> Result<(), NoStart> {
         self.refresh()?;
         let uppermost = self.parts(volume, Disk::uppermost);
-        let mut claimed = uppermost.clone();
-        claimed.retain(|&part| name(part).is_some_and(|node| is_busy(&node)));
-        if let Some(held) = held(&claimed) {
-            return Err(NoStart::InUse(format!(
-                "{held}; expected a free disk, because its cache may have old data. See \"Start\" in OPERATING.md"
-            )));
-        }
+        check_free(&uppermost)?;
         let named = self.resolve().into_iter().map(Disk::of);
         let parts = BTreeSet::from_iter(named.flat_map(|disk| disk.with_all_above()));
         let deadline = Instant::now() + REFRESH_TIME;
         for (parts, step) in [(&parts - &uppermost, PURGE), (&parts & &uppermost, PURGE_FREE)] {
-            run_all(&parts.into_iter().filter_map(name).collect(), step, deadline).map_or(Ok(()), Err)?;
+            let late = run_all(&parts.into_iter().filter_map(name).collect(), step, deadline);
+            // Another process has claimed the disk since, or the purge hangs and still claims it.
+            late.map_or(Ok(()), |late| Err(NoStart::InUse(late)))?;
         }
         Ok(())
     }
@@ -265,6 +268,16 @@ impl Disks {
     }
 }
 
+fn check_free(parts: &BTreeSet<Device>) -> Result<(), NoStart> {
+    let mut claimed = parts.clone();
+    claimed.retain(|&part| name(part).is_some_and(|node| is_busy(&node)));
+    held(&claimed).map_or(Ok(()), |held| {
+        Err(NoStart::InUse(format!(
+            "{held}; expected a free disk, because its cache may have old data. See \"Start\" in OPERATING.md"
+        )))
+    })
+}
+
 /// Flushes the network filesystems, except those in `left_out`. Describes one that takes too long.
 pub(super) fn write_out_shares(left_out: &BTreeSet<PathBuf>) -> Option<String> {
     run_all(
@@ -278,7 +291,7 @@ pub(super) fn write_out_shares(left_out: &BTreeSet<PathBuf>) -> Option<String> {
 /// Describes a disk whose step is not over at the deadline.
 fn run_all(disks: &BTreeSet<PathBuf>, step: Step, deadline: Instant) -> Option<String> {
     let mut disks = Vec::from_iter(disks);
-    let mut begun = BTreeSet::new();
+    let mut begun = Begun::new();
     loop {
         disks.retain(|disk| !is_over(disk, step, &mut begun));
         let late = disks.first()?;
@@ -289,26 +302,26 @@ fn run_all(disks: &BTreeSet<PathBuf>, step: Step, deadline: Instant) -> Option<S
     }
 }
 
-/// Starts a step for this disk unless `begun` lists it, and returns whether that step is over. The
+/// Starts a step for this disk unless `begun` has it as done, and returns whether that step is over. The
 /// start is put off while the step runs from an earlier call, or while the system grants no thread.
-fn is_over(disk: &Path, step: Step, begun: &mut BTreeSet<PathBuf>) -> bool {
+fn is_over(disk: &Path, step: Step, begun: &mut Begun) -> bool {
     let mut threads = THREADS.lock().expect("no holder panics");
     let key = (disk.to_owned(), step.late);
     if threads.get(&key).is_some_and(|thread| thread.strong_count() > 0) {
         return false;
     }
-    if begun.contains(disk) {
+    if begun.get(disk).is_some_and(|done| done.load(Ordering::SeqCst)) {
         return true;
     }
     let (path, running) = (disk.to_owned(), Arc::new(()));
     let thread = Arc::downgrade(&running);
+    let done = Arc::clone(begun.entry(disk.to_owned()).or_default());
     let run = move || {
-        (step.run)(&path);
+        done.store((step.run)(&path), Ordering::SeqCst);
         drop(running);
     };
     if thread::Builder::new().spawn(run).is_ok() {
         threads.insert(key, thread);
-        begun.insert(disk.to_owned());
     }
     false
 }
@@ -444,6 +457,26 @@ mod tests {
     }
 
     #[test]
+    fn a_step_is_repeated_until_it_is_done() {
+        static WAS_TRIED: AtomicBool = AtomicBool::new(false);
+        let run = |run, time| {
+            run_all(
+                &["/dev/claimed".into()].into(),
+                Step { run, ..PURGE },
+                Instant::now() + time,
+            )
+        };
+        assert!(run(|_| false, Duration::from_millis(100)).is_some());
+        assert!(
+            run(
+                |_| WAS_TRIED.swap(true, Ordering::SeqCst),
+                Duration::from_secs(60)
+            )
+            .is_none()
+        );
+    }
+
+    #[test]
     fn a_disk_that_hangs_gets_no_second_flush_until_it_recovers() {
         let disk = Path::new("/dev/hangs");
         let hanging = Arc::new(());
@@ -451,13 +484,13 @@ mod tests {
             .lock()
             .unwrap()
             .insert((disk.to_owned(), FLUSH.late), Arc::downgrade(&hanging));
-        let mut begun = BTreeSet::new();
+        let mut begun = Begun::new();
         assert!(!is_over(disk, FLUSH, &mut begun));
         assert!(begun.is_empty());
         drop(hanging);
         while !is_over(disk, FLUSH, &mut begun) {
             thread::yield_now();
         }
-        assert!(begun.contains(disk));
+        assert!(begun.contains_key(disk));
     }
 }
