@@ -81,7 +81,7 @@ pub(super) fn run_with(
         Err(error) => return (Exit::Failed.because(error), None),
     };
     let result = run_guarded(args, &mut plan, program, printer, watchdog);
-    plan.guard.iter().for_each(Guard::release_watchdog);
+    drop(plan.guard.as_ref().map(Guard::release_watchdog));
     result
 }
 
@@ -184,7 +184,7 @@ pub(super) fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guar
             for signal in signals.forever() {
                 match signal {
                     SIGTERM | SIGINT if orders.standing() == Order::Force => {
-                        guard.iter().for_each(Guard::release_watchdog);
+                        let _until_exit = guard.as_ref().map(Guard::release_watchdog);
                         std::process::exit(Exit::NotClean as i32);
                     }
                     SIGTERM | SIGINT if std::mem::replace(&mut was_asked, true) => orders.give(Order::Force),

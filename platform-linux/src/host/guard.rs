@@ -107,11 +107,13 @@ impl Guard {
     }
 
     /// Stops the watchdog, unless this host acts as leader, or a program or write of its leadership
-    /// is left.
-    pub fn release_watchdog(&self) {
-        if let (Some(mut watchdog), true) = (self.shared.watchdog(), self.is_quiet()) {
+    /// is left. This host cannot begin to act while the result is kept.
+    pub fn release_watchdog(&self) -> impl Sized {
+        let mut watchdog = self.shared.watchdog();
+        if let (Some(watchdog), true) = (&mut watchdog, self.is_quiet()) {
             watchdog.disarm();
         }
+        watchdog
     }
 
     /// Call this when the loop begins a round.
@@ -132,7 +134,9 @@ impl Guard {
     /// Sets until when this host may act as leader. `None` if it does not, and nothing that it ran
     /// is left.
     pub fn acting(&self, until: Option<Instant>) {
-        if let Some(mut watchdog) = self.shared.watchdog() {
+        // Locked until the return, so that nobody stops the watchdog in between.
+        let mut watchdog = self.shared.watchdog();
+        if let Some(watchdog) = &mut watchdog {
             // A write can outlive this process. No later process may then feed the watchdog.
             watchdog.acts(until.is_some() || !self.shared.writes().is_empty());
         }
@@ -250,6 +254,25 @@ mod tests {
         assert!(!guard.is_quiet() && guard.shared.has_hung(late));
         drop(hangs);
         assert!(guard.is_quiet() && guard.shared.is_well(late));
+    }
+
+    #[test]
+    fn a_host_does_not_begin_to_act_while_it_exits_without_a_watchdog() {
+        let (file, folder) = (
+            tempfile::NamedTempFile::new().unwrap(),
+            tempfile::tempdir().unwrap(),
+        );
+        let runtime = crate::runtime::RuntimeDir::at(folder.path());
+        let watchdog = Watchdog::pretend(file.path(), &runtime, W, W, Instant(0)).unwrap();
+        let guard = Guard {
+            shared: Arc::new(Shared::new(W, Some(watchdog))),
+        };
+        std::thread::scope(|scope| {
+            let _exiting = guard.release_watchdog();
+            scope.spawn(|| guard.acting(Some(Instant::NEVER)));
+            std::thread::sleep(clock::std_duration(W));
+            assert!(guard.is_quiet());
+        });
     }
 
     /// A write in an io_uring outlives its process.
