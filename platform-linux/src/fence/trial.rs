@@ -7,6 +7,7 @@ use std::sync::{Arc, mpsc};
 
 use super::Means;
 use super::map::Told;
+use crate::complain::complain;
 
 /// A trial under way, in a thread of its own.
 pub struct Trial(mpsc::Receiver<String>);
@@ -22,9 +23,12 @@ impl Trial {
                 wake();
             }
         };
-        // Without a thread, the agents are not tried.
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
-        let _ = thread.spawn(body);
+        if let Err(error) = thread.spawn(body) {
+            complain(format_args!(
+                "the fence agents were not tried, because there is no thread: {error}"
+            ));
+        }
         Self(trial)
     }
 
