@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use common::namespace::{Namespace, within};
-use common::stage::{AGENT, SYNCS, Stage, command};
+use common::stage::{AGENT, SYNCS, Stage, command, write_out};
 use common::{Mount, free_addr};
 use ostrakon_harness::skipped;
 use rustix::process::{Pid, Signal};
@@ -396,7 +396,7 @@ fn a_program_reads_what_other_hosts_wrote_to_a_disk_that_this_host_has_open() {
     let Some(stage) = Stage::new("a disk with an old state in memory") else {
         return;
     };
-    fs::write(&stage.disks[1], "old\n").unwrap();
+    write_out(&stage.disks[1], "old\n");
     // A monitor reads the disk on a host that does not lead.
     let monitor = File::open(&stage.disks[1]).unwrap();
     assert!(BufReader::new(&monitor).lines().next().unwrap().unwrap() == "old");

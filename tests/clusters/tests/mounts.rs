@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use common::Mount;
 use common::namespace::within;
-use common::stage::{AGENT, Stage, command};
+use common::stage::{AGENT, Stage, command, write_out};
 use rustix::process::Signal;
 
 fn is_empty(folder: &str) -> bool {
@@ -124,7 +124,7 @@ fn a_program_reads_no_old_page_that_a_pipe_holds() {
     let Some(stage) = Stage::new("an old page in a pipe") else {
         return;
     };
-    fs::write(&stage.disks[1], "old\n").unwrap();
+    write_out(&stage.disks[1], "old\n");
     let _held = hold_page_and_write_elsewhere(&stage);
     let options = [AGENT, &["--disk", &stage.disks[1]]].concat();
     let _host = stage.host(1, &options, "head -n 1 $DISK >>$W; echo read >>$W; sleep 300");
@@ -173,7 +173,7 @@ fn the_cache_is_not_purged_after_the_hook_or_the_first_run() {
         let Some(stage) = Stage::new("no second purge") else {
             return;
         };
-        fs::write(&stage.disks[1], "old\n").unwrap();
+        write_out(&stage.disks[1], "old\n");
         let _host = stage.host(
             1,
             &[AGENT, &["--disk", &stage.disks[1]], options].concat(),
@@ -191,7 +191,6 @@ fn the_cache_is_not_purged_after_the_hook_or_the_first_run() {
 fn hold_page_and_write_elsewhere(stage: &Stage) -> impl Sized + use<> {
     let (backup, (reader, pipe)) = (File::open(&stage.disks[1]).unwrap(), std::io::pipe().unwrap());
     rustix::fs::sendfile(&pipe, &backup, None, 4096).unwrap();
-    fs::write(&stage.disks[0], "new\n").unwrap();
-    File::open(&stage.disks[0]).unwrap().sync_all().unwrap();
+    write_out(&stage.disks[0], "new\n");
     (backup, reader)
 }

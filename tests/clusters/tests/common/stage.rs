@@ -158,3 +158,9 @@ pub fn command(program: &str, arguments: &[&str]) -> Result<String, String> {
         false => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
     }
 }
+
+/// Writes through the kernel's cache. A close does not do that while another test has the disk open.
+pub fn write_out(disk: &str, text: &str) {
+    fs::write(disk, text).unwrap();
+    fs::File::open(disk).unwrap().sync_all().unwrap();
+}
