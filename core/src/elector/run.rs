@@ -79,11 +79,12 @@ impl Elector {
     }
 
     fn give_leadership(&mut self, platform: &mut impl ElectorPlatform) {
-        let leadership = self.leadership(platform.now());
-        if let Leadership::Lead { until, .. } = leadership {
+        if let Leadership::Lead { until, .. } = self.leadership(platform.now()) {
             // Before anything starts, because the host may freeze until the right is over.
             platform.guard(Some(until));
         }
+        // The clock is read again, because no watchdog has covered a freeze up to here.
+        let leadership = self.leadership(platform.now());
         let remains = platform.follow(leadership);
         if let (Leadership::StepDown { .. }, Some(remains)) = (leadership, remains) {
             self.stepped_down(platform.now(), remains);

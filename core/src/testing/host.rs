@@ -38,6 +38,8 @@ pub struct Host {
     pub fault: Option<DiskFault>,
     /// How much longer a disk request takes here than on other hosts.
     pub slower: Duration,
+    /// How long the process stands still before it next sets its watchdog.
+    pub stall_before_guard: Duration,
 
     // The history of the node.
     pub events: Vec<Event>,
@@ -113,11 +115,13 @@ impl Platform for Host {
                 Some(until),
                 "the host may freeze as soon as it acts"
             );
+            assert!(self.now < until, "the watchdog was set too late for this order");
         }
         (!self.busy).then_some(Remains::Nothing)
     }
 
     fn guard(&mut self, until: Option<Instant>) {
+        self.now += core::mem::take(&mut self.stall_before_guard);
         self.guarded = until;
     }
 

@@ -83,6 +83,17 @@ fn platform_and_watchdog_get_the_end_of_the_lease_and_no_right_after_it() {
 }
 
 #[test]
+fn a_right_that_ends_before_the_watchdog_is_set_gives_no_order_to_lead() {
+    let mut world = leader(with_lease);
+    world.hosts[0].stall_before_guard = SECOND;
+    crate::testing::Node::turn(&mut world.nodes[0], &mut world.hosts[0]);
+    assert!(matches!(
+        world.nodes[0].orders.leadership,
+        Leadership::StepDown { .. }
+    ));
+}
+
+#[test]
 fn a_replaced_leader_has_no_time_left_and_takes_no_ballot_before_its_platform_has_stopped() {
     let mut world = leader(with_lease);
     world.hosts[0].busy = true;

@@ -298,6 +298,16 @@ fn a_new_ballot_of_its_own_waits_for_what_runs_under_the_old_one() {
 }
 
 #[test]
+fn a_right_that_ends_before_the_watchdog_is_set_gives_no_order_to_lead() {
+    let mut world = World::alone(1, leased);
+    world.until(0, SECOND.times(3), serving);
+    world.begins_to_lead();
+    world.hosts[0].stall_before_guard = SECOND;
+    world.nodes[0].turn(&mut world.hosts[0]);
+    assert_eq!(world.nodes[0].leadership(world.now + SECOND), Leadership::None);
+}
+
+#[test]
 fn what_is_left_when_a_lease_has_run_out_ends_the_mount() {
     let mut world = World::alone(1, leased);
     world.until(0, SECOND.times(3), serving);
