@@ -37,7 +37,7 @@ pub trait BlockIo: Send + Sync {
     fn plain(&self) -> Option<Plain<'_>> {
         None
     }
-    /// A value to keep while the kernel has a write of the plain file.
+    /// A value that the pool keeps from the submission of a write until its end.
     fn writing(&self) -> Option<Writing> {
         None
     }

@@ -248,11 +248,13 @@ impl Pool {
         if is_forbidden {
             return self.recycle(buffer);
         }
+        let is_write = matches!(request, DiskRequest::Write { .. });
         let job = Job {
             serial: self.serial,
             request,
             buffer,
             deadline,
+            writing: is_write.then(|| self.device.writing()).flatten(),
         };
         if let Some(job) = self.offer_to_ring(job) {
             self.give_to_thread(job);

@@ -15,6 +15,8 @@ struct Gated {
     shut: Mutex<bool>,
     opened: Condvar,
     begun: AtomicUsize,
+    /// Each write under way has a copy.
+    guard: Arc<()>,
 }
 
 impl Gated {
@@ -37,6 +39,9 @@ impl Gated {
 }
 
 impl BlockIo for Gated {
+    fn writing(&self) -> Option<crate::disk::Writing> {
+        Some(Box::new(Arc::clone(&self.guard)))
+    }
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.pass();
         bytes.fill(first.0 as u8);
@@ -117,6 +122,17 @@ impl Bench {
         }
         panic!("did not settle in ten seconds");
     }
+}
+
+#[test]
+fn the_guard_knows_of_a_write_before_a_thread_has_begun_it() {
+    let mut bench = Bench::new();
+    bench.device.shut();
+    (0..WORKERS).for_each(|_| bench.read(0, 9, 10_000));
+    bench.write(1, 9);
+    assert_eq!(Arc::strong_count(&bench.device.guard), 2);
+    bench.device.open();
+    bench.settle(|bench| Arc::strong_count(&bench.device.guard) == 1);
 }
 
 #[test]

@@ -23,7 +23,7 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use super::file::whole;
 use super::worker::{Finished, Job};
-use super::{BlockIo, IoError, Plain, Writing};
+use super::{BlockIo, IoError, Plain};
 
 /// The most requests in the ring. Hung ones count too.
 const REQUESTS_MAX: usize = 128;
@@ -44,7 +44,7 @@ pub(super) struct Ring {
 /// The ring, and the jobs whose buffers the kernel may use, by their serial numbers.
 struct Kernel {
     uring: IoUring,
-    begun: BTreeMap<u64, (Job, Option<Writing>)>,
+    begun: BTreeMap<u64, Job>,
 }
 
 impl Ring {
@@ -103,16 +103,14 @@ impl Ring {
                 left.push(job);
                 continue;
             }
-            let is_write = matches!(job.request, DiskRequest::Write { .. });
             serials.push(job.serial);
-            let writing = is_write.then(|| self.device.writing()).flatten();
-            kernel.begun.insert(job.serial, (job, writing));
+            kernel.begun.insert(job.serial, job);
         }
         let _ = kernel.uring.submit();
         let refused = kernel.uring.submission().len();
         self.is_broken = refused > 0;
         let refused = serials.iter().rev().take(refused);
-        left.extend(refused.filter_map(|serial| Some(kernel.begun.remove(serial)?.0)));
+        left.extend(refused.filter_map(|serial| kernel.begun.remove(serial)));
         left
     }
 
@@ -132,7 +130,7 @@ impl Ring {
 impl Kernel {
     fn reap(&mut self) -> Option<(Job, Result<(), IoError>)> {
         let completion = self.uring.completion().next()?;
-        let (job, _) = self.begun.remove(&completion.user_data())?;
+        let job = self.begun.remove(&completion.user_data())?;
         let result = match usize::try_from(completion.result()) {
             Ok(found) => whole(found, job.bytes()),
             Err(_) => Err(Errno::from_raw_os_error(-completion.result()).into()),

@@ -55,6 +55,7 @@ fn job(first: u64, writes: bool) -> Job {
     let mut buffer = AlignedBuffer::blocks(1);
     buffer.bytes_mut().fill(u8::from(writes));
     Job {
+        writing: None,
         serial: 1,
         request: match writes {
             true => DiskRequest::Write {

@@ -7,7 +7,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::time::Instant;
 
-use super::{AlignedBuffer, BlockIo, IoError};
+use super::{AlignedBuffer, BlockIo, IoError, Writing};
 use crate::{clock, kernel};
 
 /// A request on its way to the device.
@@ -19,6 +19,8 @@ pub(super) struct Job {
     /// The job must not begin after this. The mount was told that it timed out, and expects it to
     /// be over after W.
     pub(super) deadline: Instant,
+    /// Kept from the submission on, because a thread may stall after its check of the deadline.
+    pub(super) writing: Option<Writing>,
 }
 
 impl Job {
@@ -33,6 +35,7 @@ impl Job {
     }
 
     pub(super) fn finish(self, result: Option<Result<(), IoError>>) -> Finished {
+        drop(self.writing);
         Finished {
             serial: self.serial,
             buffer: self.buffer,

@@ -43,12 +43,12 @@ struct Shared {
     round_until: AtomicU64,
     /// W.
     write_time_max: Duration,
-    /// Writes of the leader that the kernel has, by number, and when each must be over.
+    /// Writes of the leader that are under way, by number, and when each must be over.
     writes: Mutex<BTreeMap<u64, Instant>>,
     watchdog: Option<Mutex<Watchdog>>,
 }
 
-/// A write of the leader that the kernel has.
+/// A write of the leader that is under way: in a queue, in a thread or in the kernel.
 pub struct Writing {
     shared: Arc<Shared>,
     number: u64,
@@ -152,7 +152,7 @@ impl Guard {
         self.shared.acting_until.load(Ordering::SeqCst) == NONE && self.shared.writes().is_empty()
     }
 
-    /// Keep this value while the kernel has a write. `None` if this host does not act as leader.
+    /// Keep this value while a write is under way. `None` if this host does not act as leader.
     pub fn writing(&self) -> Option<Writing> {
         if self.shared.acting_until.load(Ordering::SeqCst) == NONE {
             return None;

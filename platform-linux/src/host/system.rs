@@ -57,7 +57,6 @@ impl BlockIo for LockedDevice {
         self.device.read_at(first, bytes)
     }
     fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
-        let _writing = self.writing();
         self.device.write_at(first, bytes, durable)
     }
     fn flush(&self) -> Result<(), IoError> {
