@@ -23,6 +23,16 @@ impl Election {
             .filter(|_| acts && self.voter.lease_holds(now))
     }
 
+    /// Like [`right`](Self::right), with its end. It also covers the claim and the clean stop.
+    pub(crate) fn writes_until(&self, now: Instant) -> Option<(Ballot, Instant)> {
+        let writes = matches!(self.stage, Stage::Claim(_) | Stage::Lead(_) | Stage::Stop(_));
+        let ballot = self
+            .stage
+            .ballot()
+            .filter(|_| writes && self.voter.lease_holds(now))?;
+        Some((ballot, self.right_until()))
+    }
+
     /// When the right to act ends. Without a lease it never ends.
     pub const fn right_until(&self) -> Instant {
         match self.voter.settings.lease {

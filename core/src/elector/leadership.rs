@@ -31,8 +31,13 @@ impl Elector {
     /// The ballot under which this host may write, and the end of that right. A watchdog must reset
     /// a host that hangs beyond this time.
     pub fn writes_until(&self, now: Instant) -> Option<(Ballot, Instant)> {
-        let ballot = self.election.right(now).filter(|_| !self.has_ended())?;
-        Some((ballot, self.election.right_until()))
+        self.election.writes_until(now).filter(|_| !self.has_ended())
+    }
+
+    /// For the simulator: the ballot of `writes_until`, but only between claim and clean stop.
+    #[doc(hidden)]
+    pub fn acting_ballot(&self, now: Instant) -> Option<Ballot> {
+        self.election.right(now).filter(|_| !self.has_ended())
     }
 
     /// Stops leading cleanly, and leaves the next election to others for a while. Does nothing if

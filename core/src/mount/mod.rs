@@ -448,7 +448,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// host follows [`leadership`](Self::leadership).
     pub fn writes_until(&self, now: Instant) -> Option<(Ballot, Instant)> {
         let election = self.election.as_ref().filter(|_| !self.has_ended())?;
-        election.right(now).map(|ballot| (ballot, election.right_until()))
+        election.writes_until(now)
+    }
+
+    /// For the simulator: the ballot of `writes_until`, but only between claim and clean stop.
+    #[doc(hidden)]
+    pub fn acting_ballot(&self, now: Instant) -> Option<Ballot> {
+        self.election.as_ref()?.right(now).filter(|_| !self.has_ended())
     }
 
     /// Whether the server may write and answer at this moment.

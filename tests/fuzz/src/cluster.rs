@@ -60,7 +60,7 @@ pub fn start(
 
 /// The ballot of the first mount, if it serves.
 pub fn server(cluster: &Cluster) -> Option<Ballot> {
-    let (ballot, _) = cluster.nodes[0].writes_until(cluster.now)?;
+    let ballot = cluster.nodes[0].acting_ballot(cluster.now)?;
     cluster.hosts[0].listening.then_some(ballot)
 }
 

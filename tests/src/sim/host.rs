@@ -447,7 +447,7 @@ impl World {
             end: TurnEnd::default(),
         };
         process.mount.turn(&mut port);
-        let had_right = had_right || port.guard.is_some();
+        let had_right = had_right || process.mount.right(now).is_some();
         let TurnEnd {
             answers,
             held,

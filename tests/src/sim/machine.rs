@@ -67,8 +67,8 @@ impl Machine {
     /// The ballot with which this mount may act as leader.
     pub fn right(&self, now: Instant) -> Option<Ballot> {
         match self {
-            Self::Ours(mount) => mount.writes_until(now).map(|(ballot, _)| ballot),
-            Self::Elector(elector) => elector.writes_until(now).map(|(ballot, _)| ballot),
+            Self::Ours(mount) => mount.acting_ballot(now),
+            Self::Elector(elector) => elector.acting_ballot(now),
             Self::Of2019(mount) => mount.serves(),
         }
     }

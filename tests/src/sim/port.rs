@@ -61,7 +61,7 @@ impl Port<'_> {
         let area = self.world.device.area(first.0, count);
         if matches!(area, Area::Super(_) | Area::Table { .. } | Area::Store) {
             let guarded = self.guard.is_some_and(|until| self.now < until);
-            self.world.check_right_to_write(self.proc, guarded, area, bytes);
+            self.world.check_right_to_write(self.proc, guarded, area);
         }
         let machine = &mut self.world.hosts[self.host];
         if std::mem::take(&mut machine.freeze_in_write) {

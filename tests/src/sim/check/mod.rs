@@ -381,21 +381,10 @@ impl World {
         }
     }
 
-    /// Checks just before a write outside the region that the process may act as leader. The first
-    /// and the last update of the super block are written without this right, and
-    /// [`Self::super_submitted`] checks them.
+    /// Checks just before a write outside the region that the process may act as leader.
     /// `guarded` says whether the mount has told its watchdog that it may write now.
-    pub(crate) fn check_right_to_write(&mut self, proc: ProcId, guarded: bool, area: Area, bytes: &[u8]) {
-        if self.is_of_2019() {
-            return;
-        }
-        let stops = self.says_stopped(area, bytes);
-        let rid = self.procs[proc].rid;
-        let mut own = self.check.leaders.iter().filter(|(ballot, _)| ballot.rid == rid);
-        let newest = own.next_back().map(|(_, leader)| leader);
-        let takes_over = newest.is_some_and(|leader| !leader.had_right);
-        let is_beside_the_server = matches!(area, Area::Super(_)) && (takes_over || stops);
-        if !is_beside_the_server && !guarded {
+    pub(crate) fn check_right_to_write(&mut self, proc: ProcId, guarded: bool, area: Area) {
+        if !self.is_of_2019() && !guarded {
             let name = &self.procs[proc].name;
             violate!(
                 self,

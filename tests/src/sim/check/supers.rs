@@ -54,17 +54,6 @@ impl World {
         }
     }
 
-    /// Whether this write records that its server has stopped (R9).
-    pub(super) fn says_stopped(&self, area: Area, bytes: &[u8]) -> bool {
-        let Area::Super(copy) = area else { return false };
-        let state = SuperBlock::decode(bytes, SUPER_COPIES[copy], Some(self.volume), checksum);
-        state.is_ok_and(|state| {
-            state
-                .server
-                .is_some_and(|ballot| state.silent_up_to.covers(ballot))
-        })
-    }
-
     fn check_predecessors(&mut self, name: &str, ballot: Ballot) {
         let earlier = self.check.leaders.range(..ballot);
         // Nothing tells of a dead candidate when the region was lost before the super block named it.
