@@ -154,12 +154,17 @@ impl Guard {
 
     /// Keep this value while a write is under way. `None` if this host does not act as leader.
     pub fn writing(&self) -> Option<Writing> {
-        if self.shared.acting_until.load(Ordering::SeqCst) == NONE {
+        let until = self.shared.acting_until.load(Ordering::SeqCst);
+        if until == NONE {
             return None;
         }
         let mut writes = self.shared.writes();
         let number = writes.last_key_value().map_or(0, |(last, _)| last + 1);
-        writes.insert(number, clock::now() + self.shared.write_time_max);
+        // The loop may have stalled since its decision. Other hosts do not wait longer for that.
+        writes.insert(
+            number,
+            clock::now().min(Instant(until)) + self.shared.write_time_max,
+        );
         let shared = Arc::clone(&self.shared);
         Some(Writing { shared, number })
     }
@@ -254,6 +259,16 @@ mod tests {
         assert!(!guard.is_quiet() && guard.shared.has_hung(late));
         drop(hangs);
         assert!(guard.is_quiet() && guard.shared.is_well(late));
+    }
+
+    #[test]
+    fn a_write_that_is_queued_after_the_lease_gets_no_more_time() {
+        let guard = Guard {
+            shared: Arc::new(Shared::new(W, None)),
+        };
+        guard.acting(Some(Instant(1)));
+        let _writing = guard.writing();
+        assert!(guard.shared.has_hung(Instant(1) + W));
     }
 
     #[test]
