@@ -59,6 +59,7 @@ impl Election {
         is_stopping(&self) -> bool;
         gives_others_a_turn(&self, Instant) -> bool;
         right_until(&self) -> Instant;
+        writes_until(&self, Instant) -> Option<(Ballot, Instant)>;
         settles_at(&self) -> Instant;
         votes_while_asking(&self) -> Option<(u16, u16)>;
         next_deadline(&self) -> Option<Instant>;
