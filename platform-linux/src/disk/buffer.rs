@@ -3,6 +3,8 @@
 use memmap2::MmapMut;
 use ostrakon_core::bounds::BLOCK_BYTES;
 
+use crate::complain::complain;
+
 /// Bytes at an address that is a multiple of the block size, which O_DIRECT needs.
 ///
 /// The buffer has its own pages. They take memory only once they are used, and go back to the
@@ -12,10 +14,13 @@ pub struct AlignedBuffer(MmapMut);
 impl AlignedBuffer {
     /// A buffer of this many blocks, all zero.
     ///
-    /// # Panics
-    /// If there is no memory left, like any allocation.
+    /// Without memory the process ends, as with any allocation. A panic would end only this thread,
+    /// and others would wait for it.
     pub fn blocks(count: usize) -> Self {
-        let memory = MmapMut::map_anon(count * BLOCK_BYTES).expect("memory for a buffer");
+        let memory = MmapMut::map_anon(count * BLOCK_BYTES).unwrap_or_else(|error| {
+            complain(format_args!("no memory for a buffer: {error}. The process ends"));
+            std::process::abort()
+        });
         assert!(
             memory.as_ptr().align_offset(BLOCK_BYTES) == 0,
             "a page is a block or several"
@@ -42,7 +47,29 @@ impl std::fmt::Debug for AlignedBuffer {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt;
+
     use super::*;
+
+    #[test]
+    fn a_lack_of_memory_ends_the_whole_process() {
+        const IN_CHILD: &str = "OSTRAKON_TEST_CHILD";
+        if std::env::var_os(IN_CHILD).is_some() {
+            return drop(AlignedBuffer::blocks(usize::MAX / BLOCK_BYTES));
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let output = std::process::Command::new(std::env::current_exe().unwrap())
+            .arg("a_lack_of_memory_ends_the_whole_process")
+            .env(IN_CHILD, "1")
+            .current_dir(&folder)
+            .output()
+            .unwrap();
+        assert_eq!(
+            output.status.signal(),
+            Some(signal_hook::consts::SIGABRT),
+            "{output:?}"
+        );
+    }
 
     #[test]
     fn every_buffer_is_aligned_and_as_long_as_asked() {
