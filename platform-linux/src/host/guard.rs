@@ -225,17 +225,29 @@ const HUNG: &str = "a write of this leader hangs in the device for longer than -
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
     use std::sync::mpsc;
 
     use super::*;
+    use crate::host::watchdog::WatchdogError;
+    use crate::runtime::RuntimeDir;
 
     const W: Duration = Duration::from_millis(100);
 
+    fn without_thread(watchdog: Option<Watchdog>) -> Guard {
+        let shared = Arc::new(Shared::new(W, watchdog));
+        Guard { shared }
+    }
+
+    fn watchdog_in(folder: &Path) -> Result<Watchdog, WatchdogError> {
+        let device = folder.join("dog");
+        std::fs::write(&device, "").unwrap();
+        Watchdog::pretend(&device, &RuntimeDir::at(folder), W, W, Instant(0))
+    }
+
     #[test]
     fn a_watchdog_is_fed_by_those_who_do_not_act_and_within_the_right() {
-        let guard = Guard {
-            shared: Arc::new(Shared::new(W, None)),
-        };
+        let guard = without_thread(None);
         let well = |at| guard.shared.is_well(Instant(at));
         assert!(well(5));
         guard.acting(Some(Instant(100)));
@@ -246,9 +258,7 @@ mod tests {
 
     #[test]
     fn a_write_that_the_kernel_keeps_beyond_its_time_leaves_a_host_neither_well_nor_quiet() {
-        let guard = Guard {
-            shared: Arc::new(Shared::new(W, None)),
-        };
+        let guard = without_thread(None);
         assert!(guard.writing().is_none(), "who does not lead is not judged");
         guard.acting(Some(clock::now() + Duration::from_secs(60)));
         let (hangs, ends) = (guard.writing(), guard.writing());
@@ -263,9 +273,7 @@ mod tests {
 
     #[test]
     fn a_write_that_is_queued_after_the_lease_gets_no_more_time() {
-        let guard = Guard {
-            shared: Arc::new(Shared::new(W, None)),
-        };
+        let guard = without_thread(None);
         guard.acting(Some(Instant(1)));
         let _writing = guard.writing();
         assert!(guard.shared.has_hung(Instant(1) + W));
@@ -273,15 +281,9 @@ mod tests {
 
     #[test]
     fn a_host_does_not_begin_to_act_while_it_exits_without_a_watchdog() {
-        let (file, folder) = (
-            tempfile::NamedTempFile::new().unwrap(),
-            tempfile::tempdir().unwrap(),
-        );
-        let runtime = crate::runtime::RuntimeDir::at(folder.path());
-        let watchdog = Watchdog::pretend(file.path(), &runtime, W, W, Instant(0)).unwrap();
-        let guard = Guard {
-            shared: Arc::new(Shared::new(W, Some(watchdog))),
-        };
+        let folder = tempfile::tempdir().unwrap();
+        let watchdog = watchdog_in(folder.path()).unwrap();
+        let guard = without_thread(Some(watchdog));
         std::thread::scope(|scope| {
             let _exiting = guard.release_watchdog();
             scope.spawn(|| guard.acting(Some(Instant::NEVER)));
@@ -293,15 +295,9 @@ mod tests {
     /// A write in an io_uring outlives its process.
     #[test]
     fn no_later_process_feeds_the_watchdog_if_a_write_was_left() {
-        let (file, folder) = (
-            tempfile::NamedTempFile::new().unwrap(),
-            tempfile::tempdir().unwrap(),
-        );
-        let runtime = crate::runtime::RuntimeDir::at(folder.path());
-        let start = || Watchdog::pretend(file.path(), &runtime, W, W.times(2), Instant(0));
-        let guard = Guard {
-            shared: Arc::new(Shared::new(W, Some(start().unwrap()))),
-        };
+        let folder = tempfile::tempdir().unwrap();
+        let start = || watchdog_in(folder.path());
+        let guard = without_thread(Some(start().unwrap()));
         guard.acting(Some(Instant::NEVER));
         let writing = guard.writing();
         guard.acting(None);
