@@ -154,17 +154,17 @@ impl Guard {
 
     /// Keep this value while a write is under way. `None` if this host does not act as leader.
     pub fn writing(&self) -> Option<Writing> {
-        let until = self.shared.acting_until.load(Ordering::SeqCst);
-        if until == NONE {
+        if self.shared.acting_until.load(Ordering::SeqCst) == NONE {
             return None;
         }
         let mut writes = self.shared.writes();
         let number = writes.last_key_value().map_or(0, |(last, _)| last + 1);
         // The loop may have stalled since its decision. Other hosts do not wait longer for that.
-        writes.insert(
-            number,
-            clock::now().min(Instant(until)) + self.shared.write_time_max,
-        );
+        let decided_by = match self.shared.round_until.load(Ordering::SeqCst) {
+            NONE => clock::now(),
+            until => clock::now().min(Instant(until)),
+        };
+        writes.insert(number, decided_by + self.shared.write_time_max);
         let shared = Arc::clone(&self.shared);
         Some(Writing { shared, number })
     }
@@ -274,9 +274,20 @@ mod tests {
     #[test]
     fn a_write_that_is_queued_after_the_lease_gets_no_more_time() {
         let guard = without_thread(None);
+        guard.begin_round();
         guard.acting(Some(Instant(1)));
         let _writing = guard.writing();
         assert!(guard.shared.has_hung(Instant(1) + W));
+    }
+
+    /// The old deadline stays while `--on-deposed` runs.
+    #[test]
+    fn a_vote_long_after_the_lease_gets_its_full_time() {
+        let (guard, now) = (without_thread(None), clock::now());
+        guard.acting(Some(Instant(1)));
+        guard.begin_round();
+        let _writing = guard.writing();
+        assert!(!guard.shared.has_hung(now));
     }
 
     #[test]
