@@ -132,7 +132,8 @@ impl Silencing {
                  restored, and all disks of the service are named. The storage must keep keys through a restart \
                  (scsi:volatile does not check that), and finish each accepted write within --io-timeout-ms. \
                  Nobody may remove a key or a host at the storage while a barred host could still write. On NVMe \
-                 over Fabrics, no virtual machine may be paused again and again",
+                 over Fabrics, no virtual machine may be paused again and again. The filesystem must report \
+                 refused writes, which ext4 may not: see \"False success of fsync\" in OPERATING.md",
             );
         }
         match failure {

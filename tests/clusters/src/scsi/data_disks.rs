@@ -1,13 +1,11 @@
 //! `ostrakon run --fence scsi`: a reservation covers the filesystem of a service.
 
-use std::process::Command;
-
-use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::processes::output;
 use ostrakon_harness::skipped;
 
 use super::guest::Guest;
-use super::image;
+use super::image::tool;
 use super::lab::Lab;
 
 /// A scenario may set `limit` in the guest's shell.
@@ -393,9 +391,4 @@ fn lead_again(lab: &mut Lab) -> Result<()> {
     output(tool("e2fsck")?.arg("-fn").arg(lab.disk("data")))?;
     println!("  host 1 led again and found every durable record; the filesystem is clean");
     Ok(())
-}
-
-fn tool(name: &str) -> Result<Command> {
-    let found = image::find(name).map(Command::new);
-    found.ok_or_else(|| Failure::new(format!("{name} is not there; install e2fsprogs")))
 }

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::failure::{During, Failure, Result};
 use ostrakon_harness::processes::output;
 
 /// Kernel modules of a guest, as far as the kernel has them. The first watchdog becomes
@@ -163,6 +163,12 @@ pub(super) fn find(program: &str) -> Option<PathBuf> {
     folders
         .map(|folder| folder.join(program))
         .find(|path| path.is_file())
+}
+
+/// A tool that makes or checks filesystems.
+pub(super) fn tool(name: &str) -> Result<Command> {
+    let found = find(name).map(Command::new);
+    found.ok_or_else(|| Failure::new(format!("{name} is not there; install e2fsprogs and xfsprogs")))
 }
 
 /// Packs the archive.

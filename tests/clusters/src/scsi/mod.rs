@@ -8,6 +8,7 @@ mod guest;
 mod image;
 mod lab;
 mod records;
+mod refused_commit;
 mod scenarios;
 mod target;
 mod under_way;
@@ -50,6 +51,7 @@ pub(crate) struct Options {
     /// - late-cache: the storage turns a write cache on; the leader mounts again, and flushes it
     /// - standby-path: a path of LIO is in the ALUA state standby; a mount still registers
     /// - open-device: a disk stays open after its program; the host does not register again
+    /// - refused-commit: shows whether fsync on ext4 and XFS reports what a barred host has lost
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power
     /// - watchdog: ostrakon freezes, or writes hang; --fence lease with a watchdog device
     /// - time-outs: --fence lease alone; the kernel's time-outs are refused, and the advice holds

@@ -6,12 +6,12 @@ use ostrakon_harness::failure::{Result, ensure};
 
 use super::guest::{Guest, OFF};
 use super::lab::Lab;
-use super::{data_disks, failed_write, under_way, watchdog};
+use super::{data_disks, failed_write, refused_commit, under_way, watchdog};
 
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 32] = [
+pub(super) const ALL: [Scenario; 33] = [
     ("reservation", reservation),
     ("twin", twin),
     ("late-claim", late_claim),
@@ -28,6 +28,7 @@ pub(super) const ALL: [Scenario; 32] = [
     ("late-cache", data_disks::late_cache),
     ("standby-path", data_disks::standby_path),
     ("open-device", data_disks::open_device),
+    ("refused-commit", refused_commit::play),
     ("power-switch", power_switch),
     ("watchdog", watchdog),
     ("time-outs", time_outs),

@@ -12,7 +12,7 @@ use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::processes::output;
 
 use super::super::guest::{Guest, OFF, World};
-use super::super::image::{self, Kernel};
+use super::super::image::{Kernel, tool};
 use super::super::lab;
 use super::Counts;
 use super::plan::{Fault, Setup, pick, time};
@@ -430,9 +430,4 @@ fn boot(world: &World, index: usize) -> Result<Host> {
         power: Power::Booting,
         read: 0,
     })
-}
-
-fn tool(name: &str) -> Result<Command> {
-    let found = image::find(name).map(Command::new);
-    found.ok_or_else(|| Failure::new(format!("{name} is not there; install e2fsprogs and xfsprogs")))
 }

@@ -1,0 +1,59 @@
+//! Shows what `fsync` reports after a disk has refused a commit of the journal. ostrakon does not
+//! run here. The table "False success of `fsync`" in `OPERATING.md` has these results.
+
+use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::processes::output;
+
+use super::image::tool;
+use super::lab::Lab;
+
+/// Each filesystem, and the options of its `mkfs`. XFS supports no disk as small as this one.
+const FILESYSTEMS: [(&str, &str); 2] = [("ext4", "-F -b4096"), ("xfs", "-f --unsupported")];
+
+const PERSIST: &str = "sg_persist -n --out /dev/sdb";
+
+/// Calls `fsync` on the descriptor that follows.
+const FSYNC: &str = "dd count=0 conv=fsync status=none 1>&";
+
+pub(super) fn play(lab: &mut Lab) -> Result<()> {
+    // A flush would be refused, and would make `fsync` fail.
+    lab.target().set_write_cache(false)?;
+    lab.guests[0].must("echo 1 >/sys/block/sdb/device/rescan && mkdir /data")?;
+    lab.guests[1].must(&format!(
+        "sg_persist -n -k /dev/sdb; {PERSIST} --register --param-sark=1"
+    ))?;
+    for (kind, options) in FILESYSTEMS {
+        let mut mkfs = tool(&format!("mkfs.{kind}"))?;
+        output(mkfs.args(options.split(' ')).arg(lab.disk("data")))?;
+        let [file, directory] = fsync_lost_changes(lab, kind)?;
+        println!("  {kind}: fsync reported the loss for a file: {file}; for a directory: {directory}");
+        ensure(file || kind != "xfs", || {
+            "XFS acknowledged a lost change of a file, but OPERATING.md recommends XFS".to_owned()
+        })?;
+    }
+    Ok(())
+}
+
+/// Changes a file and a directory on a barred host. Returns whether `fsync` fails for each.
+fn fsync_lost_changes(lab: &mut Lab, kind: &str) -> Result<[bool; 2]> {
+    let [barred, holder] = &mut lab.guests;
+    let mount = format!("mount -t {kind} /dev/sdb /data");
+    barred.must(&format!(
+        "for module in /optional/{kind}/*; do insmod $module; done; {mount}"
+    ))?;
+    barred.must("exec 6>/data/other 7>/data/file 8</data")?;
+    barred.must(&format!("{FSYNC}6 && {FSYNC}7 && {FSYNC}8"))?;
+
+    holder.must(&format!("{PERSIST} --reserve --param-rk=1 --prout-type=5"))?;
+    barred.must("truncate -s 1 /data/file /data/other /data/new")?;
+    barred.must(&format!("! {FSYNC}6"))?;
+    let directory = barred.run(&format!("{FSYNC}8"))?;
+    let file = barred.run(&format!("{FSYNC}7"))?;
+    barred.must("exec 6>&- 7>&- 8<&-; umount /data")?;
+
+    holder.must(&format!("{PERSIST} --release --param-rk=1 --prout-type=5"))?;
+    barred.must(&format!(
+        "{mount} && [ ! -s /data/file -a ! -e /data/new ] && umount /data"
+    ))?;
+    Ok([file != 0, directory != 0])
+}
