@@ -20,6 +20,8 @@
 // Denied and not forbidden, because kernel.rs needs it.
 #![deny(unsafe_code)]
 
+#[cfg(test)]
+mod aborts;
 pub mod cli;
 pub mod clock;
 mod complain;

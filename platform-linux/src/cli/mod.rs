@@ -16,6 +16,7 @@ mod narrate;
 mod narrate_program;
 mod narrate_store;
 mod notify;
+mod panic;
 mod printer;
 mod reserve;
 mod run;
@@ -90,6 +91,7 @@ enum Command {
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
+    panic::abort_on_panic();
     // A kernel without this function lets users delay a leader, as OPERATING.md says.
     let _ = kernel::hide_arguments();
     kernel::keep_exit_codes();

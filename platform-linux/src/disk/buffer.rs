@@ -47,28 +47,12 @@ impl std::fmt::Debug for AlignedBuffer {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::process::ExitStatusExt;
-
     use super::*;
+    use crate::aborts::assert_aborts;
 
     #[test]
     fn a_lack_of_memory_ends_the_whole_process() {
-        const IN_CHILD: &str = "OSTRAKON_TEST_CHILD";
-        if std::env::var_os(IN_CHILD).is_some() {
-            return drop(AlignedBuffer::blocks(usize::MAX / BLOCK_BYTES));
-        }
-        let folder = tempfile::tempdir().unwrap();
-        let output = std::process::Command::new(std::env::current_exe().unwrap())
-            .arg("a_lack_of_memory_ends_the_whole_process")
-            .env(IN_CHILD, "1")
-            .current_dir(&folder)
-            .output()
-            .unwrap();
-        assert_eq!(
-            output.status.signal(),
-            Some(signal_hook::consts::SIGABRT),
-            "{output:?}"
-        );
+        assert_aborts(|| drop(AlignedBuffer::blocks(usize::MAX / BLOCK_BYTES)));
     }
 
     #[test]

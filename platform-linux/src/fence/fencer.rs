@@ -254,8 +254,7 @@ impl Fencer {
         );
         let means = Arc::clone(&self.means);
         let body = move || {
-            // A panic is an answer too, for example if the system grants no thread for the agent's
-            // output. Core waits for every answer.
+            // Core waits for every answer. A program that links this crate may survive a panic.
             let tried = std::panic::catch_unwind(AssertUnwindSafe(|| way(&means, &victim)));
             let answer = Answer {
                 victim: victim.ballot,

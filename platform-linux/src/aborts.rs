@@ -1,0 +1,27 @@
+//! Tests code that ends its process.
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::Command;
+use std::{env, thread};
+
+const IN_CHILD: &str = "OSTRAKON_TEST_CHILD";
+
+/// Runs the current test again in a child process, where `body` must abort.
+pub(crate) fn assert_aborts(body: impl FnOnce()) {
+    if env::var_os(IN_CHILD).is_some() {
+        return body();
+    }
+    // A core dump goes to this folder.
+    let folder = tempfile::tempdir().unwrap();
+    let output = Command::new(env::current_exe().unwrap())
+        .args(["--exact", thread::current().name().unwrap()])
+        .env(IN_CHILD, "1")
+        .current_dir(&folder)
+        .output()
+        .unwrap();
+    assert_eq!(
+        output.status.signal(),
+        Some(signal_hook::consts::SIGABRT),
+        "{output:?}"
+    );
+}
