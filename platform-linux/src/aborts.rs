@@ -11,12 +11,9 @@ pub(crate) fn assert_aborts(body: impl FnOnce()) {
     if env::var_os(IN_CHILD).is_some() {
         return body();
     }
-    // A core dump goes to this folder.
-    let folder = tempfile::tempdir().unwrap();
     let output = Command::new(env::current_exe().unwrap())
         .args(["--exact", thread::current().name().unwrap()])
         .env(IN_CHILD, "1")
-        .current_dir(&folder)
         .output()
         .unwrap();
     assert_eq!(

@@ -3,13 +3,33 @@
 
 use std::fmt::Display;
 use std::io;
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustix::net::SendFlags;
+use rustix::process::{DumpableBehavior, Pid, Signal, getpid, kill_process_group, set_dumpable_behavior};
+
+use crate::kernel;
 
 /// A pipe that polls as writable takes this many bytes without blocking (`PIPE_BUF`).
 const LINE_BYTES_MAX: usize = 4096;
+
+/// How long its last line may keep a process alive. stderr can be a file on a disk that hangs.
+const LAST_LINE_TIME: Duration = Duration::from_millis(100);
+
+/// Prints a line on stderr, and ends the process.
+pub(crate) fn abort(why: impl Display) -> ! {
+    // A program would go on while its supervisor dumps core.
+    let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+    if getpid() == Pid::INIT {
+        // The first process of a namespace ignores the timer. "Group 1" means all others in there.
+        let _ = kill_process_group(Pid::INIT, Signal::KILL);
+    }
+    kernel::abort_after(LAST_LINE_TIME);
+    complain(why);
+    std::process::abort()
+}
 
 /// Prints a line on stderr. If stderr is full, the line is lost.
 pub(crate) fn complain(why: impl Display) {
@@ -27,5 +47,23 @@ pub(crate) fn complain(why: impl Display) {
         if rustix::event::poll(&mut fds, Some(&Timespec::default())) == Ok(1) {
             let _ = rustix::io::write(&stderr, line);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::aborts::assert_aborts;
+
+    #[test]
+    fn a_last_line_that_hangs_does_not_keep_the_process_alive() {
+        struct Hangs;
+        impl Display for Hangs {
+            fn fmt(&self, _: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::thread::sleep(Duration::from_secs(20));
+                std::process::exit(0)
+            }
+        }
+        assert_aborts(|| abort(Hangs));
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 
-use crate::complain::complain;
+use crate::complain::abort;
 
 /// Pause between two tries.
 const TRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -76,11 +76,10 @@ pub(crate) fn outwait_shortage<'a, T, E: Failure>(
             result => return result,
         };
         if begun.elapsed() >= SHORTAGE_TIME_MAX {
-            complain(format_args!(
+            abort(format_args!(
                 "{}: {error}. The process ends, because it cannot check this host. Raise the limit of open files, or free memory",
                 path.display()
             ));
-            std::process::abort();
         }
         std::thread::sleep(TRY_INTERVAL);
     }

@@ -133,6 +133,21 @@ pub(crate) fn keep_exit_codes() {
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
 }
 
+/// Lets the kernel send SIGABRT to this process after this time, which must be below a second.
+pub(crate) fn abort_after(delay: std::time::Duration) {
+    // SAFETY: zeros are valid for these C types, and each pointer is valid during its call.
+    unsafe {
+        let (mut event, mut time, mut timer): (libc::sigevent, libc::itimerspec, libc::timer_t) =
+            std::mem::zeroed();
+        event.sigev_notify = libc::SIGEV_SIGNAL;
+        event.sigev_signo = libc::SIGABRT;
+        time.it_value.tv_nsec = delay.subsec_nanos().cast_signed().into();
+        if libc::timer_create(libc::CLOCK_MONOTONIC, &raw mut event, &raw mut timer) == 0 {
+            libc::timer_settime(timer, 0, &raw const time, std::ptr::null_mut());
+        }
+    }
+}
+
 /// Writes the kernel's cache of a disk, and waits for that. Does not flush the disk's own cache,
 /// because that would wait for the writes of all its users.
 pub(crate) fn write_out(disk: &OwnedFd) -> Result<(), Errno> {

@@ -3,13 +3,12 @@
 //! Otherwise a leader could go on without the thread that runs its service or checks its keys. Other
 //! hosts take over from a process that has ended.
 
-use crate::complain::complain;
+use crate::complain::abort;
 
 pub(super) fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         // The default hook would wait for a full stderr.
-        complain(format_args!("{panic}\nThe process ends. Please report this bug"));
-        std::process::abort()
+        abort(format_args!("{panic}\nThe process ends. Please report this bug"))
     }));
 }
 

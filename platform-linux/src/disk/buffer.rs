@@ -3,7 +3,7 @@
 use memmap2::MmapMut;
 use ostrakon_core::bounds::BLOCK_BYTES;
 
-use crate::complain::complain;
+use crate::complain::abort;
 
 /// Bytes at an address that is a multiple of the block size, which O_DIRECT needs.
 ///
@@ -17,10 +17,8 @@ impl AlignedBuffer {
     /// Without memory the process ends, as with any allocation. A panic would end only this thread,
     /// and others would wait for it.
     pub fn blocks(count: usize) -> Self {
-        let memory = MmapMut::map_anon(count * BLOCK_BYTES).unwrap_or_else(|error| {
-            complain(format_args!("no memory for a buffer: {error}. The process ends"));
-            std::process::abort()
-        });
+        let memory = MmapMut::map_anon(count * BLOCK_BYTES)
+            .unwrap_or_else(|error| abort(format_args!("no memory for a buffer: {error}. The process ends")));
         assert!(
             memory.as_ptr().align_offset(BLOCK_BYTES) == 0,
             "a page is a block or several"

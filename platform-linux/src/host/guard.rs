@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::watchdog::Watchdog;
-use crate::complain::complain;
+use crate::complain;
 use crate::{clock, kernel};
 
 /// Extra time for a round, because it may have begun just before the end of the lease.
@@ -66,14 +66,14 @@ impl Guard {
     /// # Errors
     /// An error of the system, if it grants no thread.
     pub fn start(lease: Duration, write_time_max: Duration, watchdog: Option<Watchdog>) -> io::Result<Self> {
-        Self::start_with(lease, write_time_max, watchdog, || std::process::abort())
+        Self::start_with(lease, write_time_max, watchdog, |why| complain::abort(why))
     }
 
     fn start_with(
         lease: Duration,
         write_time_max: Duration,
         watchdog: Option<Watchdog>,
-        abort: impl Fn() + Send + 'static,
+        abort: impl Fn(&str) + Send + 'static,
     ) -> io::Result<Self> {
         let shared = Arc::new(Shared::new(write_time_max, watchdog));
         let guarded = Arc::downgrade(&shared);
@@ -88,12 +88,10 @@ impl Guard {
                 while let Some(seen) = guarded.upgrade() {
                     let now = clock::now();
                     if seen.has_stalled(now) {
-                        complain(STALLED);
-                        abort();
+                        abort(STALLED);
                     }
                     if seen.has_hung(now) {
-                        complain(HUNG);
-                        abort();
+                        abort(HUNG);
                     }
                     seen.feed();
                     drop(seen);
@@ -321,7 +319,7 @@ mod tests {
     fn a_round_that_outlasts_its_right_ends_the_process_and_a_wait_does_not() {
         let (told, aborted) = mpsc::channel();
         let lease = Duration::from_millis(200);
-        let guard = Guard::start_with(lease, W, None, move || {
+        let guard = Guard::start_with(lease, W, None, move |_| {
             let _ = told.send(());
         })
         .unwrap();

@@ -21,6 +21,7 @@ use super::runner::{Tell, order};
 use super::service::{Address, Renewal, User};
 use super::wire::{Condition, Ending, Order, Report};
 use super::{AGENT_NOT_STOPPED, DiskErrors, End, NoStart, ProgramOptions, RunnerEvent, caches, supervisor};
+use crate::complain::complain;
 use crate::runtime::{MountLock, Note};
 use crate::{clock, kernel};
 
@@ -174,7 +175,7 @@ impl Attendant {
                     self.note_mounted(&devices);
                     heard.mounted = devices;
                 }
-                Err(why) => eprintln!("ostrakon: {why}"),
+                Err(why) => complain(why),
             }
         }
         heard
