@@ -230,7 +230,7 @@ impl Args {
         }
         if !granted && self.mount.is_lease_alone() && is_block_device(&self.mount.device) {
             return Err("--fence lease: this user may not make namespaces, so processes of PROGRAM could outlive the \
-                        lease. Run ostrakon as root, and PROGRAM with --user, or give a fence agent"
+                        lease. Run ostrakon as root, and PROGRAM with --user, or give a fence agent without a lease"
                 .to_owned());
         }
         Ok(granted)
