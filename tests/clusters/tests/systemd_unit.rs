@@ -166,6 +166,17 @@ fn a_unit_whose_stop_does_not_end_its_writers_is_refused() {
     }
 }
 
+/// On a host that does not lead, nothing would stop it.
+#[test]
+fn a_unit_that_already_runs_is_refused() {
+    let Some((_stage, systemd)) = booted() else { return };
+    assert!(systemd.does("systemctl start part"));
+    assert!(systemd.does(&format!(
+        "{} run IMAGE --server-addr=127.0.0.1:340 --fence=agent:false --unit=part 2>&1 | grep 'systemctl stop part'",
+        binary_under_test().display()
+    )));
+}
+
 /// `systemctl stop` succeeds in all cases.
 #[test]
 fn a_stop_command_that_fails_or_a_process_that_remains_is_no_clean_stop() {

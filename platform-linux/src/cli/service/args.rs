@@ -236,7 +236,7 @@ impl Args {
                  filesystem. Remove PrivateTmp=, TemporaryFileSystem= and the like from ostrakon's unit"
                     .to_owned(),
             ),
-            Launch::Unit(unit) => check_unit(unit).map_err(|why| format!("--unit {unit}: {why}")),
+            Launch::Unit(unit) => check_unit(unit, is_left).map_err(|why| format!("--unit {unit}: {why}")),
         }
     }
 
@@ -258,9 +258,10 @@ fn has_own_mounts() -> bool {
 }
 
 /// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
-fn check_unit(unit: &str) -> Result<(), String> {
+/// `is_left` says that another mount of this host may have started it.
+fn check_unit(unit: &str, is_left: bool) -> Result<(), String> {
     let properties = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,\
-                      Type,ExecStop,ExecStopPost";
+                      Type,ExecStop,ExecStopPost,ActiveState";
     let shown = Command::new("systemctl")
         .args(["show", properties, "--", unit])
         .output();
@@ -300,6 +301,11 @@ fn check_unit(unit: &str) -> Result<(), String> {
             .to_owned()
     } else if of("CollectMode") == "inactive-or-failed" {
         "with CollectMode=inactive-or-failed, systemd forgets that a stop has failed. Remove it".to_owned()
+    } else if !is_left && !["inactive", "failed"].contains(&of("ActiveState")) {
+        format!(
+            "it already runs on this host, so it could run on two hosts. Unless ostrakon has started it, run \
+             `systemctl stop {unit}`"
+        )
     } else {
         return Ok(());
     })
