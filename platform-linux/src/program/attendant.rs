@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::time::Duration;
-use rustix::process::Signal;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
 use super::namespace::{self, Device};
@@ -24,6 +25,12 @@ use super::{AGENT_NOT_STOPPED, DiskErrors, End, NoStart, ProgramOptions, RunnerE
 use crate::complain::complain;
 use crate::runtime::{MountLock, Note};
 use crate::{clock, kernel};
+
+/// How long SIGSTOP can halt a supervisor.
+const THAW_INTERVAL: Timespec = Timespec {
+    tv_sec: 0,
+    tv_nsec: 100_000_000,
+};
 
 /// The thread that starts a supervisor and waits for its end. If this thread ends first, the kernel
 /// kills the supervisor.
@@ -48,6 +55,27 @@ struct Heard {
     failed: bool,
     /// Why the program may still run outside the namespaces.
     left: Option<String>,
+}
+
+/// Reads the reports of a supervisor, and sends it SIGCONT while there are none. A stopped supervisor
+/// would let its program run beyond the lease.
+struct Reports<'a> {
+    stream: &'a UnixStream,
+    supervisor: &'a Child,
+}
+
+impl Read for Reports<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        while poll(
+            &mut [PollFd::new(self.stream, PollFlags::IN)],
+            Some(&THAW_INTERVAL),
+        ) != Ok(1)
+        {
+            // Nobody has waited for the child yet, so its pid was not reused.
+            let _ = kill_process(Pid::from_child(self.supervisor), Signal::CONT);
+        }
+        self.stream.read(bytes)
+    }
 }
 
 impl Attendant {
@@ -147,9 +175,13 @@ impl Attendant {
     }
 
     /// Passes on the reports until the supervisor has ended. Renews the addresses meanwhile.
-    fn listen(&self) -> Heard {
+    fn listen(&self, supervisor: &Child) -> Heard {
+        let reports = Reports {
+            stream: &self.orders,
+            supervisor,
+        };
         let (mut heard, mut renewal) = (Heard::default(), None);
-        for line in BufReader::new(&self.orders).lines().map_while(Result::ok) {
+        for line in BufReader::new(reports).lines().map_while(Result::ok) {
             match line.parse() {
                 Ok(Report::Failed(why)) => (self.tell)(RunnerEvent::Failed(why)),
                 Ok(Report::Prepared) => {
@@ -202,7 +234,7 @@ impl Attendant {
             mounted,
             failed,
             left: not_stopped,
-        } = self.listen();
+        } = self.listen(&supervisor);
         self.lock.set_note(Note::Agent, not_stopped.is_some());
         let devices = Vec::from_iter(mounted.iter().filter_map(|&device| remains::name(device)));
         if !devices.is_empty() {

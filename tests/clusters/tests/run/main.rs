@@ -198,6 +198,18 @@ fn under_a_lease_the_supervisor_ends_the_program_of_a_frozen_host_in_time() {
     stage.check_witness();
 }
 
+/// Only the supervisor ends the program, also when the lease runs out.
+#[test]
+fn a_stopped_supervisor_still_ends_its_program() {
+    let stage = Stage::new();
+    let mut host = stage.host(LEASE, WITNESS);
+    let supervisor = Pid::from_raw(pid_of(&host.wait("program_started")) as i32).unwrap();
+    stage.wait_for_lines(20);
+    rustix::process::kill_process(supervisor, Signal::STOP).unwrap();
+    host.signal(Signal::TERM);
+    host.wait("program_gone");
+}
+
 /// Fills the mount tables of two namespaces, as any user can.
 const HOARD: &str = "for n in 1 2; do unshare --user --map-root-user --mount sh -c '
     mount -t tmpfs none /mnt && i=0
