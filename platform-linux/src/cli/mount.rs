@@ -258,6 +258,12 @@ fn mount_once(
     }
     let mut notices = device::check(&args.device, &stack, &args.disks(), plan)?;
     let (id, rid) = (volume.state().volume, entropy::rid());
+    if let (Some((options, _)), false) = (program, lasting.has_mounted) {
+        options
+            .service
+            .probe(id)
+            .map_err(|why| Exit::Failed.because(why))?;
+    }
     let claim = device::claim(&args.device, || neighbour(id, rid).is_some());
     notices.extend(claim.as_ref().err().cloned());
     let barrier = volume.state().unmount_barrier;

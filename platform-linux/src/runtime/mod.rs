@@ -284,7 +284,14 @@ impl RuntimeDir {
     /// Whether an --on-deposed command is due on this host, for any volume.
     pub(crate) fn has_hooked(&self) -> bool {
         let mut files = entries(&self.0.join("ostrakon")).flat_map(|volume| entries(&volume));
-        files.any(|file| file.extension().is_some_and(|extension| extension == "hooked"))
+        files
+            .any(|file| file.extension().is_some_and(|extension| extension == "hooked") && !is_settled(&file))
+    }
+
+    /// Whether any mount of this volume has left this note, and the note still counts.
+    pub(crate) fn has_open_note(&self, volume: VolumeId, note: Note) -> bool {
+        self.files(volume, note.extension())
+            .any(|file| !is_settled(&file))
     }
 
     /// State of a mount of this volume.
@@ -468,6 +475,12 @@ fn look_at(path: &Path) -> Found {
         }
         Err(_) => Found::Unknown,
     }
+}
+
+/// Whether the mount of this note has ended, and was confirmed to have left nothing.
+fn is_settled(note: &Path) -> bool {
+    inspect::exists(&note.with_extension("fenced"))
+        && !matches!(look_at(&note.with_extension("lock")), Found::Alive(_))
 }
 
 /// The file on which the supervisor of a mount's program holds a lock.

@@ -256,3 +256,16 @@ fn an_unchanged_note_needs_no_new_file() {
     assert_eq!(first, second);
     assert_eq!(dir.mounted(VOLUME, rid).trim(), "8:16");
 }
+
+#[test]
+fn a_confirmation_settles_the_notes_of_a_mount_that_has_ended() {
+    let (_folder, dir, rid) = bench();
+    let lock = dir.lock(VOLUME, rid).unwrap();
+    lock.set_note(Note::Agent, true);
+    fs::write(dir.hooked(VOLUME, rid), "").unwrap();
+    let open = || [dir.has_hooked(), dir.has_open_note(VOLUME, Note::Agent)];
+    dir.confirm(VOLUME, Ballot { term: Term(1), rid }).unwrap();
+    assert_eq!(open(), [true; 2], "the mount lives");
+    fs::remove_file(dir.hooked(VOLUME, rid).with_extension("lock")).unwrap();
+    assert_eq!(open(), [false; 2]);
+}

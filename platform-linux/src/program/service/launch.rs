@@ -82,7 +82,10 @@ impl Launch {
         };
         match self {
             Self::Exec => None,
-            Self::Ocf(ocf) => Some(ocf.command(verb, time_ms)),
+            Self::Ocf(ocf) => {
+                let volume = std::env::var("OSTRAKON_VOLUME").unwrap_or_default();
+                Some(ocf.command(verb, time_ms, &volume))
+            }
             Self::Unit(unit) if action == Action::Stop => {
                 let mut command = quiet("sh");
                 command.args(["-c", STOP_UNIT, unit]);
@@ -120,9 +123,8 @@ impl Ocf {
             .join(&self.agent)
     }
 
-    fn command(&self, verb: &str, time_ms: u128) -> Command {
+    pub(super) fn command(&self, verb: &str, time_ms: u128, volume: &str) -> Command {
         let mut command = quiet(self.path());
-        let volume = std::env::var("OSTRAKON_VOLUME").unwrap_or_default();
         let parameters = self.parameters.iter();
         command
             .arg(verb)

@@ -20,6 +20,7 @@ mod announce;
 mod filesystem;
 mod health;
 mod launch;
+mod probe;
 mod steward;
 
 use std::ffi::OsString;

@@ -15,7 +15,12 @@ use super::{PARTS, break_fence, eventually, refusal, says, site_of};
 const AGENT: &str = r#"#!/bin/sh
 test $1 = monitor || echo $1 $NODE $OCF_RESKEY_word $(mountpoint /srv/test) >>$SITE/actions
 while test -e $SITE/slow-$1-$NODE; do sleep 0.05; done
-test ! -e $SITE/no-$1-$NODE
+test ! -e $SITE/no-$1-$NODE || exit
+case $1 in
+    start) touch $SITE/runs-$NODE ;;
+    stop) rm -f $SITE/runs-$NODE ;;
+    monitor) test -e $SITE/runs-$NODE || exit 7 ;;
+esac
 "#;
 
 const HOOKS: &str = "on-elected = \"true\"\non-deposed = \"touch $SITE/undone\"\n";
@@ -38,6 +43,18 @@ fn site_with_ocf(parts: &str, keys: &str) -> Option<Site> {
     fs::write(&agent, AGENT).unwrap();
     fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
     Some(site)
+}
+
+/// On a host that does not lead, nothing would stop it.
+#[test]
+fn an_ocf_resource_that_already_runs_is_refused() {
+    let Some(mut site) = site_with_agent() else { return };
+    fs::write(site.folder().join("runs-b"), "").unwrap();
+    site.start(1).unwrap();
+    eventually(&site, "no refusal", || {
+        site.log(1).contains("already runs on this host")
+    });
+    assert!(!site.log(1).contains("program_started"));
 }
 
 /// An agent's resource may be outside the namespaces, as a virtual machine is.
