@@ -22,8 +22,12 @@ impl StateDir {
         Self(base.join("ostrakon").join(format!("{volume}.{node}")))
     }
 
+    /// A broken filesystem counts as standby, because another host may be repairing the data.
     pub(super) fn is_on_standby(&self) -> bool {
-        self.0.join("standby").exists()
+        use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+        // A user may have no home folder, and so no state.
+        !inspect::metadata(&self.0.join("standby"))
+            .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory | PermissionDenied))
     }
 
     /// Begins or ends the standby of this host.
@@ -66,4 +70,18 @@ impl StateDir {
 
 fn named(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_folder_does_not_end_a_standby() {
+        let folder = tempfile::tempdir().unwrap();
+        let state = StateDir(folder.path().join("loop"));
+        assert!(!state.is_on_standby());
+        std::os::unix::fs::symlink("loop", &state.0).unwrap();
+        assert!(state.is_on_standby());
+    }
 }
