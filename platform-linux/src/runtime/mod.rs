@@ -340,7 +340,7 @@ impl MountLock {
     pub fn remove(&self) {
         // A file that stays does no harm, and the next boot removes it.
         let _ = fs::remove_file(&self.path);
-        for note in Note::ALL.map(Note::extension) {
+        for note in Note::OF_LOCK.map(Note::extension) {
             let _ = fs::remove_file(self.path.with_extension(note));
         }
         let _ = fs::remove_file(self.supervisor_lock());
@@ -479,7 +479,9 @@ fn look_at(path: &Path) -> Found {
 
 /// Whether the mount of this note has ended, and was confirmed to have left nothing.
 fn is_settled(note: &Path) -> bool {
-    inspect::exists(&note.with_extension("fenced"))
+    let written = |file: &Path| inspect::metadata(file).and_then(|file| file.modified()).ok();
+    // A mount may lead again after a confirmation.
+    written(&note.with_extension("fenced")) >= written(note)
         && !matches!(look_at(&note.with_extension("lock")), Found::Alive(_))
 }
 

@@ -22,10 +22,11 @@ pub(crate) enum Note {
 }
 
 impl Note {
-    pub(super) const ALL: [Self; 6] = [
+    /// The notes that mean nothing without the lock file. [`Self::Agent`] still tells the next mount
+    /// why the resource runs.
+    pub(super) const OF_LOCK: [Self; 5] = [
         Self::Duties,
         Self::Writes,
-        Self::Agent,
         Self::Addresses,
         Self::Mounted,
         Self::Unmounted,

@@ -266,6 +266,13 @@ fn a_confirmation_settles_the_notes_of_a_mount_that_has_ended() {
     let open = || [dir.has_hooked(), dir.has_open_note(VOLUME, Note::Agent)];
     dir.confirm(VOLUME, Ballot { term: Term(1), rid }).unwrap();
     assert_eq!(open(), [true; 2], "the mount lives");
-    fs::remove_file(dir.hooked(VOLUME, rid).with_extension("lock")).unwrap();
+    lock.remove();
     assert_eq!(open(), [false; 2]);
+    let confirmation = File::open(dir.hooked(VOLUME, rid).with_extension("fenced")).unwrap();
+    confirmation.set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert_eq!(
+        open(),
+        [true; 2],
+        "the mount has led again, and its stop has failed"
+    );
 }
