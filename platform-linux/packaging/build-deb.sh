@@ -69,7 +69,7 @@ Maintainer: The ostrakon developers <ostrakon@localhost>
 Section: admin
 Priority: optional
 Depends: libc6 (>= $glibc), libgcc-s1
-Suggests: fence-agents, psmisc, resource-agents
+Suggests: e2fsprogs, fence-agents, psmisc, resource-agents
 Description: leader election of hosts through one shared block device
  Runs a program, or the server of a volume, on exactly one of several hosts
  that see one block device, with no other infrastructure.

@@ -104,6 +104,35 @@ fn a_process_of_the_host_that_can_still_write_to_a_named_disk_is_no_clean_stop()
     }
 }
 
+/// Leaves the disk `$0` as Linux 6.12 does if a write has failed before the unmount: a file is only in
+/// the journal, and the super block says that the journal is empty.
+const FAIL_UNMOUNT: &str = "mount $0 $1 && echo durable >$1/file && sync $1/file &&
+    dd if=$0 of=$2 bs=1M iflag=direct && umount $1 &&
+    printf '%s\\n' 'feature -needs_recovery' 'ssv state 3' 'ssv last_error_func ext4_put_super' | debugfs -w $2 &&
+    dd if=$2 of=$0 bs=1M conv=fsync";
+
+#[test]
+fn a_journal_that_a_failed_unmount_has_marked_as_empty_is_replayed() {
+    let Some(stage) = Stage::new("a failed unmount") else {
+        return;
+    };
+    let (disk, folder, copy) = (&stage.disks[0], stage.path("folder0"), stage.path("copy"));
+    command(
+        "unshare",
+        &["--mount", "sh", "-c", FAIL_UNMOUNT, disk, &folder, &copy],
+    )
+    .unwrap();
+    let filesystem = format!("--filesystem={disk}={folder}");
+    // The second start finds the same error in the super block, and a journal that is really empty.
+    for start in 1..=2 {
+        let script = format!("echo {start} $(cat $FOLDER/file) >>$W; exec sleep 300");
+        let mut host = stage.host(0, &[AGENT, &[&filesystem]].concat(), &script);
+        stage.wait_for(&format!("{start} durable"));
+        host.signal(Signal::TERM);
+        host.end();
+    }
+}
+
 /// A loop device reports a cache.
 #[test]
 fn a_volatile_cache_of_a_data_disk_is_reported() {

@@ -316,7 +316,8 @@ fn check_unit(unit: &str, is_left: bool) -> Result<(), String> {
 pub(in crate::cli) fn unit_hooks(unit: &str, filesystems: &[Filesystem]) -> (String, String) {
     let mounts = filesystems
         .iter()
-        .map(|filesystem| shell_line(&filesystem.mount_command()));
+        .flat_map(Filesystem::mount_steps)
+        .map(|words| shell_line(&words));
     let unmounts = filesystems.iter().rev().map(|filesystem| {
         let directory = shell_line(&[&filesystem.directory]);
         // Killing the users of the filesystem does less harm than the fence that would follow.

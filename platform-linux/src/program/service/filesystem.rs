@@ -18,6 +18,16 @@ const LOOK_INTERVAL: Timespec = Timespec {
     tv_nsec: 100_000_000,
 };
 
+/// A script that lets the next mount replay the journal of the device `$0`, if that is an ext4 whose
+/// unmount has failed. Such an unmount can mark the journal as empty, and a mount would discard it.
+/// The super block names the function of its last error at byte 1504 (`s_last_error_func`).
+const RESCUE_JOURNAL: &str = r#"{ last=$(dd if="$0" bs=32 skip=47 count=1); } 2>/dev/null ||
+    { echo "dd cannot read it" >&2; exit 1; }
+[ "$last" = ext4_put_super ] || exit 0
+debugfs -wn -R "feature needs_recovery" "$0" >/dev/null 2>&1
+dumpe2fs -h "$0" 2>/dev/null | grep -q "^Filesystem features:.* needs_recovery" ||
+    { echo "an unmount has failed, and debugfs cannot save the journal. Run e2fsck -f before any mount" >&2; exit 1; }"#;
+
 /// A filesystem on a shared disk, and its place.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Filesystem {
@@ -86,15 +96,26 @@ impl Filesystem {
     }
 
     fn mount(&self) -> Result<(), String> {
-        let (before, words) = (self.number_at_directory(), self.mount_command());
-        let mounted = quiet(&words[0]).args(&words[1..]).output();
-        let mounted = mounted.map_err(|error| format!("mount cannot be run: {error}"))?;
-        if mounted.status.success() && self.number_at_directory() != before {
-            return Ok(());
+        let before = self.number_at_directory();
+        let failed = |why: &str| format!("{} cannot be mounted: {why}", self.device);
+        for words in self.mount_steps() {
+            let step = quiet(&words[0]).args(&words[1..]).output();
+            let step = step.map_err(|error| format!("{} cannot be run: {error}", words[0]))?;
+            if !step.status.success() {
+                let said = String::from_utf8_lossy(&step.stderr);
+                return Err(failed(said.lines().next().unwrap_or(&step.status.to_string())));
+            }
         }
-        let said = String::from_utf8_lossy(&mounted.stderr);
-        let said = said.lines().next().unwrap_or("mount did nothing");
-        Err(format!("{} cannot be mounted: {said}", self.device))
+        match self.number_at_directory() == before {
+            true => Err(failed("mount did nothing")),
+            false => Ok(()),
+        }
+    }
+
+    /// The commands that prepare this filesystem, and mount it.
+    pub fn mount_steps(&self) -> [Vec<String>; 2] {
+        let rescue = ["/bin/sh", "-c", RESCUE_JOURNAL, &self.device];
+        [rescue.map(str::to_owned).into(), self.mount_command()]
     }
 
     /// The device number of the filesystem that is at the directory now.
