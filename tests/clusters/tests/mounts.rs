@@ -105,9 +105,10 @@ fn a_process_of_the_host_that_can_still_write_to_a_named_disk_is_no_clean_stop()
 }
 
 /// Leaves the disk `$0` as Linux 6.12 does if a write has failed before the unmount: a file is only in
-/// the journal, and the super block says that the journal is empty.
+/// the journal, and the super block says that the journal is empty. A read of the loop device itself
+/// would see the cached metadata.
 const FAIL_UNMOUNT: &str = "mount $0 $1 && echo durable >$1/file && sync $1/file &&
-    dd if=$0 of=$2 bs=1M iflag=direct && umount $1 &&
+    cp $(losetup --noheadings --output BACK-FILE $0) $2 && umount $1 &&
     printf '%s\\n' 'feature -needs_recovery' 'ssv state 3' 'ssv last_error_func ext4_put_super' | debugfs -w $2 &&
     dd if=$2 of=$0 bs=1M conv=fsync";
 
