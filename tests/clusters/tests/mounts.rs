@@ -104,7 +104,7 @@ fn a_process_of_the_host_that_can_still_write_to_a_named_disk_is_no_clean_stop()
     }
 }
 
-/// Leaves the disk `$0` as Linux 6.12 does if a write has failed before the unmount: a file is only in
+/// Leaves the disk `$0` as Linux 6.12 does if a write has failed before the unmount. A file is only in
 /// the journal, and the super block says that the journal is empty. A read of the loop device itself
 /// would see the cached metadata.
 const FAIL_UNMOUNT: &str = "mount $0 $1 && echo durable >$1/file && sync $1/file &&
