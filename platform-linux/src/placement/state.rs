@@ -26,7 +26,7 @@ impl StateDir {
     pub(super) fn is_on_standby(&self) -> bool {
         use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
         // A user may have no home folder, and so no state.
-        !inspect::metadata(&self.0.join("standby"))
+        !inspect::metadata(self.0.join("standby"))
             .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory | PermissionDenied))
     }
 
