@@ -40,13 +40,15 @@ const OPTIONAL_MODULES: [&str; 8] = [
 ];
 
 /// Programs that a guest runs, beside ostrakon.
-pub(super) const PROGRAMS: [&str; 6] = [
+pub(super) const PROGRAMS: [&str; 8] = [
     "busybox",
     "iscsid",
     "iscsiadm",
     "dmsetup",
     "nbd-client",
     "sg_persist",
+    "debugfs",
+    "dumpe2fs",
 ];
 
 /// Scripts of a guest, and where they belong.
