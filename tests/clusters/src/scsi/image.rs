@@ -105,7 +105,9 @@ impl Kernel {
                 continue;
             };
             let mut modules = BTreeMap::new();
-            collect(&root.join("lib/modules").join(version), &mut modules);
+            for folder in ["lib/modules", "usr/lib/modules"] {
+                collect(&root.join(folder).join(version), &mut modules);
+            }
             if modules.contains_key("iscsi_tcp") {
                 return Ok(Self {
                     image: entry.path(),
@@ -125,7 +127,7 @@ impl Kernel {
         if order.contains(path) {
             return Ok(());
         }
-        let bytes = fs::read(path).during(format!("reading {}", path.display()))?;
+        let bytes = read_module(path)?;
         let mark = b"\0depends=";
         if let Some(at) = bytes.windows(mark.len()).position(|bytes| bytes == mark) {
             let names = bytes[at + mark.len()..]
@@ -150,12 +152,36 @@ fn collect(folder: &Path, modules: &mut BTreeMap<String, PathBuf>) {
         // Follows no links: the folder of modules links to that of the kernel's sources.
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             collect(&path, modules);
-        } else if path.extension() == Some(OsStr::new("ko"))
-            && let Some(name) = path.file_stem().and_then(OsStr::to_str)
-        {
+        } else if let Some(name) = module_name(&path) {
             modules.insert(name.replace('-', "_"), path);
         }
     }
+}
+
+/// The name of the module in `NAME.ko`, or in a compressed file such as `NAME.ko.xz`.
+fn module_name(path: &Path) -> Option<&str> {
+    Some(path.file_name()?.to_str()?.split_once(".ko")?.0)
+}
+
+/// Reads a module, and decompresses it if necessary.
+fn read_module(path: &Path) -> Result<Vec<u8>> {
+    let program = match path.extension().and_then(OsStr::to_str) {
+        Some("gz") => "gzip",
+        Some("xz") => "xz",
+        Some("zst") => "zstd",
+        _ => return fs::read(path).during(format!("reading {}", path.display())),
+    };
+    let action = format!("decompressing {} with {program}", path.display());
+    let ended = Command::new(program)
+        .arg("-dc")
+        .arg(path)
+        .output()
+        .during(&action)?;
+    if !ended.status.success() {
+        let complaint = String::from_utf8_lossy(&ended.stderr);
+        return Err(Failure::new(format!("{action}: {complaint}")));
+    }
+    Ok(ended.stdout)
 }
 
 /// Finds a program in PATH, or in the folders for administrators.
@@ -219,8 +245,8 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
 fn copy_modules(modules: &[PathBuf], folder: &Path) -> Result<()> {
     fs::create_dir_all(folder).during("making the guests' folders")?;
     for (number, module) in modules.iter().enumerate() {
-        let name = module.file_name().unwrap_or_default().display();
-        copy(module, &folder.join(format!("{number:02}-{name}")))?;
+        let name = format!("{number:02}-{}.ko", module_name(module).unwrap_or_default());
+        fs::write(folder.join(&name), read_module(module)?).during(format!("writing {name}"))?;
     }
     Ok(())
 }

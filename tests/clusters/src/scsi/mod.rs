@@ -40,7 +40,7 @@ pub(crate) struct Options {
     /// - late-claim: a mount with --fence scsi claims a volume that was in use when it started
     /// - barred-data: a frozen host with a mounted ext4 is barred, goes on, and leads again
     /// - barred-paths: the same through multipath and a volume on top, while paths come and go
-    /// - barred-nvme: the same with NVMe over TCP; needs Linux 6.13, with its modules decompressed
+    /// - barred-nvme: the same with NVMe over TCP; needs Linux 6.13
     /// - barred-lio: the same with the target LIO, which only --fence scsi:volatile accepts
     /// - volatile-data: --fence scsi accepts the volume, and refuses a data disk of LIO
     /// - older-key: LIO has an older key of the leader's host; the fence removes it
