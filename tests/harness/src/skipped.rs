@@ -7,14 +7,23 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::failure::{During, Result};
 
 /// Environment variable that names the file of reasons.
 pub const FILE_VARIABLE: &str = "OSTRAKON_SKIPPED_FILE";
 
+static COUNT: AtomicUsize = AtomicUsize::new(0);
+
+/// How many tests this process has skipped so far.
+pub fn count() -> usize {
+    COUNT.load(Ordering::Relaxed)
+}
+
 /// Notes that `test` was skipped, and why. The caller then returns.
 pub fn note(test: &str, reason: &str) {
+    COUNT.fetch_add(1, Ordering::Relaxed);
     let line = format!("{test}: {reason}");
     eprintln!("skipped {line}");
     if let Some(path) = std::env::var_os(FILE_VARIABLE) {

@@ -112,9 +112,12 @@ pub(crate) fn run(options: Options) -> Result<()> {
     }
     for (name, play) in chosen {
         let begun = Instant::now();
+        let skipped_before = skipped::count();
         println!("{name}");
         play(&mut Lab::start(&kernel, &ostrakon, options.verbose)?)?;
-        println!("  ok after {} s", begun.elapsed().as_secs());
+        if skipped::count() == skipped_before {
+            println!("  ok after {} s", begun.elapsed().as_secs());
+        }
     }
     Ok(())
 }
