@@ -112,17 +112,20 @@ const FAIL_UNMOUNT: &str = "mount $0 $1 && echo durable >$1/file && sync $1/file
     printf '%s\\n' 'feature -needs_recovery' 'ssv state 3' 'ssv last_error_func ext4_put_super' | debugfs -w $2 &&
     dd if=$2 of=$0 bs=1M conv=fsync";
 
+fn after_failed_unmount(test: &str) -> Option<Stage> {
+    let stage = Stage::new(test)?;
+    let (disk, folder, copy) = (&stage.disks[0], stage.path("folder0"), stage.path("copy"));
+    let script = ["--mount", "sh", "-c", FAIL_UNMOUNT, disk, &folder, &copy];
+    command("unshare", &script).unwrap();
+    Some(stage)
+}
+
 #[test]
 fn a_journal_that_a_failed_unmount_has_marked_as_empty_is_replayed() {
-    let Some(stage) = Stage::new("a failed unmount") else {
+    let Some(stage) = after_failed_unmount("a failed unmount") else {
         return;
     };
-    let (disk, folder, copy) = (&stage.disks[0], stage.path("folder0"), stage.path("copy"));
-    command(
-        "unshare",
-        &["--mount", "sh", "-c", FAIL_UNMOUNT, disk, &folder, &copy],
-    )
-    .unwrap();
+    let (disk, folder) = (&stage.disks[0], stage.path("folder0"));
     let filesystem = format!("--filesystem={disk}={folder}");
     // The second start finds the same error in the super block, and a journal that is really empty.
     for start in 1..=2 {
@@ -132,6 +135,36 @@ fn a_journal_that_a_failed_unmount_has_marked_as_empty_is_replayed() {
         host.signal(Signal::TERM);
         host.end();
     }
+}
+
+/// Runs the real `debugfs`, and takes its write of the super block back behind the kernel's cache.
+/// A failed write leaves the same state. The script then removes itself from the path.
+const FAIL_DEBUGFS_ONCE: &str = r#"#!/bin/sh
+beneath=$(losetup --noheadings --output BACK-FILE $DISK)
+head -c 2048 $beneath >$0.old
+PATH=${PATH#*:} debugfs "$@"
+dd if=$0.old of=$beneath conv=notrunc
+rm $0"#;
+
+/// A failed write stays in the kernel's cache while a process has the disk open.
+#[test]
+fn a_journal_is_not_discarded_if_the_write_that_saves_it_fails() {
+    let Some(stage) = after_failed_unmount("a failed rescue of a journal") else {
+        return;
+    };
+    let (disk, folder, tools) = (&stage.disks[0], stage.path("folder0"), stage.path("tools"));
+    let _monitor = File::open(disk).unwrap();
+    let make = r#"mkdir $0 && echo "$1" >$0/debugfs && chmod +x $0/debugfs"#;
+    command("sh", &["-c", make, &tools, FAIL_DEBUGFS_ONCE]).unwrap();
+    let filesystem = format!("--filesystem={disk}={folder}");
+    let script = "cat $FOLDER/file >>$W; echo read >>$W; exec sleep 300";
+    let mut run = stage.command(0, &[AGENT, &[&filesystem]].concat(), script);
+    run.env("PATH", format!("{tools}:{}", std::env::var("PATH").unwrap()));
+    let mut host = Mount::start_run(run);
+    stage.wait_for("read");
+    assert_eq!(stage.said(), ["durable", "read"]);
+    let failure = host.wait("program_failed").to_string();
+    assert!(failure.contains("cannot save the journal"), "{failure}");
 }
 
 /// A loop device reports a cache.

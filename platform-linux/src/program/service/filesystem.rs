@@ -21,11 +21,14 @@ const LOOK_INTERVAL: Timespec = Timespec {
 /// A script that lets the next mount replay the journal of the device `$0`, if that is an ext4 whose
 /// unmount has failed. Such an unmount can mark the journal as empty, and a mount would discard it.
 /// The super block names the function of its last error at byte 1504 (`s_last_error_func`).
+///
+/// `debugfs` exits with 0 after a failed write, and the kernel may keep that write in its cache. So the
+/// check reads the device itself (`-D`).
 const RESCUE_JOURNAL: &str = r#"{ last=$(dd if="$0" bs=32 skip=47 count=1); } 2>/dev/null ||
     { echo "dd cannot read it" >&2; exit 1; }
 [ "$last" = ext4_put_super ] || exit 0
 debugfs -wn -R "feature needs_recovery" "$0" >/dev/null 2>&1
-dumpe2fs -h "$0" 2>/dev/null | grep -q "^Filesystem features:.* needs_recovery" ||
+debugfs -Dc -R feature "$0" 2>/dev/null | grep -q "^Filesystem features:.* needs_recovery" ||
     { echo "an unmount has failed, and debugfs cannot save the journal. Run e2fsck -f before any mount" >&2; exit 1; }"#;
 
 /// A filesystem on a shared disk, and its place.

@@ -40,7 +40,7 @@ const OPTIONAL_MODULES: [&str; 8] = [
 ];
 
 /// Programs that a guest runs, beside ostrakon.
-pub(super) const PROGRAMS: [&str; 8] = [
+pub(super) const PROGRAMS: [&str; 7] = [
     "busybox",
     "iscsid",
     "iscsiadm",
@@ -48,7 +48,6 @@ pub(super) const PROGRAMS: [&str; 8] = [
     "nbd-client",
     "sg_persist",
     "debugfs",
-    "dumpe2fs",
 ];
 
 /// Scripts of a guest, and where they belong.
