@@ -245,7 +245,7 @@ fn a_host_does_not_register_while_an_earlier_registration_may_still_arrive() {
     disk.state().fails = false;
     disk.state().down.insert(10);
     for listed in [&[10, 11][..], &[11]] {
-        assert!(take(listed).unwrap_err().contains("path10 got no answer"));
+        assert!(take(listed).unwrap_err().contains("path10 was not confirmed"));
         assert!(disk.state().keys.is_empty());
     }
     disk.state().down.clear();

@@ -1,4 +1,4 @@
-//! A note of the path on which a registration has got no answer. That registration may still
+//! A note of the path on which a registration was not confirmed. That registration may still
 //! arrive, and a fence of a later mount would not remove its key. The note lasts until the next boot.
 
 use std::io::{self, ErrorKind};
@@ -31,7 +31,7 @@ impl Unanswered {
         };
         if !answering.contains(&path) {
             return Err(format!(
-                "an earlier registration on the path {path} got no answer, and could undo a fence; expected that this \
+                "an earlier registration on the path {path} was not confirmed, and could undo a fence; expected that this \
                  path answers again. Repair it. If the target has ended its session, remove {} instead",
                 self.0.display()
             ));
