@@ -29,7 +29,7 @@ const RESCUE_JOURNAL: &str = r#"{ last=$(dd if="$0" bs=32 skip=47 count=1); } 2>
 [ "$last" = ext4_put_super ] || exit 0
 debugfs -wn -R "feature needs_recovery" "$0" >/dev/null 2>&1
 debugfs -Dc -R feature "$0" 2>/dev/null | grep -q "^Filesystem features:.* needs_recovery" ||
-    { echo "an unmount has failed, and debugfs cannot save the journal. Run e2fsck -f before any mount" >&2; exit 1; }"#;
+    { echo "an unmount has failed, and debugfs cannot save the journal. If this repeats, see 'A failed unmount of ext4' in OPERATING.md" >&2; exit 1; }"#;
 
 /// A filesystem on a shared disk, and its place.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
