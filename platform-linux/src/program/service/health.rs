@@ -129,7 +129,7 @@ fn check(service: &Service) -> Result<(), String> {
     succeeds_within(command, service.health.check_time).map_err(|why| format!("the check {why}"))
 }
 
-fn succeeds_within(command: Command, time: Duration) -> Result<(), String> {
+pub(super) fn succeeds_within(command: Command, time: Duration) -> Result<(), String> {
     run_within(command, time, || false).and_then(success)
 }
 

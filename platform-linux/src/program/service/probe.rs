@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use ostrakon_core::format::ids::VolumeId;
 
-use super::health::run_within;
+use super::health::succeeds_within;
 use super::{Launch, Service};
 use crate::program::inherited_environment;
 use crate::runtime::{Note, RuntimeDir};
@@ -41,7 +41,7 @@ impl Service {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         // An agent may fail without the shared disks, so only success proves something.
-        if run_within(probe, time, || false).is_ok_and(|status| status.success()) {
+        if succeeds_within(probe, time).is_ok() {
             return Err(format!(
                 "--ocf: the resource of {} already runs on this host, so it could run on two hosts. Stop it, and let \
                  nothing but ostrakon start it",
