@@ -43,8 +43,9 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
             json!({ "server_rid": server.rid.to_string(), "server_addr": addr.to_string(), "term": server.term.0 }),
             match waiting.voter {
                 true => format!(
-                    "server {server} at {addr} does not answer here, but still leads on the device; check the network, \
-                     unless another host is fencing it"
+                    "server {server} at {addr} does not answer here, and no successor serves yet. If that server runs, \
+                     check the network. If not, wait for the election and the fence. After slow I/O, the election \
+                     can take minutes"
                 ),
                 false => format!(
                     "server {server} at {addr} does not answer; check the network, or start a voter that takes over"
@@ -119,7 +120,7 @@ mod tests {
                 server.clone(),
                 true,
                 "server",
-                "still leads on the device; check the network",
+                "If that server runs, check the network. If not, wait",
             ),
             (server, false, "server", "start a voter"),
             (Wait::Voter, false, "voter", "--server-addr"),

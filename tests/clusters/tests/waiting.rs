@@ -136,7 +136,7 @@ fn a_voter_that_is_outvoted_names_the_leader_that_it_cannot_reach() {
     let told = expect(
         &mut cut_off,
         "server",
-        "still leads on the device; check the network",
+        "If that server runs, check the network. If not, wait",
     );
     assert_eq!(told["server_rid"], json!(leader.rid()));
     assert_eq!(told["server_addr"], json!(lan.addr(0).to_string()));
