@@ -18,6 +18,7 @@ mod narrate_store;
 mod notify;
 mod panic;
 mod printer;
+mod rescue_journal;
 mod reserve;
 mod run;
 mod service;
@@ -83,6 +84,7 @@ enum Command {
     Lock(kv::lock::Args),
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
+    RescueJournal(rescue_journal::Args),
     Fence(fence::Args),
     FenceKill(fence_kill::Args),
     #[command(hide = true)]
@@ -149,6 +151,7 @@ pub fn main() -> ExitCode {
         Command::Lock(args) => return kv::lock::run(&args),
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
+        Command::RescueJournal(args) => rescue_journal::run(&args),
         Command::Fence(args) => fence::run(&args),
         Command::Generate(args) => generate::run(&args),
         Command::FenceKill(args) => return fence_kill::run(&args),

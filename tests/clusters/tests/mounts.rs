@@ -113,11 +113,45 @@ const FAIL_UNMOUNT: &str = "mount $0 $1 && echo durable >$1/file && sync $1/file
     dd if=$2 of=$0 bs=1M conv=fsync";
 
 fn after_failed_unmount(test: &str) -> Option<Stage> {
-    let stage = Stage::new(test)?;
+    Stage::new(test).inspect(fail_unmount)
+}
+
+fn fail_unmount(stage: &Stage) {
     let (disk, folder, copy) = (&stage.disks[0], stage.path("folder0"), stage.path("copy"));
     let script = ["--mount", "sh", "-c", FAIL_UNMOUNT, disk, &folder, &copy];
     command("unshare", &script).unwrap();
-    Some(stage)
+}
+
+/// The operator repairs on the second host, whose cache has the super block from before the failure.
+#[test]
+fn a_mount_by_hand_loses_nothing_after_rescue_journal() {
+    let Some(stage) = Stage::new("a rescue by hand") else {
+        return;
+    };
+    let (disk, folder) = (&stage.disks[1], stage.path("folder1"));
+    let _held = hold_first_page(disk);
+    fail_unmount(&stage);
+    stage.bench.expect(0, &["rescue-journal", disk]);
+    let read = ["--mount", "sh", "-c", "mount $0 $1 && cat $1/file", disk, &folder];
+    assert_eq!(command("unshare", &read).as_deref(), Ok("durable"));
+}
+
+#[test]
+fn rescue_journal_refuses_a_folder_and_a_disk_that_is_in_use() {
+    let Some(stage) = Stage::new("a refused rescue") else {
+        return;
+    };
+    let (disk, folder) = (&stage.disks[0], stage.path("folder0"));
+    stage.bench.expect(2, &["rescue-journal", &folder]);
+    let filesystem = format!("--filesystem={disk}={folder}");
+    let _host = stage.host(
+        0,
+        &[AGENT, &[&filesystem]].concat(),
+        "echo runs >>$W; exec sleep 300",
+    );
+    stage.wait_for("runs");
+    let (_, error) = stage.bench.expect(3, &["rescue-journal", disk]);
+    assert!(error.contains("expected a free disk"), "{error}");
 }
 
 #[test]
@@ -252,8 +286,13 @@ fn the_cache_is_not_purged_after_the_hook_or_the_first_run() {
 
 /// Puts the first page of the second host's disk into a pipe. The first host then overwrites it.
 fn hold_page_and_write_elsewhere(stage: &Stage) -> impl Sized + use<> {
-    let (backup, (reader, pipe)) = (File::open(&stage.disks[1]).unwrap(), std::io::pipe().unwrap());
-    rustix::fs::sendfile(&pipe, &backup, None, 4096).unwrap();
+    let held = hold_first_page(&stage.disks[1]);
     write_out(&stage.disks[0], "new\n");
+    held
+}
+
+fn hold_first_page(disk: &str) -> impl Sized + use<> {
+    let (backup, (reader, pipe)) = (File::open(disk).unwrap(), std::io::pipe().unwrap());
+    rustix::fs::sendfile(&pipe, &backup, None, 4096).unwrap();
     (backup, reader)
 }

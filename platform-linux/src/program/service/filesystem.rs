@@ -100,25 +100,18 @@ impl Filesystem {
 
     fn mount(&self) -> Result<(), String> {
         let before = self.number_at_directory();
-        let failed = |why: &str| format!("{} cannot be mounted: {why}", self.device);
         for words in self.mount_steps() {
-            let step = quiet(&words[0]).args(&words[1..]).output();
-            let step = step.map_err(|error| format!("{} cannot be run: {error}", words[0]))?;
-            if !step.status.success() {
-                let said = String::from_utf8_lossy(&step.stderr);
-                return Err(failed(said.lines().next().unwrap_or(&step.status.to_string())));
-            }
+            run_step(&words, &self.device)?;
         }
         match self.number_at_directory() == before {
-            true => Err(failed("mount did nothing")),
+            true => Err(cannot_mount(&self.device, "mount did nothing")),
             false => Ok(()),
         }
     }
 
     /// The commands that prepare this filesystem, and mount it.
     pub fn mount_steps(&self) -> [Vec<String>; 2] {
-        let rescue = ["/bin/sh", "-c", RESCUE_JOURNAL, &self.device];
-        [rescue.map(str::to_owned).into(), self.mount_command()]
+        [rescue_step(&self.device), self.mount_command()]
     }
 
     /// The device number of the filesystem that is at the directory now.
@@ -136,6 +129,35 @@ impl Filesystem {
         command.extend([self.device.clone(), self.directory.clone()]);
         command
     }
+}
+
+fn rescue_step(device: &str) -> Vec<String> {
+    ["/bin/sh", "-c", RESCUE_JOURNAL, device]
+        .map(str::to_owned)
+        .into()
+}
+
+/// Saves the journal of an ext4 whose unmount has failed. The kernel's cache of `device` must be fresh.
+///
+/// # Errors
+/// A message for the operator, who must not mount the device.
+pub fn rescue_journal(device: &str) -> Result<(), String> {
+    run_step(&rescue_step(device), device)
+}
+
+/// Runs one of the [`mount_steps`](Filesystem::mount_steps) of `device`.
+fn run_step(words: &[String], device: &str) -> Result<(), String> {
+    let step = quiet(&words[0]).args(&words[1..]).output();
+    let step = step.map_err(|error| format!("{} cannot be run: {error}", words[0]))?;
+    if !step.status.success() {
+        let (said, status) = (String::from_utf8_lossy(&step.stderr), step.status.to_string());
+        return Err(cannot_mount(device, said.lines().next().unwrap_or(&status)));
+    }
+    Ok(())
+}
+
+fn cannot_mount(device: &str, why: &str) -> String {
+    format!("{device} cannot be mounted: {why}")
 }
 
 /// Mounts these filesystems, unless a device is in use. The kernel would let a second mount share

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 pub use address::Address;
 pub(super) use address::Renewal;
-pub use filesystem::Filesystem;
+pub use filesystem::{Filesystem, rescue_journal};
 pub use launch::{Launch, Ocf, STOP_UNIT, User};
 pub use steward::run as run_steward;
 

@@ -1,0 +1,37 @@
+//! `ostrakon rescue-journal`.
+
+use std::path::Path;
+
+use super::Exit;
+use crate::program::service::rescue_journal;
+use crate::program::{Disks, NoStart, namespace};
+
+/// Save the journal of an ext4 whose unmount has failed, before you mount it yourself.
+///
+/// A plain mount, even a read-only one, would discard that journal and lose acknowledged files. So run
+/// `ostrakon rescue-journal DEVICE && mount DEVICE DIRECTORY`. `ostrakon run --filesystem` does this
+/// by itself. This command does not change other filesystems.
+///
+/// Make sure that no host has the filesystem mounted, or can start the service. This command checks
+/// only this host.
+#[derive(clap::Args, Debug)]
+pub(super) struct Args {
+    /// Block device of the filesystem, as you give it to mount
+    device: String,
+}
+
+pub(super) fn run(Args { device }: &Args) -> Exit {
+    if namespace::block_device(device).is_none() {
+        return Exit::Usage.because(format_args!(
+            "{device}: no such block device; expected the device of the filesystem"
+        ));
+    }
+    // The cache may have a super block from before the failed unmount on another host.
+    let no_volume = Path::new("");
+    let purged = Disks::Named(vec![device.into()]).purge(no_volume);
+    match purged.and_then(|()| Ok(rescue_journal(device)?)) {
+        Ok(()) => Exit::Done,
+        Err(NoStart::InUse(why)) => Exit::Refused.because(why),
+        Err(NoStart::Failed(why)) => Exit::Failed.because(why),
+    }
+}
