@@ -136,6 +136,23 @@ fn a_mount_by_hand_loses_nothing_after_rescue_journal() {
     assert_eq!(command("unshare", &read).as_deref(), Ok("durable"));
 }
 
+/// A purge fails without `CAP_SYS_ADMIN`, as it does on sectors of 4096 bytes.
+#[test]
+fn rescue_journal_fails_while_the_cache_keeps_an_old_super_block() {
+    let Some(stage) = Stage::new("an old super block") else {
+        return;
+    };
+    let held = hold_first_page(&stage.disks[1]);
+    fail_unmount(&stage);
+    let rescue = stage.bench.command(&["rescue-journal", &stage.disks[1]]);
+    let mut rescue = within(&["setpriv", "--bounding-set=-sys_admin"], &rescue);
+    let refusal = rescue.output().unwrap();
+    assert_eq!(refusal.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&refusal.stderr).contains("old super block"));
+    drop(held);
+    assert!(rescue.status().unwrap().success());
+}
+
 #[test]
 fn rescue_journal_refuses_a_folder_and_a_disk_that_is_in_use() {
     let Some(stage) = Stage::new("a refused rescue") else {

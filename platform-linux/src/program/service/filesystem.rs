@@ -24,8 +24,16 @@ const LOOK_INTERVAL: Timespec = Timespec {
 ///
 /// `debugfs` exits with 0 after a failed write, and the kernel may keep that write in its cache. So the
 /// check reads the device itself (`-D`).
-const RESCUE_JOURNAL: &str = r#"{ last=$(dd if="$0" bs=32 skip=47 count=1); } 2>/dev/null ||
-    { echo "dd cannot read it" >&2; exit 1; }
+///
+/// A super block from an old cache also makes a mount discard the journal, and a purge can fail. So if
+/// byte 1080 has the magic number of ext4, the script first compares the cache with the device.
+const RESCUE_JOURNAL: &str = r#"hex() { od -An -v -tx1 "$@"; }
+super() { dd if="$0" bs=64k count=1 "$@" | hex -j1024 -N1024; }
+{ magic=$(hex -j1080 -N2 "$0") && last=$(dd if="$0" bs=32 skip=47 count=1); } 2>/dev/null ||
+    { echo "dd or od cannot read it" >&2; exit 1; }
+case $magic in *53*ef*) ;; *) exit 0 ;; esac
+{ real=$(super iflag=direct) && [ -n "$real" ] && [ "$real" = "$(super)" ]; } 2>/dev/null ||
+    { echo "a read has failed, or the kernel's cache has an old super block. Check the paths, and end each process that has the device open" >&2; exit 1; }
 [ "$last" = ext4_put_super ] || exit 0
 debugfs -wn -R "feature needs_recovery" "$0" >/dev/null 2>&1
 debugfs -Dc -R feature "$0" 2>/dev/null | grep -q "^Filesystem features:.* needs_recovery" ||
@@ -137,7 +145,7 @@ fn rescue_step(device: &str) -> Vec<String> {
         .into()
 }
 
-/// Saves the journal of an ext4 whose unmount has failed. The kernel's cache of `device` must be fresh.
+/// Saves the journal of an ext4 whose unmount has failed.
 ///
 /// # Errors
 /// A message for the operator, who must not mount the device.
