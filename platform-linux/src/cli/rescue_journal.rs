@@ -16,7 +16,7 @@ use crate::program::{Disks, NoStart, namespace};
 /// only this host.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// Block device of the filesystem, as you give it to mount
+    /// Path of the block device that you will mount
     device: String,
 }
 
@@ -26,9 +26,15 @@ pub(super) fn run(Args { device }: &Args) -> Exit {
             "{device}: no such block device; expected the device of the filesystem"
         ));
     }
+    let disk = Disks::Named(vec![device.into()]);
+    if disk.carries_other_devices() {
+        return Exit::Usage.because(format_args!(
+            "{device} carries other devices; expected the partition, logical volume or multipath device that you will mount"
+        ));
+    }
     // The cache may have a super block from before the failed unmount on another host.
     let no_volume = Path::new("");
-    let purged = Disks::Named(vec![device.into()]).purge(no_volume);
+    let purged = disk.purge(no_volume);
     match purged.and_then(|()| Ok(rescue_journal(device)?)) {
         Ok(()) => Exit::Done,
         Err(NoStart::InUse(why)) => Exit::Refused.because(why),

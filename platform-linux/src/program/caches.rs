@@ -192,6 +192,12 @@ impl Disks {
         all_devices().find_map(|device| Disk::of(device).lost_connection().filter(|_| counts(device)))
     }
 
+    /// Whether a named disk has a partition, or another device is made from it.
+    pub fn carries_other_devices(&self) -> bool {
+        let carries = |disk| Disk::of(disk).with_all_above().len() > 1;
+        self.resolve().into_iter().any(carries)
+    }
+
     /// Whether a named disk has vanished, or cannot be read. Its last writes may have failed too.
     pub fn has_failed(&self) -> bool {
         matches!(self, Self::Named(named) if named.iter().any(|disk| under_way::fails(disk)))

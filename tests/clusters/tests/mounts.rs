@@ -154,6 +154,20 @@ fn rescue_journal_fails_while_the_cache_keeps_an_old_super_block() {
 }
 
 #[test]
+fn rescue_journal_refuses_the_disk_below_a_partition() {
+    let Some(stage) = Stage::new("a rescue of the wrong layer") else {
+        return;
+    };
+    let disk = &stage.disks[0];
+    command("addpart", &[disk, "1", "2048", "2048"]).unwrap();
+    let refusal = stage.bench.command(&["rescue-journal", disk]).output();
+    // A partition outlives its loop device. Another test may have it open for a moment.
+    let remove = "until delpart $0 1; do sleep 0.1; done";
+    command("timeout", &["30", "sh", "-c", remove, disk]).unwrap();
+    assert_eq!(refusal.unwrap().status.code(), Some(2));
+}
+
+#[test]
 fn rescue_journal_refuses_a_folder_and_a_disk_that_is_in_use() {
     let Some(stage) = Stage::new("a refused rescue") else {
         return;
