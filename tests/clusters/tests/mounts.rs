@@ -139,18 +139,25 @@ fn a_mount_by_hand_loses_nothing_after_rescue_journal() {
 /// A purge fails without `CAP_SYS_ADMIN`, as it does on sectors of 4096 bytes.
 #[test]
 fn rescue_journal_fails_while_the_cache_keeps_an_old_super_block() {
-    let Some(stage) = Stage::new("an old super block") else {
-        return;
-    };
-    let held = hold_first_page(&stage.disks[1]);
-    fail_unmount(&stage);
-    let rescue = stage.bench.command(&["rescue-journal", &stage.disks[1]]);
-    let mut rescue = within(&["setpriv", "--bounding-set=-sys_admin"], &rescue);
-    let refusal = rescue.output().unwrap();
-    assert_eq!(refusal.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&refusal.stderr).contains("old super block"));
-    drop(held);
-    assert!(rescue.status().unwrap().success());
+    for cached_before_mkfs in [false, true] {
+        let Some(stage) = Stage::new("an old super block") else {
+            return;
+        };
+        if cached_before_mkfs {
+            command("wipefs", &["--all", "--force", &stage.disks[0]]).unwrap();
+        }
+        let held = hold_first_page(&stage.disks[1]);
+        command("mkfs.ext4", &["-q", "-F", &stage.path("beneath")]).unwrap();
+        command("blockdev", &["--flushbufs", &stage.disks[0]]).unwrap();
+        fail_unmount(&stage);
+        let rescue = stage.bench.command(&["rescue-journal", &stage.disks[1]]);
+        let mut rescue = within(&["setpriv", "--bounding-set=-sys_admin"], &rescue);
+        let refusal = rescue.output().unwrap();
+        assert_eq!(refusal.status.code(), Some(1));
+        assert!(String::from_utf8_lossy(&refusal.stderr).contains("old super block"));
+        drop(held);
+        assert!(rescue.status().unwrap().success());
+    }
 }
 
 #[test]
@@ -165,6 +172,17 @@ fn rescue_journal_refuses_the_disk_below_a_partition() {
     let remove = "until delpart $0 1; do sleep 0.1; done";
     command("timeout", &["30", "sh", "-c", remove, disk]).unwrap();
     assert_eq!(refusal.unwrap().status.code(), Some(2));
+}
+
+#[test]
+fn rescue_journal_refuses_an_inactive_physical_volume() {
+    let Some(stage) = Stage::new("a rescue of a physical volume") else {
+        return;
+    };
+    for (label, exit) in [("unknown", 0), ("LABELONE", 1)] {
+        write_out(&stage.disks[0], &format!("{:512}{label:2048}", ""));
+        stage.bench.expect(exit, &["rescue-journal", &stage.disks[0]]);
+    }
 }
 
 #[test]

@@ -314,10 +314,16 @@ fn check_unit(unit: &str, is_left: bool) -> Result<(), String> {
 /// The commands for --on-elected and --on-deposed that a unit needs. As hooks, they also run after
 /// ostrakon was killed, and their mounts are checked.
 pub(in crate::cli) fn unit_hooks(unit: &str, filesystems: &[Filesystem]) -> (String, String) {
+    // In a hook, `/proc/self/exe` is the shell.
+    let itself = std::env::current_exe().unwrap_or_else(|_| "ostrakon".into());
+    let rescue =
+        |each: &Filesystem| shell_line(&[&*itself.to_string_lossy(), "rescue-journal", &each.device]);
+    let mount = |each: &Filesystem| shell_line(&each.mount_command());
+    // A rescue needs a free device, and subvolumes of a btrfs share theirs. So all rescues come first.
     let mounts = filesystems
         .iter()
-        .flat_map(Filesystem::mount_steps)
-        .map(|words| shell_line(&words));
+        .map(rescue)
+        .chain(filesystems.iter().map(mount));
     let unmounts = filesystems.iter().rev().map(|filesystem| {
         let directory = shell_line(&[&filesystem.directory]);
         // Killing the users of the filesystem does less harm than the fence that would follow.

@@ -9,6 +9,7 @@ use std::{fmt, thread};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use serde::{Deserialize, Serialize};
 
+use super::journal::rescue_journal;
 use super::launch::quiet;
 use crate::program::{namespace, remains};
 
@@ -17,27 +18,6 @@ const LOOK_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 100_000_000,
 };
-
-/// A script that lets the next mount replay the journal of the device `$0`, if that is an ext4 whose
-/// unmount has failed. Such an unmount can mark the journal as empty, and a mount would discard it.
-/// The super block names the function of its last error at byte 1504 (`s_last_error_func`).
-///
-/// `debugfs` exits with 0 after a failed write, and the kernel may keep that write in its cache. So the
-/// check reads the device itself (`-D`).
-///
-/// A super block from an old cache also makes a mount discard the journal, and a purge can fail. So if
-/// byte 1080 has the magic number of ext4, the script first compares the cache with the device.
-const RESCUE_JOURNAL: &str = r#"hex() { od -An -v -tx1 "$@"; }
-super() { dd if="$0" bs=64k count=1 "$@" | hex -j1024 -N1024; }
-{ magic=$(hex -j1080 -N2 "$0") && last=$(dd if="$0" bs=32 skip=47 count=1); } 2>/dev/null ||
-    { echo "dd or od cannot read it" >&2; exit 1; }
-case $magic in *53*ef*) ;; *) exit 0 ;; esac
-{ real=$(super iflag=direct) && [ -n "$real" ] && [ "$real" = "$(super)" ]; } 2>/dev/null ||
-    { echo "a read has failed, or the kernel's cache has an old super block. Check the paths, and end each process that has the device open" >&2; exit 1; }
-[ "$last" = ext4_put_super ] || exit 0
-debugfs -wn -R "feature needs_recovery" "$0" >/dev/null 2>&1
-debugfs -Dc -R feature "$0" 2>/dev/null | grep -q "^Filesystem features:.* needs_recovery" ||
-    { echo "an unmount has failed, and debugfs cannot save the journal. If this repeats, see 'A failed unmount of ext4' in OPERATING.md" >&2; exit 1; }"#;
 
 /// A filesystem on a shared disk, and its place.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -108,18 +88,18 @@ impl Filesystem {
 
     fn mount(&self) -> Result<(), String> {
         let before = self.number_at_directory();
-        for words in self.mount_steps() {
-            run_step(&words, &self.device)?;
+        let failed = |why: &str| format!("{} cannot be mounted: {why}", self.device);
+        let words = self.mount_command();
+        let mount = quiet(&words[0]).args(&words[1..]).output();
+        let mount = mount.map_err(|error| format!("{} cannot be run: {error}", words[0]))?;
+        if !mount.status.success() {
+            let said = String::from_utf8_lossy(&mount.stderr);
+            return Err(failed(said.lines().next().unwrap_or(&mount.status.to_string())));
         }
         match self.number_at_directory() == before {
-            true => Err(cannot_mount(&self.device, "mount did nothing")),
+            true => Err(failed("mount did nothing")),
             false => Ok(()),
         }
-    }
-
-    /// The commands that prepare this filesystem, and mount it.
-    pub fn mount_steps(&self) -> [Vec<String>; 2] {
-        [rescue_step(&self.device), self.mount_command()]
     }
 
     /// The device number of the filesystem that is at the directory now.
@@ -139,35 +119,6 @@ impl Filesystem {
     }
 }
 
-fn rescue_step(device: &str) -> Vec<String> {
-    ["/bin/sh", "-c", RESCUE_JOURNAL, device]
-        .map(str::to_owned)
-        .into()
-}
-
-/// Saves the journal of an ext4 whose unmount has failed.
-///
-/// # Errors
-/// A message for the operator, who must not mount the device.
-pub fn rescue_journal(device: &str) -> Result<(), String> {
-    run_step(&rescue_step(device), device)
-}
-
-/// Runs one of the [`mount_steps`](Filesystem::mount_steps) of `device`.
-fn run_step(words: &[String], device: &str) -> Result<(), String> {
-    let step = quiet(&words[0]).args(&words[1..]).output();
-    let step = step.map_err(|error| format!("{} cannot be run: {error}", words[0]))?;
-    if !step.status.success() {
-        let (said, status) = (String::from_utf8_lossy(&step.stderr), step.status.to_string());
-        return Err(cannot_mount(device, said.lines().next().unwrap_or(&status)));
-    }
-    Ok(())
-}
-
-fn cannot_mount(device: &str, why: &str) -> String {
-    format!("{device} cannot be mounted: {why}")
-}
-
 /// Mounts these filesystems, unless a device is in use. The kernel would let a second mount share
 /// the first, and the first would outlive the service. Subvolumes of a btrfs have the same device.
 pub(super) fn mount_all(filesystems: &[Filesystem]) -> Result<(), String> {
@@ -175,6 +126,9 @@ pub(super) fn mount_all(filesystems: &[Filesystem]) -> Result<(), String> {
         .iter()
         .filter_map(|each| namespace::block_device(&each.device));
     remains::held(&devices.collect()).map_or(Ok(()), Err)?;
+    for each in filesystems {
+        rescue_journal(&each.device)?;
+    }
     filesystems.iter().try_for_each(Filesystem::mount)
 }
 

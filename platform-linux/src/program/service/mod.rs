@@ -13,12 +13,14 @@
 //! - [`Filesystem`], [`Address`], [`Launch`]: the parts of a service.
 //! - `steward`: starts and stops the parts, in order.
 //! - `health`: readiness and periodic checks.
+//! - `journal`: saves the journal of an ext4 before a mount.
 //! - `announce`: tells the network where an address is.
 
 mod address;
 mod announce;
 mod filesystem;
 mod health;
+mod journal;
 mod launch;
 mod probe;
 mod steward;
@@ -30,7 +32,8 @@ use serde::{Deserialize, Serialize};
 
 pub use address::Address;
 pub(super) use address::Renewal;
-pub use filesystem::{Filesystem, rescue_journal};
+pub use filesystem::Filesystem;
+pub use journal::rescue_journal;
 pub use launch::{Launch, Ocf, STOP_UNIT, User};
 pub use steward::run as run_steward;
 
