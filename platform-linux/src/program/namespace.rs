@@ -347,7 +347,7 @@ pub(crate) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
 
 /// Decodes a path. The kernel writes blanks and some other characters as octal numbers, such as
 /// `\040`.
-fn unescape(text: &str) -> PathBuf {
+pub(super) fn unescape(text: &str) -> PathBuf {
     let mut parts = text.split('\\');
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {

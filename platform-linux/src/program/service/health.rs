@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use super::launch::Action;
 use super::steward::report;
-use super::{Service, User};
+use super::{Service, User, filesystem_errors};
 use crate::program::wire::{Condition, Report};
 
 /// How often a command that runs is checked for a reason to interrupt it.
@@ -70,11 +70,12 @@ pub(super) fn watch(service: &Service, notify: Option<NotifySocket>) {
     drop(notify);
     tell(Condition::Healthy);
     let mut failures = 0;
-    while service.is_checked() {
+    while service.is_checked() || !service.filesystems.is_empty() {
         thread::sleep(service.health.interval);
         let (before, fall) = (failures, service.health.fall);
-        let (result, count) = match monitor(service) {
-            // An agent knows that its program is gone, so a second opinion is not needed.
+        let parts = filesystem_errors::check(&service.filesystems).and_then(|()| monitor(service));
+        let (result, count) = match parts {
+            // A failure that the kernel or an agent reports is certain, so one is enough.
             Err(why) => (Err(why), fall),
             Ok(()) => (check(service), before + 1),
         };

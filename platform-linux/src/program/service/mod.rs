@@ -13,12 +13,14 @@
 //! - [`Filesystem`], [`Address`], [`Launch`]: the parts of a service.
 //! - `steward`: starts and stops the parts, in order.
 //! - `health`: readiness and periodic checks.
+//! - `filesystem_errors`: finds a filesystem that refuses writes.
 //! - `journal`: saves the journal of an ext4 before a mount.
 //! - `announce`: tells the network where an address is.
 
 mod address;
 mod announce;
 mod filesystem;
+mod filesystem_errors;
 mod health;
 mod journal;
 mod launch;

@@ -1,0 +1,57 @@
+//! After an error, a filesystem may stay mounted and refuse all writes. The program may not notice.
+
+mod common;
+
+use common::Mount;
+use common::stage::{AGENT, Stage};
+use rustix::process::Signal;
+
+/// Makes ext4 act as if it had found damage.
+const CAUSE_ERROR: &str = "echo test >/sys/fs/ext4/${DISK##*/}/trigger_fs_error";
+
+/// `EXT4_IOC_SHUTDOWN`, without a flush of the journal.
+const SHUT_DOWN: &str = r#"perl -e 'open F, $ENV{FOLDER}; ioctl F, 0x8004587d, $how = pack "L", 2'"#;
+
+fn host(stage: &Stage, number: usize, mount_option: &str, more: &[&str], script: &str) -> Mount {
+    let folder = stage.path(&format!("folder{number}"));
+    let filesystem = format!("--filesystem={}={folder}/,{mount_option}", stage.disks[number]);
+    let options = [AGENT, &[&filesystem, "--check-interval-ms=10"], more].concat();
+    stage.host(number, &options, &format!("{script}; exec sleep 300"))
+}
+
+#[test]
+fn a_service_whose_ext4_refuses_writes_fails_and_keeps_its_files() {
+    for fault in [CAUSE_ERROR, SHUT_DOWN] {
+        let Some(stage) = Stage::new("an ext4 that refuses writes") else {
+            return;
+        };
+        let write = format!("echo durable >$FOLDER/file; sync $FOLDER/file; {fault}");
+        let mut first = host(&stage, 0, "errors=remount-ro", &["--on-exit=leave"], &write);
+        let failure = first.wait("service_failed").to_string();
+        assert!(failure.contains("refuses writes"), "{failure}");
+        first.end();
+        let _second = host(&stage, 1, "rw", &[], "touch $FOLDER/new && cat $FOLDER/file >>$W");
+        stage.wait_for("durable");
+    }
+}
+
+#[test]
+fn a_filesystem_that_is_read_only_on_purpose_or_goes_on_after_an_error_is_no_failure() {
+    for (option, action) in [
+        ("ro", "true"),
+        ("rw", "mount -o remount,ro $FOLDER"),
+        ("errors=continue", CAUSE_ERROR),
+    ] {
+        let Some(stage) = Stage::new("a filesystem without a failure") else {
+            return;
+        };
+        let script = format!(
+            "{action} && : >$W && until [ $(wc -l <$W) -ge 5 ]; do sleep 0.01; done && echo lives >>$W"
+        );
+        let mut host = host(&stage, 0, option, &["--check=echo checked >>$W"], &script);
+        stage.wait_for("lives");
+        host.signal(Signal::TERM);
+        assert_eq!(host.end().code(), Some(0), "{option}");
+        assert!(host.all().iter().all(|event| event["event"] != "service_failed"));
+    }
+}
