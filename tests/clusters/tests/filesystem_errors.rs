@@ -3,7 +3,7 @@
 mod common;
 
 use common::Mount;
-use common::stage::{AGENT, Stage};
+use common::stage::{AGENT, Stage, command};
 use rustix::process::Signal;
 
 /// Makes ext4 act as if it had found damage.
@@ -54,4 +54,23 @@ fn a_filesystem_that_is_read_only_on_purpose_or_goes_on_after_an_error_is_no_fai
         assert_eq!(host.end().code(), Some(0), "{option}");
         assert!(host.all().iter().all(|event| event["event"] != "service_failed"));
     }
+}
+
+#[test]
+fn a_service_fails_if_its_btrfs_cannot_write_to_the_disk() {
+    let test = "a btrfs that refuses writes";
+    if command("mkfs.btrfs", &["--version"]).is_err() || !std::path::Path::new("/sys/fs/btrfs").exists() {
+        return ostrakon_harness::skipped::note(test, "no btrfs here");
+    }
+    let Some(stage) = Stage::new(test) else { return };
+    command("mkfs.btrfs", &["-qf", "--mixed", &stage.disks[0]]).unwrap();
+    let shrink = format!(
+        "truncate -s 1M {}; losetup --set-capacity $DISK",
+        stage.path("beneath")
+    );
+    let script = format!("{shrink}; touch $FOLDER/file; sync -f $FOLDER");
+    let mut host = host(&stage, 0, "rw", &["--on-exit=leave"], &script);
+    let failure = host.wait("service_failed").to_string();
+    assert!(failure.contains("refuses writes"), "{failure}");
+    host.end();
 }

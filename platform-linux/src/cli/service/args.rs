@@ -57,7 +57,7 @@ pub(in crate::cli) struct Args {
     /// service works
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
-    /// Pause between two checks
+    /// Pause between two checks. These also fail the service if an error has made a --filesystem read-only
     #[arg(long, value_name = "MS", default_value_t = ms(Health::default().interval), value_parser = milliseconds(10))]
     check_interval_ms: u64,
     /// A check that takes longer has failed

@@ -2,22 +2,60 @@
 //!
 //! An XFS fails every `stat` in that state, which `filesystem::watch` notices.
 
-use std::fs;
 use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{fs, io, thread};
 
 use rustix::io::Errno;
 
 use super::Filesystem;
 use crate::program::namespace::unescape;
 
+/// Checks filesystems in its own thread. A check may hang with its disk, and must not hold up the other
+/// checks of the service.
+#[derive(Default)]
+pub(super) struct FilesystemErrors(Arc<Mutex<Option<String>>>);
+
+impl FilesystemErrors {
+    pub(super) fn watch(filesystems: Vec<Filesystem>, interval: Duration) -> io::Result<Self> {
+        match filesystems.is_empty() {
+            true => Ok(Self::default()),
+            false => Self::repeat(move || check(&filesystems), interval),
+        }
+    }
+
+    fn repeat(
+        check: impl Fn() -> Result<(), String> + Send + 'static,
+        interval: Duration,
+    ) -> io::Result<Self> {
+        let errors = Self::default();
+        let latest = Arc::downgrade(&errors.0);
+        thread::Builder::new().spawn(move || {
+            while let Some(latest) = latest.upgrade() {
+                let error = check().err();
+                *latest.lock().unwrap_or_else(PoisonError::into_inner) = error;
+                thread::sleep(interval);
+            }
+        })?;
+        Ok(errors)
+    }
+
+    /// The result of the last check that has ended.
+    pub(super) fn latest(&self) -> Result<(), String> {
+        let error = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        error.clone().map_or(Ok(()), Err)
+    }
+}
+
 /// Fails if one of these filesystems refuses writes because of an error. Writes nothing.
-pub(super) fn check(filesystems: &[Filesystem]) -> Result<(), String> {
+fn check(filesystems: &[Filesystem]) -> Result<(), String> {
     match filesystems
         .iter()
         .find(|each| has_failed(&each.directory) == Some(true))
     {
         Some(failed) => Err(format!(
-            "{} refuses writes after an error: see the kernel's log",
+            "{} was mounted for writing, but refuses writes: see the kernel's log",
             failed.directory
         )),
         None => Ok(()),
@@ -37,7 +75,8 @@ fn has_failed(directory: &str) -> Option<bool> {
     })
 }
 
-/// The mount table of Linux 6.12 shows no error of ext4. But every read of an attribute fails.
+/// After a shutdown of ext4, every read of an attribute fails. Linux 6.12 also treats an error as a
+/// shutdown, and shows neither in its mount table.
 fn has_shut_down(directory: &Path) -> bool {
     rustix::fs::getxattr(directory, "user.ostrakon", &mut [0_u8; 0]) == Err(Errno::IO)
 }
@@ -64,7 +103,7 @@ impl<'a> Mount<'a> {
         })
     }
 
-    /// An operator's `ro` changes the mount too. An error changes only the filesystem.
+    /// An error changes only the filesystem. An operator's `remount,ro` of this mount changes both.
     fn is_forced_read_only(&self) -> bool {
         let is_read_only = |option| matches!(option, "ro" | "emergency_ro");
         self.mount_options.starts_with("rw") && self.filesystem_options.split(',').any(is_read_only)
@@ -73,7 +112,27 @@ impl<'a> Mount<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use super::*;
+
+    #[test]
+    fn the_latest_result_can_be_read_while_a_check_hangs() {
+        let ((begin, begun), (end, ended)) = (mpsc::channel(), mpsc::channel());
+        let check = move || {
+            let _ = begin.send(());
+            ended
+                .recv_timeout(Duration::from_secs(20))
+                .map_err(|error| error.to_string())?
+        };
+        let errors = FilesystemErrors::repeat(check, Duration::from_millis(1)).unwrap();
+        begun.recv().unwrap();
+        for result in [Err("failed".to_owned()), Ok(())] {
+            end.send(result.clone()).unwrap();
+            begun.recv().unwrap();
+            assert_eq!(errors.latest(), result);
+        }
+    }
 
     #[test]
     fn old_and_new_kernels_show_an_error_in_the_options_of_the_filesystem() {

@@ -14,9 +14,10 @@ use rustix::fd::AsFd;
 use rustix::process::{Pid, PidfdFlags, Signal};
 use tempfile::TempDir;
 
+use super::filesystem_errors::FilesystemErrors;
 use super::launch::Action;
 use super::steward::report;
-use super::{Service, User, filesystem_errors};
+use super::{Service, User};
 use crate::program::wire::{Condition, Report};
 
 /// How often a command that runs is checked for a reason to interrupt it.
@@ -58,7 +59,7 @@ impl NotifySocket {
 
 /// Reports the condition of the service, for as long as this process lives. In maintenance a failed
 /// service is left alone, and may recover.
-pub(super) fn watch(service: &Service, notify: Option<NotifySocket>) {
+pub(super) fn watch(service: &Service, notify: Option<NotifySocket>, errors: &FilesystemErrors) {
     let tell = |condition| report(&Report::Condition(condition));
     while let Err(why) = await_readiness(service, notify.as_ref()) {
         tell(Condition::Failed(format!(
@@ -73,9 +74,8 @@ pub(super) fn watch(service: &Service, notify: Option<NotifySocket>) {
     while service.is_checked() || !service.filesystems.is_empty() {
         thread::sleep(service.health.interval);
         let (before, fall) = (failures, service.health.fall);
-        let parts = filesystem_errors::check(&service.filesystems).and_then(|()| monitor(service));
-        let (result, count) = match parts {
-            // A failure that the kernel or an agent reports is certain, so one is enough.
+        let (result, count) = match errors.latest().and_then(|()| monitor(service)) {
+            // These failures do not pass by themselves, so one is enough.
             Err(why) => (Err(why), fall),
             Ok(()) => (check(service), before + 1),
         };

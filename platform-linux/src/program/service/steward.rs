@@ -15,6 +15,7 @@ use signal_hook::consts::{SIGCHLD, SIGHUP, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, S
 use signal_hook::iterator::Signals;
 
 use super::filesystem::{self, Filesystem};
+use super::filesystem_errors::FilesystemErrors;
 use super::health::{self, NotifySocket};
 use super::launch::Action;
 use super::{Launch, Ready, Service, User};
@@ -174,8 +175,8 @@ fn judge(verb: &str, ended: Result<ExitStatus, String>) -> Result<(), String> {
 
 fn watch_health(service: &Service, notify: Option<NotifySocket>) -> Result<(), String> {
     let service = service.clone();
-    let thread = thread::Builder::new().spawn(move || health::watch(&service, notify));
-    thread
+    FilesystemErrors::watch(service.filesystems.clone(), service.health.interval)
+        .and_then(|errors| thread::Builder::new().spawn(move || health::watch(&service, notify, &errors)))
         .map(drop)
         .map_err(|error| format!("no thread for the checks: {error}"))
 }
