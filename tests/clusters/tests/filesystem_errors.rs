@@ -41,6 +41,11 @@ fn a_filesystem_that_is_read_only_on_purpose_or_goes_on_after_an_error_is_no_fai
         ("ro", "true"),
         ("rw", "mount -o remount,ro $FOLDER"),
         ("errors=continue", CAUSE_ERROR),
+        // A check holds the mount writable for a moment.
+        (
+            "errors=continue",
+            &format!("{CAUSE_ERROR}; until mount -o remount,ro $FOLDER; do sleep 0.01; done"),
+        ),
     ] {
         let Some(stage) = Stage::new("a filesystem without a failure") else {
             return;

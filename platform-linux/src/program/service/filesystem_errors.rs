@@ -7,10 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use rustix::fs::StatVfsMountFlags;
 use rustix::io::Errno;
 
 use super::Filesystem;
 use crate::program::namespace::unescape;
+
+/// An extended attribute that nothing sets.
+const ABSENT_ATTRIBUTE: &str = "user.ostrakon.absent";
 
 /// Checks filesystems in its own thread. A check may hang with its disk, and must not hold up the other
 /// checks of the service.
@@ -48,7 +52,7 @@ impl FilesystemErrors {
     }
 }
 
-/// Fails if one of these filesystems refuses writes because of an error. Writes nothing.
+/// Fails if one of these filesystems refuses writes because of an error.
 fn check(filesystems: &[Filesystem]) -> Result<(), String> {
     match filesystems
         .iter()
@@ -62,14 +66,18 @@ fn check(filesystems: &[Filesystem]) -> Result<(), String> {
     }
 }
 
-/// `None` if the mount cannot be found.
+/// `None` if the kernel does not tell.
 fn has_failed(directory: &str) -> Option<bool> {
     let directory = fs::canonicalize(directory).ok()?;
     let table = fs::read("/proc/self/mountinfo").ok()?;
     let table = String::from_utf8_lossy(&table);
     let mount = Mount::find(&table, &directory)?;
     Some(match mount.kind {
-        "ext2" | "ext3" | "ext4" => mount.is_forced_read_only() || has_shut_down(&directory),
+        "ext2" | "ext3" | "ext4" => {
+            mount.is_forced_read_only()
+                || has_shut_down(&directory)
+                || (mount.ext4_errors()? > 0 && refuses_changes(&directory))
+        }
         "btrfs" => mount.is_forced_read_only(),
         _ => false,
     })
@@ -78,11 +86,20 @@ fn has_failed(directory: &str) -> Option<bool> {
 /// After a shutdown of ext4, every read of an attribute fails. Linux 6.12 also treats an error as a
 /// shutdown, and shows neither in its mount table.
 fn has_shut_down(directory: &Path) -> bool {
-    rustix::fs::getxattr(directory, "user.ostrakon", &mut [0_u8; 0]) == Err(Errno::IO)
+    rustix::fs::getxattr(directory, ABSENT_ATTRIBUTE, &mut [0_u8; 0]) == Err(Errno::IO)
+}
+
+/// Linux 6.1.195 shows an aborted journal only to a writer. This attempt changes no file, but starts a
+/// transaction. So it is made only on a filesystem that has had errors.
+fn refuses_changes(directory: &Path) -> bool {
+    rustix::fs::removexattr(directory, ABSENT_ATTRIBUTE) == Err(Errno::ROFS)
+        && rustix::fs::statvfs(directory).is_ok_and(|found| !found.f_flag.contains(StatVfsMountFlags::RDONLY))
 }
 
 /// A line of the mount table.
 struct Mount<'a> {
+    /// Major and minor number, with a colon.
+    device: &'a str,
     kind: &'a str,
     mount_options: &'a str,
     filesystem_options: &'a str,
@@ -94,13 +111,24 @@ impl<'a> Mount<'a> {
         table.lines().rev().find_map(|line| {
             let (mount, filesystem) = line.split_once(" - ")?;
             let (mut mount, mut filesystem) = (mount.split(' '), filesystem.split(' '));
-            mount.nth(4).filter(|path| unescape(path) == directory)?;
+            let device = mount.nth(2)?;
+            mount.nth(1).filter(|path| unescape(path) == directory)?;
             Some(Self {
+                device,
                 kind: filesystem.next()?,
                 mount_options: mount.next()?,
                 filesystem_options: filesystem.nth(1)?,
             })
         })
+    }
+
+    /// Number of errors since the last `e2fsck`.
+    fn ext4_errors(&self) -> Option<u64> {
+        let disk = fs::read_link(Path::new("/sys/dev/block").join(self.device)).ok()?;
+        let count = Path::new("/sys/fs/ext4")
+            .join(disk.file_name()?)
+            .join("errors_count");
+        fs::read_to_string(count).ok()?.trim().parse().ok()
     }
 
     /// An error changes only the filesystem. An operator's `remount,ro` of this mount changes both.
