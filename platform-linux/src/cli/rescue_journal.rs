@@ -6,7 +6,7 @@ use super::Exit;
 use crate::program::service::rescue_journal;
 use crate::program::{Disks, NoStart, namespace};
 
-/// Save the journal of an ext4 whose unmount has failed, before you mount it yourself.
+/// Save the journal of an ext4 whose unmount or thaw has failed, before you mount it yourself.
 ///
 /// A plain mount, even a read-only one, would discard that journal and lose acknowledged files. So run
 /// `ostrakon rescue-journal DEVICE && mount DEVICE DIRECTORY`. `ostrakon run --filesystem` does this

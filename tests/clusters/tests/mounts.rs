@@ -220,6 +220,35 @@ fn a_journal_that_a_failed_unmount_has_marked_as_empty_is_replayed() {
     }
 }
 
+/// A failed thaw leaves no error in the super block. The formats place their journals in different ways.
+#[test]
+fn a_journal_is_saved_without_a_recorded_error_and_an_empty_one_is_left_alone() {
+    for format in [
+        "-t ext4 -b 4096",
+        "-t ext3",
+        "-t ext4 -b 1024 -g 1024 -O ^flex_bg,^resize_inode -J size=16",
+    ] {
+        let Some(stage) = Stage::new("a failed thaw") else {
+            return;
+        };
+        let (disk, folder) = (&stage.disks[0], stage.path("folder0"));
+        command("sh", &["-c", "mke2fs -qF $1 $0", disk, format]).unwrap();
+        stage.bench.expect(0, &["rescue-journal", disk]);
+        assert!(
+            !command("dumpe2fs", &["-h", disk])
+                .unwrap()
+                .contains("needs_recovery"),
+            "{format}"
+        );
+
+        fail_unmount(&stage);
+        command("debugfs", &["-w", "-R", "ssv last_error_func none", disk]).unwrap();
+        stage.bench.expect(0, &["rescue-journal", disk]);
+        let read = ["--mount", "sh", "-c", "mount $0 $1 && cat $1/file", disk, &folder];
+        assert_eq!(command("unshare", &read).as_deref(), Ok("durable"), "{format}");
+    }
+}
+
 /// Runs the real `debugfs`, and takes its write of the super block back behind the kernel's cache.
 /// A failed write leaves the same state. The script then removes itself from the path.
 const FAIL_DEBUGFS_ONCE: &str = r#"#!/bin/sh

@@ -1,7 +1,7 @@
 //! Keeps a mount from discarding the journal of an ext4.
 //!
-//! Linux discards a journal that the super block marks as empty. A failed unmount can set that mark
-//! wrongly. An old super block in the kernel's cache may have it too.
+//! Linux discards a journal that the super block marks as empty. A failed unmount or thaw can leave that
+//! mark wrongly. An old super block in the kernel's cache may have it too.
 
 use std::fs::File;
 use std::io;
@@ -25,8 +25,26 @@ const SUPER_BLOCK: Range<usize> = 1024..2048;
 /// `s_magic`.
 const EXT4: Signature = (SUPER_BLOCK.start + 0x38, &[0x53, 0xef]);
 
-/// `s_last_error_func` after a failed unmount.
-const FAILED_UNMOUNT: Signature = (SUPER_BLOCK.start + 0x1e0, b"ext4_put_super\0");
+/// `s_log_block_size`: a block has 1024 bytes, doubled this many times.
+const BLOCK_SHIFT: usize = SUPER_BLOCK.start + 0x18;
+
+/// The first byte of `s_feature_compat`.
+const COMPATIBLE_FEATURES: usize = SUPER_BLOCK.start + 0x5c;
+
+/// A bit in [`COMPATIBLE_FEATURES`].
+const HAS_JOURNAL: u8 = 4;
+
+/// `s_journal_inum` of a journal on another device.
+const EXTERNAL_JOURNAL: Signature = (SUPER_BLOCK.start + 0xe0, &[0; 4]);
+
+/// `s_jnl_blocks`: the journal's list of blocks, or the root of its extent tree.
+const JOURNAL_BLOCKS: usize = SUPER_BLOCK.start + 0x10c;
+
+/// `eh_magic`, with which each node of an extent tree begins.
+const EXTENT_NODE: &[u8] = &[0x0a, 0xf3];
+
+/// Magic number and type of the journal's own super block, and an `s_start` of zero.
+const EMPTY_JOURNAL: [Signature; 2] = [(0, &[0xc0, 0x3b, 0x39, 0x98, 0, 0, 0, 4]), (0x1c, &[0; 4])];
 
 /// The first byte of `s_feature_incompat`.
 const FEATURES: usize = SUPER_BLOCK.start + 0x60;
@@ -37,15 +55,15 @@ const NEEDS_RECOVERY: u8 = 4;
 /// Formats that may contain an ext4 which is not active yet.
 const CONTAINERS: [(&str, Signature); 2] = [("LVM", (512, b"LABELONE")), ("LUKS", (0, b"LUKS\xba\xbe"))];
 
-/// The first blocks of a device.
+/// The first blocks of a device, or of a structure on it.
 struct Head(AlignedBuffer);
 
 impl Head {
-    fn read(device: &str, flags: OFlags) -> Result<Self, String> {
+    fn read(device: &str, offset: u64, flags: OFlags) -> Result<Self, String> {
         let mut head = AlignedBuffer::blocks(HEAD_BLOCKS);
         open(device.as_ref(), flags)
             .map_err(io::Error::from)
-            .and_then(|disk| File::from(disk).read_exact_at(head.bytes_mut(), 0))
+            .and_then(|disk| File::from(disk).read_exact_at(head.bytes_mut(), offset))
             .map_err(|error| format!("a read has failed: {error}"))?;
         Ok(Self(head))
     }
@@ -61,6 +79,45 @@ impl Head {
     fn needs_recovery(&self) -> bool {
         self.0.bytes()[FEATURES] & NEEDS_RECOVERY != 0
     }
+
+    fn has_journal(&self) -> bool {
+        self.0.bytes()[COMPATIBLE_FEATURES] & HAS_JOURNAL != 0
+    }
+
+    /// A little-endian number.
+    fn number(&self, offset: usize, length: usize) -> u64 {
+        let bytes = self.0.bytes()[offset..][..length].iter();
+        bytes.rfold(0, |number, &byte| (number << 8) | u64::from(byte))
+    }
+
+    /// The depth of the extent node at this offset, and the block that its first entry points to.
+    fn first_entry(&self, node: usize) -> Option<(u64, u64)> {
+        let depth = self.number(node + 6, 2);
+        let (high, low) = if depth == 0 { (18, 20) } else { (20, 16) };
+        let block = (self.number(node + high, 2) << 32) | self.number(node + low, 4);
+        self.has((node, EXTENT_NODE)).then_some((depth, block))
+    }
+}
+
+/// The start of the journal. `None` if it cannot be found on this device.
+fn read_journal(device: &str, ext4: &Head) -> Option<Head> {
+    if ext4.has(EXTERNAL_JOURNAL) {
+        return None;
+    }
+    let block_size = 1024_u64.checked_shl(ext4.number(BLOCK_SHIFT, 4).try_into().ok()?)?;
+    let read = |block: u64| Head::read(device, block.checked_mul(block_size)?, OFlags::DIRECT).ok();
+    match ext4.first_entry(JOURNAL_BLOCKS) {
+        None => read(ext4.number(JOURNAL_BLOCKS, 4)),
+        Some((0, first)) => read(first),
+        Some((1, leaf)) => read(read(leaf)?.first_entry(0)?.1),
+        Some(_) => None,
+    }
+}
+
+/// Also `true` if the journal cannot be read, because the replay of an empty journal does no harm.
+fn may_lose_journal(device: &str, ext4: &Head) -> bool {
+    let is_empty = |journal: Head| EMPTY_JOURNAL.iter().all(|&signature| journal.has(signature));
+    ext4.has_journal() && !ext4.needs_recovery() && !read_journal(device, ext4).is_some_and(is_empty)
 }
 
 /// Lets the next mount of `device` replay its journal, if it is an ext4.
@@ -72,7 +129,7 @@ pub fn rescue_journal(device: &str) -> Result<(), String> {
 }
 
 fn rescue(device: &str) -> Result<(), String> {
-    let real = Head::read(device, OFlags::DIRECT)?;
+    let real = Head::read(device, 0, OFlags::DIRECT)?;
     if !real.has(EXT4) {
         return match CONTAINERS.iter().find(|(_, signature)| real.has(*signature)) {
             Some((name, _)) => Err(format!("found {name}; expected the device inside it")),
@@ -80,13 +137,13 @@ fn rescue(device: &str) -> Result<(), String> {
         };
     }
     // The purge before a start cannot drop every page.
-    if real.super_block() != Head::read(device, OFlags::empty())?.super_block() {
+    if real.super_block() != Head::read(device, 0, OFlags::empty())?.super_block() {
         return Err("end its readers, which keep an old super block in the kernel's cache".to_owned());
     }
-    if real.has(FAILED_UNMOUNT) {
+    if may_lose_journal(device, &real) {
         mark_for_recovery(device).map_err(|why| {
             format!(
-                "an unmount has failed, and debugfs cannot save the journal: {why}. If this repeats, see \
+                "files could be lost, because debugfs cannot save the journal: {why}. If this repeats, see \
                  'A failed unmount of ext4' in OPERATING.md"
             )
         })?;
@@ -100,7 +157,7 @@ fn mark_for_recovery(device: &str) -> Result<(), String> {
         .output()
         .map_err(|error| format!("it cannot be run: {error}"))?;
     // `debugfs` exits with 0 after a failed write, and the kernel may keep that write in its cache.
-    match Head::read(device, OFlags::DIRECT)?.needs_recovery() {
+    match Head::read(device, 0, OFlags::DIRECT)?.needs_recovery() {
         true => Ok(()),
         false => Err("the disk has not changed".to_owned()),
     }
