@@ -13,6 +13,9 @@ use rustix::io::Errno;
 use super::Filesystem;
 use crate::program::namespace::unescape;
 
+/// A failure counts if it lasts this long. A `remount,ro` looks like a failure until it has ended.
+const REMOUNT_TIME: Duration = Duration::from_secs(3);
+
 /// An extended attribute that nothing sets.
 const ABSENT_ATTRIBUTE: &str = "user.ostrakon.absent";
 
@@ -54,16 +57,20 @@ impl FilesystemErrors {
 
 /// Fails if one of these filesystems refuses writes because of an error.
 fn check(filesystems: &[Filesystem]) -> Result<(), String> {
-    match filesystems
-        .iter()
-        .find(|each| has_failed(&each.directory) == Some(true))
-    {
+    match filesystems.iter().find(|each| stays_failed(&each.directory)) {
         Some(failed) => Err(format!(
             "{} was mounted for writing, but refuses writes: see the kernel's log",
             failed.directory
         )),
         None => Ok(()),
     }
+}
+
+fn stays_failed(directory: &str) -> bool {
+    [Duration::ZERO, REMOUNT_TIME].into_iter().all(|pause| {
+        thread::sleep(pause);
+        has_failed(directory) == Some(true)
+    })
 }
 
 /// `None` if the kernel does not tell.
