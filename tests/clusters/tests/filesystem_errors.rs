@@ -12,6 +12,9 @@ const CAUSE_ERROR: &str = "echo test >/sys/fs/ext4/${DISK##*/}/trigger_fs_error"
 /// `EXT4_IOC_SHUTDOWN`, without a flush of the journal.
 const SHUT_DOWN: &str = r#"perl -e 'open F, $ENV{FOLDER}; ioctl F, 0x8004587d, $how = pack "L", 2'"#;
 
+/// ostrakon reports a failure only after this time.
+const REMOUNT_SECONDS: u32 = 3;
+
 fn host(stage: &Stage, number: usize, mount_option: &str, more: &[&str], script: &str) -> Mount {
     let folder = stage.path(&format!("folder{number}"));
     let filesystem = format!("--filesystem={}={folder}/,{mount_option}", stage.disks[number]);
@@ -51,13 +54,15 @@ fn a_filesystem_that_is_read_only_on_purpose_or_goes_on_after_an_error_is_no_fai
             return;
         };
         let script = format!(
-            "{action} && : >$W && until [ $(wc -l <$W) -ge 5 ]; do sleep 0.01; done && echo lives >>$W"
+            "{action} && sleep {REMOUNT_SECONDS} && : >$W && until [ $(wc -l <$W) -ge 5 ]; do sleep 0.01; done && echo lives >>$W"
         );
         let mut host = host(&stage, 0, option, &["--check=echo checked >>$W"], &script);
         stage.wait_for("lives");
         host.signal(Signal::TERM);
         assert_eq!(host.end().code(), Some(0), "{option}");
-        assert!(host.all().iter().all(|event| event["event"] != "service_failed"));
+        let events = host.all();
+        let failure = events.iter().find(|event| event["event"] == "service_failed");
+        assert_eq!(failure, None, "{action}");
     }
 }
 
@@ -78,4 +83,20 @@ fn a_service_fails_if_its_btrfs_cannot_write_to_the_disk() {
     let failure = host.wait("service_failed").to_string();
     assert!(failure.contains("refuses writes"), "{failure}");
     host.end();
+}
+
+#[test]
+fn a_write_protected_disk_is_mounted_only_with_the_option_ro() {
+    let Some(mut stage) = Stage::new("a write-protected disk") else {
+        return;
+    };
+    let protected = command(
+        "losetup",
+        &["--find", "--show", "--read-only", &stage.path("beneath")],
+    );
+    stage.disks.insert(0, protected.unwrap());
+    for (option, code) in [("noatime", 1), ("ro", 42)] {
+        let mut host = host(&stage, 0, option, &["--on-exit=leave"], "exit 42");
+        assert_eq!(host.end().code(), Some(code), "{option}");
+    }
 }

@@ -110,6 +110,10 @@ impl Filesystem {
     /// The command that mounts this filesystem.
     pub fn mount_command(&self) -> Vec<String> {
         let mut command = vec!["mount".to_owned()];
+        if !self.options.iter().any(|option| option == "ro") {
+            // Otherwise `mount` falls back to `ro` on a write-protected disk.
+            command.push("-w".to_owned());
+        }
         command.extend(self.kind.iter().flat_map(|kind| ["-t".to_owned(), kind.clone()]));
         if !self.options.is_empty() {
             command.extend(["-o".to_owned(), self.options.join(",")]);
@@ -208,10 +212,10 @@ mod tests {
     #[test]
     fn type_and_options_reach_the_command() {
         let command = |text: &str| Ok::<_, String>(text.parse::<Filesystem>()?.mount_command().join(" "));
-        assert_eq!(command("/dev/a=/srv").unwrap(), "mount /dev/a /srv");
+        assert_eq!(command("/dev/a=/srv").unwrap(), "mount -w /dev/a /srv");
         assert_eq!(
             command("/dev/a=/srv,noatime,type=xfs,nofail,logbufs=8").unwrap(),
-            "mount -t xfs -o noatime,logbufs=8 /dev/a /srv"
+            "mount -w -t xfs -o noatime,logbufs=8 /dev/a /srv"
         );
         let loops = [
             "/dev/a=/srv,loop",
