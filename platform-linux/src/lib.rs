@@ -39,6 +39,7 @@ pub mod offline;
 pub mod placement;
 mod processes;
 pub mod program;
+mod report;
 pub mod runtime;
 pub mod untrusted;
 

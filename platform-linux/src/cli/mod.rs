@@ -9,15 +9,9 @@ mod format;
 mod generate;
 mod kv;
 mod metadata;
-mod metrics;
 mod mount;
 mod mount_args;
-mod narrate;
-mod narrate_program;
-mod narrate_store;
-mod notify;
 mod panic;
-mod printer;
 mod rescue_journal;
 mod reserve;
 mod run;
@@ -26,7 +20,6 @@ mod set_quorum_count;
 mod show;
 mod size;
 mod status;
-mod waiting;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -40,8 +33,8 @@ use crate::net::reporter;
 use crate::{kernel, program};
 use service::file::ServiceFile;
 
+pub use crate::report::{Description, Narrator};
 pub use exit::Exit;
-pub use narrate::{Description, Narrator};
 
 /// Exit codes, at the end of each help text.
 const EXIT_CODES: &str = "\

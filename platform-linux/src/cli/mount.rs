@@ -15,10 +15,7 @@ use rustix::process::Resource;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
-use super::metrics::Metrics;
 use super::mount_args::{Args, Plan};
-use super::notify::{self, Notify};
-use super::printer::Printer;
 use super::reserve::{self, neighbour};
 use super::{Exit, Narrator, device};
 use crate::complain::complain;
@@ -32,6 +29,7 @@ use crate::net::port;
 use crate::offline::{OfflineError, Volume};
 use crate::placement::{Board, Member, Policy, StateDir};
 use crate::program::{Ending, ProgramOptions};
+use crate::report::{Metrics, Notify, Printer, notify};
 use crate::runtime::{MountLock, RuntimeDir};
 use crate::{clock, entropy};
 

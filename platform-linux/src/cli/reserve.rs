@@ -8,12 +8,12 @@ use ostrakon_core::platform::event::Unmounted;
 
 use super::Exit;
 use super::mount_args::Args;
-use super::notify::Notify;
 use crate::complain::complain;
 use crate::disk::Access;
 use crate::fence::{Covered, Means, Reservation, Victims, Volatile};
 use crate::host::{Order, Orders};
 use crate::offline::{Region, Volume};
+use crate::report::Notify;
 use crate::runtime::RuntimeDir;
 
 /// Pause between two looks at what an earlier mount has left.

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use super::printer::Printer;
 use super::service::file::ServiceFile;
 use super::{Exit, mount, mount_args, service, show};
 use crate::clock;
@@ -11,6 +10,7 @@ use crate::disk::{Access, is_block_device};
 use crate::offline::Volume;
 use crate::program::service::{Address, Launch, Service};
 use crate::program::{Disks, ProgramOptions, namespace, restore_link};
+use crate::report::Printer;
 
 /// Run a service on exactly one host: the host that leads, and only while it leads.
 ///

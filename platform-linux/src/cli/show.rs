@@ -1,22 +1,19 @@
 //! Parts of volumes as JSON, the same for every command.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::{Ballot, Mark};
+use ostrakon_core::format::ids::Mark;
 use ostrakon_core::format::{ClientRecord, FenceParam, LogEntry, QuorumHead, SuperBlock, VoteKind};
 use ostrakon_core::store::{Layout, RootSummary};
 use ostrakon_core::superblock::Copies;
 use serde_json::{Value, json};
 
 use crate::fence::published;
+use crate::report::ballot;
 use crate::untrusted::printable;
 
 /// Moves to the top, clears the rest of each line, and then everything below. This avoids flicker.
 pub(super) fn whole_screen(text: &str) -> String {
     format!("\x1b[H{}\x1b[K\x1b[J", text.replace('\n', "\x1b[K\n"))
-}
-
-pub(super) fn ballot(ballot: Ballot) -> Value {
-    json!({ "term": ballot.term.0, "rid": ballot.rid.to_string() })
 }
 
 pub(super) fn mark(mark: Mark) -> Value {

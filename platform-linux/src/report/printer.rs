@@ -18,7 +18,7 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 
 /// Writes lines without ever waiting.
-pub(super) struct Printer {
+pub(crate) struct Printer {
     lines: Option<SyncSender<String>>,
     done: mpsc::Receiver<()>,
     dropped: u64,
@@ -26,18 +26,18 @@ pub(super) struct Printer {
 
 impl Printer {
     /// Writes to standard output, each line at once.
-    pub(super) fn stdout() -> std::io::Result<Self> {
+    pub(crate) fn stdout() -> std::io::Result<Self> {
         Self::to(std::io::stdout())
     }
 
     /// Writes to stderr, for commands whose stdout belongs to a program.
-    pub(super) fn stderr() -> std::io::Result<Self> {
+    pub(crate) fn stderr() -> std::io::Result<Self> {
         Self::to(std::io::stderr())
     }
 
     /// Appends to a file. Only its owner can read a new one, because fence agents print passwords
     /// when they fail.
-    pub(super) fn file(path: &std::path::Path) -> std::io::Result<Self> {
+    pub(crate) fn file(path: &std::path::Path) -> std::io::Result<Self> {
         let mut options = std::fs::OpenOptions::new();
         Self::to(options.create(true).append(true).mode(0o600).open(path)?)
     }
@@ -67,7 +67,7 @@ impl Printer {
 
     /// Queues a line. Once there is room again, returns how many lines were dropped before this
     /// one.
-    pub(super) fn line(&mut self, line: String) -> u64 {
+    pub(crate) fn line(&mut self, line: String) -> u64 {
         match self.lines.as_ref().map(|lines| lines.try_send(line)) {
             Some(Err(TrySendError::Full(_))) => {
                 self.dropped += 1;

@@ -24,7 +24,7 @@ const LAST_WRITE: Duration = Duration::from_secs(1);
 
 /// Counts events. A separate thread writes the file, because a file system that hangs must not stop
 /// a leader.
-pub(super) struct Metrics {
+pub(crate) struct Metrics {
     /// The newest state, and a signal to the thread that it has changed. Older states are not
     /// written.
     newest: Arc<Mutex<String>>,
@@ -43,7 +43,7 @@ pub(super) struct Metrics {
 
 impl Metrics {
     /// Starts the thread. It replaces this file at each change, and at the end.
-    pub(super) fn start(path: &Path) -> std::io::Result<Self> {
+    pub(crate) fn start(path: &Path) -> std::io::Result<Self> {
         let (changed, changes) = mpsc::sync_channel(1);
         let (finished, done) = mpsc::channel();
         let newest = Arc::new(Mutex::new(String::new()));
@@ -81,13 +81,13 @@ impl Metrics {
     }
 
     /// Starts counting for a new mount.
-    pub(super) fn begin(&mut self, rid: Rid, volume: VolumeId) {
+    pub(crate) fn begin(&mut self, rid: Rid, volume: VolumeId) {
         self.labels = format!("rid=\"{rid}\",volume=\"{volume}\"");
         (self.connected, self.leads, self.program) = (false, false, false);
     }
 
     /// Counts an event.
-    pub(super) fn count(&mut self, event: &Description) {
+    pub(crate) fn count(&mut self, event: &Description) {
         *self.events.entry(event.event).or_default() += 1;
         let number = |name: &str| event.fields.get(name).and_then(serde_json::Value::as_u64);
         match event.event {

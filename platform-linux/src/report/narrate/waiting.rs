@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::narrate::{Description, say};
+use super::{Description, say};
 use crate::host::{Wait, Waiting};
 
 pub(super) fn describe(waiting: &Waiting) -> Description {

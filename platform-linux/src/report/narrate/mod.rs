@@ -1,5 +1,9 @@
 //! Describes events: a stable name, fields for programs, and a sentence for people.
 
+mod program;
+mod store;
+mod waiting;
+
 use std::net::SocketAddr;
 
 use ostrakon_core::format::hello::Offer;
@@ -7,8 +11,8 @@ use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
 use ostrakon_core::platform::event::{Event, Fault, GaveUp, Silenced, Unmounted};
 use serde_json::{Map, Value, json};
 
-use super::narrate_program::describe_program;
-use super::narrate_store::describe_store;
+use self::program::describe_program;
+use self::store::describe_store;
 use crate::fence::coverage::Survives;
 use crate::fence::{FenceReport, How};
 use crate::host::{HostEvent, Notice};
@@ -43,7 +47,12 @@ fn fields(value: Value) -> Map<String, Value> {
     }
 }
 
-pub(super) fn say(event: &'static str, value: Value, text: impl Into<String>) -> Description {
+/// A ballot as JSON.
+pub(crate) fn ballot(ballot: Ballot) -> Value {
+    json!({ "term": ballot.term.0, "rid": ballot.rid.to_string() })
+}
+
+fn say(event: &'static str, value: Value, text: impl Into<String>) -> Description {
     Description {
         event,
         fields: fields(value),
@@ -182,7 +191,7 @@ impl Narrator {
                 let (name, by, text) = gave_up(*why);
                 say(
                     "gave_up",
-                    json!({ "term": ballot.term.0, "why": name, "by": by.map(super::show::ballot) }),
+                    json!({ "term": ballot.term.0, "why": name, "by": by.map(self::ballot) }),
                     format!("term {}: {text}", ballot.term),
                 )
             }
@@ -535,7 +544,7 @@ fn describe_notice(notice: &Notice) -> Description {
             },
         ),
         Notice::HandOver(to) => say("handing_over", json!({ "to": to }), format!("to {to}")),
-        Notice::Waiting(waiting) => super::waiting::describe(waiting),
+        Notice::Waiting(waiting) => waiting::describe(waiting),
         Notice::Hook(report) => say(
             "hook",
             json!({ "hook": report.occasion.name(), "error": report.error }),
@@ -569,5 +578,4 @@ fn describe_report(report: &FenceReport) -> Description {
 }
 
 #[cfg(test)]
-#[path = "narrate_tests.rs"]
 mod tests;

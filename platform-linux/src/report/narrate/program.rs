@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::narrate::{Description, say};
+use super::{Description, say};
 use crate::program::{Condition, End, Ending, Limit, RunnerEvent};
 
 pub(super) fn describe_program(event: &RunnerEvent) -> Description {

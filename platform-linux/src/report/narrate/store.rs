@@ -4,7 +4,7 @@ use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Failure, Notice};
 use serde_json::json;
 
-use super::narrate::{Description, say};
+use super::{Description, say};
 
 /// `age` is the time since this leader began to open the store.
 pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {

@@ -14,17 +14,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 /// Reports the state of this service to the service manager, if there is one.
 #[derive(Debug)]
-pub(super) struct Notify(Option<UnixDatagram>);
+pub(crate) struct Notify(Option<UnixDatagram>);
 
 impl Notify {
     /// Uses the socket that the environment names.
-    pub(super) fn from_environment() -> Self {
+    pub(crate) fn from_environment() -> Self {
         Self(std::env::var_os("NOTIFY_SOCKET").and_then(connect))
     }
 
     /// Sends a text, and returns whether it was sent. Never waits: any user can fill the manager's
     /// queue.
-    pub(super) fn tell(&self, text: &str) -> bool {
+    pub(crate) fn tell(&self, text: &str) -> bool {
         let full = |error: std::io::Error| error.kind() == ErrorKind::WouldBlock;
         !self
             .0
@@ -33,7 +33,7 @@ impl Notify {
     }
 
     /// Reports an event. `is_ending` says that the process will not mount again.
-    pub(super) fn event(&self, event: &str, text: &str, is_ending: bool) {
+    pub(crate) fn event(&self, event: &str, text: &str, is_ending: bool) {
         if self.0.is_none() {
             return;
         }
@@ -61,7 +61,7 @@ impl Notify {
 
 /// Interval of the signs of life that the manager expects. It is half the time after which it takes
 /// the process for dead.
-pub(super) fn heartbeat_interval() -> Option<Duration> {
+pub(crate) fn heartbeat_interval() -> Option<Duration> {
     let pid = std::env::var("WATCHDOG_PID").ok();
     if pid.is_some_and(|pid| pid != std::process::id().to_string()) {
         return None;

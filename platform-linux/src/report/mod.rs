@@ -1,0 +1,12 @@
+//! Tells what a mount does: in words, as JSON, as metrics, and to systemd.
+
+mod metrics;
+mod narrate;
+pub(crate) mod notify;
+mod printer;
+
+pub(crate) use metrics::Metrics;
+pub(crate) use narrate::ballot;
+pub use narrate::{Description, Narrator};
+pub(crate) use notify::Notify;
+pub(crate) use printer::Printer;
