@@ -17,7 +17,7 @@ use signal_hook::iterator::Signals;
 
 use super::mount_args::{Args, Plan};
 use super::reserve::{self, neighbour};
-use super::{Exit, Narrator, device};
+use super::{Exit, device};
 use crate::complain::complain;
 use crate::disk::{Access, DeviceFile, Hold, Stack};
 use crate::fence::{Means, Victims};
@@ -29,7 +29,7 @@ use crate::net::port;
 use crate::offline::{OfflineError, Volume};
 use crate::placement::{Board, Member, Policy, StateDir};
 use crate::program::{Ending, ProgramOptions};
-use crate::report::{Metrics, Notify, Printer, notify};
+use crate::report::{Metrics, Notify, Printer, Reporter, notify};
 use crate::runtime::{MountLock, RuntimeDir};
 use crate::{clock, entropy};
 
@@ -107,13 +107,7 @@ fn run_guarded(
         }
     };
     let orders = Orders::default();
-    let mut ears = Ears {
-        orders: orders.clone(),
-        json: args.json,
-        printer,
-        notify: Notify::from_environment(),
-        metrics,
-    };
+    let mut reporter = Reporter::new(printer, args.json, metrics, orders.clone());
     if let Err(error) = obey_signals(orders.clone(), program.is_some(), plan.guard.clone()) {
         let exit = Exit::Failed.because(format_args!("cannot listen to signals: {error}"));
         return (exit, None);
@@ -121,7 +115,7 @@ fn run_guarded(
     raise_file_limit();
     let mut lasting = Lasting::default();
     loop {
-        let exit = match mount_once(args, plan, &program, &orders, &mut ears, &mut lasting) {
+        let exit = match mount_once(args, plan, &program, &orders, &mut reporter, &mut lasting) {
             Ok(how) if orders.standing() == Order::Stay && lasting.mounts_again(how) => {
                 std::thread::sleep(REMOUNT_PAUSE);
                 continue;
@@ -240,10 +234,10 @@ fn mount_once(
     plan: &Plan,
     program: &Option<(ProgramOptions, Policy)>,
     orders: &Orders,
-    ears: &mut Ears,
+    reporter: &mut Reporter,
     lasting: &mut Lasting,
 ) -> Result<Unmounted, Exit> {
-    let Some((volume, stack)) = open(args, plan, orders, &ears.notify)? else {
+    let Some((volume, stack)) = open(args, plan, orders, reporter.notify())? else {
         return Ok(Unmounted::NeverMounted);
     };
     if plan.config.voter.is_some() {
@@ -265,10 +259,7 @@ fn mount_once(
     let claim = device::claim(&args.device, || neighbour(id, rid).is_some());
     notices.extend(claim.as_ref().err().cloned());
     let barrier = volume.state().unmount_barrier;
-    let mut narrator = Narrator::new(rid, id, plan.server_addr());
-    if let Some(metrics) = &mut ears.metrics {
-        metrics.begin(rid, id);
-    }
+    reporter.begin(rid, id, plan.server_addr());
     let leader = plan.scsi.then(|| reserve::leader(&volume)).flatten();
     let mut options = HostOptions {
         program: program.as_ref().map(|(options, _)| options.clone()),
@@ -282,7 +273,15 @@ fn mount_once(
         // Nobody asks for a mount that never wrote, and a service manager may try again for ever.
         let forget = |_: &Exit| options.lock.iter().for_each(MountLock::remove);
         let victims = lasting.victims.clone();
-        let reservation = reserve::register(args, means, victims, orders, is_first, has_claim, &ears.notify);
+        let reservation = reserve::register(
+            args,
+            means,
+            victims,
+            orders,
+            is_first,
+            has_claim,
+            reporter.notify(),
+        );
         let reservation = reservation.inspect_err(forget)?;
         if !has_claim {
             // An earlier mount had the claim, and is gone now.
@@ -316,11 +315,11 @@ fn mount_once(
     let mut host =
         Host::start(options, with_store(Board::default())).map_err(|error| Exit::Failed.because(error))?;
     let hear = |event| {
-        tell(&event, &mut narrator, ears);
+        reporter.tell(&event);
         if event == HostEvent::Mount(Event::Started) {
             let silencing = plan.silencing.map(Notice::Silencing);
             for notice in silencing.into_iter().chain(notices.iter().cloned()) {
-                tell(&HostEvent::Notice(notice), &mut narrator, ears);
+                reporter.tell(&HostEvent::Notice(notice));
             }
         }
     };
@@ -342,34 +341,6 @@ fn heartbeat() -> Option<Heartbeat> {
     let notify = Notify::from_environment();
     let interval = ostrakon_core::platform::time::Duration(interval.as_micros() as u64);
     Some((interval, Box::new(move || notify.tell("WATCHDOG=1"))))
-}
-
-/// Where events are written.
-struct Ears {
-    orders: Orders,
-    json: bool,
-    printer: Printer,
-    notify: Notify,
-    metrics: Option<Metrics>,
-}
-
-fn tell(event: &HostEvent, narrator: &mut Narrator, ears: &mut Ears) {
-    let description = narrator.describe(event);
-    let is_ending = ears.orders.standing() != Order::Stay;
-    ears.notify.event(description.event, &description.text, is_ending);
-    if let Some(metrics) = &mut ears.metrics {
-        metrics.count(&description);
-    }
-    let at_ms = clock::unix_ms();
-    let line = if ears.json {
-        narrator.json_line(&description, at_ms)
-    } else {
-        narrator.text_line(&description, at_ms)
-    };
-    let lost = ears.printer.line(line);
-    if lost > 0 {
-        complain(format_args!("{lost} events were lost: nobody read them"));
-    }
 }
 
 /// Opens the volume in its own thread, so that the mount can report a device that hangs, and can

@@ -4,9 +4,11 @@ mod metrics;
 mod narrate;
 pub(crate) mod notify;
 mod printer;
+mod reporter;
 
 pub(crate) use metrics::Metrics;
 pub(crate) use narrate::ballot;
 pub use narrate::{Description, Narrator};
 pub(crate) use notify::Notify;
 pub(crate) use printer::Printer;
+pub(crate) use reporter::Reporter;
