@@ -43,7 +43,7 @@ pub const PEERS_MAX: usize = 2 * VOTERS_MAX;
 /// Electors of one volume for which [`Limits::ELECTOR`] promises progress. Safety holds for P.
 pub const ELECTORS_MAX: usize = 8;
 
-/// How much a voter remembers of the region. See "The limits of an elector" in `core/DESIGN.md`.
+/// How much a voter remembers of the region. See `docs/internals/design.md#the-limits-of-an-elector`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Limits {

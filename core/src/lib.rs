@@ -6,8 +6,9 @@
 //!
 //! A port implements [`Platform`] and calls [`Mount::run`]. Nearly everything that it needs is at
 //! the root of this crate. [`platform`] has the rest: checksums, and the test of a disk.
-//! `examples/two_controllers.rs` is a complete port to files, sockets and threads; `PORTING.md`
-//! says what a platform must guarantee. Hosts without a network use an [`Elector`] instead.
+//! `examples/two_controllers.rs` is a complete port to files, sockets and threads.
+//! `docs/firmware/porting.md` says what a platform must guarantee. Hosts without a network use
+//! an [`Elector`] instead.
 //!
 //! # Two hosts
 //!
@@ -109,7 +110,7 @@
 //! | none | Only [`Elector`] exists, and no cryptography is built |
 //! | `client` | [`Mount`] exists, and is a plain client |
 //! | `voter` (default) | Mounts can also vote and serve |
-//! | `store` | The key-value store and its client: see `STORE.md` |
+//! | `store` | The key-value store and its client: see `docs/internals/store.md` |
 //! | `log`, `defmt` | Each event also goes to the crate of that name |
 //! | `small` | The hash of the handshake takes less code and more time |
 //! | `key-table` | A table of 30 KiB makes the key of a connection three times as fast |
@@ -186,11 +187,6 @@ pub use {
     server::{FixedMemory, Memory},
     session::handshake::SEED_BYTES,
 };
-
-/// The porting guide's examples are compiled with the other documentation tests.
-#[cfg(doctest)]
-#[doc = include_str!("../PORTING.md")]
-struct PortingGuide;
 
 /// The first item with the least key. [`Iterator::min_by_key`] takes more code.
 fn least<T, K: Ord>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Option<T> {

@@ -1,5 +1,5 @@
 //! Volumes as released formats left them: they are read, and taken over. Nothing of this may ever have to be changed; what a
-//! change of the disk format means is stated in `core/PORTING.md`.
+//! change of the disk format means is stated in `docs/firmware/porting.md`.
 
 #![forbid(unsafe_code)]
 

@@ -25,7 +25,11 @@ chmod 700 "$root/etc/ostrakon" # Fence maps and unit files may hold passwords.
 install -s -m 755 "$program" "$root/usr/bin/ostrakon" # Nine tenths of it are for debuggers.
 "$program" generate "$root"
 install -D -m 644 -t "$root/usr/share/doc/ostrakon/examples" platform-linux/examples/*.toml platform-linux/examples/smb.conf
-install -m 644 platform-linux/SERVICES.md platform-linux/OPERATING.md platform-linux/STORE.md core/DESIGN.md core/FORMAT.md LICENSE-APACHE LICENSE-MIT "$root/usr/share/doc/ostrakon/"
+install -m 644 README.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT "$root/usr/share/doc/ostrakon/"
+# The manual keeps its paths, because links and messages name them.
+find docs -type f \( -name '*.md' -o -name '*.svg' \) | while read -r page; do
+    install -D -m 644 "$page" "$root/usr/share/doc/ostrakon/$page"
+done
 # The dependencies of the program, with the notices that their licences demand.
 crates=$out/crates
 notices=$root/usr/share/doc/ostrakon/THIRD-PARTY

@@ -8,3 +8,8 @@
 #![forbid(unsafe_code)]
 
 pub mod sim;
+
+/// The porting guide's examples are compiled with the other documentation tests.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/firmware/porting.md")]
+struct PortingGuide;

@@ -1,7 +1,7 @@
 /* ostrakon: leader election of hosts through one shared block device.
  *
  * Generated from the Rust sources of ostrakon-c and compared with them in a test; do not edit.
- * How to use it: core/PORTING.md. Times are microseconds of one monotonic clock that goes on during
+ * How to use it: docs/firmware/c.md. Times are microseconds of one monotonic clock that goes on during
  * suspend.
  *
  * A port fills an ostrakon_platform with its functions. Then it calls ostrakon_config_default,
@@ -1227,7 +1227,7 @@ extern "C" {
 
 // Tests whether a disk meets the assumptions of the election. Returns NONE if it does. Else it
 // returns DISK_FAILED, DISK_LATE or DISK_STALE, and says more in `*found`, which may be null.
-// core/PORTING.md says what no test can find.
+// docs/firmware/porting.md says what no test can find.
 //
 // `test` is null or points to an `ostrakon_disk_test`, whose functions take its context; `found`
 // is null or points to an `ostrakon_disk_violation`.

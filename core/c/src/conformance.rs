@@ -71,7 +71,7 @@ pub struct ostrakon_disk_violation {
 
 /// Tests whether a disk meets the assumptions of the election. Returns NONE if it does. Else it
 /// returns DISK_FAILED, DISK_LATE or DISK_STALE, and says more in `*found`, which may be null.
-/// core/PORTING.md says what no test can find.
+/// docs/firmware/porting.md says what no test can find.
 ///
 /// # Safety
 /// `test` is null or points to an `ostrakon_disk_test`, whose functions take its context; `found`

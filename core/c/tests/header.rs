@@ -113,7 +113,7 @@ fn small_enums_do_not_change_the_interface() {
 
 #[test]
 fn the_c_code_of_the_porting_guide_compiles() {
-    let guide = std::fs::read_to_string(folder().join("../PORTING.md")).expect("the guide");
+    let guide = std::fs::read_to_string(folder().join("../../docs/firmware/c.md")).expect("the guide");
     let blocks = Vec::from_iter(guide.split("\n```").filter_map(|block| block.strip_prefix("c\n")));
     assert_eq!(blocks.len(), 2, "a main loop for a mount, and one for an elector");
     for main_loop in blocks {

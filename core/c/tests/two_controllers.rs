@@ -372,7 +372,7 @@ fn two_controllers_elect_serve_a_linux_mount_and_take_over() {
 
 /// The symbols of the program in the porting guide that makes this call, after linking.
 fn symbols_of_guide(scratch: &Path, call: &str) -> String {
-    let guide = std::fs::read_to_string(folder().join("../PORTING.md")).expect("the guide");
+    let guide = std::fs::read_to_string(folder().join("../../docs/firmware/c.md")).expect("the guide");
     let mut blocks = guide.split("\n```").filter_map(|block| block.strip_prefix("c\n"));
     let (source, program) = (scratch.join("guide.c"), scratch.join("guide"));
     let text = blocks.find(|block| block.contains(call)).expect("a program");

@@ -1,4 +1,4 @@
-//! The election of one voter, as a state machine without I/O. `core/DESIGN.md` has its rules: R1 to
+//! The election of one voter, as a state machine without I/O. `docs/internals/design.md` has its rules: R1 to
 //! R10, and those for progress.
 //!
 //! - `cycle`: the order of reads, writes and pauses.

@@ -1,5 +1,5 @@
 //! The right to act as leader. Under a lease each look at the device gives it for a while (see the
-//! read lease in `core/DESIGN.md`). Without a lease a leader always has it.
+//! read lease in `docs/internals/design.md`). Without a lease a leader always has it.
 
 use super::Election;
 use super::stages::Stage;
@@ -10,7 +10,7 @@ use crate::safety::{self, Rule};
 
 impl Election {
     /// The ballot under which this mount may act as leader at this moment (see the read lease in
-    /// `core/DESIGN.md`).
+    /// `docs/internals/design.md`).
     pub fn right(&self, now: Instant) -> Option<Ballot> {
         let acts = match &self.stage {
             Stage::Lead(_) => true,

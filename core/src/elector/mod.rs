@@ -1,5 +1,5 @@
 //! The election alone, for hosts that have no network between them. See "Electors" in
-//! `core/DESIGN.md`.
+//! `docs/internals/design.md`.
 //!
 //! - `heartbeat`: how the leader shows on the disk that it lives.
 //! - `leadership`: when the platform leads, and how an elector leaves.

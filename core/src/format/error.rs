@@ -97,7 +97,7 @@ macro_rules! fields {
         }
 
         impl Field {
-            /// The name of the field, as in `core/FORMAT.md`.
+            /// The name of the field, as in `docs/internals/formats.md`.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$field => $name,)*

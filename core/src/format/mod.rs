@@ -1,6 +1,6 @@
 //! Encodes and verifies every block on the device and every message on the wire.
 //!
-//! `core/FORMAT.md` is the specification; this folder is its implementation. Invalid bytes from the
+//! `docs/internals/formats.md` is the specification; this folder is its implementation. Invalid bytes from the
 //! device or from a peer cause an error that names the reason, never a panic.
 
 mod clients;

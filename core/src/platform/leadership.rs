@@ -1,5 +1,5 @@
 //! The orders to a platform that leads, and its answers. See "Leadership is handed out and given
-//! back" in `core/DESIGN.md`.
+//! back" in `docs/internals/design.md`.
 
 use crate::format::ids::Ballot;
 use crate::platform::time::Instant;

@@ -1,5 +1,5 @@
 //! A transactional, ordered key-value store with watches and leases, on the shared device.
-//! `core/STORE.md` explains it.
+//! `docs/internals/store.md` explains it.
 //!
 //! The leader runs the [`Store`], and any mount talks to it with a [`Client`]. A mount gets both
 //! through [`WithStreams`]. [`NewStore`] puts an empty store on a volume.

@@ -1,4 +1,4 @@
-//! The decisions that the store's safety rests on, without I/O. `core/STORE.md` has the rules S1 to
+//! The decisions that the store's safety rests on, without I/O. `docs/internals/store.md` has the rules S1 to
 //! S6, and the reasons.
 
 /// Sets of places that successive generations use in turn.

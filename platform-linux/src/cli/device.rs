@@ -111,7 +111,7 @@ fn refusal(stack: &Stack, disk: &Disk, limit: Duration) -> String {
     );
     if stack.disks.iter().any(|disk| disk.needs_long_waits) {
         return text
-            + "Do not shorten the time-outs of iSCSI with multipath: see \"Lost paths\" in OPERATING.md. \
+            + "Do not shorten the time-outs of iSCSI with multipath: see docs/storage.md#lost-paths. \
                Give --watchdog too, or use a fence agent without a lease";
     }
     text += "Either set:\n";

@@ -87,7 +87,7 @@ enum Command {
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     panic::abort_on_panic();
-    // A kernel without this function lets users delay a leader, as OPERATING.md says.
+    // A kernel without this function lets users delay a leader, as docs/security.md says.
     let _ = kernel::hide_arguments();
     kernel::keep_exit_codes();
     if let Some(code) = as_helper() {

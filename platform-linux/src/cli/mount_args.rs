@@ -72,7 +72,7 @@ use crate::{clock, machine, offline};
 /// lease: time instead of a fence. While this mount leads, it writes only if it has read the device
 /// within --lease-ms. A new leader waits until the lease of the victim is over. This covers a
 /// crash and a cut network. It covers a cut path to the disk, if no failed write arrives when the
-/// path returns: see "How long a write may hang" in OPERATING.md. It does NOT cover a process or
+/// path returns: see docs/storage.md#how-long-a-write-may-hang. It does NOT cover a process or
 /// host that freezes just before a write, and continues after the lease. It does NOT cover a
 /// virtual machine that is paused, migrated or restored from a snapshot, because its clock stops
 /// too. Where these can happen, use an agent. A voter with only a lease cannot take over from a
@@ -109,7 +109,7 @@ pub(super) struct Args {
     /// Watchdog device, such as /dev/watchdog0, for --fence lease. It resets this host if the host
     /// freezes while it leads, and also if ostrakon is killed. Other hosts wait for
     /// the lease and then for up to 4.5 time-outs of the watchdog. The kernel needs the parameter
-    /// watchdog.stop_on_reboot=0. Test the reset once on each host, as OPERATING.md shows
+    /// watchdog.stop_on_reboot=0. Test the reset once on each host, as docs/lease-and-watchdog.md shows
     #[arg(long, value_name = "DEVICE")]
     watchdog: Option<PathBuf>,
     /// Use a file in place of the watchdog, with this time-out

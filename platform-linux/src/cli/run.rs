@@ -16,7 +16,7 @@ use crate::report::Printer;
 ///
 /// A service is a program, with its filesystems, addresses and checks. Describe it with the options
 /// below, or in a file /etc/ostrakon/NAME.toml with the same words as keys. NAME.host.toml beside
-/// it has what differs between hosts. SERVICES.md has examples.
+/// it has what differs between hosts. docs/services.md has examples.
 ///
 /// This command mounts the volume as a voter, like `ostrakon mount`, whose help explains --fence.
 /// When this host is elected, it first makes sure that earlier leaders write no more. Then it
@@ -29,7 +29,7 @@ use crate::report::Printer;
 /// killed, and every filesystem that it mounted is unmounted. This host stops cleanly only if
 /// PROGRAM ended in time and left nothing behind: no device in use, no IP address, and no lost
 /// disk path. Otherwise the next leader fences this host, or waits until its lease has ended.
-/// OPERATING.md lists what this check misses. It misses an address that a --user other than root
+/// docs/clean-stop.md lists what this check misses. It misses an address that a --user other than root
 /// adds.
 ///
 /// With --fence lease and no --watchdog, PROGRAM can neither open nor mount block devices, because

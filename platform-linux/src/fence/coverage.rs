@@ -133,12 +133,12 @@ impl Silencing {
                  (scsi:volatile does not check that), and finish each accepted write within --io-timeout-ms. \
                  Nobody may remove a key or a host at the storage while a barred host could still write. On NVMe \
                  over Fabrics, no virtual machine may be paused again and again. The filesystem must report \
-                 refused writes, which ext4 may not: see \"False success of fsync\" in OPERATING.md",
+                 refused writes, which ext4 may not: see docs/filesystems.md#false-success-of-fsync",
             );
         }
         match failure {
             Failure::SeveredDisk if self.lease => {
-                Survives::If("no failed write arrives when the path returns (see OPERATING.md)")
+                Survives::If("no failed write arrives when the path returns (see docs/storage.md)")
             }
             Failure::Crash | Failure::SeveredNetwork | Failure::SeveredDisk => Survives::Yes,
             Failure::HeldWrite => match (self.agent, self.lease, self.watchdog) {
@@ -253,9 +253,9 @@ const PROGRAMS: &str = "\nWhen a program is killed, the kernel still writes its 
 
 /// What the table takes for granted.
 const LIMITS: &str = "\nNobody is fenced after a clean stop. The stop waits for writes that the kernel holds back, but it \
-    cannot see all of them: OPERATING.md lists the exceptions. With scsi, the same holds when a host registers \
+    cannot see all of them: docs/clean-stop.md lists the exceptions. With scsi, the same holds when a host registers \
     again. A watchdog must reset the host even if the kernel is frozen, which softdog does not. \
-    With every fence, iSCSI and NVMe over Fabrics need the settings in \"Lost paths\" of OPERATING.md.";
+    With every fence, iSCSI and NVMe over Fabrics need the settings in docs/storage.md#lost-paths.";
 
 /// The whole table, for `--help`.
 pub fn table() -> String {

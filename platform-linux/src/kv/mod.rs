@@ -1,4 +1,4 @@
-//! A blocking client of the key-value store. `platform-linux/STORE.md` is the guide.
+//! A blocking client of the key-value store. `docs/store.md` is the guide.
 //!
 //! A [`Connection`] joins the cluster as a plain client, in a thread of its own. Each request is
 //! carried out once, across any number of fail-overs.

@@ -279,7 +279,7 @@ fn check_free(parts: &BTreeSet<Device>) -> Result<(), NoStart> {
     claimed.retain(|&part| name(part).is_some_and(|node| is_busy(&node)));
     held(&claimed).map_or(Ok(()), |held| {
         Err(NoStart::InUse(format!(
-            "{held}; expected a free disk, because its cache may have old data. See \"Start\" in OPERATING.md"
+            "{held}; expected a free disk, because its cache may have old data. See docs/clean-stop.md#start"
         )))
     })
 }

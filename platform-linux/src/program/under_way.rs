@@ -147,13 +147,15 @@ impl Disk {
     pub(super) fn lost_connection(&self) -> Option<String> {
         let disk = inspect::canonicalize(&self.0).ok()?;
         let paths = stack::nvme_paths(&disk).into_iter().chain([disk]).map(Self);
-        paths.filter(|path| path.number("stat", ENDED_WRITES) > 0).find_map(|path| {
-            Some(format!(
-                "the {} of {} is down, and may still deliver a write (see \"Lost paths\" in OPERATING.md)",
-                path.lost_session().or_else(|| path.lost_controller())?,
-                stack::name(&path.0)
-            ))
-        })
+        paths
+            .filter(|path| path.number("stat", ENDED_WRITES) > 0)
+            .find_map(|path| {
+                Some(format!(
+                    "the {} of {} is down, and may still deliver a write (see docs/storage.md#lost-paths)",
+                    path.lost_session().or_else(|| path.lost_controller())?,
+                    stack::name(&path.0)
+                ))
+            })
     }
 
     fn lost_session(&self) -> Option<String> {

@@ -1,4 +1,4 @@
-//! The serial line. It carries lines of text, which `platform-qemu/README.md` describes. In an
+//! The serial line. It carries lines of text, which `docs/firmware/bare-images.md` describes. In an
 //! appliance, a service processor is at the other end. Here it is a power switch, which fences
 //! other mounts.
 

@@ -5,7 +5,7 @@
 //! when it is elected, and otherwise it is a client of the server. `cargo xtask firmware` runs it
 //! beside Linux mounts on one disk.
 //!
-//! `core/PORTING.md` says what a platform needs. In this example it is here:
+//! `docs/firmware/porting.md` says what a platform needs. In this example it is here:
 //!
 //! - this file: core's trait `Platform`, and the loop around the mount.
 //! - the library of this package: the board, its disk and its serial line.

@@ -38,7 +38,7 @@ const PARTS: [Part; 8] = [
 ///
 /// Also measures redb, and etcd, SQLite, sanlock, keepalived and Pacemaker where they are
 /// installed. Writes tables, and the reason for everything that could not be measured. A whole run
-/// takes over half an hour and writes BENCHMARKS.md. A quick run, or one of some parts, writes
+/// takes over half an hour and writes docs/benchmarks.md. A quick run, or one of some parts, writes
 /// target/bench.md.
 ///
 /// A whole run needs root (for loop devices), 30,000 open files, and on Debian:
@@ -84,7 +84,7 @@ fn run(mut bench: Bench) -> Result<()> {
     let only = bench.only.clone();
     let file = match bench.quick || !only.is_empty() {
         true => target_folder().join("bench.md"),
-        false => workspace().join("BENCHMARKS.md"),
+        false => workspace().join("docs/benchmarks.md"),
     };
     let mut failed = Vec::new();
     for (name, part) in PARTS

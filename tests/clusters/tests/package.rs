@@ -12,13 +12,13 @@ use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 
-/// All files with their modes, except the man pages.
-const FILES: [&str; 21] = [
+/// All files with their modes, except the man pages and the manual.
+const FILES: [&str; 19] = [
     "drwx------ ./etc/ostrakon/",
     "-rw-r--r-- ./etc/needrestart/conf.d/ostrakon.conf",
     "-rwxr-xr-x ./usr/bin/ostrakon",
-    "-rw-r--r-- ./usr/share/doc/ostrakon/SERVICES.md",
-    "-rw-r--r-- ./usr/share/doc/ostrakon/STORE.md",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/README.md",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/CHANGELOG.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/etcd.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/pg.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/samba.toml",
@@ -26,11 +26,9 @@ const FILES: [&str; 21] = [
     "-rw-r--r-- ./usr/lib/systemd/system/ostrakon-run@.service",
     "-rw-r--r-- ./usr/lib/systemd/system/ostrakon@.service",
     "-rw-r--r-- ./usr/share/bash-completion/completions/ostrakon",
-    "-rw-r--r-- ./usr/share/doc/ostrakon/DESIGN.md",
-    "-rw-r--r-- ./usr/share/doc/ostrakon/FORMAT.md",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/CONTRIBUTING.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/LICENSE-APACHE",
     "-rw-r--r-- ./usr/share/doc/ostrakon/LICENSE-MIT",
-    "-rw-r--r-- ./usr/share/doc/ostrakon/OPERATING.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/THIRD-PARTY.gz",
     "-rw-r--r-- ./usr/share/fish/vendor_completions.d/ostrakon.fish",
     "-rw-r--r-- ./usr/share/man/man1/ostrakon.1.gz",
@@ -94,6 +92,12 @@ fn the_debian_package_holds_the_program_and_all_that_belongs_beside_it() {
         .iter()
         .map(|name| format!("-rw-r--r-- ./usr/share/man/man1/ostrakon-{name}.1.gz"));
     let mut expected: Vec<String> = FILES.map(str::to_owned).into_iter().chain(pages).collect();
+    let mut manual = Command::new("find");
+    manual.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    let manual = said_by(manual.args(["docs", "-name", "*.md", "-o", "-name", "*.svg"]));
+    assert!(manual.contains("docs/firmware/porting.md"), "{manual}");
+    let installed_as = |page| format!("-rw-r--r-- ./usr/share/doc/ostrakon/{page}");
+    expected.extend(manual.lines().map(installed_as));
     found.sort();
     expected.sort();
     assert_eq!(found, expected);

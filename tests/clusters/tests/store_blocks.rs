@@ -13,7 +13,7 @@ use ostrakon_linux::offline::checksum;
 use rustix::process::Signal;
 use serde_json::json;
 
-/// Blocks of the store, as in `core/STORE.md`.
+/// Blocks of the store, as in `docs/internals/store.md`.
 const LABELS: [u64; 2] = [0, 1];
 const MARKERS: u64 = 2;
 const FIRST_ROOTS: [u64; 2] = [6, 7];

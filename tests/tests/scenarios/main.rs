@@ -17,4 +17,5 @@ mod progress;
 mod promises;
 mod random;
 mod rules;
+mod specification;
 mod store_mounts;

@@ -1,4 +1,4 @@
-//! How long a cluster is without a server after one fault. `core/DESIGN.md` promises these times.
+//! How long a cluster is without a server after one fault. `docs/internals/design.md` promises these times.
 
 use ostrakon_core::platform::event::Event;
 use ostrakon_tests::sim::scenario::Scenario;

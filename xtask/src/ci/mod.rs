@@ -42,7 +42,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "size",
-        about: "core's size on thumbv7em is within core/SIZE.md and its budget",
+        about: "core's size on thumbv7em is within docs/benchmarks.md and its budget",
         run: || check("size"),
     },
     Step {
@@ -67,7 +67,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "counts",
-        about: "small operations take at most a tenth more instructions than core/COUNTS.md says",
+        about: "small operations take at most a tenth more instructions than docs/benchmarks.md says",
         run: || check("counts"),
     },
     Step {

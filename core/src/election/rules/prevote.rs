@@ -1,5 +1,5 @@
 //! Decides whether an *asker*, a voter in its pre-vote, may become a candidate. See "Ask first" and
-//! "Few do not depose many" in `core/DESIGN.md`.
+//! "Few do not depose many" in `docs/internals/design.md`.
 
 use crate::format::Answer;
 

@@ -1,4 +1,4 @@
-//! An elector at its limits. See "The limits of an elector" in `core/DESIGN.md`.
+//! An elector at its limits. See `docs/internals/design.md#the-limits-of-an-elector`.
 
 use super::*;
 use crate::bounds::{ELECTORS_MAX, Limits, REGION_BLOCKS, VOTERS_MAX};

@@ -6,6 +6,7 @@ mod any;
 mod blocks;
 mod geometry;
 mod golden;
+mod golden_fields;
 mod round_trip;
 mod wire;
 

@@ -1,4 +1,4 @@
-//! The blocks of the store, besides its pages. `core/STORE.md` describes their bytes.
+//! The blocks of the store, besides its pages. `docs/internals/store.md` describes their bytes.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};

@@ -1,4 +1,4 @@
-//! All that the store reads and writes. `core/STORE.md` says why it is safe.
+//! All that the store reads and writes. `docs/internals/store.md` says why it is safe.
 //!
 //! - `layout`, `blocks`, `new_store`: the places, the bytes, and an empty store.
 //! - `opening`, `recovery`, `replay`: how a generation begins.

@@ -169,7 +169,7 @@ impl Args {
         if let Some(client) = self.daemon_client().filter(|_| !self.filesystem.is_empty()) {
             return Err(format!(
                 "--filesystem with {client}: its daemon would not see the filesystem, and would write to the local \
-                 disk. Start it in a systemd unit, and give --unit. See \"Containers\" in SERVICES.md"
+                 disk. Start it in a systemd unit, and give --unit. See docs/services.md#containers"
             ));
         }
         let ms = Duration::from_millis;

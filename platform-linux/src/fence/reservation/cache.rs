@@ -85,7 +85,7 @@ fn refresh_layers(path: &Path, has_cache: Option<bool>) -> Result<bool, String> 
         refresh(path).map_err(|error| {
             format!(
                 "{} does not describe its write cache, and a scan failed ({error}); expected a writable /sys. See \
-                 \"Write caches\" in OPERATING.md",
+                 docs/storage.md#write-caches",
                 name(path)
             )
         })?;
@@ -102,7 +102,7 @@ fn refresh_layers(path: &Path, has_cache: Option<bool>) -> Result<bool, String> 
             return Err(format!(
                 "{disk} has a volatile write cache, but the kernel does not flush {device}, and a refresh failed ({why}); \
                  expected \"write back\" in /sys/block/{device}/queue/write_cache. Turn the cache off at the storage, or \
-                 see \"Write caches\" in OPERATING.md"
+                 see docs/storage.md#write-caches"
             ));
         }
         complain(format_args!(

@@ -125,7 +125,7 @@ impl Layout {
                 continue;
             };
             return Err(format!(
-                "{disk} is a disk of tgt, which lets a barred host erase blocks; expected {remedy}. OPERATING.md has a \
+                "{disk} is a disk of tgt, which lets a barred host erase blocks; expected {remedy}. docs/reservations.md has a \
                  udev rule"
             ));
         }

@@ -127,7 +127,7 @@ impl Reservation {
             volatile,
             limit,
         )
-        .map_err(|why| format!("{why}. Reservations may be left: see \"Keys by hand\" in OPERATING.md"))
+        .map_err(|why| format!("{why}. Reservations may be left: see docs/reservations.md#keys-by-hand"))
     }
 
     fn take_on(

@@ -37,7 +37,7 @@ pub(super) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
     let (disk, found, limit) = (name(disk), longest.as_millis(), limit.as_millis());
     Err(format!(
         "{disk} may carry out a write {found} ms after its host was barred; expected at most {limit} ms. Give \
-         --io-timeout-ms {found} on all hosts, or see \"NVMe over Fabrics\" in OPERATING.md"
+         --io-timeout-ms {found} on all hosts, or see docs/reservations.md#nvme-over-fabrics"
     ))
 }
 

@@ -144,7 +144,7 @@ fn rescue(device: &str) -> Result<(), String> {
         mark_for_recovery(device).map_err(|why| {
             format!(
                 "files could be lost, because debugfs cannot save the journal: {why}. If this repeats, see \
-                 'A failed unmount of ext4' in OPERATING.md"
+                 docs/filesystems.md#a-failed-unmount-of-ext4"
             )
         })?;
     }

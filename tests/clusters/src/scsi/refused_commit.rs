@@ -1,5 +1,5 @@
 //! Shows what `fsync` reports after a disk has refused a commit of the journal. ostrakon does not
-//! run here. The table "False success of `fsync`" in `OPERATING.md` has these results.
+//! run here. The table `docs/filesystems.md#false-success-of-fsync` has these results.
 
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::processes::output;
@@ -28,7 +28,7 @@ pub(super) fn play(lab: &mut Lab) -> Result<()> {
         let [file, directory] = fsync_lost_changes(lab, kind)?;
         println!("  {kind}: fsync reported the loss for a file: {file}; for a directory: {directory}");
         ensure(file || kind != "xfs", || {
-            "XFS acknowledged a lost change of a file, but OPERATING.md recommends XFS".to_owned()
+            "XFS acknowledged a lost change of a file, but docs/filesystems.md recommends XFS".to_owned()
         })?;
     }
     Ok(())

@@ -195,7 +195,7 @@ fn a_new_voter_finds_the_leader_though_the_super_block_has_gone_back() -> Result
 }
 
 /// The disk loses a volatile cache that has all writes of an election (A2). The ledger in
-/// `core/DESIGN.md` warns of the result: the next leader does not know the one before.
+/// `docs/internals/design.md` warns of the result: the next leader does not know the one before.
 #[test]
 fn a_leader_is_fenced_unless_the_disk_has_lost_its_whole_election() -> Result<()> {
     for is_lost in [false, true] {

@@ -1,4 +1,4 @@
-//! An exhaustive search over the store's use of the device. `core/STORE.md` has the rules.
+//! An exhaustive search over the store's use of the device. `docs/internals/store.md` has the rules.
 //!
 //! The model follows `core/src/store/disk/` step by step, and core's
 //! [`Rules`](ostrakon_core::store::rules::Rules) make the decisions. After every step, a recovery

@@ -31,7 +31,7 @@ const RARE_ONE_IN: u64 = 8;
 const CROWD: usize = 5;
 
 /// A quorum can count on a voter whose cycle takes at most this long. See "Slow voters" in
-/// `core/DESIGN.md`.
+/// `docs/internals/design.md`.
 const NEEDED_CYCLE_MAX: Time = 10_000_000;
 
 /// Makes a second seed from the seed of a run.

@@ -20,7 +20,7 @@ fn keep_busy(world: &mut World) {
 }
 
 fn is_of_log(flight: &Flight) -> bool {
-    // The kind of the first block, as in `core/STORE.md`.
+    // The kind of the first block, as in `docs/internals/store.md`.
     flight.is_write() && flight.bytes[10] == 9
 }
 

@@ -41,7 +41,7 @@ enum Mounter {
     Ostrakon,
 }
 
-/// How both hosts are set up. OPERATING.md allows each setup.
+/// How both hosts are set up. docs/set-ups.md allows each setup.
 #[derive(Debug)]
 pub(super) struct Setup {
     fence: Fence,
