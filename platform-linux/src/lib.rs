@@ -35,12 +35,14 @@ pub mod kv;
 pub mod machine;
 pub mod net;
 mod netlink;
+mod node;
 pub mod offline;
 pub mod placement;
 mod processes;
 pub mod program;
 mod report;
 pub mod runtime;
+mod setup;
 pub mod untrusted;
 
 const _: () = assert!(

@@ -44,13 +44,13 @@ impl From<Exit> for ExitCode {
 
 impl Exit {
     /// Prints the reason on stderr, and returns this exit code.
-    pub(super) fn because(self, why: impl Display) -> Self {
+    pub(crate) fn because(self, why: impl Display) -> Self {
         complain(why);
         self
     }
 
     /// The exit code of an error of a volume.
-    pub(super) const fn of(error: &OfflineError) -> Self {
+    pub(crate) const fn of(error: &OfflineError) -> Self {
         match error {
             OfflineError::Open(_) | OfflineError::Io { .. } => Self::Failed,
             OfflineError::NotAVolume(_) | OfflineError::Super { .. } | OfflineError::Truncated { .. } => {
@@ -61,7 +61,7 @@ impl Exit {
 }
 
 /// Prints why an offline change was refused, and returns the exit code.
-pub(super) fn refusal(device: &Path, error: ChangeError) -> Exit {
+pub(crate) fn refusal(device: &Path, error: ChangeError) -> Exit {
     match error {
         ChangeError::Volume(error) => Exit::of(&error).because(error),
         error => Exit::Refused.because(format_args!("{}: {error}", device.display())),

@@ -1,6 +1,5 @@
 //! The `ostrakon` command, one file for each subcommand.
 
-mod device;
 mod dump;
 mod exit;
 mod fence;
@@ -9,11 +8,9 @@ mod format;
 mod generate;
 mod kv;
 mod metadata;
-mod mount;
-mod mount_args;
+pub(crate) mod mount_args;
 mod panic;
 mod rescue_journal;
-mod reserve;
 mod run;
 mod service;
 mod set_quorum_count;
@@ -30,6 +27,7 @@ use rustix::process::DumpableBehavior;
 
 use crate::fence::coverage;
 use crate::net::reporter;
+use crate::node::{mount, reserve};
 use crate::{kernel, program};
 use service::file::ServiceFile;
 

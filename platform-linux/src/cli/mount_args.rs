@@ -78,9 +78,9 @@ use crate::{clock, machine, offline};
 /// too. Where these can happen, use an agent. A voter with only a lease cannot take over from a
 /// leader without a lease.
 #[derive(clap::Args, Debug)]
-pub(super) struct Args {
+pub(crate) struct Args {
     /// Block device or image file
-    pub(super) device: PathBuf,
+    pub(crate) device: PathBuf,
     /// Take part in elections, and serve at this address. All other hosts must reach this host by
     /// it. Choose a port below 512, because other users and the NFS client do not take these
     #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
@@ -161,21 +161,21 @@ pub(super) struct Args {
     more_disks: Vec<PathBuf>,
     /// Keep this file up to date with metrics for Prometheus
     #[arg(long, value_name = "FILE")]
-    pub(super) metrics_file: Option<PathBuf>,
+    pub(crate) metrics_file: Option<PathBuf>,
     /// Print events as JSON, one object a line, with event, rid, at_ms and, where they apply, term
     /// and server_addr
     #[arg(long)]
-    pub(super) json: bool,
+    pub(crate) json: bool,
     /// Make each disk operation take this much longer
     #[arg(long, value_name = "MS", default_value_t = 0, hide = true)]
-    pub(super) io_delay_ms: u64,
+    pub(crate) io_delay_ms: u64,
     /// Read what sysfs says of the device from this folder
     #[arg(long, value_name = "FOLDER", hide = true)]
-    pub(super) pretend_sysfs: Option<PathBuf>,
+    pub(crate) pretend_sysfs: Option<PathBuf>,
     /// Make each disk operation hang while this file exists. If its text is "writes", only writes
     /// hang. If it is "one write", only the next write hangs
     #[arg(long, value_name = "FILE", hide = true)]
-    pub(super) io_stall_file: Option<PathBuf>,
+    pub(crate) io_stall_file: Option<PathBuf>,
 }
 
 /// A way to silence earlier leaders.
@@ -207,7 +207,7 @@ fn parse_fence(text: &str) -> Result<Fence, String> {
 }
 
 /// Parses a fence agent or a script.
-pub(super) fn parse_agent(text: &str) -> Result<FenceAgent, String> {
+pub(crate) fn parse_agent(text: &str) -> Result<FenceAgent, String> {
     match text.split_once(':') {
         Some(("agent", command_line)) => FenceAgent::parse(command_line),
         Some(("script", command_line)) => FenceAgent::parse_script(command_line),
@@ -215,39 +215,39 @@ pub(super) fn parse_agent(text: &str) -> Result<FenceAgent, String> {
     }
 }
 
-pub(super) fn milliseconds(least: u64) -> clap::builder::RangedU64ValueParser<u64> {
+pub(crate) fn milliseconds(least: u64) -> clap::builder::RangedU64ValueParser<u64> {
     // At most a day. A longer time is a typing error, and days are far from any overflow.
     clap::value_parser!(u64).range(least..=86_400_000)
 }
 
 /// The checked configuration of a mount.
 #[derive(Clone)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// Configuration of the mount. Its rid is replaced for each mount instance.
-    pub(super) config: Config,
+    pub(crate) config: Config,
     /// Fence agents, in order.
-    pub(super) agents: Vec<FenceAgent>,
+    pub(crate) agents: Vec<FenceAgent>,
     /// Time for all of them together.
-    pub(super) agents_time_max: Duration,
+    pub(crate) agents_time_max: Duration,
     /// Whether the device's reservation bars victims.
-    pub(super) scsi: bool,
+    pub(crate) scsi: bool,
     /// Parameters of fence agents for each victim, once they were read.
-    pub(super) map: Option<FenceMap>,
+    pub(crate) map: Option<FenceMap>,
     /// How others silence this mount when it led, if it is a voter.
-    pub(super) silencing: Option<Silencing>,
+    pub(crate) silencing: Option<Silencing>,
     /// The guard of the lease, once it was started.
-    pub(super) guard: Option<Guard>,
+    pub(crate) guard: Option<Guard>,
     watchdog: Option<(PathBuf, Option<u64>)>,
 }
 
 impl Plan {
     /// The configuration of a mount instance with this rid.
-    pub(super) const fn config_for(&self, rid: Rid) -> Config {
+    pub(crate) const fn config_for(&self, rid: Rid) -> Config {
         Config { rid, ..self.config }
     }
 
     /// Starts the watchdog, if there is one. Others then wait for its reset too.
-    pub(super) fn start_watchdog(&mut self) -> Result<Option<Watchdog>, WatchdogError> {
+    pub(crate) fn start_watchdog(&mut self) -> Result<Option<Watchdog>, WatchdogError> {
         let (Some((path, pretend)), Some(voter)) = (&self.watchdog, &mut self.config.voter) else {
             return Ok(None);
         };
@@ -263,7 +263,7 @@ impl Plan {
 
     /// Looks for the fence agents and reads the fence map. What is missing may appear later, for
     /// example on a file system that is not mounted yet.
-    pub(super) fn look_at_host(&mut self, args: &Args) -> Result<(), String> {
+    pub(crate) fn look_at_host(&mut self, args: &Args) -> Result<(), String> {
         self.agents.iter().try_for_each(FenceAgent::check)?;
         if let Some(disk) = args.named_disks().find(|disk| !is_block_device(disk)) {
             return Err(format!(
@@ -276,13 +276,13 @@ impl Plan {
         Ok(())
     }
 
-    pub(super) fn server_addr(&self) -> Option<SocketAddr> {
+    pub(crate) fn server_addr(&self) -> Option<SocketAddr> {
         self.config.voter.map(|voter| voter.server_addr)
     }
 }
 
 impl Args {
-    pub(super) fn hooks(&self) -> HookCommands {
+    pub(crate) fn hooks(&self) -> HookCommands {
         HookCommands {
             elected: self.on_elected.clone(),
             deposed: self.on_deposed.clone(),
@@ -293,19 +293,19 @@ impl Args {
     }
 
     /// Adds disks to those of --disk.
-    pub(super) fn add_disks(&mut self, disks: impl Iterator<Item = PathBuf>) {
+    pub(crate) fn add_disks(&mut self, disks: impl Iterator<Item = PathBuf>) {
         self.more_disks.extend(disks);
     }
 
     /// Adds commands that run inside the hooks of the operator: after --on-elected, and before
     /// --on-deposed.
-    pub(super) fn add_hooks(&mut self, (elected, deposed): (String, String)) {
+    pub(crate) fn add_hooks(&mut self, (elected, deposed): (String, String)) {
         let own = |hook: &Option<String>| format!("(\n{}\n)", hook.as_deref().unwrap_or("true"));
         self.on_elected = Some(format!("{} && {elected}", own(&self.on_elected)));
         self.on_deposed = Some(format!("{deposed} && {}", own(&self.on_deposed)));
     }
 
-    pub(super) fn disks(&self) -> Disks {
+    pub(crate) fn disks(&self) -> Disks {
         match self.disk.is_empty() && self.more_disks.is_empty() {
             true => Disks::All,
             false => Disks::Named(self.named_disks().chain(&self.more_disks).cloned().collect()),
@@ -314,7 +314,7 @@ impl Args {
 
     /// Refuses a service on shared storage whose disks are unknown. Nobody could tell a forgotten
     /// mount of its disk from a mount of another service. With a lease alone, a program has no disks.
-    pub(super) fn check_disks_are_named(&self) -> Result<(), Exit> {
+    pub(crate) fn check_disks_are_named(&self) -> Result<(), Exit> {
         if self.disks() == Disks::All && is_block_device(&self.device) && !self.is_lease_alone() {
             return Err(Exit::Usage.because(
                 "the service names no disk; expected --disk (`disk` in a service file) for each shared disk that it \
@@ -325,7 +325,7 @@ impl Args {
     }
 
     /// Calls [`restore_link`] for the volume and for each named disk.
-    pub(super) fn restore_links(&self) {
+    pub(crate) fn restore_links(&self) {
         restore_link(&self.device);
         self.disks().restore_links();
     }
@@ -334,12 +334,12 @@ impl Args {
         self.disk.iter().filter(|disk| disk.as_os_str() != "none")
     }
 
-    pub(super) const fn is_voter(&self) -> bool {
+    pub(crate) const fn is_voter(&self) -> bool {
         self.server_addr.is_some()
     }
 
     /// Checks the arguments. The error says why they cannot work together.
-    pub(super) fn plan(&self) -> Result<Plan, String> {
+    pub(crate) fn plan(&self) -> Result<Plan, String> {
         let agents = self.agents();
         let lease = self.fence.contains(&Fence::Lease);
         let scsi = self.is_scsi();
@@ -433,24 +433,24 @@ impl Args {
     }
 
     /// Whether only time silences this host: it has a lease, but no watchdog that would reset it.
-    pub(super) fn is_lease_alone(&self) -> bool {
+    pub(crate) fn is_lease_alone(&self) -> bool {
         self.fence.contains(&Fence::Lease) && self.watchdog.is_none()
     }
 
     /// Whether a reservation bars victims.
-    pub(super) fn is_scsi(&self) -> bool {
+    pub(crate) fn is_scsi(&self) -> bool {
         self.fence.contains(&Fence::Scsi) || self.fence.contains(&Fence::ScsiVolatile)
     }
 
     /// Whether the operator accepts disks that may forget a fence when the storage restarts.
-    pub(super) fn volatile_disks(&self) -> Volatile {
+    pub(crate) fn volatile_disks(&self) -> Volatile {
         match self.fence.contains(&Fence::ScsiVolatile) {
             true => Volatile::Accepted,
             false => Volatile::Refused,
         }
     }
 
-    pub(super) const fn io_timeout(&self) -> Duration {
+    pub(crate) const fn io_timeout(&self) -> Duration {
         Duration::from_millis(self.io_timeout_ms)
     }
 

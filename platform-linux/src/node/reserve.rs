@@ -6,8 +6,8 @@ use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::platform::event::Unmounted;
 
-use super::Exit;
-use super::mount_args::Args;
+use crate::cli::Exit;
+use crate::cli::mount_args::Args;
 use crate::complain::complain;
 use crate::disk::Access;
 use crate::fence::{Covered, Means, Reservation, Victims, Volatile};
@@ -29,7 +29,7 @@ const TRY_TIME: Duration = Duration::from_secs(30);
 const WAITS_OF_A_TRY: u32 = 4;
 
 /// Another mount of this volume on this host.
-pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
+pub(crate) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
     let dirs = RuntimeDir::candidates();
     let look = || dirs.iter().find_map(|dir| dir.neighbour(volume, rid));
     look()?;
@@ -39,14 +39,14 @@ pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
 }
 
 /// The newest leader that has not stopped.
-pub(super) fn leader(volume: &Volume) -> Option<LogEntry> {
+pub(crate) fn leader(volume: &Volume) -> Option<LogEntry> {
     let log = Region::read(volume).live_entries(volume.view().silent_up_to());
     log.into_values().next_back()
 }
 
 /// Checks the disks before any of them is changed. Refuses those that may forget a fence,
 /// unless the operator accepts them.
-pub(super) fn check_disks(args: &Args) -> Result<(), (Exit, String)> {
+pub(crate) fn check_disks(args: &Args) -> Result<(), (Exit, String)> {
     let failed = |why| (Exit::Failed, format!("--fence scsi: {why}"));
     let covered = Covered::find(&args.device, &args.disks()).map_err(failed)?;
     let limit = crate::clock::std_duration(args.io_timeout());
@@ -72,7 +72,7 @@ pub(super) fn check_disks(args: &Args) -> Result<(), (Exit, String)> {
 ///
 /// The first mount of a process is refused if something is left of an earlier mount. A later one
 /// waits for that, until it has the order to leave.
-pub(super) fn register(
+pub(crate) fn register(
     args: &Args,
     means: &Means,
     victims: Victims,
@@ -141,7 +141,7 @@ fn obstacle(means: &Means, covered: &Covered, has_claim: bool) -> Option<String>
 
 /// Removes the mount's key when it leaves and others stay. The last mounts leave their keys, so
 /// that the reservation goes on barring fenced hosts.
-pub(super) fn unregister(args: &Args, reservation: &Reservation, how: Unmounted, barrier: u64) {
+pub(crate) fn unregister(args: &Args, reservation: &Reservation, how: Unmounted, barrier: u64) {
     let left = matches!(how, Unmounted::Farewell | Unmounted::NeverMounted);
     let others_stay = || {
         let volume = Volume::open(&args.device, Access::Read);

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use ostrakon_core::platform::time::Duration;
 
-use super::Exit;
-use super::mount_args::Plan;
+use crate::cli::Exit;
+use crate::cli::mount_args::Plan;
 use crate::disk::{Access, DeviceFile, Disk, Stack};
 use crate::host::Notice;
 use crate::program::{Disks, namespace};
@@ -24,7 +24,7 @@ const CLAIM_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10)
 ///
 /// # Errors
 /// A warning if something else uses the device.
-pub(super) fn claim(path: &Path, is_shared: impl Fn() -> bool) -> Result<Option<DeviceFile>, Notice> {
+pub(crate) fn claim(path: &Path, is_shared: impl Fn() -> bool) -> Result<Option<DeviceFile>, Notice> {
     let begun = Instant::now();
     loop {
         match DeviceFile::open(path, Access::Exclusive) {
@@ -44,7 +44,7 @@ pub(super) fn claim(path: &Path, is_shared: impl Fn() -> bool) -> Result<Option<
 
 /// Refuses a voter that needs the kernel's facts about block devices, if they are hidden. Every check
 /// of a disk would then find nothing. `data` are the disks of a program or hook.
-pub(super) fn check_sysfs(volume: &Path, data: Option<&Disks>) -> Result<(), Exit> {
+pub(crate) fn check_sysfs(volume: &Path, data: Option<&Disks>) -> Result<(), Exit> {
     let has_any = |folder| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
     // This file begins with a heading and an empty line.
     let has_disks = || !fs::read_to_string("/proc/partitions").is_ok_and(|list| list.lines().count() <= 2);
@@ -66,7 +66,7 @@ pub(super) fn check_sysfs(volume: &Path, data: Option<&Disks>) -> Result<(), Exi
 
 /// Refuses a device on which this voter could not lead, or could not be succeeded safely. Otherwise
 /// returns warnings for its operator, also about the `data` disks.
-pub(super) fn check(path: &Path, stack: &Stack, data: &Disks, plan: &Plan) -> Result<Vec<Notice>, Exit> {
+pub(crate) fn check(path: &Path, stack: &Stack, data: &Disks, plan: &Plan) -> Result<Vec<Notice>, Exit> {
     let Some(voter) = plan.config.voter else {
         return Ok(Vec::new());
     };

@@ -15,9 +15,9 @@ use rustix::process::Resource;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
-use super::mount_args::{Args, Plan};
 use super::reserve::{self, neighbour};
-use super::{Exit, device};
+use crate::cli::Exit;
+use crate::cli::mount_args::{Args, Plan};
 use crate::complain::complain;
 use crate::disk::{Access, DeviceFile, Hold, Stack};
 use crate::fence::{Means, Victims};
@@ -31,6 +31,7 @@ use crate::placement::{Board, Member, Policy, StateDir};
 use crate::program::{Ending, ProgramOptions};
 use crate::report::{Metrics, Notify, Printer, Reporter, notify};
 use crate::runtime::{MountLock, RuntimeDir};
+use crate::setup::device;
 use crate::{clock, entropy};
 
 /// Pause between an eviction and the next mount, so that a mount that is evicted again and again
@@ -43,7 +44,7 @@ const OPEN_TIMEOUTS: u32 = 8;
 /// How often orders are polled while the mount's loop does not run yet.
 const ORDER_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) fn run(args: &Args) -> Exit {
+pub(crate) fn run(args: &Args) -> Exit {
     let printer = match Printer::stdout() {
         Ok(printer) => printer,
         Err(error) => return Exit::Failed.because(format_args!("no thread to print from: {error}")),
@@ -53,7 +54,7 @@ pub(super) fn run(args: &Args) -> Exit {
 
 /// Runs the mount, and the program while this mount leads, if one is given. Also returns how the
 /// program ended last.
-pub(super) fn run_with(
+pub(crate) fn run_with(
     args: &Args,
     program: Option<(ProgramOptions, Policy)>,
     printer: Printer,
@@ -135,7 +136,7 @@ fn run_guarded(
 }
 
 /// Checks that this host has the address. The port is left alone, because a mount may have it.
-pub(super) fn check_addr(addr: SocketAddr) -> Result<(), Exit> {
+pub(crate) fn check_addr(addr: SocketAddr) -> Result<(), Exit> {
     match std::net::UdpSocket::bind((addr.ip(), 0)) {
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => hold_port(addr).map(drop),
         _ => Ok(()),
@@ -163,7 +164,7 @@ fn hold_port(addr: SocketAddr) -> Result<OwnedFd, Exit> {
 
 /// The first signal makes the mount leave cleanly, the second by force, and the third at once.
 /// Other signals are passed on to the program.
-pub(super) fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guard>) -> std::io::Result<()> {
+pub(crate) fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guard>) -> std::io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH])?;
     if !ignores_hangups()? {
         signals.add_signal(SIGHUP)?;
@@ -191,7 +192,7 @@ pub(super) fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guar
 }
 
 /// Whether this process was started with `nohup`, and is to go on when its terminal is closed.
-pub(super) fn ignores_hangups() -> std::io::Result<bool> {
+pub(crate) fn ignores_hangups() -> std::io::Result<bool> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

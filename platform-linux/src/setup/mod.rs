@@ -1,0 +1,3 @@
+//! The set-up of a mount, and its examination.
+
+pub(crate) mod device;
