@@ -25,6 +25,14 @@ pub fn printable(bytes: impl AsRef<[u8]>) -> String {
     text
 }
 
+/// These words as one command line for the shell.
+pub(crate) fn shell_line(words: &[impl AsRef<str>]) -> String {
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter
+        .join(words.iter().map(AsRef::as_ref))
+        .expect("every character is allowed")
+}
+
 /// Escapes the same characters in a JSON text, as JSON escapes. The meaning stays the same.
 pub fn printable_json(json: &str) -> String {
     let mut text = String::new();

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use crate::complain::complain;
 use crate::offline::OfflineError;
 use crate::offline::change::ChangeError;
+use crate::setup::Cause;
 
 /// How a command ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,7 +24,7 @@ pub enum Exit {
     /// There is no volume, or it cannot be read.
     NoVolume = 4,
     /// The mount did not end cleanly.
-    NotClean = 5,
+    NotClean = crate::node::NOT_CLEAN,
     /// The service does not run, or is not healthy.
     Down = 6,
     /// No key was found, a condition does not hold, or another client has the lock.
@@ -44,24 +45,30 @@ impl From<Exit> for ExitCode {
 
 impl Exit {
     /// Prints the reason on stderr, and returns this exit code.
-    pub(crate) fn because(self, why: impl Display) -> Self {
+    pub(super) fn because(self, why: impl Display) -> Self {
         complain(why);
         self
     }
 
     /// The exit code of an error of a volume.
-    pub(crate) const fn of(error: &OfflineError) -> Self {
-        match error {
-            OfflineError::Open(_) | OfflineError::Io { .. } => Self::Failed,
-            OfflineError::NotAVolume(_) | OfflineError::Super { .. } | OfflineError::Truncated { .. } => {
-                Self::NoVolume
-            }
+    pub(super) fn of(error: &OfflineError) -> Self {
+        Cause::of(error).into()
+    }
+}
+
+impl From<Cause> for Exit {
+    fn from(cause: Cause) -> Self {
+        match cause {
+            Cause::Options => Self::Usage,
+            Cause::Host => Self::Failed,
+            Cause::Unusable => Self::Refused,
+            Cause::NoVolume => Self::NoVolume,
         }
     }
 }
 
 /// Prints why an offline change was refused, and returns the exit code.
-pub(crate) fn refusal(device: &Path, error: ChangeError) -> Exit {
+pub(super) fn refusal(device: &Path, error: ChangeError) -> Exit {
     match error {
         ChangeError::Volume(error) => Exit::of(&error).because(error),
         error => Exit::Refused.because(format_args!("{}: {error}", device.display())),

@@ -8,7 +8,8 @@ mod format;
 mod generate;
 mod kv;
 mod metadata;
-pub(crate) mod mount_args;
+mod mount;
+mod mount_args;
 mod panic;
 mod rescue_journal;
 mod run;
@@ -27,7 +28,6 @@ use rustix::process::DumpableBehavior;
 
 use crate::fence::coverage;
 use crate::net::reporter;
-use crate::node::{mount, reserve};
 use crate::{kernel, program};
 use service::file::ServiceFile;
 
@@ -133,9 +133,9 @@ pub fn main() -> ExitCode {
     };
     let exit = match cli.command {
         Command::Format(args) => format::run(&args),
-        Command::Mount(args) => mount::run(&args),
-        Command::Run(args) => return run::run(*args, &file.unwrap_or_default()),
-        Command::Check(args) => run::check(*args, &file.unwrap_or_default()),
+        Command::Mount(args) => return mount::run(args.options(), &ServiceFile::default()),
+        Command::Run(args) => return run::run(&args, &file.unwrap_or_default()),
+        Command::Check(args) => run::check(&args, &file.unwrap_or_default()),
         Command::Steer(command) => service::commands::run(&command).unwrap_or_else(|exit| exit),
         Command::Status(args) => status::run(&args),
         Command::Kv(command) => kv::run(&command),

@@ -1,22 +1,13 @@
-//! The arguments of `ostrakon mount`, and the checks of their combinations.
+//! The arguments of `ostrakon mount`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use ostrakon_core::bounds::DEAD_AFTER_MIN;
 use ostrakon_core::format::FenceParam;
-use ostrakon_core::format::ids::Rid;
-use ostrakon_core::platform::config::{Config, VoterConfig};
 use ostrakon_core::platform::time::Duration;
 
-use super::exit::Exit;
-use crate::disk::is_block_device;
-use crate::fence::coverage::Silencing;
-use crate::fence::{FenceAgent, FenceMap, Volatile, fence_param};
-use crate::host::{Guard, HookCommands, Watchdog, WatchdogError};
-use crate::program::{Disks, restore_link};
-use crate::runtime::RuntimeDir;
-use crate::{clock, machine, offline};
+use crate::fence::{FenceAgent, Volatile, fence_param};
+use crate::setup::{Fence, Options, Pretence};
 
 /// Join the cluster of a volume, until a signal ends this command.
 ///
@@ -78,9 +69,9 @@ use crate::{clock, machine, offline};
 /// too. Where these can happen, use an agent. A voter with only a lease cannot take over from a
 /// leader without a lease.
 #[derive(clap::Args, Debug)]
-pub(crate) struct Args {
+pub(super) struct Args {
     /// Block device or image file
-    pub(crate) device: PathBuf,
+    device: PathBuf,
     /// Take part in elections, and serve at this address. All other hosts must reach this host by
     /// it. Choose a port below 512, because other users and the NFS client do not take these
     #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
@@ -156,35 +147,23 @@ pub(crate) struct Args {
     /// alone. On an image file without either option, ostrakon waits for every disk of this host
     #[arg(long, value_name = "DEVICE", requires = "server_addr")]
     disk: Vec<PathBuf>,
-    /// The devices of --filesystem, which are checked elsewhere.
-    #[arg(skip)]
-    more_disks: Vec<PathBuf>,
     /// Keep this file up to date with metrics for Prometheus
     #[arg(long, value_name = "FILE")]
-    pub(crate) metrics_file: Option<PathBuf>,
+    metrics_file: Option<PathBuf>,
     /// Print events as JSON, one object a line, with event, rid, at_ms and, where they apply, term
     /// and server_addr
     #[arg(long)]
-    pub(crate) json: bool,
+    json: bool,
     /// Make each disk operation take this much longer
     #[arg(long, value_name = "MS", default_value_t = 0, hide = true)]
-    pub(crate) io_delay_ms: u64,
+    io_delay_ms: u64,
     /// Read what sysfs says of the device from this folder
     #[arg(long, value_name = "FOLDER", hide = true)]
-    pub(crate) pretend_sysfs: Option<PathBuf>,
+    pretend_sysfs: Option<PathBuf>,
     /// Make each disk operation hang while this file exists. If its text is "writes", only writes
     /// hang. If it is "one write", only the next write hangs
     #[arg(long, value_name = "FILE", hide = true)]
-    pub(crate) io_stall_file: Option<PathBuf>,
-}
-
-/// A way to silence earlier leaders.
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Fence {
-    Agent(FenceAgent),
-    Scsi,
-    ScsiVolatile,
-    Lease,
+    io_stall_file: Option<PathBuf>,
 }
 
 fn parse_server_addr(text: &str) -> Result<SocketAddr, String> {
@@ -197,8 +176,8 @@ fn parse_server_addr(text: &str) -> Result<SocketAddr, String> {
 fn parse_fence(text: &str) -> Result<Fence, String> {
     match text {
         "lease" => Ok(Fence::Lease),
-        "scsi" => Ok(Fence::Scsi),
-        "scsi:volatile" => Ok(Fence::ScsiVolatile),
+        "scsi" => Ok(Fence::Scsi(Volatile::Refused)),
+        "scsi:volatile" => Ok(Fence::Scsi(Volatile::Accepted)),
         _ if !text.contains(':') || text.starts_with("scsi:") => {
             Err("expected agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile or lease".to_owned())
         }
@@ -207,7 +186,7 @@ fn parse_fence(text: &str) -> Result<Fence, String> {
 }
 
 /// Parses a fence agent or a script.
-pub(crate) fn parse_agent(text: &str) -> Result<FenceAgent, String> {
+pub(super) fn parse_agent(text: &str) -> Result<FenceAgent, String> {
     match text.split_once(':') {
         Some(("agent", command_line)) => FenceAgent::parse(command_line),
         Some(("script", command_line)) => FenceAgent::parse_script(command_line),
@@ -215,294 +194,43 @@ pub(crate) fn parse_agent(text: &str) -> Result<FenceAgent, String> {
     }
 }
 
-pub(crate) fn milliseconds(least: u64) -> clap::builder::RangedU64ValueParser<u64> {
+pub(super) fn milliseconds(least: u64) -> clap::builder::RangedU64ValueParser<u64> {
     // At most a day. A longer time is a typing error, and days are far from any overflow.
     clap::value_parser!(u64).range(least..=86_400_000)
 }
 
-/// The checked configuration of a mount.
-#[derive(Clone)]
-pub(crate) struct Plan {
-    /// Configuration of the mount. Its rid is replaced for each mount instance.
-    pub(crate) config: Config,
-    /// Fence agents, in order.
-    pub(crate) agents: Vec<FenceAgent>,
-    /// Time for all of them together.
-    pub(crate) agents_time_max: Duration,
-    /// Whether the device's reservation bars victims.
-    pub(crate) scsi: bool,
-    /// Parameters of fence agents for each victim, once they were read.
-    pub(crate) map: Option<FenceMap>,
-    /// How others silence this mount when it led, if it is a voter.
-    pub(crate) silencing: Option<Silencing>,
-    /// The guard of the lease, once it was started.
-    pub(crate) guard: Option<Guard>,
-    watchdog: Option<(PathBuf, Option<u64>)>,
-}
-
-impl Plan {
-    /// The configuration of a mount instance with this rid.
-    pub(crate) const fn config_for(&self, rid: Rid) -> Config {
-        Config { rid, ..self.config }
-    }
-
-    /// Starts the watchdog, if there is one. Others then wait for its reset too.
-    pub(crate) fn start_watchdog(&mut self) -> Result<Option<Watchdog>, WatchdogError> {
-        let (Some((path, pretend)), Some(voter)) = (&self.watchdog, &mut self.config.voter) else {
-            return Ok(None);
-        };
-        let (now, lease) = (clock::now(), voter.lease.unwrap_or_default());
-        let runtime = RuntimeDir::default_dir();
-        let watchdog = match pretend {
-            None => Watchdog::start(path, &runtime, lease, now),
-            Some(ms) => Watchdog::pretend(path, &runtime, Duration::from_millis(*ms), lease, now),
-        }?;
-        voter.linger = watchdog.linger();
-        Ok(Some(watchdog))
-    }
-
-    /// Looks for the fence agents and reads the fence map. What is missing may appear later, for
-    /// example on a file system that is not mounted yet.
-    pub(crate) fn look_at_host(&mut self, args: &Args) -> Result<(), String> {
-        self.agents.iter().try_for_each(FenceAgent::check)?;
-        if let Some(disk) = args.named_disks().find(|disk| !is_block_device(disk)) {
-            return Err(format!(
-                "--disk {}: no such block device; expected a name from /dev/disk/by-id, or \"none\"",
-                disk.display()
-            ));
-        }
-        let map = args.fence_map.as_deref().map(FenceMap::open).transpose();
-        self.map = map.map_err(|error| format!("--fence-map {error}"))?;
-        Ok(())
-    }
-
-    pub(crate) fn server_addr(&self) -> Option<SocketAddr> {
-        self.config.voter.map(|voter| voter.server_addr)
-    }
-}
-
 impl Args {
-    pub(crate) fn hooks(&self) -> HookCommands {
-        HookCommands {
-            elected: self.on_elected.clone(),
-            deposed: self.on_deposed.clone(),
-            connected: self.on_connected.clone(),
-            disks: self.disks(),
-            volume: self.device.clone(),
-        }
-    }
-
-    /// Adds disks to those of --disk.
-    pub(crate) fn add_disks(&mut self, disks: impl Iterator<Item = PathBuf>) {
-        self.more_disks.extend(disks);
-    }
-
-    /// Adds commands that run inside the hooks of the operator: after --on-elected, and before
-    /// --on-deposed.
-    pub(crate) fn add_hooks(&mut self, (elected, deposed): (String, String)) {
-        let own = |hook: &Option<String>| format!("(\n{}\n)", hook.as_deref().unwrap_or("true"));
-        self.on_elected = Some(format!("{} && {elected}", own(&self.on_elected)));
-        self.on_deposed = Some(format!("{deposed} && {}", own(&self.on_deposed)));
-    }
-
-    pub(crate) fn disks(&self) -> Disks {
-        match self.disk.is_empty() && self.more_disks.is_empty() {
-            true => Disks::All,
-            false => Disks::Named(self.named_disks().chain(&self.more_disks).cloned().collect()),
-        }
-    }
-
-    /// Refuses a service on shared storage whose disks are unknown. Nobody could tell a forgotten
-    /// mount of its disk from a mount of another service. With a lease alone, a program has no disks.
-    pub(crate) fn check_disks_are_named(&self) -> Result<(), Exit> {
-        if self.disks() == Disks::All && is_block_device(&self.device) && !self.is_lease_alone() {
-            return Err(Exit::Usage.because(
-                "the service names no disk; expected --disk (`disk` in a service file) for each shared disk that it \
-                 writes to, or `--disk none`. ostrakon checks only named disks for a filesystem that is still mounted",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Calls [`restore_link`] for the volume and for each named disk.
-    pub(crate) fn restore_links(&self) {
-        restore_link(&self.device);
-        self.disks().restore_links();
-    }
-
-    fn named_disks(&self) -> impl Iterator<Item = &PathBuf> {
-        self.disk.iter().filter(|disk| disk.as_os_str() != "none")
-    }
-
-    pub(crate) const fn is_voter(&self) -> bool {
-        self.server_addr.is_some()
-    }
-
-    /// Checks the arguments. The error says why they cannot work together.
-    pub(crate) fn plan(&self) -> Result<Plan, String> {
-        let agents = self.agents();
-        let lease = self.fence.contains(&Fence::Lease);
-        let scsi = self.is_scsi();
-        self.check_scsi(scsi)?;
-        if self.is_lease_alone() && self.on_elected.is_some() {
-            return Err(
-                "--on-elected with --fence lease alone: nothing ends in time what the command has started. Give \
-                 --watchdog too, or use `ostrakon run`"
-                    .to_owned(),
-            );
-        }
-        if self.on_elected.is_some() && self.on_deposed.is_none() {
-            return Err(
-                "--on-elected alone: what the command starts would go on when another host leads. Give a command that ends \
-                 it with --on-deposed, or `--on-deposed true` if it starts nothing"
-                    .to_owned(),
-            );
-        }
-        let voter = self.voter(&agents, lease)?;
-        if self.watchdog.is_some() && !lease {
-            return Err(
-                "--watchdog guards a lease: give --fence lease too, or leave out --watchdog".to_owned(),
-            );
-        }
+    pub(super) fn options(&self) -> Options {
         let ms = Duration::from_millis;
-        let any = Rid::new(1).expect("1 is not 0");
-        let config = Config {
-            host: machine::host_id(),
-            boot: machine::boot_id(),
-            voter,
-            write_time_max: self.io_timeout(),
-            silence_max: ms(self.silence_ms),
-            recovery_time: ms(self.recovery_ms),
-            unmount_time_max: Some(ms(self.unmount_timeout_ms)),
-            checksum: offline::checksum,
-            ..Config::client(any)
-        };
-        if self.fence_map.is_some() && agents.is_empty() {
-            return Err(
-                "--fence-map is for fence agents: give --fence agent:PROGRAM or script:PROGRAM too"
-                    .to_owned(),
-            );
+        let disks = self.disk.iter().filter(|disk| disk.as_os_str() != "none");
+        Options {
+            device: self.device.clone(),
+            server_addr: self.server_addr,
+            fences: self.fence.clone(),
+            fence_param: self.fence_param,
+            fence_map: self.fence_map.clone(),
+            fence_timeout: ms(self.fence_timeout_ms),
+            lease_time: ms(self.lease_ms),
+            watchdog: self.watchdog.clone(),
+            io_timeout: ms(self.io_timeout_ms),
+            silence: ms(self.silence_ms),
+            recovery: ms(self.recovery_ms),
+            unmount_timeout: ms(self.unmount_timeout_ms),
+            on_elected: self.on_elected.clone(),
+            on_deposed: self.on_deposed.clone(),
+            on_connected: self.on_connected.clone(),
+            named_disks: (!self.disk.is_empty()).then(|| disks.cloned().collect()),
+            metrics_file: self.metrics_file.clone(),
+            events_file: None,
+            json: self.json,
+            service: None,
+            pretence: Pretence {
+                watchdog_timeout: self.watchdog_pretend_ms.map(ms),
+                io_delay: std::time::Duration::from_millis(self.io_delay_ms),
+                io_stall_file: self.io_stall_file.clone(),
+                sysfs: self.pretend_sysfs.clone(),
+            },
         }
-        let silencing = voter.map(|_| Silencing {
-            agent: !agents.is_empty(),
-            kill: agents.iter().any(FenceAgent::is_kill),
-            scsi,
-            lease,
-            watchdog: self.watchdog.is_some(),
-        });
-        let watchdog = self.watchdog.clone().map(|path| (path, self.watchdog_pretend_ms));
-        Ok(Plan {
-            config,
-            agents,
-            agents_time_max: ms(self.fence_timeout_ms),
-            scsi,
-            map: None,
-            silencing,
-            guard: None,
-            watchdog,
-        })
-    }
-
-    fn check_scsi(&self, scsi: bool) -> Result<(), String> {
-        if scsi && self.fence.len() > 1 {
-            return Err(
-                "--fence scsi stands alone: it cannot be combined with another --fence. Leave out the others"
-                    .to_owned(),
-            );
-        }
-        if scsi && self.on_elected.is_some() {
-            return Err(
-                "--fence scsi ends nothing that --on-elected has started on the old host: give --fence agent:PROGRAM \
-                 instead, or leave out --on-elected"
-                    .to_owned(),
-            );
-        }
-        if scsi && self.on_deposed.is_some() && self.disks() != Disks::All {
-            return Err(
-                "--on-deposed with --fence scsi and data disks: the command could outlive a barred mount, and write when \
-                 this host registers again. Leave out --on-deposed, or give --fence agent:PROGRAM instead"
-                    .to_owned(),
-            );
-        }
-        if scsi && self.fence_param.is_some() {
-            return Err(
-                "--fence-param is for fence agents, and --fence scsi has none: leave it out".to_owned(),
-            );
-        }
-        Ok(())
-    }
-
-    /// Whether only time silences this host: it has a lease, but no watchdog that would reset it.
-    pub(crate) fn is_lease_alone(&self) -> bool {
-        self.fence.contains(&Fence::Lease) && self.watchdog.is_none()
-    }
-
-    /// Whether a reservation bars victims.
-    pub(crate) fn is_scsi(&self) -> bool {
-        self.fence.contains(&Fence::Scsi) || self.fence.contains(&Fence::ScsiVolatile)
-    }
-
-    /// Whether the operator accepts disks that may forget a fence when the storage restarts.
-    pub(crate) fn volatile_disks(&self) -> Volatile {
-        match self.fence.contains(&Fence::ScsiVolatile) {
-            true => Volatile::Accepted,
-            false => Volatile::Refused,
-        }
-    }
-
-    pub(crate) const fn io_timeout(&self) -> Duration {
-        Duration::from_millis(self.io_timeout_ms)
-    }
-
-    fn agents(&self) -> Vec<FenceAgent> {
-        let agents = self.fence.iter().filter_map(|fence| match fence {
-            Fence::Agent(agent) => Some(agent.clone()),
-            Fence::Scsi | Fence::ScsiVolatile | Fence::Lease => None,
-        });
-        agents.collect()
-    }
-
-    fn voter(&self, agents: &[FenceAgent], lease: bool) -> Result<Option<VoterConfig>, String> {
-        let Some(server_addr) = self.server_addr else {
-            return match (self.fence.is_empty(), self.fence_param) {
-                (true, None) => Ok(None),
-                _ => Err(
-                    "--fence and --fence-param are for voters: give --server-addr too, or leave them out for a plain \
-                     client"
-                        .to_owned(),
-                ),
-            };
-        };
-        if self.fence.is_empty() {
-            return Err("a voter needs --fence, which says how earlier leaders are kept from writing. Give --fence \
-             agent:PROGRAM for a fence agent, --fence scsi for a disk with reservations, or --fence lease for hosts \
-             without either. `ostrakon mount --help` says what each covers. For a plain client, leave out \
-             --server-addr"
-                .to_owned());
-        }
-        let ip = server_addr.ip();
-        if ip.is_unspecified() || ip.is_multicast() || server_addr.port() == 0 {
-            return Err(format!(
-                "--server-addr {server_addr}: expected the address and port by which all other hosts reach this one"
-            ));
-        }
-        if agents.len() as u64 * 100 > self.fence_timeout_ms {
-            return Err(
-                "--fence-timeout-ms is too short for so many agents: expected at least 100 for each"
-                    .to_owned(),
-            );
-        }
-        let param = self.fence_param.unwrap_or_default();
-        // A victim on this host is not fenced: the fencer waits for W, and for the silence of an
-        // earlier boot. Core's time limit must cover that, or core would repeat the request for
-        // ever.
-        let outwait = self.io_timeout() + DEAD_AFTER_MIN.times(2);
-        Ok(Some(VoterConfig {
-            can_fence: !agents.is_empty() || self.is_scsi(),
-            lease: lease.then_some(Duration::from_millis(self.lease_ms)),
-            fence_time_max: Duration::from_millis(self.fence_timeout_ms).max(outwait),
-            ..VoterConfig::fencing(server_addr, param)
-        }))
     }
 }
 

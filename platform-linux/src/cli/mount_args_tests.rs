@@ -1,8 +1,11 @@
 //! Tests of the arguments of `ostrakon mount`.
 
 use clap::Parser;
+use ostrakon_core::bounds::DEAD_AFTER_MIN;
 
 use super::*;
+use crate::entropy::rid;
+use crate::setup::Setup;
 
 #[derive(Parser)]
 struct Bench {
@@ -10,24 +13,26 @@ struct Bench {
     args: Args,
 }
 
-fn plan(line: &str) -> Result<Plan, String> {
+fn plan(line: &str) -> Result<Options, String> {
     let words = ["mount", "/dev/x"].into_iter().chain(line.split_whitespace());
     let args = Bench::try_parse_from(words)
         .map_err(|error| error.to_string())?
         .args;
-    let mut plan = args.plan()?;
-    plan.look_at_host(&args)?;
-    Ok(plan)
+    let (setup, findings) = Setup::examine(args.options());
+    findings.accept().map_err(|refusal| refusal.why)?;
+    Ok(setup.options)
 }
 
 fn refusal(line: &str) -> String {
-    plan(line).err().expect("a refusal")
+    plan(line).expect_err("a refusal")
 }
 
 #[test]
 fn volatile_disks_are_accepted_only_on_request() {
     for (fence, volatile) in [("scsi", Volatile::Refused), ("scsi:volatile", Volatile::Accepted)] {
-        let args = Bench::parse_from(["mount", "/dev/x", "--fence", fence]).args;
+        let args = Bench::parse_from(["mount", "/dev/x", "--fence", fence])
+            .args
+            .options();
         assert_eq!((args.is_scsi(), args.volatile_disks()), (true, volatile));
     }
 }
@@ -126,8 +131,8 @@ fn what_cannot_work_is_refused() {
 #[test]
 fn a_plain_client_needs_nothing_and_says_so() {
     let plan = plan("--io-timeout-ms 700").unwrap();
-    assert!(plan.config.voter.is_none() && plan.agents.is_empty());
-    assert_eq!(plan.config.write_time_max, Duration::from_millis(700));
+    assert!(plan.config(rid()).voter.is_none() && plan.agents().is_empty());
+    assert_eq!(plan.config(rid()).write_time_max, Duration::from_millis(700));
 }
 
 /// A client that never leaves must not keep a host until its service manager kills it: the next
@@ -135,7 +140,7 @@ fn a_plain_client_needs_nothing_and_says_so() {
 #[test]
 fn nobody_leaves_for_ever() {
     for (line, ms) in [("", 25_000), ("--unmount-timeout-ms 7", 7)] {
-        let most = plan(line).unwrap().config.unmount_time_max;
+        let most = plan(line).unwrap().config(rid()).unmount_time_max;
         assert_eq!(most, Some(Duration::from_millis(ms)), "{line}");
     }
 }
@@ -144,8 +149,8 @@ fn nobody_leaves_for_ever() {
 fn core_waits_for_as_long_as_a_dead_process_of_this_host_is_waited_out() {
     let line = "--server-addr 10.0.0.1:7 --fence agent:true --fence-timeout-ms 1000 --io-timeout-ms 40000";
     let plan = plan(line).unwrap();
-    assert_eq!(plan.agents_time_max, Duration::from_secs(1));
-    let waits = plan.config.voter.unwrap().fence_time_max;
+    assert_eq!(plan.fence_timeout, Duration::from_secs(1));
+    let waits = plan.config(rid()).voter.unwrap().fence_time_max;
     assert!(waits > Duration::from_secs(40) + DEAD_AFTER_MIN, "{waits:?}");
 }
 
@@ -154,14 +159,14 @@ fn agents_and_lease_may_be_given_together() {
     let addr = "--server-addr [fe80::1]:7";
     let lease = plan(&format!("{addr} --fence lease --lease-ms 900"))
         .unwrap()
-        .config
+        .config(rid())
         .voter
         .unwrap();
     assert_eq!(lease.lease, Some(Duration::from_millis(900)));
     assert!(!lease.can_fence);
     let agent = plan(&format!("{addr} --fence agent:true"))
         .unwrap()
-        .config
+        .config(rid())
         .voter
         .unwrap();
     assert_eq!((agent.lease, agent.can_fence), (None, true));
@@ -169,7 +174,7 @@ fn agents_and_lease_may_be_given_together() {
         "{addr} --fence agent:true --fence lease --fence agent:sh"
     ))
     .unwrap();
-    assert_eq!(both.agents.len(), 2);
-    let voter = both.config.voter.unwrap();
+    assert_eq!(both.agents().len(), 2);
+    let voter = both.config(rid()).voter.unwrap();
     assert!(voter.can_fence && voter.lease.is_some());
 }

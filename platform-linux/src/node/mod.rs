@@ -1,4 +1,178 @@
-//! Runs one mount after another.
+//! The daemon: holds the port and the watchdog, obeys signals, and runs one mount after another.
+//!
+//! - `mount`: prepares and runs one mount.
+//! - `claim`, `reserve`: its claim of the device, and its registration for `--fence scsi`.
 
-pub(crate) mod mount;
-pub(crate) mod reserve;
+mod claim;
+mod mount;
+mod reserve;
+mod signals;
+
+use std::time::Duration;
+
+use ostrakon_core::platform::event::Unmounted;
+use ostrakon_core::platform::time;
+use rustix::process::Resource;
+
+pub(crate) use signals::{NOT_CLEAN, ignores_hangups, obey_signals};
+
+use crate::clock;
+use crate::complain::complain;
+use crate::fence::Victims;
+use crate::host::{Guard, Notice, Order, Orders, Watchdog, WatchdogError};
+use crate::placement::Member;
+use crate::program::{Ending, restore_link};
+use crate::report::{Metrics, Printer, Reporter};
+use crate::runtime::RuntimeDir;
+use crate::setup::{Cause, Failure, Options, Setup, hold_port};
+
+/// Pause between an eviction and the next mount, so that a mount that is evicted again and again
+/// causes little load.
+const REMOUNT_PAUSE: Duration = Duration::from_secs(1);
+
+/// How the last mount has ended.
+pub(crate) enum Outcome {
+    /// With the last end of the program, if it has ended by itself.
+    Clean(Option<Ending>),
+    NotClean,
+}
+
+/// What all mounts of this process share.
+struct Node {
+    setup: Setup,
+    /// The warnings of the examination, until the first mount tells them.
+    warnings: Vec<Notice>,
+    orders: Orders,
+    reporter: Reporter,
+    guard: Option<Guard>,
+    /// Longest time from the end of the lease until the watchdog resets this host.
+    linger: time::Duration,
+    lasting: Lasting,
+}
+
+/// The state that one mount of this process passes on to the next.
+#[derive(Default)]
+struct Lasting {
+    /// How the program ended last.
+    ending: Option<Ending>,
+    member: Option<Member>,
+    victims: Victims,
+    has_mounted: bool,
+    /// Whether the last mount has lost a registration, or may have.
+    registers_again: bool,
+}
+
+impl Lasting {
+    const fn mounts_again(&self, how: Unmounted) -> bool {
+        // Forced without an order: the device was removed, and may be back.
+        self.registers_again
+            || matches!(
+                how,
+                Unmounted::Evicted | Unmounted::Superseded | Unmounted::Forced
+            )
+    }
+}
+
+/// Examines this host for a start. Returns the set-up and its warnings.
+pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure> {
+    // The examination refuses a missing disk.
+    restore_link(&options.device);
+    options.disks().restore_links();
+    let (setup, findings) = Setup::examine(options);
+    Ok((setup, findings.accept()?))
+}
+
+/// Mounts until the order to leave, and runs the service while this host leads.
+pub(crate) fn run(setup: Setup, warnings: Vec<Notice>) -> Result<Outcome, Failure> {
+    let options = &setup.options;
+    let printer = printer(options).map_err(failed("the events cannot be written"))?;
+    if let Some(warning) = options.disks().blind_spot().filter(|_| options.has_duties()) {
+        complain(warning);
+    }
+    let _port = options.server_addr.map(hold_port).transpose()?;
+    let watchdog = start_watchdog(options).map_err(|error| Cause::Host.because(error))?;
+    let linger = watchdog.as_ref().map_or(time::Duration::ZERO, Watchdog::linger);
+    let guard = options
+        .lease()
+        .map(|lease| Guard::start(lease, options.io_timeout, watchdog));
+    let guard = guard
+        .transpose()
+        .map_err(failed("no thread to guard the lease"))?;
+    let outcome = Node::new(setup, warnings, printer, guard.clone(), linger).and_then(Node::run);
+    drop(guard.as_ref().map(Guard::release_watchdog));
+    outcome
+}
+
+impl Node {
+    fn new(
+        setup: Setup,
+        warnings: Vec<Notice>,
+        printer: Printer,
+        guard: Option<Guard>,
+        linger: time::Duration,
+    ) -> Result<Self, Failure> {
+        let (options, orders) = (&setup.options, Orders::default());
+        let metrics = options.metrics_file.as_deref().map(Metrics::start).transpose();
+        let metrics = metrics.map_err(failed("--metrics-file cannot be written"))?;
+        let reporter = Reporter::new(printer, options.json, metrics, orders.clone());
+        obey_signals(orders.clone(), options.service.is_some(), guard.clone())
+            .map_err(failed("cannot listen to signals"))?;
+        raise_file_limit();
+        Ok(Self {
+            setup,
+            warnings,
+            orders,
+            reporter,
+            guard,
+            linger,
+            lasting: Lasting::default(),
+        })
+    }
+
+    fn run(mut self) -> Result<Outcome, Failure> {
+        loop {
+            match self.mount_once()? {
+                how if self.orders.standing() == Order::Stay && self.lasting.mounts_again(how) => {
+                    std::thread::sleep(REMOUNT_PAUSE);
+                }
+                Unmounted::Farewell
+                | Unmounted::Barrier
+                | Unmounted::NeverMounted
+                | Unmounted::Evicted
+                | Unmounted::Superseded => return Ok(Outcome::Clean(self.lasting.ending)),
+                Unmounted::LeftRecord | Unmounted::Forced | Unmounted::NotSteppedDown => {
+                    return Ok(Outcome::NotClean);
+                }
+            }
+        }
+    }
+}
+
+fn failed(what: &str) -> impl Fn(std::io::Error) -> Failure {
+    move |error| Cause::Host.because(format_args!("{what}: {error}"))
+}
+
+fn printer(options: &Options) -> std::io::Result<Printer> {
+    match (&options.events_file, &options.service) {
+        (Some(path), _) => Printer::file(path),
+        (None, Some(_)) => Printer::stderr(),
+        (None, None) => Printer::stdout(),
+    }
+}
+
+fn start_watchdog(options: &Options) -> Result<Option<Watchdog>, WatchdogError> {
+    let (runtime, lease) = (RuntimeDir::default_dir(), options.lease_time);
+    let start = |path| match options.pretence.watchdog_timeout {
+        None => Watchdog::start(path, &runtime, lease, clock::now()),
+        Some(timeout) => Watchdog::pretend(path, &runtime, timeout, lease, clock::now()),
+    };
+    options.watchdog.as_deref().map(start).transpose()
+}
+
+/// Raises the limit of open files, because a server has one for each client. If it cannot be
+/// raised, the server accepts fewer clients.
+fn raise_file_limit() {
+    let mut limit = rustix::process::getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    let _ = rustix::process::setrlimit(Resource::Nofile, limit);
+}

@@ -1,20 +1,20 @@
 //! Registers a voter at its disks for `--fence scsi`, and removes the registration.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::platform::event::Unmounted;
 
-use crate::cli::Exit;
-use crate::cli::mount_args::Args;
+use super::Node;
 use crate::complain::complain;
 use crate::disk::Access;
-use crate::fence::{Covered, Means, Reservation, Victims, Volatile};
-use crate::host::{Order, Orders};
+use crate::fence::{Covered, Means, Reservation};
+use crate::host::Order;
 use crate::offline::{Region, Volume};
-use crate::report::Notify;
 use crate::runtime::RuntimeDir;
+use crate::setup::{Cause, Failure};
 
 /// Pause between two looks at what an earlier mount has left.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ const TRY_TIME: Duration = Duration::from_secs(30);
 const WAITS_OF_A_TRY: u32 = 4;
 
 /// Another mount of this volume on this host.
-pub(crate) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
+pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
     let dirs = RuntimeDir::candidates();
     let look = || dirs.iter().find_map(|dir| dir.neighbour(volume, rid));
     look()?;
@@ -39,52 +39,19 @@ pub(crate) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
 }
 
 /// The newest leader that has not stopped.
-pub(crate) fn leader(volume: &Volume) -> Option<LogEntry> {
+pub(super) fn leader(volume: &Volume) -> Option<LogEntry> {
     let log = Region::read(volume).live_entries(volume.view().silent_up_to());
     log.into_values().next_back()
-}
-
-/// Checks the disks before any of them is changed. Refuses those that may forget a fence,
-/// unless the operator accepts them.
-pub(crate) fn check_disks(args: &Args) -> Result<(), (Exit, String)> {
-    let failed = |why| (Exit::Failed, format!("--fence scsi: {why}"));
-    let covered = Covered::find(&args.device, &args.disks()).map_err(failed)?;
-    let limit = crate::clock::std_duration(args.io_timeout());
-    covered.check_stalls(limit).map_err(failed)?;
-    if args.volatile_disks() == Volatile::Accepted {
-        return Ok(());
-    }
-    match covered.volatile_unit(limit).map_err(failed)? {
-        None => Ok(()),
-        Some(why) => Err((
-            Exit::Usage,
-            format!(
-                "--fence scsi: {why}; expected a disk that keeps its reservations. A barred host could write again. Use a \
-             fence agent, or a lease with a watchdog. If you will always switch all hosts off before the storage \
-             starts, give --fence scsi:volatile"
-            ),
-        )),
-    }
 }
 
 /// Registers a voter, which must not write before that. It must have taken its lock, so that of two
 /// mounts that start at once, at least one sees the other.
 ///
 /// The first mount of a process is refused if something is left of an earlier mount. A later one
-/// waits for that, until it has the order to leave.
-pub(crate) fn register(
-    args: &Args,
-    means: &Means,
-    victims: Victims,
-    orders: &Orders,
-    is_first: bool,
-    has_claim: bool,
-    notify: &Notify,
-) -> Result<Reservation, Exit> {
-    let failed = |why: String| Exit::Failed.because(format_args!("--fence scsi: {why}"));
-    if is_first {
-        check_disks(args).map_err(|(exit, why)| exit.because(why))?;
-    }
+/// waits for that, and returns `None` at the order to leave.
+pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Option<Reservation>, Failure> {
+    let failed = |why: String| Cause::Host.because(format_args!("--fence scsi: {why}"));
+    let notify = node.reporter.notify();
     let (mut told, mut told_at) = (String::new(), Instant::now());
     loop {
         // This extends both the start's time-out and `WatchdogSec=`.
@@ -93,14 +60,14 @@ pub(crate) fn register(
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;
         let Some(why) = obstacle(means, &covered, has_claim) else {
-            let reservation =
-                Reservation::take(covered, means, victims, args.volatile_disks()).map_err(failed)?;
+            let (victims, volatile) = (node.lasting.victims.clone(), node.setup.options.volatile_disks());
+            let reservation = Reservation::take(covered, means, victims, volatile).map_err(failed)?;
             // The kernel may have scanned the disks again, which can let it erase blocks.
             Covered::find(&means.device, &means.disks).map_err(failed)?;
-            return Ok(reservation);
+            return Ok(Some(reservation));
         };
-        if is_first {
-            return Err(Exit::Refused.because(format_args!("--fence scsi: {why}")));
+        if !node.lasting.has_mounted {
+            return Err(Cause::Unusable.because(format_args!("--fence scsi: {why}")));
         }
         if told != why || told_at.elapsed() >= REPEAT_INTERVAL {
             complain(format_args!("--fence scsi: waiting to register again: {why}"));
@@ -109,8 +76,8 @@ pub(crate) fn register(
         }
         notify.tell("WATCHDOG=1");
         std::thread::sleep(LOOK_INTERVAL);
-        if orders.standing() != Order::Stay {
-            return Err(Exit::NotClean);
+        if node.orders.standing() != Order::Stay {
+            return Ok(None);
         }
     }
 }
@@ -141,10 +108,10 @@ fn obstacle(means: &Means, covered: &Covered, has_claim: bool) -> Option<String>
 
 /// Removes the mount's key when it leaves and others stay. The last mounts leave their keys, so
 /// that the reservation goes on barring fenced hosts.
-pub(crate) fn unregister(args: &Args, reservation: &Reservation, how: Unmounted, barrier: u64) {
+pub(super) fn unregister(device: &Path, reservation: &Reservation, how: Unmounted, barrier: u64) {
     let left = matches!(how, Unmounted::Farewell | Unmounted::NeverMounted);
     let others_stay = || {
-        let volume = Volume::open(&args.device, Access::Read);
+        let volume = Volume::open(device, Access::Read);
         volume.is_ok_and(|volume| volume.state().unmount_barrier == barrier)
     };
     if left && others_stay() {

@@ -1,120 +1,233 @@
-//! Claims the device of a mount, and checks the device of a voter, when it starts.
+//! Opens the volume, and examines its device and the data disks.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Instant;
 
 use ostrakon_core::platform::time::Duration;
 
-use crate::cli::Exit;
-use crate::cli::mount_args::Plan;
-use crate::disk::{Access, DeviceFile, Disk, Stack};
+use super::{Cause, Failure, Findings, Options, Pretence, Setup, Topic};
+use crate::clock;
+use crate::disk::{Access, DeviceFile, Disk, Hold, Stack, is_block_device};
 use crate::host::Notice;
-use crate::program::{Disks, namespace};
+use crate::offline::{OfflineError, Volume};
+use crate::program::Disks;
 
-/// How long a mount tries to claim its device. An earlier mount of this host may be about to end.
-const CLAIM_TIME: std::time::Duration = std::time::Duration::from_secs(1);
+/// Longest time to open the volume, in I/O time-outs. It reads a few blocks, some of them twice.
+const OPEN_TIMEOUTS: u32 = 8;
 
-/// How often it tries.
-const CLAIM_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
+/// How often the caller is asked whether it still waits for the volume.
+const ASK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
-/// Claims a block device while the result is kept, so that other tools refuse to overwrite it. Only
-/// one of several mounts on a host has the claim, and `is_shared` says whether there are others.
-///
-/// # Errors
-/// A warning if something else uses the device.
-pub(crate) fn claim(path: &Path, is_shared: impl Fn() -> bool) -> Result<Option<DeviceFile>, Notice> {
-    let begun = Instant::now();
-    loop {
-        match DeviceFile::open(path, Access::Exclusive) {
-            Ok(claim) => return Ok(Some(claim)),
-            Err(_) if is_shared() => return Ok(None),
-            Err(_) if begun.elapsed() < CLAIM_TIME => std::thread::sleep(CLAIM_INTERVAL),
-            Err(_) => {
-                return Err(Notice::DeviceInUse(format!(
-                    "something else on this host uses {} too, such as a file system, a volume manager or multipath. Make \
-                     sure that it does not write there",
-                    path.display()
-                )));
+/// The remedy for a disk that is missing.
+pub(super) const FIND_DISK: &str =
+    "If `lsblk` shows the disk, and only its name is missing, run `udevadm trigger --subsystem-match=block`";
+
+impl Setup {
+    /// Opens the volume in its own thread, so that a device that hangs is reported. `None` if the
+    /// caller no longer `waits`.
+    pub(crate) fn open(
+        &self,
+        access: Access,
+        waits: impl Fn() -> bool,
+    ) -> Result<Option<(Volume, Stack)>, Failure> {
+        let (send, opened) = mpsc::channel();
+        let (path, pretence) = (self.options.device.clone(), self.options.pretence.clone());
+        let started = std::thread::Builder::new().spawn(move || {
+            // The receiver is gone once the limit has passed.
+            let _ = send.send(open_now(&path, access, pretence));
+        });
+        started.map_err(|error| {
+            Cause::Host.because(format_args!(
+                "no thread to open the device: {error}. Raise the limit of tasks"
+            ))
+        })?;
+        let limit = clock::std_duration(self.options.io_timeout) * OPEN_TIMEOUTS;
+        let begun = Instant::now();
+        loop {
+            match opened.recv_timeout(ASK_INTERVAL) {
+                Ok(opened) => return opened.map(Some),
+                Err(RecvTimeoutError::Timeout) if !waits() => return Ok(None),
+                Err(RecvTimeoutError::Timeout) if begun.elapsed() < limit => {}
+                Err(_) => {
+                    return Err(Cause::Host.because(format_args!(
+                        "{} does not answer within {} ms",
+                        self.options.device.display(),
+                        limit.as_millis()
+                    )));
+                }
+            }
+        }
+    }
+
+    /// Refuses a device on which this voter could not lead, or could not be succeeded safely.
+    pub(crate) fn examine_device(&self, stack: &Stack) -> Findings {
+        let (options, mut findings) = (&self.options, Findings::default());
+        if options.is_voter() {
+            disks_are_named(options, &mut findings);
+            sysfs(options, &mut findings);
+            layers(&options.device, stack, &mut findings);
+            write_time(options, stack, &mut findings);
+            write_caches(options, stack, &mut findings);
+        }
+        findings
+    }
+}
+
+impl Cause {
+    /// The cause of an error of a volume.
+    pub(crate) const fn of(error: &OfflineError) -> Self {
+        match error {
+            OfflineError::Open(_) | OfflineError::Io { .. } => Self::Host,
+            OfflineError::NotAVolume(_) | OfflineError::Super { .. } | OfflineError::Truncated { .. } => {
+                Self::NoVolume
             }
         }
     }
 }
 
+/// Takes the shared hold on the device first, so that no tool rewrites it meanwhile.
+fn open_now(path: &Path, access: Access, pretence: Pretence) -> Result<(Volume, Stack), Failure> {
+    let failed = |error: OfflineError| Cause::of(&error).because(error);
+    let mut device = DeviceFile::open(path, access).map_err(|error| failed(error.into()))?;
+    device.set_delay(pretence.io_delay);
+    device.set_stall(pretence.io_stall_file);
+    let held = device.hold(Hold::Shared).map_err(|error| OfflineError::Io {
+        path: path.to_owned(),
+        block: 0,
+        error,
+    });
+    if !held.map_err(failed)? {
+        return Err(Cause::Unusable.because(format_args!(
+            "{} is in use by a tool that changes it (format, set-quorum-count). Wait until that has ended",
+            path.display()
+        )));
+    }
+    let stack = match pretence.sysfs {
+        Some(folder) => Stack::read(&folder),
+        None => device.stack().unwrap_or_default(),
+    };
+    let volume = Volume::on(device).map_err(failed)?;
+    if volume.state().geometry.is_for_electors() {
+        return Err(Cause::Unusable.because(format_args!(
+            "{} was formatted with --clients-max 0, for firmware without a network. Such a volume has no \
+             server to connect to. Use another device",
+            path.display()
+        )));
+    }
+    Ok((volume, stack))
+}
+
+pub(super) fn examine_data_disks(options: &Options, findings: &mut Findings) {
+    let mut about = findings.about(Topic::Disk);
+    for disk in options.named_disks.iter().flatten() {
+        let option = format!("--disk {}", disk.display());
+        match is_block_device(disk) {
+            true => about.good(format!("{option}: the device is there")),
+            false => about.refuse(
+                Cause::Host,
+                format!("{option}: no such block device; expected a name from /dev/disk/by-id, or \"none\""),
+                FIND_DISK,
+            ),
+        }
+    }
+}
+
+/// Refuses a service on shared storage whose disks are unknown. Nobody could tell a forgotten mount
+/// of its disk from a mount of another service. With a lease alone, a program has no disks.
+fn disks_are_named(options: &Options, findings: &mut Findings) {
+    let writes = (options.service.is_some() || options.on_elected.is_some()) && !options.is_lease_alone();
+    if writes && options.disks() == Disks::All && is_block_device(&options.device) {
+        findings.about(Topic::Disk).refuse(
+            Cause::Options,
+            "the service names no disk, and ostrakon checks only named disks for a filesystem that is still \
+             mounted",
+            "Give --disk (`disk` in a service file) for each shared disk that it writes to, or `--disk none`",
+        );
+    }
+}
+
 /// Refuses a voter that needs the kernel's facts about block devices, if they are hidden. Every check
-/// of a disk would then find nothing. `data` are the disks of a program or hook.
-pub(crate) fn check_sysfs(volume: &Path, data: Option<&Disks>) -> Result<(), Exit> {
+/// of a disk would then find nothing.
+fn sysfs(options: &Options, findings: &mut Findings) {
     let has_any = |folder| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
     // This file begins with a heading and an empty line.
     let has_disks = || !fs::read_to_string("/proc/partitions").is_ok_and(|list| list.lines().count() <= 2);
-    let is_needed = match data {
-        _ if namespace::block_device(volume).is_some() => true,
-        Some(Disks::Named(named)) => !named.is_empty(),
-        Some(Disks::All) => has_disks(),
-        None => false,
+    let is_needed = match options.disks() {
+        _ if is_block_device(&options.device) => true,
+        _ if !options.has_duties() => false,
+        Disks::Named(named) => !named.is_empty(),
+        Disks::All => has_disks(),
     };
     if is_needed && !has_any("/sys/dev/block") {
-        return Err(Exit::Refused.because(
-            "/sys/dev/block is missing or empty; expected the kernel's list of block devices. Without it, nobody \
-             can tell whether a write is under way. Mount /sys, or give Podman --security-opt \
-             unmask=/sys/dev/block. On an image file, a service without disks can have --disk none",
-        ));
+        findings.about(Topic::Sysfs).refuse(
+            Cause::Unusable,
+            "/sys/dev/block is missing or empty; expected the kernel's list of block devices. Without it, \
+             nobody can tell whether a write is under way",
+            "Mount /sys, or give Podman --security-opt unmask=/sys/dev/block. On an image file, a service \
+             without disks can have --disk none",
+        );
     }
-    Ok(())
 }
 
-/// Refuses a device on which this voter could not lead, or could not be succeeded safely. Otherwise
-/// returns warnings for its operator, also about the `data` disks.
-pub(crate) fn check(path: &Path, stack: &Stack, data: &Disks, plan: &Plan) -> Result<Vec<Notice>, Exit> {
-    let Some(voter) = plan.config.voter else {
-        return Ok(Vec::new());
-    };
-    let path = path.display();
+fn layers(path: &Path, stack: &Stack, findings: &mut Findings) {
+    let (mut about, path) = (findings.about(Topic::Volume), path.display());
     if stack.read_only {
-        return Err(Exit::Refused.because(format_args!(
-            "{path} is read-only on this host, but a voter must write to it. Run `blockdev --setrw {path}`, or leave \
-             out --server-addr for a plain client"
-        )));
+        about.refuse(
+            Cause::Unusable,
+            format!("{path} is read-only on this host, but a voter must write to it"),
+            format!("Run `blockdev --setrw {path}`, or leave out --server-addr for a plain client"),
+        );
     }
     if let Some(layer) = &stack.private_layer {
-        return Err(Exit::Refused.because(format_args!(
-            "{path} uses {layer}, which belongs to a RAID, cache, thin pool or loop device of this host. Hosts could \
-             then see different data, and two could lead. Use the shared disk itself"
-        )));
+        about.refuse(
+            Cause::Unusable,
+            format!(
+                "{path} uses {layer}, which belongs to a RAID, cache, thin pool or loop device of this \
+                 host. Hosts could then see different data, and two could lead"
+            ),
+            "Use the shared disk itself",
+        );
     }
-    let limit = plan.config.write_time_max;
-    let slow = stack.slower_than(limit);
-    // A write that hangs outlives the lease. A reset of its host ends it. An agent does not count,
-    // because the next leader relies on the lease when the agent fails.
-    let time_alone = voter.lease.is_some() && voter.linger == Duration::ZERO;
-    if let Some(disk) = slow.filter(|_| time_alone) {
-        return Err(Exit::Failed.because(refusal(stack, disk, limit)));
-    }
-    let slow = slow.map(|disk| Notice::SlowDisk {
-        disk: disk.clone(),
-        limit,
-    });
-    let volatile = data.resolve().into_iter().filter_map(Stack::volatile_below);
-    let volatile = BTreeSet::from_iter(volatile.chain(stack.volatile()));
-    let volatile = volatile.into_iter().map(Notice::VolatileCache);
-    Ok(slow.into_iter().chain(volatile).collect())
 }
 
-fn refusal(stack: &Stack, disk: &Disk, limit: Duration) -> String {
-    let (settings, needed) = stack.advice(limit);
-    let mut text = format!(
-        "--fence lease cannot hold on {}: {}, but other hosts wait for only --io-timeout-ms ({}). ",
+fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
+    let (mut about, limit) = (findings.about(Topic::WriteTime), options.io_timeout);
+    let Some(disk) = stack.slower_than(limit) else {
+        return about.good("the kernel shows no time-out of the volume above --io-timeout-ms");
+    };
+    let text = format!(
+        "{}: {}, but other hosts wait for only --io-timeout-ms ({})",
         disk.name,
         disk.patience(),
         limit.as_millis_ceil()
     );
-    if stack.disks.iter().any(|disk| disk.needs_long_waits) {
-        return text
-            + "Do not shorten the time-outs of iSCSI with multipath: see docs/storage.md#lost-paths. \
-               Give --watchdog too, or use a fence agent without a lease";
+    // A write that hangs outlives the lease. A reset of its host ends it. An agent does not count,
+    // because the next leader relies on the lease when the agent fails.
+    if options.is_lease_alone() {
+        let text = format!("--fence lease cannot hold on {text}");
+        return about.refuse(Cause::Host, text, shorter_writes(stack, disk, limit));
     }
-    text += "Either set:\n";
+    about.warn(
+        text,
+        "Nothing, if you accept that a write that hangs has this host fenced or reset: see docs/storage.md",
+    );
+    about.tell_as(Notice::SlowDisk {
+        disk: disk.clone(),
+        limit,
+    });
+}
+
+fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
+    if stack.disks.iter().any(|disk| disk.needs_long_waits) {
+        return "Do not shorten the time-outs of iSCSI with multipath: see docs/storage.md#lost-paths. Give --watchdog \
+                too, or use a fence agent without a lease"
+            .to_owned();
+    }
+    let (settings, needed) = stack.advice(limit);
+    let mut text = "Either set:\n".to_owned();
     for setting in settings {
         text += &format!("  {setting}\n");
     }
@@ -125,4 +238,28 @@ fn refusal(stack: &Stack, disk: &Disk, limit: Duration) -> String {
         text += &format!("or --io-timeout-ms {} on all hosts, ", time.as_millis_ceil());
     }
     text + "or give --watchdog too, or use a fence agent without a lease"
+}
+
+fn write_caches(options: &Options, stack: &Stack, findings: &mut Findings) {
+    let data = options
+        .disks()
+        .resolve()
+        .into_iter()
+        .filter_map(Stack::volatile_below);
+    let volatile = BTreeSet::from_iter(data.chain(stack.volatile()));
+    let mut about = findings.about(Topic::WriteCache);
+    if volatile.is_empty() {
+        about.good("no disk reports a volatile write cache");
+    }
+    for disk in volatile {
+        let how = match &disk {
+            name if name.starts_with("sd") => format!(", or run `sdparm --clear=WCE --save /dev/{name}`"),
+            _ => ", or in the hypervisor (cache mode directsync)".to_owned(),
+        };
+        about.warn(
+            format!("{disk} has a volatile write cache, so a power cut of the storage can lose writes"),
+            format!("Turn the cache off at the storage{how}"),
+        );
+        about.tell_as(Notice::VolatileCache(disk));
+    }
 }

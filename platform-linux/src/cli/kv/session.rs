@@ -11,10 +11,11 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::print::{Output, Style, Summary};
+use crate::cli::Exit;
 use crate::cli::mount_args::milliseconds;
-use crate::cli::{Exit, mount};
 use crate::disk::Access;
 use crate::kv::{Connection, Error, Failure, Request};
+use crate::node;
 use crate::offline;
 
 // The arguments of every command of the store. A doc comment would replace the commands' own.
@@ -73,7 +74,7 @@ impl Volume {
 
 fn obey_signals(connection: Arc<Connection>, takes: impl Fn(i32) -> bool + Send + 'static) -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT])?;
-    if !mount::ignores_hangups()? {
+    if !node::ignores_hangups()? {
         signals.add_signal(SIGHUP)?;
     }
     let obey = move || {

@@ -1,8 +1,6 @@
-//! The options of `ostrakon run` that describe a service, and the checks of their combinations.
+//! The options of `ostrakon run` that describe a service.
 
 use std::ffi::OsString;
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use ostrakon_core::platform::time;
@@ -10,9 +8,9 @@ use ostrakon_core::platform::time;
 use super::file::ServiceFile;
 use crate::cli::mount_args::milliseconds;
 use crate::placement::Policy;
-use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, STOP_UNIT, Service, User};
-use crate::program::{OnExit, StopSignal, find_program};
-use crate::runtime::RuntimeDir;
+use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service};
+use crate::program::{OnExit, StopSignal};
+use crate::setup::ServiceOptions;
 
 /// Longest name of a host, as in DNS.
 const NODE_BYTES_MAX: usize = 63;
@@ -127,19 +125,18 @@ pub(super) fn host_name() -> String {
 }
 
 impl Args {
-    /// The name of the program, if it is known to have a daemon of the host start the service.
-    fn daemon_client(&self) -> Option<&str> {
-        let name = Path::new(self.command.first()?).file_name()?.to_str()?;
-        let is_client = match name {
-            "podman" => self.command.iter().any(|word| word == "--remote"),
-            "docker" | "docker-compose" | "nerdctl" | "podman-remote" | "systemd-run" | "virsh" => true,
-            _ => false,
-        };
-        is_client.then_some(name)
+    /// The error says why the arguments describe no service.
+    pub(in crate::cli) fn options(&self, file: &ServiceFile) -> Result<ServiceOptions, String> {
+        Ok(ServiceOptions {
+            parts: self.service()?,
+            user: self.user.clone(),
+            command: self.command.clone(),
+            on_exit: self.on_exit,
+            policy: self.policy(file),
+        })
     }
 
-    /// Checks the options, but not this host. The error says why they cannot work together.
-    pub(in crate::cli) fn service(&self) -> Result<Service, String> {
+    fn service(&self) -> Result<Service, String> {
         let launch = match (&self.command[..], &self.ocf, &self.unit) {
             ([_, ..], None, None) => Launch::Exec,
             ([], Some(ocf), None) => Launch::Ocf(ocf.with(self.ocf_parameter.clone(), self.ocf_contained)),
@@ -152,26 +149,6 @@ impl Args {
                 );
             }
         };
-        if launch != Launch::Exec && self.ready == Ready::Notify {
-            return Err(
-                "--ready notify: an agent or unit is ready when its start has ended. Leave it out".to_owned(),
-            );
-        }
-        if launch != Launch::Exec && self.user.is_some() {
-            return Err("--user: an agent or unit chooses its own user. Leave it out".to_owned());
-        }
-        if launch.is_open_agent() && !self.filesystem.is_empty() {
-            return Err("--filesystem with --ocf: a daemon of the host, such as docker, would not see the filesystem, and \
-                        would write to the local disk. If the agent starts its processes itself, write contained = true \
-                        in [program], or give --ocf-contained. Otherwise mount with on-elected and on-deposed"
-                .to_owned());
-        }
-        if let Some(client) = self.daemon_client().filter(|_| !self.filesystem.is_empty()) {
-            return Err(format!(
-                "--filesystem with {client}: its daemon would not see the filesystem, and would write to the local \
-                 disk. Start it in a systemd unit, and give --unit. See docs/services.md#containers"
-            ));
-        }
         let ms = Duration::from_millis;
         Ok(Service {
             filesystems: self.filesystem.clone(),
@@ -191,56 +168,7 @@ impl Args {
         })
     }
 
-    /// Checks that this host has what the service needs, and looks its user up. If `has_hook`,
-    /// --on-elected may make a device, as it does when it activates a volume group.
-    pub(in crate::cli) fn look_at_host(&self, service: &mut Service, has_hook: bool) -> Result<(), String> {
-        // After a kill, the filesystems of a unit stay mounted until the next leadership of this
-        // host.
-        let is_left = self.unit.is_some() && RuntimeDir::default_dir().has_hooked();
-        for (index, filesystem) in self.filesystem.iter().enumerate() {
-            let comes_later = has_hook && !Path::new(&filesystem.device).exists();
-            let device = if is_left || comes_later {
-                Ok(())
-            } else {
-                filesystem.check_device()
-            };
-            let checked = device.and(filesystem.check_directory(&self.filesystem[..index]));
-            checked.map_err(|why| format!("--filesystem {filesystem}: {why}"))?;
-        }
-        for address in &self.address {
-            address
-                .check()
-                .map_err(|why| format!("--address {address}: {why}"))?;
-        }
-        let find = |name| User::find(name).map_err(|why| format!("--user {name}: {why}"));
-        service.user = self.user.as_deref().map(find).transpose()?;
-        match &service.launch {
-            Launch::Exec => {
-                let program = Path::new(&self.command[0]);
-                let is_shared = self
-                    .filesystem
-                    .iter()
-                    .any(|shared| program.starts_with(&shared.directory));
-                let is_there = is_shared || find_program(program).is_some();
-                is_there.then_some(()).ok_or(format!(
-                    "{}: no such program, or not executable",
-                    program.display()
-                ))
-            }
-            Launch::Ocf(ocf) => find_program(&ocf.path()).map(drop).ok_or(format!(
-                "--ocf: there is no agent {}. The package resource-agents has the usual ones",
-                ocf.path().display()
-            )),
-            Launch::Unit(_) if !self.filesystem.is_empty() && has_own_mounts() => Err(
-                "--unit with --filesystem: ostrakon has a mount namespace of its own, so the unit would not see the \
-                 filesystem. Remove PrivateTmp=, TemporaryFileSystem= and the like from ostrakon's unit"
-                    .to_owned(),
-            ),
-            Launch::Unit(unit) => check_unit(unit, is_left).map_err(|why| format!("--unit {unit}: {why}")),
-        }
-    }
-
-    pub(in crate::cli) fn policy(&self, file: &ServiceFile) -> Policy {
+    fn policy(&self, file: &ServiceFile) -> Policy {
         Policy {
             file_hash: file.hash,
             node: self.node.clone().unwrap_or_else(host_name),
@@ -249,102 +177,4 @@ impl Args {
             failure_time: time::Duration::from_millis(self.failure_timeout_ms),
         }
     }
-}
-
-/// Whether this process is known to have another mount namespace than systemd.
-fn has_own_mounts() -> bool {
-    let of = |process| std::fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
-    of("self").zip(of("1")).is_some_and(|(own, first)| own != first)
-}
-
-/// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
-/// `is_left` says that another mount of this host may have started it.
-fn check_unit(unit: &str, is_left: bool) -> Result<(), String> {
-    let properties = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,\
-                      Type,ExecStop,ExecStopPost,ActiveState";
-    let shown = Command::new("systemctl")
-        .args(["show", properties, "--", unit])
-        .output();
-    let shown = shown.map_err(|error| format!("systemctl cannot be run: {error}"))?;
-    if !shown.status.success() {
-        return Err(String::from_utf8_lossy(&shown.stderr).trim().to_owned());
-    }
-    let shown = String::from_utf8_lossy(&shown.stdout);
-    let of = |name: &str| {
-        let value = shown
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-        value.unwrap_or_default()
-    };
-    let parts = [of("ConsistsOf"), of("PropagatesStopTo")].join(" ");
-    Err(if of("LoadState") != "loaded" {
-        "systemd has no such unit, or has masked it".to_owned()
-    } else if of("UnitFileState").starts_with("enabled") {
-        format!(
-            "systemd starts this unit on every host. Run `systemctl disable --now {unit}`, and remove whatever else enables it"
-        )
-    } else if !of("Id").ends_with(".service") {
-        "expected a service. The stop of another kind of unit does not wait for the processes".to_owned()
-    } else if !parts.trim().is_empty() {
-        format!(
-            "its stop does not wait for its parts ({}), so they could run on two hosts. Name the part that writes",
-            parts.trim()
-        )
-    } else if ["process", "none"].contains(&of("KillMode")) {
-        format!(
-            "with KillMode={}, processes outlive the stop, and could run on two hosts. Expected control-group or mixed",
-            of("KillMode")
-        )
-    } else if of("Type") == "oneshot" && !of("ExecStop").is_empty() && of("ExecStopPost").is_empty() {
-        "systemd skips its ExecStop if the start fails or is interrupted, so its work could run on two hosts. Make that \
-         command an ExecStopPost"
-            .to_owned()
-    } else if of("CollectMode") == "inactive-or-failed" {
-        "with CollectMode=inactive-or-failed, systemd forgets that a stop has failed. Remove it".to_owned()
-    } else if !is_left && !["inactive", "failed"].contains(&of("ActiveState")) {
-        format!(
-            "it already runs on this host, so it could run on two hosts. Unless ostrakon has started it, run \
-             `systemctl stop {unit}`"
-        )
-    } else {
-        return Ok(());
-    })
-}
-
-/// The commands for --on-elected and --on-deposed that a unit needs. As hooks, they also run after
-/// ostrakon was killed, and their mounts are checked.
-pub(in crate::cli) fn unit_hooks(unit: &str, filesystems: &[Filesystem]) -> (String, String) {
-    // In a hook, `/proc/self/exe` is the shell.
-    let itself = std::env::current_exe().unwrap_or_else(|_| "ostrakon".into());
-    let rescue =
-        |each: &Filesystem| shell_line(&[&*itself.to_string_lossy(), "rescue-journal", &each.device]);
-    let mount = |each: &Filesystem| shell_line(&each.mount_command());
-    // A rescue needs a free device, and subvolumes of a btrfs share theirs. So all rescues come first.
-    let mounts = filesystems
-        .iter()
-        .map(rescue)
-        .chain(filesystems.iter().map(mount));
-    let unmounts = filesystems.iter().rev().map(|filesystem| {
-        let directory = shell_line(&[&filesystem.directory]);
-        // Killing the users of the filesystem does less harm than the fence that would follow.
-        let by_force = format!("{{ fuser -skMm {directory}; sleep 1; umount {directory}; }}");
-        // `mountpoint` does not see an XFS that has shut down.
-        let is_gone = format!("{{ findmnt -M {directory} >/dev/null; [ $? = 1 ]; }}");
-        format!("{{ umount {directory} 2>/dev/null || {is_gone} || {by_force}; }}")
-    });
-    let all = |first: String, rest: Vec<String>| [vec![first], rest].concat().join(" && ");
-    // A unit that was started by hand has the wrong files open.
-    let elected = all(shell_line(&["systemctl", "stop", "--", unit]), mounts.collect());
-    (
-        elected,
-        all(shell_line(&["sh", "-c", STOP_UNIT, unit]), unmounts.collect()),
-    )
-}
-
-/// These words as one command line for the shell.
-pub(super) fn shell_line(words: &[impl AsRef<str>]) -> String {
-    let quoter = shlex::Quoter::new().allow_nul(true);
-    quoter
-        .join(words.iter().map(AsRef::as_ref))
-        .expect("every character is allowed")
 }

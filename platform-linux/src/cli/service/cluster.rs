@@ -7,10 +7,11 @@ use ostrakon_core::NoService;
 use ostrakon_core::platform::time::Duration;
 
 use super::file::ServiceFile;
-use crate::cli::{Exit, mount};
+use crate::cli::Exit;
 use crate::clock;
 use crate::disk::Access;
 use crate::host::{Host, HostOptions, Orders};
+use crate::node;
 use crate::offline::Volume;
 use crate::placement::{Bulletin, Progress, Visitor};
 
@@ -34,7 +35,7 @@ impl Cluster {
     pub(super) fn of(argument: &Path) -> Result<Self, Exit> {
         let (file, device) = ServiceFile::with_device(argument).map_err(|why| Exit::Usage.because(why))?;
         let orders = Orders::default();
-        let listens = mount::obey_signals(orders.clone(), false, None);
+        let listens = node::obey_signals(orders.clone(), false, None);
         listens.map_err(|error| Exit::Failed.because(format_args!("cannot listen to signals: {error}")))?;
         Ok(Self {
             name: argument.display().to_string(),

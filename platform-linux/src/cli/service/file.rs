@@ -9,7 +9,7 @@ use serde_json::json;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::args::shell_line;
+use crate::untrusted::shell_line;
 
 /// The folder of service files that are called by their name.
 const FOLDER: &str = "/etc/ostrakon";

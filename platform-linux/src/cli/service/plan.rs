@@ -5,12 +5,12 @@ use std::time::Duration;
 use clap::ValueEnum;
 use humantime::format_duration;
 
-use super::args::shell_line;
 use crate::clock;
 use crate::fence::coverage::Silencing;
 use crate::placement::Policy;
 use crate::program::service::{Health, Launch, Ready};
 use crate::program::{Disks, OnExit, ProgramOptions};
+use crate::untrusted::shell_line;
 
 pub(in crate::cli) fn describe(options: &ProgramOptions, policy: &Policy, silencing: Silencing) -> String {
     let service = &options.service;

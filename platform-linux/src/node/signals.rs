@@ -1,0 +1,46 @@
+//! Turns signals into orders.
+
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
+use signal_hook::iterator::Signals;
+
+use crate::host::{Guard, Order, Orders};
+
+/// The exit code of a process whose mount did not end cleanly.
+pub(crate) const NOT_CLEAN: u8 = 5;
+
+/// The first signal makes the mount leave cleanly, the second by force, and the third at once.
+/// Other signals are passed on to the program.
+pub(crate) fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guard>) -> std::io::Result<()> {
+    let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH])?;
+    if !ignores_hangups()? {
+        signals.add_signal(SIGHUP)?;
+    }
+    std::thread::Builder::new()
+        .name("ostrakon-signal".to_owned())
+        .spawn(move || {
+            // Counts signals and not orders, because the end of the program may also give an order.
+            let mut was_asked = false;
+            for signal in signals.forever() {
+                match signal {
+                    SIGTERM | SIGINT if orders.standing() == Order::Force => {
+                        let _until_exit = guard.as_ref().map(Guard::release_watchdog);
+                        std::process::exit(NOT_CLEAN.into());
+                    }
+                    SIGTERM | SIGINT if std::mem::replace(&mut was_asked, true) => orders.give(Order::Force),
+                    SIGTERM | SIGINT => orders.give(Order::Unmount),
+                    // A terminal that is closed may send it twice.
+                    SIGHUP | SIGQUIT if !has_program => orders.give(Order::Unmount),
+                    _ => orders.pass_on(signal),
+                }
+            }
+        })
+        .map(drop)
+}
+
+/// Whether this process was started with `nohup`, and is to go on when its terminal is closed.
+pub(crate) fn ignores_hangups() -> std::io::Result<bool> {
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    Ok(ignored.is_some_and(|mask| mask & (1 << (SIGHUP - 1)) != 0))
+}

@@ -1,0 +1,204 @@
+//! What the operator asks for, and what follows from it. Nothing here is checked yet.
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use ostrakon_core::bounds::DEAD_AFTER_MIN;
+use ostrakon_core::format::FenceParam;
+use ostrakon_core::format::ids::Rid;
+use ostrakon_core::platform::config::{Config, VoterConfig};
+use ostrakon_core::platform::time::Duration;
+
+use super::unit;
+use crate::fence::coverage::Silencing;
+use crate::fence::{FenceAgent, Volatile};
+use crate::host::HookCommands;
+use crate::placement::Policy;
+use crate::program::service::{Filesystem, Launch, Service};
+use crate::program::{Disks, OnExit};
+use crate::{machine, offline};
+
+/// The options of a mount. `ostrakon mount --help` explains them.
+#[derive(Clone, Debug)]
+pub(crate) struct Options {
+    pub(crate) device: PathBuf,
+    pub(crate) server_addr: Option<SocketAddr>,
+    pub(crate) fences: Vec<Fence>,
+    pub(crate) fence_param: Option<FenceParam>,
+    pub(crate) fence_map: Option<PathBuf>,
+    pub(crate) fence_timeout: Duration,
+    pub(crate) lease_time: Duration,
+    pub(crate) watchdog: Option<PathBuf>,
+    pub(crate) io_timeout: Duration,
+    pub(crate) silence: Duration,
+    pub(crate) recovery: Duration,
+    pub(crate) unmount_timeout: Duration,
+    pub(crate) on_elected: Option<String>,
+    pub(crate) on_deposed: Option<String>,
+    pub(crate) on_connected: Option<String>,
+    /// The disks of --disk. Empty for "none", and `None` without the option.
+    pub(crate) named_disks: Option<Vec<PathBuf>>,
+    pub(crate) metrics_file: Option<PathBuf>,
+    pub(crate) events_file: Option<PathBuf>,
+    pub(crate) json: bool,
+    pub(crate) service: Option<ServiceOptions>,
+    pub(crate) pretence: Pretence,
+}
+
+/// The options that only `ostrakon run` has.
+#[derive(Clone, Debug)]
+pub(crate) struct ServiceOptions {
+    /// Without its user, whom the examination looks up.
+    pub(crate) parts: Service,
+    pub(crate) user: Option<String>,
+    pub(crate) command: Vec<OsString>,
+    pub(crate) on_exit: OnExit,
+    pub(crate) policy: Policy,
+}
+
+/// The hidden options, with which tests imitate devices.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Pretence {
+    pub(crate) watchdog_timeout: Option<Duration>,
+    pub(crate) io_delay: std::time::Duration,
+    pub(crate) io_stall_file: Option<PathBuf>,
+    pub(crate) sysfs: Option<PathBuf>,
+}
+
+/// A way to silence earlier leaders.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Fence {
+    Agent(FenceAgent),
+    Scsi(Volatile),
+    Lease,
+}
+
+impl Options {
+    pub(crate) const fn is_voter(&self) -> bool {
+        self.server_addr.is_some()
+    }
+
+    /// Whether a stop must prove that nothing is left of a program or hook.
+    pub(crate) const fn has_duties(&self) -> bool {
+        self.service.is_some() || self.on_deposed.is_some()
+    }
+
+    /// The fence agents, in order.
+    pub(crate) fn agents(&self) -> Vec<FenceAgent> {
+        let agents = self.fences.iter().filter_map(|fence| match fence {
+            Fence::Agent(agent) => Some(agent.clone()),
+            Fence::Scsi(_) | Fence::Lease => None,
+        });
+        agents.collect()
+    }
+
+    pub(crate) fn lease(&self) -> Option<Duration> {
+        self.fences.contains(&Fence::Lease).then_some(self.lease_time)
+    }
+
+    /// Whether only time silences this host: it has a lease, but no watchdog that would reset it.
+    pub(crate) fn is_lease_alone(&self) -> bool {
+        self.lease().is_some() && self.watchdog.is_none()
+    }
+
+    /// Whether a reservation bars victims.
+    pub(crate) fn is_scsi(&self) -> bool {
+        self.fences.iter().any(|fence| matches!(fence, Fence::Scsi(_)))
+    }
+
+    /// Whether the operator accepts disks that may forget a fence when the storage restarts.
+    pub(crate) fn volatile_disks(&self) -> Volatile {
+        match self.fences.contains(&Fence::Scsi(Volatile::Accepted)) {
+            true => Volatile::Accepted,
+            false => Volatile::Refused,
+        }
+    }
+
+    /// How others silence this mount when it led, if it is a voter.
+    pub(crate) fn silencing(&self) -> Option<Silencing> {
+        let agents = self.agents();
+        self.is_voter().then(|| Silencing {
+            agent: !agents.is_empty(),
+            kill: agents.iter().any(FenceAgent::is_kill),
+            scsi: self.is_scsi(),
+            lease: self.lease().is_some(),
+            watchdog: self.watchdog.is_some(),
+        })
+    }
+
+    pub(crate) fn filesystems(&self) -> &[Filesystem] {
+        self.service
+            .as_ref()
+            .map_or(&[], |service| &service.parts.filesystems)
+    }
+
+    /// The systemd unit that stands for the program.
+    pub(crate) fn unit(&self) -> Option<&str> {
+        match &self.service.as_ref()?.parts.launch {
+            Launch::Unit(unit) => Some(unit),
+            Launch::Exec | Launch::Ocf(_) => None,
+        }
+    }
+
+    /// The devices of --disk and of --filesystem.
+    pub(crate) fn data_disks(&self) -> Vec<PathBuf> {
+        let devices = self.filesystems().iter().map(|each| PathBuf::from(&each.device));
+        self.named_disks
+            .iter()
+            .flatten()
+            .cloned()
+            .chain(devices)
+            .collect()
+    }
+
+    /// The disks that the service may write to.
+    pub(crate) fn disks(&self) -> Disks {
+        match self.named_disks.is_none() && self.filesystems().is_empty() {
+            true => Disks::All,
+            false => Disks::Named(self.data_disks()),
+        }
+    }
+
+    /// The hooks. The commands for a unit run after --on-elected, and before --on-deposed.
+    pub(crate) fn hooks(&self) -> HookCommands {
+        let (mut elected, mut deposed) = (self.on_elected.clone(), self.on_deposed.clone());
+        if let Some((start, stop)) = self.unit().map(|name| unit::hooks(name, self.filesystems())) {
+            let own = |hook: Option<String>| format!("(\n{}\n)", hook.as_deref().unwrap_or("true"));
+            elected = Some(format!("{} && {start}", own(elected)));
+            deposed = Some(format!("{stop} && {}", own(deposed)));
+        }
+        HookCommands {
+            elected,
+            deposed,
+            connected: self.on_connected.clone(),
+            disks: self.disks(),
+            volume: self.device.clone(),
+        }
+    }
+
+    /// Core's configuration of a mount with this rid.
+    pub(crate) fn config(&self, rid: Rid) -> Config {
+        // A victim on this host is not fenced: the fencer waits for W, and for the silence of an
+        // earlier boot. Core's time limit must cover that, or core would repeat the request for
+        // ever.
+        let outwait = self.io_timeout + DEAD_AFTER_MIN.times(2);
+        let voter = self.server_addr.map(|addr| VoterConfig {
+            can_fence: !self.agents().is_empty() || self.is_scsi(),
+            lease: self.lease(),
+            fence_time_max: self.fence_timeout.max(outwait),
+            ..VoterConfig::fencing(addr, self.fence_param.unwrap_or_default())
+        });
+        Config {
+            host: machine::host_id(),
+            boot: machine::boot_id(),
+            voter,
+            write_time_max: self.io_timeout,
+            silence_max: self.silence,
+            recovery_time: self.recovery,
+            unmount_time_max: Some(self.unmount_timeout),
+            checksum: offline::checksum,
+            ..Config::client(rid)
+        }
+    }
+}

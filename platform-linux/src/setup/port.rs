@@ -1,0 +1,35 @@
+//! The address and port of a voter.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+
+use super::{Cause, Failure};
+use crate::net::port;
+
+/// Checks that this host has the address. The port is left alone, because a mount may have it.
+pub(crate) fn check_addr(addr: SocketAddr) -> Result<(), Failure> {
+    match std::net::UdpSocket::bind((addr.ip(), 0)) {
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => hold_port(addr).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// Takes the port before this host is elected. Nobody else can then take it, and a wrong address is
+/// noticed at the start.
+pub(crate) fn hold_port(addr: SocketAddr) -> Result<OwnedFd, Failure> {
+    port::hold(addr).map_err(|error| match error.kind() {
+        ErrorKind::AddrNotAvailable => Cause::Host.because(format_args!(
+            "--server-addr {addr}: this host has no such address; expected an address of this host that all other \
+             hosts can reach"
+        )),
+        ErrorKind::PermissionDenied => Cause::Host.because(format_args!(
+            "--server-addr {addr}: this user may not listen there ({error}); expected a port of 1024 or more"
+        )),
+        ErrorKind::AddrInUse => Cause::Unusable.because(format_args!(
+            "--server-addr {addr}: another program or another voter of this host has this port. End it, or choose \
+             another port. `ss -tanp` names the program. Only root can take a port below 1024"
+        )),
+        _ => Cause::Host.because(format_args!("--server-addr {addr}: cannot listen there: {error}")),
+    })
+}

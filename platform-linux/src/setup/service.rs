@@ -1,0 +1,181 @@
+//! What a service needs of this host: its devices, folders, interfaces, user and program.
+
+use std::path::Path;
+
+use super::{Cause, Findings, Options, ServiceOptions, Topic, unit};
+use crate::disk::is_block_device;
+use crate::program::service::{Launch, Service, User};
+use crate::program::{ProgramOptions, find_program, namespace};
+use crate::runtime::RuntimeDir;
+use crate::untrusted::shell_line;
+
+/// Returns how to run the service, but not whether it [has namespaces](has_namespaces).
+pub(super) fn examine(
+    options: &Options,
+    service: &ServiceOptions,
+    findings: &mut Findings,
+) -> ProgramOptions {
+    // After a kill, a unit and its filesystems stay until the next leadership of this host.
+    let is_left = options.unit().is_some() && RuntimeDir::default_dir().has_hooked();
+    filesystems(options, is_left, findings);
+    addresses(&service.parts, findings);
+    let user = service.user.as_deref().and_then(|name| user(name, findings));
+    program(service, is_left, findings);
+    ProgramOptions {
+        command: service.command.clone(),
+        on_exit: service.on_exit,
+        device: options.device.clone(),
+        namespaces: false,
+        block_devices: !options.is_lease_alone(),
+        disks: options.disks(),
+        has_deposed_hook: options.hooks().deposed.is_some(),
+        service: Service {
+            user,
+            ..service.parts.clone()
+        },
+    }
+}
+
+fn filesystems(options: &Options, is_left: bool, findings: &mut Findings) {
+    let (all, volume) = (options.filesystems(), options.device.canonicalize().ok());
+    for (index, filesystem) in all.iter().enumerate() {
+        let (option, device) = (
+            format!("--filesystem {filesystem}"),
+            Path::new(&filesystem.device),
+        );
+        let mut about = findings.about(Topic::Filesystem);
+        if volume.is_some() && device.canonicalize().ok() == volume {
+            let text = format!("{option}: this is ostrakon's own device");
+            about.refuse(Cause::Options, text, "Use another disk or partition for the data");
+        } else if options.on_elected.is_some() && !device.exists() {
+            // The hook may activate a volume group.
+            about.good(format!("{option}: the device is left to --on-elected"));
+        } else if !is_left {
+            match filesystem.check_device() {
+                Ok(()) => about.good(format!("{option}: the device is there, and not mounted")),
+                Err(why) => {
+                    about.refuse_error(Cause::Host, format!("{option}: {why}"), super::device::FIND_DISK)
+                }
+            }
+        }
+        let (mut about, directory) = (findings.about(Topic::MountPoint), &filesystem.directory);
+        match filesystem.check_directory(&all[..index]) {
+            Ok(()) => about.good(format!("{directory} can take the mount")),
+            Err(_) => about.refuse(
+                Cause::Host,
+                format!("{option}: {directory} is no folder"),
+                format!(
+                    "Make it on every host: `{}`",
+                    shell_line(&["mkdir", "-p", directory])
+                ),
+            ),
+        }
+    }
+}
+
+fn addresses(service: &Service, findings: &mut Findings) {
+    let mut about = findings.about(Topic::Address);
+    for address in &service.addresses {
+        match address.check() {
+            Ok(()) => about.good(format!("--address {address}: this host can add it")),
+            Err(why) => about.refuse_error(
+                Cause::Host,
+                format!("--address {address}: {why}"),
+                "Compare the address and its interface with `ip address`",
+            ),
+        }
+    }
+}
+
+fn user(name: &str, findings: &mut Findings) -> Option<User> {
+    let (mut about, found) = (findings.about(Topic::User), User::find(name));
+    match &found {
+        Ok(_) => about.good(format!("--user {name}: this host has the user")),
+        Err(why) => about.refuse_error(
+            Cause::Host,
+            format!("--user {name}: {why}"),
+            format!("Make `{}` work", shell_line(&["getent", "passwd", name])),
+        ),
+    }
+    found.ok()
+}
+
+fn program(service: &ServiceOptions, is_left: bool, findings: &mut Findings) {
+    let (mut about, filesystems) = (findings.about(Topic::Program), &service.parts.filesystems);
+    match &service.parts.launch {
+        Launch::Exec => {
+            let Some(program) = service.command.first().map(Path::new) else {
+                return;
+            };
+            let name = program.display();
+            if filesystems
+                .iter()
+                .any(|shared| program.starts_with(&shared.directory))
+            {
+                about.good(format!("{name} is left to the shared filesystem"));
+            } else if let Some(path) = find_program(program) {
+                about.good(format!("{} is executable", path.display()));
+            } else {
+                let text = format!("{name}: no such program, or not executable");
+                about.refuse(
+                    Cause::Host,
+                    text,
+                    "Install it on every host, or give its whole path",
+                );
+            }
+        }
+        Launch::Ocf(ocf) => match find_program(&ocf.path()) {
+            Some(path) => about.good(format!("{} is executable", path.display())),
+            None => about.refuse(
+                Cause::Host,
+                format!("--ocf: there is no agent {}", ocf.path().display()),
+                "The package resource-agents has the usual ones",
+            ),
+        },
+        Launch::Unit(name) => unit::examine(name, !filesystems.is_empty(), is_left, findings),
+    }
+}
+
+/// Whether the program gets its own namespaces. Refuses one that needs them and cannot have them.
+pub(super) fn has_namespaces(options: &Options, service: &Service, findings: &mut Findings) -> bool {
+    // From another pid namespace, systemctl does not reach systemd.
+    if matches!(service.launch, Launch::Unit(_)) {
+        return false;
+    }
+    let granted = namespace::are_granted();
+    judge_namespaces(options, &granted, findings);
+    granted.unwrap_or(false)
+}
+
+pub(super) fn judge_namespaces(options: &Options, granted: &std::io::Result<bool>, findings: &mut Findings) {
+    const LACK: &str = "this user may not make namespaces";
+    const AS_ROOT: &str = "Run ostrakon as root, and PROGRAM with --user";
+    let mut about = findings.about(Topic::Namespaces);
+    match granted {
+        Ok(true) => about.good("the program gets its own namespaces"),
+        Err(error) => about.refuse(
+            Cause::Host,
+            format!("cannot make namespaces for PROGRAM: {error}"),
+            "Raise the limit of tasks, or free memory",
+        ),
+        Ok(false) if !options.filesystems().is_empty() => about.refuse(
+            Cause::Host,
+            format!("--filesystem: {LACK}, so the mount could outlive the service"),
+            AS_ROOT,
+        ),
+        Ok(false) if options.is_scsi() => about.refuse(
+            Cause::Host,
+            format!("--fence scsi: {LACK}, so processes of PROGRAM could outlive a barred mount"),
+            AS_ROOT,
+        ),
+        Ok(false) if options.is_lease_alone() && is_block_device(&options.device) => about.refuse(
+            Cause::Host,
+            format!("--fence lease: {LACK}, so processes of PROGRAM could outlive the lease"),
+            format!("{AS_ROOT}, or give a fence agent without a lease"),
+        ),
+        Ok(false) => about.warn(
+            format!("{LACK}, so processes of PROGRAM could outlive it"),
+            AS_ROOT,
+        ),
+    }
+}
