@@ -43,6 +43,8 @@ pub mod program;
 mod report;
 pub mod runtime;
 mod setup;
+mod sys;
+mod text_file;
 pub mod untrusted;
 
 const _: () = assert!(

@@ -11,11 +11,14 @@ use std::process::Command;
 use ostrakon_core::platform::time::Duration;
 
 use crate::inspect::{self, entries};
+use crate::sys::child::{self, Output};
 
 /// Largest number of layers above a disk. A deeper tree contains a loop.
 const DEPTH_MAX: usize = 16;
 
 const SECOND: Duration = Duration::from_secs(1);
+
+const DMSETUP_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// How often the kernel repeats a SCSI or NVMe command, if it does not tell.
 const RETRIES: u64 = 5;
@@ -444,9 +447,10 @@ fn number(file: &Path) -> Option<i64> {
 }
 
 fn dm_table(name: &str) -> Option<String> {
-    let output = Command::new("dmsetup").args(["table", name]).output().ok()?;
-    let table = String::from_utf8(output.stdout).ok()?;
-    output.status.success().then_some(table)
+    let mut command = Command::new("dmsetup");
+    command.args(["table", name]);
+    let output = child::run(command, "", DMSETUP_TIME_MAX).ok();
+    String::from_utf8(output.filter(Output::is_success)?.stdout).ok()
 }
 
 #[cfg(test)]

@@ -11,9 +11,9 @@ use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
 use rustix::fs::Access;
 
-use super::child::{self, Ended};
 use super::map::Told;
 use super::params::{Pairs, agent_input, pair_for_all, script_environment};
+use crate::sys::child;
 use crate::untrusted::printable;
 
 /// Exit code of the action `status` for a host that is off.
@@ -262,20 +262,20 @@ impl FenceAgent {
 
     fn run_command(&self, command: Command, input: String, limit: Duration) -> Result<(), AgentError> {
         let agent = self.to_string();
-        match child::run(command, input.clone(), limit) {
-            Err(error) => Err(AgentError::Start { agent, error }),
-            Ok(Ended::Exited { status, .. }) if status.success() => Ok(()),
-            Ok(Ended::Exited { status, stderr }) => Err(AgentError::Refused {
+        let output = match child::run(command, &input, limit) {
+            Ok(output) if output.is_success() => return Ok(()),
+            Ok(output) => output,
+            Err(error) => return Err(AgentError::Start { agent, error }),
+        };
+        let stderr = without_values(output.message(), &input);
+        Err(match output.status {
+            Some(status) => AgentError::Refused {
                 agent,
                 status,
-                stderr: without_values(stderr, &input),
-            }),
-            Ok(Ended::TimedOut { stderr }) => Err(AgentError::TimedOut {
-                agent,
-                limit,
-                stderr: without_values(stderr, &input),
-            }),
-        }
+                stderr,
+            },
+            None => AgentError::TimedOut { agent, limit, stderr },
+        })
     }
 }
 

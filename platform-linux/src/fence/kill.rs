@@ -13,8 +13,8 @@ use ostrakon_core::format::ids::{Rid, VolumeId};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal};
 
-use super::child::wait_for_end;
 use crate::runtime::{Found, Holder, RuntimeDir};
+use crate::sys::child::wait_for_end;
 
 /// How often the victim's lock is tried after its process has ended.
 const LOCK_INTERVAL: Duration = Duration::from_millis(1);

@@ -113,8 +113,9 @@ impl FenceMap {
                 "{length} bytes, expected at most {MAP_BYTES_MAX}"
             )));
         }
-        let mut text = String::new();
-        file.read_to_string(&mut text).map_err(|error| named(&error))?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes).map_err(|error| named(&error))?;
+        let text = crate::text_file::decode(&bytes).map_err(|error| named(&error))?;
         let lines = text.lines().enumerate();
         let filled = lines.filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
         let mut found: Vec<(Who, Pairs)> = Vec::new();

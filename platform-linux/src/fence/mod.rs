@@ -12,7 +12,6 @@
 mod agent;
 #[cfg(test)]
 mod bench;
-mod child;
 pub mod coverage;
 mod fencer;
 pub mod kill;

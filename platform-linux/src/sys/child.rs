@@ -1,0 +1,269 @@
+//! Runs a child process with a time limit. At the end of the limit, kills it and everything that it
+//! started.
+
+use std::io::{self, Read, Write};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::fd::OwnedFd;
+use rustix::process::{Pid, PidfdFlags, Signal};
+
+use crate::untrusted::printable;
+
+/// Bytes of stdout, and of stderr, that are kept.
+const OUTPUT_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes of stderr that a message shows.
+const MESSAGE_BYTES_MAX: usize = 1024;
+
+/// How long to wait for the rest of the output after the child has ended. A grandchild may hold it
+/// open for ever.
+const OUTPUT_PATIENCE: Duration = Duration::from_millis(100);
+
+/// How long to wait for a killed child. After that a separate thread collects it.
+const KILL_PATIENCE: Duration = Duration::from_secs(1);
+
+/// How often the caller is asked for an interruption. Without a pidfd, the child is polled as often.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How a child ended, and the beginning of what it wrote.
+#[derive(Debug)]
+pub(crate) struct Output {
+    /// `None` if the child took too long, and was killed with its process group.
+    pub(crate) status: Option<ExitStatus>,
+    pub(crate) stdout: Vec<u8>,
+    pub(crate) stderr: Vec<u8>,
+}
+
+impl Output {
+    pub(crate) fn is_success(&self) -> bool {
+        self.status.is_some_and(|status| status.success())
+    }
+
+    /// The last lines of stderr as one line, safe to print. A line is never cut, because nobody
+    /// could find half a password in it.
+    pub(crate) fn message(&self) -> String {
+        let lines = self.stderr.split(|&byte| byte == b'\n').rev();
+        let whole = lines.skip(usize::from(self.stderr.len() == OUTPUT_BYTES_MAX));
+        let mut bytes = 0;
+        let filled = whole.filter(|line| !line.trim_ascii().is_empty());
+        let mut shown = Vec::from_iter(filled.map(printable).take_while(|line| {
+            bytes += line.len() + " / ".len();
+            bytes <= MESSAGE_BYTES_MAX
+        }));
+        shown.reverse();
+        shown.join(" / ")
+    }
+}
+
+/// Runs `command` with `input` on stdin, for `limit` at most, and keeps its output.
+///
+/// # Errors
+/// An error of the system, if the program cannot be started.
+pub(crate) fn run(mut command: Command, input: &str, limit: Duration) -> io::Result<Output> {
+    // The threads come first, so that no child runs without its input.
+    let (stdin, mut to_stdin) = io::pipe()?;
+    let ((stdout, to_stdout), (stderr, to_stderr)) = (Capture::start()?, Capture::start()?);
+    if input.is_empty() {
+        drop(to_stdin);
+    } else {
+        // In a thread, because the child may not read. Only the child's exit status counts.
+        let input = input.to_owned();
+        thread::Builder::new().spawn(move || to_stdin.write_all(input.as_bytes()))?;
+    }
+    command.stdin(stdin).stdout(to_stdout).stderr(to_stderr);
+    Ok(Output {
+        status: status(command, limit, || false)?,
+        stdout: stdout.finish(),
+        stderr: stderr.finish(),
+    })
+}
+
+/// Runs `command` with the input and output that it has. `None` if it took longer than `limit`. If
+/// `is_interrupted`, only the command itself is killed.
+///
+/// # Errors
+/// An error of the system, if the program cannot be started.
+pub(crate) fn status(
+    mut command: Command,
+    limit: Duration,
+    is_interrupted: impl FnMut() -> bool,
+) -> io::Result<Option<ExitStatus>> {
+    let child = command.process_group(0).spawn()?;
+    // The command keeps the child's ends of pipes open.
+    drop(command);
+    // The child was not collected yet, so its pid still belongs to it.
+    let pidfd = rustix::process::pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).ok();
+    Running { child, pidfd }.finish(limit, is_interrupted)
+}
+
+struct Running {
+    child: Child,
+    /// `None` if this process is short of descriptors, or a filter forbids the system call.
+    pidfd: Option<OwnedFd>,
+}
+
+impl Running {
+    fn finish(
+        mut self,
+        limit: Duration,
+        is_interrupted: impl FnMut() -> bool,
+    ) -> io::Result<Option<ExitStatus>> {
+        if let Some(status) = self.wait(limit, is_interrupted)? {
+            return Ok(Some(status));
+        }
+        // The group has the pid of the child. The child itself may have left it.
+        let _ = rustix::process::kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        if self.wait(KILL_PATIENCE, || true)?.is_none() {
+            // A child that hangs on a disk ends only when the disk answers.
+            let _ = thread::Builder::new().spawn(move || self.child.wait());
+        }
+        Ok(None)
+    }
+
+    fn wait(&mut self, limit: Duration, mut kills: impl FnMut() -> bool) -> io::Result<Option<ExitStatus>> {
+        let begun = Instant::now();
+        loop {
+            let pause = limit.saturating_sub(begun.elapsed()).min(LOOK_INTERVAL);
+            if (self.pidfd.as_ref()).is_none_or(|pidfd| wait_for_end(pidfd, pause).is_err()) {
+                thread::sleep(pause);
+            }
+            let status = self.child.try_wait()?;
+            if status.is_some() || pause.is_zero() {
+                return Ok(status);
+            }
+            if kills() {
+                let _ = self.child.kill();
+            }
+        }
+    }
+}
+
+/// Reads all of a pipe, so that the child never blocks, and keeps the beginning.
+struct Capture {
+    pipe: Arc<Pipe>,
+    /// Disconnects at the end of the pipe.
+    end: mpsc::Receiver<()>,
+}
+
+struct Pipe {
+    reader: io::PipeReader,
+    kept: Mutex<Vec<u8>>,
+}
+
+impl Capture {
+    fn start() -> io::Result<(Self, io::PipeWriter)> {
+        let (reader, writer) = io::pipe()?;
+        rustix::io::ioctl_fionbio(&reader, true)?;
+        let kept = Mutex::default();
+        let pipe = Arc::new(Pipe { reader, kept });
+        let (shared, (open, end)) = (Arc::clone(&pipe), mpsc::channel());
+        thread::Builder::new().spawn(move || {
+            while !shared.drain() {
+                let _ = rustix::event::poll(&mut [PollFd::new(&shared.reader, PollFlags::IN)], None);
+            }
+            drop(open);
+        })?;
+        Ok((Self { pipe, end }, writer))
+    }
+
+    fn finish(self) -> Vec<u8> {
+        let _ = self.end.recv_timeout(OUTPUT_PATIENCE);
+        // On a busy host, the thread may not have run yet.
+        self.pipe.drain();
+        self.pipe
+            .kept
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+}
+
+impl Pipe {
+    /// Reads what is there. Returns whether the pipe has ended.
+    fn drain(&self) -> bool {
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let read = (&self.reader)
+            .take(OUTPUT_BYTES_MAX as u64)
+            .read_to_end(&mut kept);
+        kept.truncate(OUTPUT_BYTES_MAX);
+        match read {
+            Ok(bytes) => bytes < OUTPUT_BYTES_MAX,
+            Err(error) => error.kind() != io::ErrorKind::WouldBlock,
+        }
+    }
+}
+
+/// Waits until the process has ended. `false` if the time limit passes first.
+pub(crate) fn wait_for_end(pidfd: &OwnedFd, limit: Duration) -> io::Result<bool> {
+    let deadline = Instant::now() + limit;
+    loop {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let timeout = Timespec {
+            tv_sec: left.as_secs() as i64,
+            tv_nsec: i64::from(left.subsec_nanos()),
+        };
+        let mut fds = [PollFd::new(pidfd, PollFlags::IN)];
+        match rustix::event::poll(&mut fds, Some(&timeout)) {
+            Ok(0) => return Ok(false),
+            Ok(_) => return Ok(true),
+            Err(rustix::io::Errno::INTR) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+    }
+}
+
+/// An exit status in words.
+pub(crate) fn describe(status: ExitStatus) -> String {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => format!("exit code {code}"),
+        (None, Some(signal)) => format!("killed by signal {signal}"),
+        (None, None) => format!("{status}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    fn shell(line: &str) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", line]).process_group(0);
+        command
+    }
+
+    #[test]
+    fn a_child_has_its_time_limit_and_its_status_also_without_a_pidfd() {
+        let start = |line| Running {
+            child: shell(line).spawn().unwrap(),
+            pidfd: None,
+        };
+        let slow = start("exec sleep 60");
+        let pidfd = rustix::process::pidfd_open(Pid::from_child(&slow.child), PidfdFlags::empty()).unwrap();
+        assert_eq!(slow.finish(LOOK_INTERVAL, || false).unwrap(), None);
+        assert!(wait_for_end(&pidfd, LONG / 2).unwrap());
+        let status = start("exit 3").finish(LONG, || false).unwrap();
+        assert_eq!(status.unwrap().code(), Some(3));
+    }
+
+    #[test]
+    fn an_interrupted_child_is_killed() {
+        let status = status(shell("exec sleep 60"), Duration::MAX, || true).unwrap();
+        assert_eq!(describe(status.unwrap()), "killed by signal 9");
+    }
+
+    #[test]
+    fn the_output_is_kept_although_a_grandchild_holds_it_open() {
+        let output = run(shell("cat; seq 1000 >&2; sleep 1 &"), "in", LONG).unwrap();
+        assert!(output.is_success());
+        assert_eq!(output.stdout, b"in");
+        assert!(output.message().ends_with("999 / 1000"));
+        assert!(output.message().len() <= MESSAGE_BYTES_MAX);
+    }
+}

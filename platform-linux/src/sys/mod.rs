@@ -1,0 +1,3 @@
+//! Facts of the kernel, and no decisions.
+
+pub(crate) mod child;

@@ -1,0 +1,98 @@
+//! Decodes a text file as editors save it: UTF-8 or UTF-16, with or without a byte order mark, and
+//! with any kind of line end.
+
+use std::fmt;
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// DOS tools end a file with this character.
+const END_OF_FILE: char = '\u{1a}';
+
+/// The file has another encoding. It is not guessed, because a wrong guess would change a password
+/// or a path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct NotText {
+    /// The first line that cannot be decoded, from 1.
+    pub(crate) line: usize,
+}
+
+impl fmt::Display for NotText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "line {}: found another encoding, expected UTF-8 or UTF-16. Save the file as UTF-8",
+            self.line
+        )
+    }
+}
+
+/// The text of a file, with `\n` as its line end. A comment line, which begins with `#`, may have
+/// any encoding.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    // NUL stands for whatever cannot be decoded.
+    let text = match bytes {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes),
+        _ => utf8(bytes),
+    };
+    let text = text.trim_end_matches(END_OF_FILE);
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let mut decoded = String::new();
+    for (line, number) in text.split_inclusive('\n').zip(1..) {
+        // Files that were joined have a mark in the middle.
+        let line = line.trim_start_matches(BYTE_ORDER_MARK);
+        if line.contains('\0') && !line.trim_start().starts_with('#') {
+            return Err(NotText { line: number });
+        }
+        decoded += &line.replace('\0', "\u{fffd}");
+    }
+    Ok(decoded)
+}
+
+fn utf8(bytes: &[u8]) -> String {
+    let chunks = bytes.utf8_chunks();
+    chunks
+        .flat_map(|chunk| [chunk.valid(), if chunk.invalid().is_empty() { "" } else { "\0" }])
+        .collect()
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
+    let (units, rest) = bytes.as_chunks();
+    let letters = char::decode_utf16(units.iter().copied().map(unit));
+    letters
+        .map(|letter| letter.unwrap_or('\0'))
+        .chain(rest.iter().map(|_| '\0'))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_encoding_and_line_end_gives_the_same_text() {
+        let clean = "a = \"ü😀\"\n\nb = 2\n";
+        for mark in ["", "\u{feff}"] {
+            for end in ["\n", "\r\n", "\r"] {
+                let text = format!("{mark}{}", clean.replace('\n', end));
+                let wide = |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(bytes));
+                for bytes in [
+                    text.clone().into(),
+                    wide(u16::to_le_bytes),
+                    wide(u16::to_be_bytes),
+                ] {
+                    assert_eq!(decode(&bytes).as_deref(), Ok(clean), "{bytes:?}");
+                }
+            }
+        }
+        assert_eq!(decode("a\n\u{feff}b\u{1a}".as_bytes()).as_deref(), Ok("a\nb"));
+    }
+
+    #[test]
+    fn another_encoding_is_refused_with_its_line_except_in_a_comment() {
+        assert_eq!(decode(b" # M\xfcller\na").as_deref(), Ok(" # M\u{fffd}ller\na"));
+        assert_eq!(decode(b"a\rb=M\xfcller"), Err(NotText { line: 2 }));
+        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(NotText { line: 1 }));
+        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(NotText { line: 2 }));
+    }
+}
