@@ -207,7 +207,8 @@ pub(super) fn nvme(
     match status & 0x7ff {
         0 => Ok(()),
         0x83 => Err(Refusal::Conflict),
-        0x01 | 0x02 => Err(Refusal::Unknown),
+        // An invalid operation, an invalid field, or the other format of host identifiers.
+        0x01 | 0x02 | 0x18 => Err(Refusal::Unknown),
         status => Err(Refusal::Other(format!("NVMe status {status:#05x}"))),
     }
 }

@@ -31,9 +31,33 @@ const RESERVE: u32 = 0;
 const PREEMPT: u32 = 1;
 const PREEMPT_AND_ABORT: u32 = 2;
 
-/// A report has a header and an entry for each registrant, all of this size.
-const ENTRY_BYTES: usize = 64;
-const REPORT_BYTES: usize = 256 * ENTRY_BYTES;
+/// A format of reports. A controller accepts only the one that fits its host identifiers.
+#[derive(Clone, Copy)]
+struct Format {
+    /// The command's word that asks for this format.
+    word: u32,
+    /// Size of the header, and of the entry of each registrant.
+    entry_bytes: usize,
+    /// The place of the key in an entry.
+    key_at: usize,
+}
+
+/// For identifiers of 128 bits, as fabrics have them.
+const EXTENDED: Format = Format {
+    word: 1,
+    entry_bytes: 64,
+    key_at: 8,
+};
+
+/// For identifiers of 64 bits.
+const SHORT: Format = Format {
+    word: 0,
+    entry_bytes: 24,
+    key_at: 16,
+};
+
+/// Entries that a report has room for, with its header.
+const REPORT_ENTRIES: usize = 256;
 
 /// The answer to `IDENTIFY`, and the place of the capabilities of reservations in it.
 const IDENTITY_BYTES: usize = 4096;
@@ -56,10 +80,7 @@ impl Nvme {
 
     /// The type of the reservation, and the keys.
     fn report(&self) -> Result<(u8, Vec<u64>), Refusal> {
-        let mut answer = vec![0; REPORT_BYTES];
-        // The second word asks for the format with long host identifiers, as fabrics have them.
-        self.carry_out(REPORT, [REPORT_BYTES as u32 / 4 - 1, 1], &mut answer)?;
-        decode(&answer).ok_or_else(|| Refusal::Other("its answer makes no sense".to_owned()))
+        read_report(|words, answer| self.carry_out(REPORT, words, answer))
     }
 
     fn change(&self, opcode: u8, action: u32, keys: [u64; 2]) -> Result<(), Refusal> {
@@ -122,12 +143,26 @@ impl UnitPath for Nvme {
     }
 }
 
+/// Asks for a report in the format that the controller accepts.
+fn read_report(ask: impl Fn([u32; 2], &mut [u8]) -> Result<(), Refusal>) -> Result<(u8, Vec<u64>), Refusal> {
+    let read = |format: Format| {
+        let mut answer = vec![0; REPORT_ENTRIES * format.entry_bytes];
+        ask([answer.len() as u32 / 4 - 1, format.word], &mut answer)?;
+        decode(&answer, format).ok_or_else(|| Refusal::Other("its answer makes no sense".to_owned()))
+    };
+    match read(EXTENDED) {
+        Err(Refusal::Unknown) => read(SHORT),
+        result => result,
+    }
+}
+
 /// Decodes a report. `None` if it fills the buffer, because a key may be missing then.
-fn decode(answer: &[u8]) -> Option<(u8, Vec<u64>)> {
-    let (header, entries) = answer.as_chunks::<ENTRY_BYTES>().0.split_first()?;
+fn decode(answer: &[u8], format: Format) -> Option<(u8, Vec<u64>)> {
+    let mut entries = answer.chunks_exact(format.entry_bytes);
+    let header = entries.next()?;
     let count = usize::from(u16::from_le_bytes([header[5], header[6]]));
-    let key = |entry: &[u8; ENTRY_BYTES]| u64::from_le_bytes(entry.as_chunks().0[1]);
-    (count < entries.len()).then(|| (header[4], entries[..count].iter().map(key).collect()))
+    let key = |entry: &[u8]| u64::from_le_bytes(entry[format.key_at..].as_chunks().0[0]);
+    (count < entries.len()).then(|| (header[4], entries.take(count).map(key).collect()))
 }
 
 #[cfg(test)]
@@ -136,10 +171,23 @@ mod tests {
 
     #[test]
     fn a_report_is_believed_only_whole() {
-        let mut answer = [0; 4 * ENTRY_BYTES];
+        let mut answer = [0; 4 * 64];
         (answer[4], answer[5], answer[72], answer[137]) = (ALL_REGISTRANTS, 2, 7, 1);
-        assert_eq!(decode(&answer), Some((ALL_REGISTRANTS, vec![7, 256])));
-        assert_eq!(decode(&answer[..3 * ENTRY_BYTES]), None);
-        assert_eq!(decode(&[]), None);
+        assert_eq!(decode(&answer, EXTENDED), Some((ALL_REGISTRANTS, vec![7, 256])));
+        assert_eq!(decode(&answer[..3 * 64], EXTENDED), None);
+        assert_eq!(decode(&[], EXTENDED), None);
+    }
+
+    #[test]
+    fn a_controller_with_short_host_identifiers_is_asked_for_the_short_report() {
+        let report = read_report(|[length, extended], answer| {
+            assert_eq!((length as usize + 1) * 4, answer.len());
+            if extended == 1 {
+                return Err(Refusal::Unknown);
+            }
+            (answer[4], answer[5], answer[32], answer[40], answer[65]) = (ALL_REGISTRANTS, 2, 9, 7, 1);
+            Ok(())
+        });
+        assert_eq!(report.unwrap(), (ALL_REGISTRANTS, vec![7, 256]));
     }
 }
