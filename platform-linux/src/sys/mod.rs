@@ -1,3 +1,4 @@
 //! Facts of the kernel, and no decisions.
 
+pub(crate) mod cached_path;
 pub(crate) mod child;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::disk::stack::{is_multipath, is_private, name, text};
 use crate::inspect::{self, entries};
 use crate::program::namespace::{self, Device};
+use crate::sys::cached_path;
 
 /// The commands that a unit understands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -137,7 +138,7 @@ impl Layout {
         let all = BTreeSet::from_iter(stacked(&self.top).iter().filter_map(|layer| number(layer)));
         let backing = |disk: &Path| {
             let file = text(&disk.join("loop/backing_file"))?;
-            namespace::block_device(&file).or_else(|| namespace::backing_device(&file))
+            cached_path::block_device(file.as_ref()).or_else(|| namespace::backing_device(&file))
         };
         let mut disks = entries(Path::new("/sys/block"));
         let found = disks.find(|disk| backing(disk).is_some_and(|device| all.contains(&device)));

@@ -1,0 +1,65 @@
+//! Looks at a path without a request to its filesystem, which may be a share that hangs.
+
+use std::path::Path;
+
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxFlags, openat2, statx};
+
+use crate::inspect;
+
+/// A mount or a rename at the same time makes a look-up fail.
+const TRIES: usize = 8;
+
+/// The numbers of the block device at `path`, if the kernel has the path in its cache. It has while
+/// the file is open. Always `None` before Linux 5.12.
+pub(crate) fn block_device(path: &Path) -> Option<(u32, u32)> {
+    let open = |path| {
+        openat2(
+            CWD,
+            path,
+            OFlags::PATH | OFlags::CLOEXEC,
+            Mode::empty(),
+            ResolveFlags::CACHED,
+        )
+    };
+    let file = (0..TRIES).find_map(|_| inspect::outwait_shortage(path, open).ok())?;
+    let found = statx(
+        file,
+        "",
+        AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC,
+        StatxFlags::TYPE,
+    )
+    .ok()?;
+    let is_disk = FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice;
+    is_disk.then_some((found.stx_rdev_major, found.stx_rdev_minor))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::process::{Command, Stdio};
+
+    use ostrakon_harness::skipped;
+
+    use super::*;
+
+    #[test]
+    fn a_device_is_found_anywhere_and_a_hung_share_holds_nothing_up() {
+        let folder = tempfile::tempdir().unwrap();
+        // Nobody answers this filesystem until the shell ends.
+        let script = "mknod disk b 7 9 && mkdir share && exec 3<>/dev/fuse && \
+            mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 hung share && echo && exec sleep 60";
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script]).current_dir(&folder);
+        let mut server = command.stdout(Stdio::piped()).spawn().unwrap();
+        if server.stdout.take().unwrap().read_exact(&mut [0]).is_err() {
+            server.wait().unwrap();
+            return skipped::note("a hung share", "needs root and FUSE");
+        }
+        let begun = std::time::Instant::now();
+        let found = block_device(format!("/proc/{}/cwd/share/image", server.id()).as_ref());
+        server.kill().unwrap();
+        server.wait().unwrap();
+        assert!(found.is_none() && begun.elapsed().as_secs() < 50);
+        assert_eq!(block_device(&folder.path().join("disk")), Some((7, 9)));
+    }
+}
