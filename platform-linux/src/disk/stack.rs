@@ -10,6 +10,7 @@ use std::process::Command;
 
 use ostrakon_core::platform::time::Duration;
 
+use super::driver::Driver;
 use crate::inspect::{self, entries};
 use crate::sys::child::{self, Output};
 
@@ -46,6 +47,7 @@ pub struct Disk {
     pub volatile_cache: bool,
     /// Empty if the kernel tells nothing.
     waits: Vec<Wait>,
+    driver: Driver,
     /// Number of paths that a write may try in turn. This disk is one of them.
     paths: u64,
     /// Whether this is an iSCSI path of a multipath device. With short time-outs, multipath would
@@ -110,6 +112,13 @@ impl Stack {
         slowest.filter(|disk| time(disk) > limit)
     }
 
+    /// A disk whose driver is not known to give up a write.
+    pub(crate) fn unknown_driver(&self) -> Option<&Disk> {
+        self.disks
+            .iter()
+            .find(|disk| matches!(disk.driver, Driver::Unknown(_)))
+    }
+
     /// The [advice](Disk::advice) for all disks that are slower than `limit`. A setting that several
     /// paths share is named once.
     pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
@@ -129,25 +138,39 @@ impl Disk {
     /// The longest time that the kernel may spend on a write. `None` means for ever. Zero if the
     /// kernel does not tell.
     pub fn write_time(&self) -> Option<Duration> {
+        if self.never_gives_up() {
+            return None;
+        }
         let times = self.waits.iter().map(|wait| wait.time.map(|time| time.0));
         Some(Duration(times.sum::<Option<u64>>()? * self.paths))
     }
 
     /// The same, in words.
     pub fn patience(&self) -> String {
-        match self.write_time() {
-            Some(time) => format!(
-                "the kernel may go on with a write for {} s",
-                time.0.div_ceil(SECOND.0)
-            ),
-            None => "the kernel may go on with a write for ever".to_owned(),
+        let time = match self.write_time() {
+            Some(time) => format!("{} s", time.0.div_ceil(SECOND.0)),
+            None => "ever".to_owned(),
+        };
+        match &self.driver {
+            Driver::GivesUp => format!("the kernel may go on with a write for {time}"),
+            Driver::NeverGivesUp(driver) => format!("the driver {driver} may go on with a write for ever"),
+            Driver::Unknown(driver) => {
+                format!(
+                    "the driver {driver} is not known to give up, and may go on with a write for any time"
+                )
+            }
         }
+    }
+
+    /// Whether no setting limits the time of a write.
+    pub(crate) const fn never_gives_up(&self) -> bool {
+        matches!(self.driver, Driver::NeverGivesUp(_))
     }
 
     /// Settings with which a write ends in time, and the time limit that they need. The limit is
     /// longer than `limit` if whole seconds do not fit into it. No settings if shorter waits are unsafe.
     pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
-        if self.needs_long_waits {
+        if self.needs_long_waits || self.never_gives_up() {
             return (Vec::new(), limit);
         }
         let count = self.waits.iter().map(Wait::times).sum::<u64>().max(1) * self.paths;
@@ -209,6 +232,7 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stac
             volatile_cache: text(&folder.join("queue/write_cache"))
                 .is_some_and(|cache| cache == "write back"),
             waits,
+            driver: Driver::of(folder),
             paths: 1,
             needs_long_waits: folder
                 .ancestors()

@@ -286,3 +286,28 @@ fn nvme_with_its_own_multipath_has_the_time_outs_of_its_paths() {
     assert!(advice[0].starts_with("echo 1000 >"), "{advice:?}");
     assert_eq!(limit, W);
 }
+
+#[test]
+fn only_a_driver_that_is_known_to_give_up_is_trusted() {
+    for (driver, class, is_endless, is_unknown) in [
+        ("virtio_scsi", "power", true, false),
+        ("storvsc_host", "fc_host", true, false),
+        ("megaraid_sas", "power", false, true),
+        ("lpfc", "fc_host", false, false),
+        ("mpt3sas", "power", false, false),
+    ] {
+        let sys = Sys::new();
+        sys.write("host2/scsi_host/host2/proc_name", driver);
+        sys.write(&format!("host2/{class}/x"), "");
+        let volume = sys.dm(0, "LVM-x", &sys.scsi("host2/target/lun", "sda"));
+        let stack = Stack::read_with(&volume, &nothing);
+        assert_eq!(stack.disks[0].write_time().is_none(), is_endless, "{driver}");
+        assert_eq!(stack.advice(W).0.is_empty(), is_endless, "{driver}");
+        assert_eq!(stack.unknown_driver().is_some(), is_unknown, "{driver}");
+    }
+    let read = |disk| Stack::read_with(&Sys::new().path(disk), &nothing);
+    assert!(read("rbd0").slower_than(W).unwrap().patience().contains("rbd"));
+    for disk in ["vda", "xvdb", "nbd0", "ublkb0"] {
+        assert!(read(disk).unknown_driver().is_some(), "{disk}");
+    }
+}
