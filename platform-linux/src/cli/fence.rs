@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use ostrakon_core::format::ids::{Ballot, Rid};
+use ostrakon_core::format::ids::Rid;
 use ostrakon_core::format::{FenceParam, LogEntry};
 use ostrakon_core::platform::fence::FenceRequest;
 
@@ -15,7 +15,7 @@ use super::show::print_line;
 use super::{Exit, fence_kill, mount_args};
 use crate::complain::complain;
 use crate::disk::Access;
-use crate::fence::{FenceAgent, FenceMap, Fencer, How, Means};
+use crate::fence::{Chain, FenceAgent, FenceMap, Fencer, How, Means, host_at};
 use crate::machine;
 use crate::offline::{Region, Volume};
 use crate::runtime::RuntimeDir;
@@ -45,9 +45,9 @@ pub(super) struct Args {
     /// File with the parameters of fence agents for each host, as for `ostrakon mount`
     #[arg(long, value_name = "FILE")]
     fence_map: Option<PathBuf>,
-    /// Longest time for all agents together
-    #[arg(long, value_name = "MS", default_value_t = 30_000)]
-    fence_timeout_ms: u64,
+    /// Longest time for all agents together. Default: what the agents say they need, at least 30000
+    #[arg(long, value_name = "MS")]
+    fence_timeout_ms: Option<u64>,
 }
 
 fn parse_victim(text: &str) -> Result<(Option<u64>, Rid), String> {
@@ -123,11 +123,14 @@ pub(super) fn run(args: &Args) -> Exit {
 fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> Result<How, String> {
     args.fence.iter().try_for_each(FenceAgent::check)?;
     let (wake, woken) = mpsc::channel();
+    let map = args.fence_map.as_deref().map(FenceMap::open).transpose()?;
+    let needed = || Chain::new(&args.fence, map.as_ref()).time_needed();
+    let time_max = args.fence_timeout_ms.map_or_else(needed, Duration::from_millis);
     let means = Means {
         agents: args.fence.clone(),
         reservation: None,
-        map: args.fence_map.as_deref().map(FenceMap::open).transpose()?,
-        time_max: Duration::from_millis(args.fence_timeout_ms),
+        map,
+        time_max,
         // Zero, because this command does not act on the fence. The mount that does so asks again.
         write_time_max: Duration::ZERO,
         // This command is not a mount, so it has neither an address nor a plug that could be the
@@ -135,13 +138,7 @@ fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> 
         own: LogEntry {
             host: machine::host_id(),
             boot: machine::boot_id(),
-            addr: (Ipv4Addr::UNSPECIFIED, 0).into(),
-            fence_param: FenceParam::default(),
-            ballot: Ballot {
-                rid: Rid::new(u64::MAX).expect("not 0"),
-                ..victim.ballot
-            },
-            ..victim
+            ..host_at((Ipv4Addr::UNSPECIFIED, 0).into(), FenceParam::default())
         },
         device: volume.device().path().to_owned(),
         volume: volume.state().volume,
@@ -157,6 +154,9 @@ fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> 
     fencer.start(&FenceRequest { victim, attempt: 1 });
     loop {
         if let Some(report) = fencer.next_report() {
+            if matches!(report.how, Some(How::Agent(_))) {
+                fencer.finish();
+            }
             return match report.how {
                 Some(how) => Ok(how),
                 None => Err(report.failures.join("; ")),

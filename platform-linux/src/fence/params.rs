@@ -9,6 +9,7 @@ use ostrakon_core::bounds::FENCE_PARAM_BYTES;
 use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::format::{FenceParam, LogEntry};
 
+use super::keys;
 use crate::untrusted::printable;
 
 /// Keys and values for an agent.
@@ -97,7 +98,7 @@ fn is_plain(name: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte))
 }
 
-fn pair_of(key: &str, value: &str) -> (String, String) {
+pub(super) fn pair_of(key: &str, value: &str) -> (String, String) {
     (key.to_owned(), value.to_owned())
 }
 
@@ -107,7 +108,8 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
         .split_once('=')
         .filter(|(key, value)| !key.is_empty() && !format!("{key}{value}").chars().any(char::is_control));
     // The word may be part of a password with a blank.
-    let (key, value) = found.ok_or("found a word without key, expected key=value")?;
+    let (spelled, value) = found.ok_or("found a word without key, expected key=value")?;
+    let key = &*keys::spelling(spelled);
     // With another action, exit code 0 would not mean that the victim is off.
     let asks = ["action", "option", "o"].contains(&key);
     if asks && !(key == "action" && [OFF, "reboot"].contains(&value)) {
@@ -116,31 +118,36 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
         ));
     }
     // A power cycle is confirmed when it begins. A missing virtual machine may run elsewhere.
-    if (key == "method" && value != OFF_THEN_ON) || key.replace('-', "_") == "missing_as_off" {
+    // A machine in Azure reaches its disks without its network.
+    if (key == "method" && value != OFF_THEN_ON) || ["missing_as_off", "network_fencing"].contains(&key) {
         return Err(format!(
             "{text:?}: exit code 0 would then not mean that the victim is off; leave it out"
         ));
     }
-    if ["port_as_ip", "port-as-ip"].contains(&key) {
+    if key == "port_as_ip" {
         return Err(format!(
             "{text:?}: the agent would send its password to the address that a victim names as its plug. Write ip=ADDRESS \
              into the line of each host"
         ));
     }
-    Ok(pair_of(key, value))
+    Ok(pair_of(if asks { key } else { spelled }, value))
 }
 
 /// Parses a pair for every victim. It must not name a plug: the agent would switch off that plug
 /// for any victim.
 pub(super) fn pair_for_all(text: &str) -> Result<(String, String), String> {
     let (key, value) = pair(text)?;
-    if PLUG_KEYS.contains(&key.as_str()) {
+    if is_plug(&key) {
         return Err(format!(
             "{text:?}: every fence would switch off this plug, whoever the victim is. Put it into the line of its host of the \
              --fence-map file, as \"ADDRESS {text}\""
         ));
     }
     Ok((key, value))
+}
+
+fn is_plug(key: &str) -> bool {
+    PLUG_KEYS.contains(&keys::spelling(key).as_str())
 }
 
 /// The plug of a victim if the operator names none: the published one, or else the victim's
@@ -158,14 +165,15 @@ pub(super) fn plug(victim: &LogEntry) -> Pairs {
 pub(super) fn agent_input(volume: VolumeId, victim: &LogEntry, operator: &Pairs) -> String {
     let mut pairs = operator.clone();
     // If the operator has named the plug, no other name is added, because an agent could prefer it.
-    if !operator.iter().any(|(key, _)| PLUG_KEYS.contains(&key.as_str())) {
-        pairs.extend(plug(victim));
+    if !operator.iter().any(|(key, _)| is_plug(key)) {
+        let is_open = |(key, _): &(String, String)| keys::value(operator, key).is_none();
+        pairs.extend(plug(victim).into_iter().filter(is_open));
     }
     if !pairs.iter().any(|(key, _)| key == "action") {
         pairs.insert(0, pair_of("action", OFF));
     }
     // Some agents have another default. Agents without methods ignore this line.
-    if pairs.contains(&pair_of("action", "reboot")) {
+    if pairs.contains(&pair_of("action", "reboot")) && keys::value(&pairs, "method").is_none() {
         pairs.push(pair_of("method", OFF_THEN_ON));
     }
     pairs.extend([
@@ -307,6 +315,9 @@ mod tests {
             "method=cycle",
             "method=Cycle",
             "missing_as_off=1",
+            "network-fencing=on",
+            "Action=status",
+            "METHOD=cycle",
             "missing-as-off=yes",
         ] {
             assert!(pair(text).unwrap_err().contains("exit code 0"), "{text}");

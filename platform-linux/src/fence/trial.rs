@@ -5,8 +5,7 @@
 
 use std::sync::{Arc, mpsc};
 
-use super::Means;
-use super::map::Told;
+use super::{HostStatus, Means, Power};
 use crate::complain::complain;
 
 /// A trial under way, in a thread of its own.
@@ -38,13 +37,16 @@ impl Trial {
     }
 }
 
-fn find_trouble(means: &Means) -> Option<String> {
-    let told = means
-        .map
-        .as_ref()
-        .map_or(Ok(Told::default()), |map| map.find(&means.own));
+pub(super) fn find_trouble(means: &Means) -> Option<String> {
+    let trouble = |HostStatus { agent, power, .. }| match power {
+        Power::On | Power::NoStatus => None,
+        Power::Off => Some(format!(
+            "{agent} says that this host is off, so its parameters belong to another host"
+        )),
+        Power::Failed(why) => Some(why),
+    };
     // `Means::missing_line` tells of a missing line.
-    let told = told.ok()?;
-    let mut agents = means.agents.iter();
-    agents.find_map(|agent| agent.try_status(means.volume, &means.own, &told, means.time_max))
+    let answers = means.chain().status_of(means.volume, &means.own, means.time_max);
+    let troubles = Vec::from_iter(answers.into_iter().filter_map(trouble));
+    (!troubles.is_empty()).then(|| troubles.join("; "))
 }

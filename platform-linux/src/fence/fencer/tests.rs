@@ -66,7 +66,7 @@ fn no_agent_is_asked_to_switch_off_this_host() {
     let map = folder.path().join("map");
     std::fs::write(
         &map,
-        "* user=x\nparam:node-4 ip=1 delay=0\n10.0.0.1 ip=1\n10.0.0.2 ip=2\nparam:node-3 ip=1\n",
+        "* user=x\nparam:node-4 ip=1 ipport=624\n10.0.0.1 ip=1\n10.0.0.2 ip=2\nparam:node-3 ip=1\n",
     )
     .unwrap();
     std::fs::set_permissions(&map, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();

@@ -12,16 +12,21 @@ use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
 use rustix::io::Errno;
 
 use super::FenceAgent;
+use super::agent::Call;
+use super::chain::{Chain, Parties};
 use super::known::{self, Known};
-use super::map::{FenceMap, Told, line_to_add};
-use super::params::{Claim, published};
+use super::map::FenceMap;
 use super::reservation::{Barred, Reservation};
+use crate::complain::complain;
 use crate::disk::IoError;
 use crate::program::{self, Disks};
 use crate::runtime::{Note, RuntimeDir};
 
 /// How often a victim on this host is checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time for switching a victim on again, beyond that of a fence. Nobody waits for it.
+const SWITCH_ON_TIME: Duration = Duration::from_secs(120);
 
 /// The ways of this host to fence, and its own identity.
 #[derive(Clone, Debug)]
@@ -54,9 +59,11 @@ pub struct Means {
 impl Means {
     /// The line that the map needs so that others can fence this host. All hosts have the same map.
     pub fn missing_line(&self) -> Option<String> {
-        let map = self.map.as_ref()?;
-        let is_missing = map.find(&self.own).is_err();
-        is_missing.then(|| line_to_add(Some(map), self.own.addr.ip()))
+        self.chain().missing_line(&self.own)
+    }
+
+    pub(crate) fn chain(&self) -> Chain<'_> {
+        Chain::new(&self.agents, self.map.as_ref())
     }
 }
 
@@ -120,6 +127,8 @@ struct Tried {
     how: Option<How>,
     /// Messages: a step that failed, or a parameter that was left out.
     failures: Vec<String>,
+    /// Switches the victim on again, after the answer.
+    restart: Option<Call>,
 }
 
 impl Tried {
@@ -127,6 +136,7 @@ impl Tried {
         Self {
             how: Some(how),
             failures: Vec::new(),
+            restart: None,
         }
     }
 
@@ -134,6 +144,7 @@ impl Tried {
         Self {
             how: None,
             failures: vec![why.into()],
+            restart: None,
         }
     }
 }
@@ -256,14 +267,22 @@ impl Fencer {
         let body = move || {
             // Core waits for every answer. A program that links this crate may survive a panic.
             let tried = std::panic::catch_unwind(AssertUnwindSafe(|| way(&means, &victim)));
+            let mut tried = tried.unwrap_or_else(|_| Tried::failed("the fence has panicked"));
+            let restart = tried.restart.take();
             let answer = Answer {
                 victim: victim.ballot,
                 serial,
-                tried: tried.unwrap_or_else(|_| Tried::failed("the fence has panicked")),
+                tried,
             };
             // The receiver is gone once the fencer was dropped.
             if send.send(answer).is_ok() {
                 wake();
+            }
+            if let Some(Err(error)) = restart.map(|call| call.switch_on(means.time_max + SWITCH_ON_TIME)) {
+                complain(format_args!(
+                    "the host at {} is fenced, but may stay off: {error}",
+                    victim.addr
+                ));
             }
         };
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
@@ -271,6 +290,12 @@ impl Fencer {
             let why = format!("no thread to fence from: {error}");
             self.report(victim.ballot, Tried::failed(why));
         }
+    }
+
+    /// Waits for all threads, so that the end of this process leaves no reboot half done.
+    pub(crate) fn finish(self) {
+        drop(self.answers_by_threads);
+        self.answers.iter().for_each(drop);
     }
 
     /// Why this mount has to register again, if it has.
@@ -386,51 +411,26 @@ fn bar(means: &Means, victim: &LogEntry) -> Tried {
     Tried::done(How::Barred)
 }
 
-/// Asks the agents one after the other. Each gets a share of the time that is left.
 fn ask_agents(means: &Means, victim: &LogEntry) -> Tried {
-    let map = means.map.as_ref();
-    let told = match map.map_or(Ok(Told::default()), |map| map.find(victim)) {
-        Ok(told) => told,
-        Err(why) => return Tried::failed(why),
+    let parties = Parties {
+        own: &means.own,
+        victim,
+        share_host: matches!(known::look(means, victim), Known::Dead | Known::Alive),
     };
-    let claim = Claim::of(published(&victim.fence_param));
-    let left_out = claim.refused.iter().map(|part| {
-        format!("ignored {part:?}, which the victim published: a host may publish only its plug")
-    });
-    let mut failures: Vec<String> = left_out.collect();
-    let is_here = matches!(known::look(means, victim), Known::Dead | Known::Alive);
-    let is_own = is_here || is_own_host(means, victim, &told, &claim);
-    let deadline = Instant::now() + means.time_max;
-    for (index, agent) in means.agents.iter().enumerate() {
-        if is_own && !agent.is_kill() {
-            failures.push(format!(
-                "{agent} was not asked, because the victim has the address or the plug of this host, which would be \
-                 switched off. If the victim \
-                 left something behind here, reboot this host. If it runs elsewhere, {}",
-                line_to_add(map, victim.ballot.rid)
-            ));
-            continue;
-        }
-        let left = deadline.saturating_duration_since(Instant::now());
-        let share = left / (means.agents.len() - index) as u32;
-        match agent.fence(means.volume, victim, &told, share) {
-            Ok(()) => {
-                let how = if only_kills(means) {
-                    How::Killed
-                } else {
-                    How::Agent
-                };
-                let how = Some(how(agent.to_string()));
-                return Tried { how, failures };
-            }
-            Err(error) => failures.push(error),
-        }
+    let mut failures = Vec::new();
+    let confirmed = means
+        .chain()
+        .fence(means.volume, parties, means.time_max, &mut failures);
+    let how = if only_kills(means) {
+        How::Killed
+    } else {
+        How::Agent
+    };
+    Tried {
+        how: confirmed.as_ref().map(|call| how(call.agent.to_string())),
+        failures,
+        restart: confirmed.filter(Call::is_half_a_reboot),
     }
-    if !is_own && told.line.is_empty() && claim.text.is_empty() {
-        let remedy = line_to_add(map, victim.addr.ip());
-        failures.push(format!("the plug of the victim is not known: {remedy}"));
-    }
-    Tried { how: None, failures }
 }
 
 /// Whether all fences of the last W were kills. Otherwise the victim may have been waiting for the
@@ -442,21 +442,5 @@ fn only_kills(means: &Means) -> bool {
             .has_confirmed_within(means.volume, means.write_time_max)
 }
 
-/// Whether an agent with these parameters for the victim would switch off this host.
-fn is_own_host(means: &Means, victim: &LogEntry, told: &Told, claim: &Claim) -> bool {
-    let is_here = || known::is_here(victim.addr.ip(), means.own.addr.ip());
-    if told.names_target() {
-        let own = means.map.as_ref().map(|map| map.find(&means.own));
-        // Lines of two hosts may differ only in a key that is not known here, such as a port of IPMI.
-        let is_same = |own: Told| own.line == told.line || own.has_target_of(told) && is_here();
-        return own.is_some_and(|own| own.is_ok_and(is_same));
-    }
-    if claim.text.is_empty() {
-        return is_here();
-    }
-    *claim == Claim::of(published(&means.own.fence_param))
-}
-
 #[cfg(test)]
-#[path = "fencer_tests.rs"]
 mod tests;

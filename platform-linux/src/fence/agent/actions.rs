@@ -1,0 +1,124 @@
+//! Asks an agent to switch a host off or on, or for its status.
+
+use std::time::{Duration, Instant};
+
+use ostrakon_core::format::LogEntry;
+use ostrakon_core::format::ids::VolumeId;
+
+use super::kind::Kind;
+use super::{AgentError, FenceAgent, Input};
+use crate::fence::keys;
+use crate::fence::params::{Pairs, agent_input, pair_of, script_environment};
+use crate::sys::child::Output;
+
+/// Exit code of the action `status` for a host that is off.
+const OFF: i32 = 2;
+
+/// What an agent says about a host.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Power {
+    On,
+    Off,
+    /// The agent was not asked, because it may have no action `status`.
+    NoStatus,
+    Failed(String),
+}
+
+/// An agent, with its parameters for one host.
+#[derive(Debug)]
+pub(in crate::fence) struct Call {
+    pub(in crate::fence) agent: FenceAgent,
+    pub(in crate::fence) volume: VolumeId,
+    pub(in crate::fence) host: LogEntry,
+    pub(in crate::fence) pairs: Pairs,
+}
+
+impl Call {
+    /// Switches the host off. `Ok` means that the agent confirmed it.
+    pub(in crate::fence) fn fence(&self, limit: Duration) -> Result<(), AgentError> {
+        let agent = &self.agent;
+        if agent.input == Input::Environment {
+            let mut command = agent.command();
+            command.envs(script_environment(self.volume, &self.host, &self.pairs));
+            return agent.run_command(command, "", limit).map(drop);
+        }
+        match (agent.kind(), agent.metadata()) {
+            (Kind::Sbd, _) => self.fence_by_sbd(limit),
+            (_, Some(_)) => self.run(&[("action", "off")], limit).map(drop),
+            // This agent may know no other action than the one that the operator has chosen.
+            (_, None) => self.run(&[], limit).map(drop),
+        }
+    }
+
+    /// `fence_sbd` calls a host off as soon as its slot has a message, also one of an interrupted or
+    /// failed try. Only a message of this try counts, and a cycle always sends one.
+    fn fence_by_sbd(&self, limit: Duration) -> Result<(), AgentError> {
+        let begun = Instant::now();
+        // With its default, the agent would interrupt itself after 30 s.
+        let seconds = (limit.as_secs() + 1).to_string();
+        let patience = (
+            "power_timeout",
+            keys::value(&self.pairs, "power_timeout").unwrap_or(&seconds),
+        );
+        if !self.reboots() && keys::value(&self.pairs, "quiet").is_none() {
+            let output = self.run(&[patience], limit)?;
+            let says = |bytes, words| String::from_utf8_lossy(bytes).contains(words);
+            if says(&output.stdout, "Powered OFF") && !says(&output.stderr, "ERROR") {
+                return Ok(());
+            }
+        }
+        let cycle = [("action", "reboot"), ("method", "cycle"), patience];
+        self.run(&cycle, limit.saturating_sub(begun.elapsed())).map(drop)
+    }
+
+    fn reboots(&self) -> bool {
+        keys::value(&self.pairs, "action") == Some("reboot")
+    }
+
+    /// Whether [`fence`](Self::fence) leaves the second half of a reboot to do.
+    pub(in crate::fence) fn is_half_a_reboot(&self) -> bool {
+        self.reboots()
+            && matches!(self.agent.kind(), Kind::Power | Kind::Dummy)
+            && self
+                .agent
+                .metadata()
+                .is_some_and(|it| it.can("on") || it.can("reboot"))
+    }
+
+    /// Starts a host that is off.
+    pub(in crate::fence) fn switch_on(&self, limit: Duration) -> Result<(), AgentError> {
+        let can = self.agent.metadata().is_some_and(|metadata| metadata.can("on"));
+        self.run(&[("action", if can { "on" } else { "reboot" })], limit)
+            .map(drop)
+    }
+
+    pub(in crate::fence) fn status(&self, limit: Duration) -> Power {
+        let lacks_it = self
+            .agent
+            .metadata()
+            .is_some_and(|metadata| !metadata.can("status"));
+        if lacks_it || !self.agent.is_standard() {
+            return Power::NoStatus;
+        }
+        match self.run(&[("action", "status")], limit) {
+            Ok(_) => Power::On,
+            Err(AgentError::Refused { status, .. }) if status.code() == Some(OFF) => Power::Off,
+            Err(error) => Power::Failed(error.to_string()),
+        }
+    }
+
+    /// Runs the agent. The pairs of `own` replace those of the operator.
+    fn run(&self, own: &[(&str, &str)], limit: Duration) -> Result<Output, AgentError> {
+        let mut pairs = self.pairs.clone();
+        pairs.retain(|pair| own.iter().all(|(key, _)| *key != keys::canonical(&pair.0)));
+        pairs.splice(..0, own.iter().map(|(key, value)| pair_of(key, value)));
+        // This agent needs the sender of the message. A plug is meant for another agent.
+        let has_plug = keys::value(&pairs, "plug").is_some();
+        if self.agent.kind() == Kind::Kdump && has_plug && keys::value(&pairs, "nodename").is_none() {
+            pairs.push(pair_of("nodename", &self.host.addr.ip().to_string()));
+        }
+        self.agent.spell(&mut pairs);
+        let input = agent_input(self.volume, &self.host, &pairs);
+        self.agent.run_command(self.agent.command(), &input, limit)
+    }
+}

@@ -1,0 +1,86 @@
+//! What the success of each agent of the package fence-agents means. The table follows the sources
+//! of version 4.12.
+
+use super::metadata::Metadata;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    /// Switches a machine off, and reads its state back. Unknown agents count as such.
+    Power,
+    /// Disables a port of a switch, and reads its state back.
+    Switch,
+    /// Leaves a message on a disk, and waits for the victim's watchdog. Its status is only that of
+    /// the message.
+    Sbd,
+    /// Waits for a message from the victim's crash kernel.
+    Kdump,
+    /// Switches nothing. It is for trials.
+    Dummy,
+    /// Its success does not mean that the victim is silent, for this reason.
+    NoFence(&'static str),
+}
+
+const KEYS: Kind = Kind::NoFence(
+    "it confirms also for a host that has never registered a key. For reservations, use --fence scsi",
+);
+const PING: Kind = Kind::NoFence("it takes the result of a test of the network for a fence");
+const NOVA: Kind = Kind::NoFence("it only tells OpenStack that a host is down");
+
+/// The beginning of a name, a parameter that shows this agent under another name, and its kind.
+const KNOWN: [(&str, Option<&str>, Kind); 16] = [
+    (
+        "ack_manual",
+        None,
+        Kind::NoFence("it asks a person, who can run `ostrakon fence --confirmed`"),
+    ),
+    ("brocade", None, Kind::Switch),
+    ("cisco_mds", None, Kind::Switch),
+    ("compute", Some("no_shared_storage"), NOVA),
+    ("crosslink", Some("crosscableip"), PING),
+    ("dummy", Some("random_sleep_range"), Kind::Dummy),
+    ("evacuate", None, NOVA),
+    ("heuristics", Some("ping_targets"), PING),
+    ("ifmib", None, Kind::Switch),
+    ("kdump", None, Kind::Kdump),
+    ("mpath", Some("mpathpersist_path"), KEYS),
+    (
+        "rcd_serial",
+        None,
+        Kind::NoFence("it cannot see whether its reset has worked"),
+    ),
+    ("sanbox2", None, Kind::Switch),
+    ("sbd", Some("sbd_path"), Kind::Sbd),
+    ("scsi", Some("sg_persist_path"), KEYS),
+    (
+        "skalar",
+        None,
+        Kind::NoFence("it takes a machine for off while its hypervisor does not answer"),
+    ),
+];
+
+impl Kind {
+    pub(super) fn of(name: &str, metadata: Option<&Metadata>) -> Self {
+        let names = [name, metadata.map_or("", |metadata| &metadata.name)];
+        let known = KNOWN.iter().find(|(known, sign, _)| {
+            let known = format!("fence_{known}_");
+            names.iter().any(|name| format!("{name}_").starts_with(&known))
+                || metadata
+                    .zip(*sign)
+                    .is_some_and(|(metadata, sign)| metadata.has(sign))
+        });
+        match (known, metadata) {
+            (Some(&(.., kind)), _) => kind,
+            (None, Some(metadata)) if metadata.needs_on => Self::NoFence(
+                "it works only for hosts that have run its action `on`, which ostrakon does not do",
+            ),
+            (None, Some(metadata)) if !metadata.can("off") => Self::NoFence("it has no action `off`"),
+            (None, _) => Self::Power,
+        }
+    }
+}
+
+/// Whether the agent talks to the BMC of one machine, and so ignores a plug.
+pub(super) fn ignores_plug(metadata: &Metadata) -> bool {
+    // These two describe themselves like a BMC, but read the plug.
+    metadata.has("port_as_ip") && !metadata.has("powerman_path") && !metadata.has("vmware_type")
+}

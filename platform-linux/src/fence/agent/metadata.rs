@@ -1,0 +1,84 @@
+//! What a ClusterLabs agent says about itself with the action `metadata`.
+
+use roxmltree::{Document, Node};
+
+use crate::fence::keys;
+
+#[derive(Debug)]
+pub(super) struct Metadata {
+    pub(super) name: String,
+    parameters: Vec<Parameter>,
+    actions: Vec<String>,
+    /// Whether each host must be let in with the action `on` when it starts.
+    pub(super) needs_on: bool,
+}
+
+#[derive(Debug)]
+struct Parameter {
+    name: String,
+    /// An older name of this parameter.
+    obsoletes: Option<String>,
+    default: Option<String>,
+}
+
+impl Metadata {
+    /// `None` if this is no metadata, or if it lists no action.
+    pub(super) fn parse(output: &str) -> Option<Self> {
+        // Libraries of agents print warnings first.
+        let xml = &output[output.find("<resource-agent")?..];
+        let document = Document::parse(xml).ok()?;
+        let all = |tag: &'static str| document.descendants().filter(move |node| node.has_tag_name(tag));
+        let text = |node: Node<'_, '_>, name: &str| node.attribute(name).map(str::to_owned);
+        let parameter = |node: Node<'_, '_>| {
+            Some(Parameter {
+                name: text(node, "name")?,
+                obsoletes: text(node, "obsoletes"),
+                default: node.children().find_map(|content| text(content, "default")),
+            })
+        };
+        let on = all("action").find(|action| action.attribute("name") == Some("on"));
+        let says = |flag: &str| matches!(on.and_then(|on| on.attribute(flag)), Some("1" | "true"));
+        let metadata = Self {
+            name: text(document.root_element(), "name").unwrap_or_default(),
+            parameters: all("parameter").filter_map(parameter).collect(),
+            actions: all("action").filter_map(|node| text(node, "name")).collect(),
+            needs_on: ["automatic", "required", "on_target"].into_iter().any(says),
+        };
+        (!metadata.actions.is_empty()).then_some(metadata)
+    }
+
+    pub(super) fn can(&self, action: &str) -> bool {
+        self.actions.iter().any(|known| known == action)
+    }
+
+    /// Whether the agent lists this parameter, under any of its names.
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.find(key).is_some()
+    }
+
+    /// Whether the agent lists its parameters, and this is none of them.
+    pub(super) fn lacks(&self, key: &str) -> bool {
+        !self.parameters.is_empty() && !self.has(key)
+    }
+
+    /// A key as the agent spells it.
+    pub(super) fn spell(&self, key: &str) -> Option<&str> {
+        Some(&self.find(key)?.name)
+    }
+
+    pub(super) fn default_of(&self, key: &str) -> Option<&str> {
+        self.find(key)?.default.as_deref()
+    }
+
+    /// The name that has replaced this one.
+    pub(super) fn successor(&self, key: &str) -> Option<&str> {
+        let old = Some(keys::spelling(key));
+        let replaces = |it: &&Parameter| it.obsoletes.as_deref().map(keys::spelling) == old;
+        Some(&self.parameters.iter().find(replaces)?.name)
+    }
+
+    fn find(&self, key: &str) -> Option<&Parameter> {
+        let by = |name: fn(&str) -> String| self.parameters.iter().find(|it| name(&it.name) == name(key));
+        by(keys::spelling).or_else(|| by(keys::canonical))
+    }
+}

@@ -1,0 +1,355 @@
+//! Runs a ClusterLabs fence agent, or a script of the operator. An agent reads `key=value` lines
+//! from stdin, a script reads its environment. Exit code 0 means that the victim is off.
+
+mod actions;
+mod kind;
+mod metadata;
+mod parameters;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use std::{fmt, fs};
+
+use rustix::fs::Access;
+
+use super::keys::is_secret;
+use super::params::{Pairs, pair_for_all};
+use crate::sys::child::{self, Output};
+use crate::untrusted::printable;
+use kind::Kind;
+use metadata::Metadata;
+
+pub(super) use actions::Call;
+pub(crate) use actions::Power;
+
+/// The names of ClusterLabs agents begin with this.
+const PREFIX: &str = "fence_";
+
+/// Longest time for the action `metadata`.
+const METADATA_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// An agent imports the library of ClusterLabs within this many bytes.
+const HEAD_BYTES: u64 = 8192;
+
+/// The key by which an agent names its section of the map.
+const SECTION: &str = "section";
+
+/// A fence agent: a program, its arguments, and parameters for every victim.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FenceAgent {
+    program: String,
+    arguments: Vec<String>,
+    parameters: Pairs,
+    input: Input,
+    described: Described,
+}
+
+/// Where a program reads its parameters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Input {
+    Lines,
+    Environment,
+}
+
+/// The agent's metadata, once it was asked. That does not make it another agent.
+#[derive(Clone, Default, Debug)]
+struct Described(Arc<OnceLock<Option<Metadata>>>);
+
+impl PartialEq for Described {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Described {}
+
+/// What a confirmation of an agent says about the victim.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Reach {
+    /// The victim is off.
+    Power,
+    /// The victim runs, but is cut off from the storage.
+    Storage,
+    /// The victim has crashed by itself.
+    Crashed,
+    Nothing,
+}
+
+/// Why an agent did not confirm a fence.
+#[derive(Debug)]
+pub enum AgentError {
+    /// The agent could not be started.
+    Start {
+        /// The agent.
+        agent: String,
+        /// The reason.
+        error: io::Error,
+    },
+    /// The agent did not confirm.
+    Refused {
+        /// The agent.
+        agent: String,
+        /// The agent's exit code, or the signal that ended it.
+        status: ExitStatus,
+        /// The agent's stderr.
+        stderr: String,
+    },
+    /// The agent took too long and was killed.
+    TimedOut {
+        /// The agent.
+        agent: String,
+        /// The time limit.
+        limit: Duration,
+        /// The agent's stderr.
+        stderr: String,
+    },
+}
+
+impl fmt::Display for AgentError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (said, result) = match self {
+            Self::Start { agent, error } => ("", write!(f, "{agent}: cannot be run: {error}")),
+            Self::Refused {
+                agent,
+                status,
+                stderr,
+            } => {
+                let how = child::describe(*status);
+                (
+                    stderr.as_str(),
+                    write!(f, "{agent}: not confirmed: {how}, expected exit code 0"),
+                )
+            }
+            Self::TimedOut { agent, limit, stderr } => (
+                stderr.as_str(),
+                write!(f, "{agent}: no answer within {} ms, killed", limit.as_millis()),
+            ),
+        };
+        result?;
+        if said.is_empty() {
+            return Ok(());
+        }
+        write!(f, "; it says: {said}")
+    }
+}
+
+impl std::error::Error for AgentError {}
+
+impl FenceAgent {
+    /// Parses an agent's command line, which is split at white space. `key=value` pairs may follow
+    /// the program after commas, and the agent gets them for every victim. The program `ostrakon`
+    /// always means this program.
+    ///
+    /// # Errors
+    /// If the line has a password or a plug. Also if it has options, because a `fence_` agent then
+    /// does not read the victim from stdin.
+    pub fn parse(command_line: &str) -> Result<Self, String> {
+        let mut words = command_line.split_whitespace().map(str::to_owned);
+        let first = words.next().unwrap_or_default();
+        let mut parts = first.split(',');
+        let program = parts
+            .next()
+            .filter(|name| !name.is_empty())
+            .ok_or("names no program")?;
+        let parameters: Pairs = parts.map(pair_for_all).collect::<Result<_, _>>()?;
+        if let Some((key, _)) = parameters.iter().find(|(key, _)| is_secret(key)) {
+            return Err(format!(
+                "{key}=: every user of this host can read a command line. Put it into the --fence-map file, as \"* {key}=...\""
+            ));
+        }
+        let arguments: Vec<String> = words.collect();
+        let name = file_name(program);
+        if name.starts_with(PREFIX) && !arguments.is_empty() {
+            return Err(format!(
+                "{name} with options reads no standard input: it would always act on the host that these options name. \
+                 Give key=value pairs instead: agent:{program},key=value, or in the --fence-map file"
+            ));
+        }
+        Ok(Self {
+            program: program.to_owned(),
+            parameters,
+            arguments,
+            input: Input::Lines,
+            described: Described::default(),
+        })
+    }
+
+    /// Parses a script's command line, which is split at white space.
+    pub fn parse_script(command_line: &str) -> Result<Self, String> {
+        let mut words = command_line.split_whitespace().map(str::to_owned);
+        Ok(Self {
+            program: words.next().ok_or("names no program")?,
+            parameters: Pairs::new(),
+            arguments: words.collect(),
+            input: Input::Environment,
+            described: Described::default(),
+        })
+    }
+
+    /// The name of the program. For a line such as `sudo fence_apc`, that of the agent.
+    fn name(&self) -> &str {
+        let wrapped = self.arguments.last().map(|word| file_name(word));
+        wrapped
+            .filter(|name| name.starts_with(PREFIX))
+            .unwrap_or(file_name(&self.program))
+    }
+
+    /// The name of this agent's section in the map.
+    pub(super) fn section(&self) -> &str {
+        super::keys::value(&self.parameters, SECTION).unwrap_or(self.name())
+    }
+
+    pub(super) fn names_section(&self) -> bool {
+        self.section() != self.name()
+    }
+
+    /// Whether the agent follows the interface of ClusterLabs. Another one may take every action
+    /// for `off`, so it is run only to fence.
+    fn is_standard(&self) -> bool {
+        let uses_library = |path: PathBuf| {
+            let mut head = Vec::new();
+            let _ = fs::File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+            String::from_utf8_lossy(&head).contains("\nfrom fencing import")
+        };
+        self.input == Input::Lines
+            && self.arguments.is_empty()
+            && (self.name().starts_with(PREFIX) || self.find().is_some_and(uses_library))
+    }
+
+    /// Asks the agent at the first call.
+    fn metadata(&self) -> Option<&Metadata> {
+        let cell = &self.described.0;
+        if cell.get().is_none() && self.is_standard() {
+            let output = child::run(self.command(), "action=metadata\n", METADATA_TIME_MAX).ok()?;
+            let _ = cell.set(Metadata::parse(&String::from_utf8_lossy(&output.stdout)));
+        }
+        cell.get()?.as_ref()
+    }
+
+    fn kind(&self) -> Kind {
+        match self.input {
+            Input::Lines => Kind::of(self.name(), self.metadata()),
+            Input::Environment => Kind::Power,
+        }
+    }
+
+    pub(crate) fn reach(&self) -> Reach {
+        match self.kind() {
+            Kind::Power | Kind::Sbd => Reach::Power,
+            Kind::Switch => Reach::Storage,
+            Kind::Kdump => Reach::Crashed,
+            Kind::Dummy | Kind::NoFence(_) => Reach::Nothing,
+        }
+    }
+
+    pub(super) fn check_kind(&self) -> Result<(), String> {
+        match self.kind() {
+            Kind::NoFence(why) => Err(format!(
+                "{self} is no fence: {why}. Expected an agent that switches the victim off: see docs/fences.md"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the program exists, and that its success means that a victim is silent. Asks a
+    /// ClusterLabs agent for its metadata.
+    pub fn check(&self) -> Result<(), String> {
+        if self.is_own() || self.find().is_some() {
+            return self.check_kind();
+        }
+        Err(format!(
+            "fence agent {:?}: no such program, or not executable{}",
+            self.program,
+            if self.program.contains('/') {
+                ""
+            } else {
+                ", in any folder of PATH"
+            }
+        ))
+    }
+
+    /// Whether this is `ostrakon fence-kill`, which reaches only processes of the same host.
+    pub fn is_kill(&self) -> bool {
+        self.is_own() && self.arguments.iter().any(|argument| argument == "fence-kill")
+    }
+
+    fn is_own(&self) -> bool {
+        self.program == "ostrakon"
+    }
+
+    fn find(&self) -> Option<PathBuf> {
+        let executable = |path: &Path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok();
+        if self.program.contains('/') {
+            return Some(PathBuf::from(&self.program)).filter(|path| executable(path));
+        }
+        let folders = std::env::var_os("PATH")?;
+        std::env::split_paths(&folders)
+            .map(|folder| folder.join(&self.program))
+            .find(|path| executable(path))
+    }
+
+    fn command(&self) -> Command {
+        // The child resolves this path between fork and exec. It is this program, even if its file
+        // was replaced meanwhile.
+        let program = if self.is_own() {
+            "/proc/self/exe"
+        } else {
+            &self.program
+        };
+        let mut command = Command::new(program);
+        command.args(&self.arguments);
+        command
+    }
+
+    /// Runs the agent with these lines, for `limit` at most. `Ok` means that the agent confirmed.
+    pub fn run(&self, input: &str, limit: Duration) -> Result<(), AgentError> {
+        self.run_command(self.command(), input, limit).map(drop)
+    }
+
+    fn run_command(&self, command: Command, input: &str, limit: Duration) -> Result<Output, AgentError> {
+        let agent = self.to_string();
+        let output = match child::run(command, input, limit) {
+            Ok(output) if output.is_success() => return Ok(output),
+            Ok(output) => output,
+            Err(error) => return Err(AgentError::Start { agent, error }),
+        };
+        let stderr = without_values(output.message(), input);
+        Err(match output.status {
+            Some(status) => AgentError::Refused {
+                agent,
+                status,
+                stderr,
+            },
+            None => AgentError::TimedOut { agent, limit, stderr },
+        })
+    }
+}
+
+/// Removes the values of the parameters from an agent's message. Agents repeat a parameter that
+/// they do not know, and that may be the password of another agent.
+fn without_values(mut said: String, input: &str) -> String {
+    for line in input.lines() {
+        if let Some((key, _)) = line.split_once('=') {
+            said = said.replace(&printable(line.as_bytes()), &format!("{key}=..."));
+        }
+    }
+    said
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or_default()
+}
+
+impl fmt::Display for FenceAgent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.program)?;
+        self.arguments
+            .iter()
+            .try_for_each(|argument| write!(f, " {argument}"))
+    }
+}

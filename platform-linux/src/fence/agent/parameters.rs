@@ -1,0 +1,135 @@
+//! Joins the parameters of the map and of the command line for one agent.
+
+use std::time::Duration;
+
+use super::kind::{self, Kind};
+use super::{FenceAgent, Input};
+use crate::fence::keys::{self, Target};
+use crate::fence::map::Told;
+use crate::fence::params::Pairs;
+
+/// Seconds that `fence_sbd` waits with the usual `msgwait` for multipath. Its metadata cannot tell.
+const SBD_SECONDS: u64 = 120;
+
+/// Seconds that `fence_ovh` always sleeps.
+const OVH_SECONDS: u64 = 150;
+
+/// Longest time in a parameter that is believed, in seconds.
+const SECONDS_MAX: u64 = 3600;
+
+impl FenceAgent {
+    /// The operator's parameters. The victim's line wins against `*`, and `*` against the command
+    /// line, under every alias.
+    ///
+    /// # Errors
+    /// If one of the three has two values for one parameter, or a parameter does not suit the agent.
+    pub(in crate::fence) fn pairs(&self, told: &Told) -> Result<Pairs, String> {
+        let mut pairs = Pairs::new();
+        for source in [&told.line, &told.common, &self.parameters] {
+            let stronger = pairs.len();
+            for (key, value) in source {
+                if pairs[..stronger].iter().any(|(set, _)| self.compete(set, key)) {
+                    continue;
+                }
+                let is_other =
+                    |pair: &&(String, String)| self.key(&pair.0) == self.key(key) && pair.1 != *value;
+                if let Some((other, _)) = pairs.iter().find(is_other) {
+                    return Err(format!(
+                        "{other}= and {key}= are one parameter of {self}, but have different values. Remove one"
+                    ));
+                }
+                pairs.push((key.clone(), value.clone()));
+            }
+        }
+        if self.kind() == Kind::Switch && keys::value(&pairs, "action") == Some("reboot") {
+            return Err(format!(
+                "action=reboot: {self} would connect a victim again that still runs. Leave it out for this agent"
+            ));
+        }
+        Ok(pairs)
+    }
+
+    /// The one name of a parameter. Scripts know no aliases.
+    fn key(&self, key: &str) -> String {
+        if self.input == Input::Environment {
+            return keys::spelling(key);
+        }
+        match self.metadata() {
+            // fence_virt has a third name for the plug.
+            Some(metadata) if key == "domain" && metadata.has("use_uuid") => "plug".to_owned(),
+            Some(metadata) => keys::canonical(metadata.successor(key).unwrap_or(key)),
+            None => keys::canonical(key),
+        }
+    }
+
+    fn compete(&self, one: &str, other: &str) -> bool {
+        match self.input {
+            Input::Lines => keys::compete(&self.key(one), &self.key(other)),
+            Input::Environment => self.key(one) == self.key(other),
+        }
+    }
+
+    /// Writes pairs so that an agent with metadata reads what the operator means.
+    pub(super) fn spell(&self, pairs: &mut Pairs) {
+        let Some(metadata) = self.metadata() else { return };
+        for (key, value) in pairs {
+            if key == "domain" {
+                *key = self.key(key);
+            }
+            *key = metadata.spell(key).unwrap_or(key).to_owned();
+            // The agent removes outer blanks, and one pair of quotes.
+            if value.trim() != value || value.starts_with('"') && value.ends_with('"') {
+                *value = format!("\"{value}\"");
+            }
+        }
+    }
+
+    /// Whether the agent may use this parameter.
+    pub(in crate::fence) fn reads(&self, key: &str) -> bool {
+        !self.is_kill() && !self.metadata().is_some_and(|metadata| metadata.lacks(key))
+    }
+
+    /// The keys of a device or a login that have another value on the command line than in the map.
+    pub(in crate::fence) fn overridden<'a>(&'a self, told: &'a Told) -> impl Iterator<Item = &'a str> {
+        let differs = |(key, value): &&(String, String)| {
+            let mapped = told.pairs().find(|pair| self.compete(&pair.0, key));
+            !keys::is_tuning(&self.key(key)) && mapped.is_some_and(|pair| pair.1 != *value)
+        };
+        self.parameters
+            .iter()
+            .filter(differs)
+            .map(|(key, _)| key.as_str())
+    }
+
+    /// What the agent switches off with these pairs. `None` if its metadata does not tell, or if
+    /// the victim's plug is missing.
+    pub(in crate::fence) fn target(&self, pairs: &Pairs) -> Option<Target> {
+        let is_bmc = kind::ignores_plug(self.metadata()?);
+        let counts = |key: &str| self.reads(key) && !(is_bmc && self.key(key) == "plug");
+        let name = if is_bmc { "ip" } else { "plug" };
+        keys::value(pairs, name).filter(|_| counts(name))?;
+        Some(Target::of(pairs.iter().filter(|(key, _)| counts(key))))
+    }
+
+    /// How long the agent may wait until a victim is off, if it tells.
+    pub(in crate::fence) fn time_needed(&self, pairs: &Pairs) -> Option<Duration> {
+        let metadata = self.metadata()?;
+        let parse = |text: &str| text.parse().ok().map(|seconds: u64| seconds.min(SECONDS_MAX));
+        let given = |key| keys::value(pairs, key).and_then(parse);
+        let default = |key| metadata.default_of(key).and_then(parse);
+        let seconds = |key| given(key).or_else(|| default(key));
+        // 0 means without a limit.
+        let power = given("power_timeout").filter(|&seconds| seconds > 0);
+        let wait = match self.kind() {
+            Kind::Kdump => seconds("timeout")?,
+            Kind::Sbd => power.unwrap_or(SBD_SECONDS),
+            _ if metadata.name == "fence_ovh" => OVH_SECONDS,
+            _ => power
+                .or_else(|| default("power_timeout"))
+                .or_else(|| seconds("timeout"))?,
+        };
+        let pauses: u64 = ["delay", "power_wait"].into_iter().filter_map(seconds).sum();
+        // Agents count only the pauses between their requests.
+        Some(Duration::from_secs(wait + wait.div_ceil(2) + pauses))
+    }
+}

@@ -1,0 +1,173 @@
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Instant;
+
+use super::*;
+
+struct Script(tempfile::TempDir);
+
+impl Script {
+    fn new(body: &str) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("agent");
+        fs::write(
+            &path,
+            format!("#!/bin/sh\ncd {}\n{body}\n", folder.path().display()),
+        )
+        .unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        Self(folder)
+    }
+
+    fn agent(&self) -> FenceAgent {
+        // Runs the script with the shell. Another thread's child may still have the file open
+        // for writing, and the kernel would then refuse to execute it.
+        FenceAgent::parse(&format!("/bin/sh {}", self.0.path().join("agent").display())).unwrap()
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join(name)).unwrap()
+    }
+}
+
+const LIMIT: Duration = Duration::from_secs(20);
+
+#[test]
+fn an_agent_reads_its_lines_and_confirms_by_exit_code_0() {
+    let script = Script::new("cat > input");
+    script.agent().run("action=off\nplug=3\n", LIMIT).unwrap();
+    assert_eq!(script.read("input"), "action=off\nplug=3\n");
+}
+
+#[test]
+fn an_agent_that_never_reads_its_input_may_still_confirm() {
+    Script::new("exec <&-; exit 0")
+        .agent()
+        .run("action=off\n", LIMIT)
+        .unwrap();
+}
+
+#[test]
+fn a_refusal_says_the_exit_code_and_what_the_agent_wrote() {
+    let error = Script::new("echo no power switch >&2; exit 3")
+        .agent()
+        .run("", LIMIT)
+        .unwrap_err();
+    let text = error.to_string();
+    assert!(matches!(error, AgentError::Refused { .. }));
+    assert!(
+        text.contains("exit code 3") && text.contains("no power switch"),
+        "{text}"
+    );
+    let text = Script::new("kill -9 $$")
+        .agent()
+        .run("", LIMIT)
+        .unwrap_err()
+        .to_string();
+    assert!(text.contains("signal 9"), "{text}");
+}
+
+/// The log is for every administrator, the fence map for root alone.
+#[test]
+fn what_an_agent_repeats_of_its_parameters_is_not_passed_on() {
+    for cut in [0, 993] {
+        let script = Script::new(&format!(
+            "printf '%{cut}s\n' '' >&2; sed 's/^/unknown option /' >&2; exit 1"
+        ));
+        let error = script.agent().run("community=hunter2\n", LIMIT).unwrap_err();
+        let text = error.to_string();
+        assert!(!text.contains("hunt"), "{text}");
+        assert!(cut > 0 || text.contains("unknown option community="), "{text}");
+    }
+}
+
+#[test]
+fn a_slow_agent_is_killed_with_all_it_started() {
+    let script = Script::new("sleep 100 & echo $! > grandchild; echo working >&2; wait");
+    let begun = Instant::now();
+    let error = script.agent().run("", Duration::from_millis(300)).unwrap_err();
+    assert!(begun.elapsed() < Duration::from_secs(5));
+    assert!(matches!(error, AgentError::TimedOut { .. }), "{error}");
+    assert!(error.to_string().contains("working"), "{error}");
+    let pid = script.read("grandchild").trim().to_owned();
+    for _ in 0..500 {
+        // A zombie is dead too.
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        if stat.is_empty() || stat.contains(") Z ") {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    panic!("the agent's child {pid} is still alive");
+}
+
+#[test]
+fn an_absent_agent_is_found_out_beforehand_and_fails_when_run() {
+    for line in ["/nonexistent/fence_x", "program_that_nobody_has --arg"] {
+        let agent = FenceAgent::parse(line).unwrap();
+        assert!(agent.check().unwrap_err().contains("no such program"));
+        assert!(matches!(agent.run("", LIMIT), Err(AgentError::Start { .. })));
+    }
+    for line in ["/bin/sh", "sh -c true", "ostrakon fence-kill"] {
+        FenceAgent::parse(line).unwrap().check().unwrap();
+    }
+    assert!(FenceAgent::parse("  ").is_err());
+}
+
+#[test]
+fn a_password_on_the_command_line_is_refused_without_repeating_it() {
+    for line in [
+        "fence_ipmilan,ip=1,passwd=hunter2",
+        "x,password=hunter2",
+        "x,snmp_priv_passwd=hunter2",
+        "x,community=hunter2",
+        "x,apikey=hunter2",
+    ] {
+        let error = FenceAgent::parse(line).unwrap_err();
+        assert!(
+            error.contains("--fence-map") && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+    FenceAgent::parse("fence_ipmilan,password_script=/etc/ostrakon/password").unwrap();
+}
+
+#[test]
+fn a_plug_for_every_victim_is_refused() {
+    for pair in ["plug=2", "port=2", "nodename=b"] {
+        let error = FenceAgent::parse(&format!("fence_apc,ip=10.1.0.9,{pair}")).unwrap_err();
+        assert!(error.contains(pair) && error.contains("--fence-map"), "{error}");
+    }
+}
+
+#[test]
+fn an_agent_that_would_not_read_who_the_victim_is_is_refused() {
+    for line in [
+        "fence_ipmilan -a 10.0.0.1 -o off",
+        "/usr/sbin/fence_virt --verbose",
+    ] {
+        let error = FenceAgent::parse(line).unwrap_err();
+        assert!(error.contains("reads no standard input"), "{error}");
+    }
+}
+
+#[test]
+fn an_agent_that_reads_nothing_and_does_not_end_is_killed_whatever_it_is_told() {
+    let begun = Instant::now();
+    let error = Script::new("exec sleep 100")
+        .agent()
+        .run(&"x".repeat(1 << 20), Duration::from_millis(200))
+        .unwrap_err();
+    assert!(matches!(error, AgentError::TimedOut { .. }), "{error}");
+    assert!(begun.elapsed() < Duration::from_secs(10));
+}
+
+#[test]
+fn an_agent_that_floods_standard_error_is_not_held_up() {
+    let script = Script::new("head -c 3000000 /dev/zero | tr '\\0' 'x' >&2; exit 1");
+    let error = script.agent().run("", LIMIT).unwrap_err();
+    let AgentError::Refused { stderr, .. } = error else {
+        panic!("{error}");
+    };
+    assert!(stderr.len() <= 1024);
+}

@@ -1,0 +1,132 @@
+//! Finds mistakes in the agents and their map before the first fence. Asks no fence device.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{Chain, TIME_DEFAULT};
+use crate::fence::map::{Section, Sections};
+use crate::fence::{FenceAgent, Reach, keys};
+
+impl Chain<'_> {
+    /// Checks that each section has an agent, and that each agent gets clear parameters.
+    ///
+    /// # Errors
+    /// The first mistake, and what to do.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let sections = self.sections()?;
+        for agent in self.agents {
+            let section = sections.of(agent);
+            if agent.names_section() && section.name().is_none() {
+                return Err(format!(
+                    "{agent} has section={0}; expected [{0}] in the fence map",
+                    agent.section()
+                ));
+            }
+            for (line, told) in section.every_told() {
+                self.pairs(&sections, agent, &told)
+                    .map_err(|why| self.at(line, &why))?;
+            }
+            self.check_targets(section, agent)?;
+        }
+        let is_unread = |section: &&Section| self.readers(&sections, section).next().is_none();
+        let unread = sections
+            .iter()
+            .filter(is_unread)
+            .find_map(|section| section.begins);
+        if unread.is_none() || self.agents.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(self.agents.iter().map(|agent| format!("[{}]", agent.section())));
+        let why = format!(
+            "no agent reads the lines that begin here; expected them after {}. Move or remove them",
+            names.join(" or ")
+        );
+        Err(self.at(unread, &why))
+    }
+
+    /// Refuses two hosts that differ only in parameters which this agent ignores.
+    pub(super) fn check_targets(&self, section: &Section, agent: &FenceAgent) -> Result<(), String> {
+        let Some((first, second)) = section.collision(|told| agent.target(&agent.pairs(told).ok()?)) else {
+            return Ok(());
+        };
+        let why = format!(
+            "{agent} would switch off the same machine as for line {first}, because it ignores what differs. Give each host \
+             its own plug, or the ip= of its own BMC"
+        );
+        Err(self.at(Some(second), &why))
+    }
+
+    /// The time that all agents together may need for the slowest host.
+    pub(crate) fn time_needed(&self) -> Duration {
+        let sections = self.sections().unwrap_or_else(|_| Sections::without_map());
+        let longest = |agent: &FenceAgent| {
+            let pairs = sections
+                .of(agent)
+                .every_told()
+                .flat_map(|(_, told)| agent.pairs(&told));
+            pairs.map(|pairs| self.need(agent, &pairs)).max()
+        };
+        TIME_DEFAULT.max(self.agents.iter().filter_map(longest).sum())
+    }
+
+    /// What may keep a fence from working within `time_max`, and what to do.
+    pub(crate) fn warnings(&self, time_max: Duration) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let needed = self.time_needed();
+        if needed > time_max.max(TIME_DEFAULT) {
+            warnings.push(format!(
+                "the fence agents may need {} s, but are killed after {} ms. Leave out --fence-timeout-ms, or raise it",
+                needed.as_secs(),
+                time_max.as_millis()
+            ));
+        }
+        for agent in self.agents {
+            let words = match agent.reach() {
+                Reach::Nothing => "switches nothing off. Use it only for trials",
+                Reach::Storage => {
+                    "cuts a port, and ends no program. Reboot a fenced host before you enable its port"
+                }
+                Reach::Crashed if self.agents.len() == 1 => {
+                    "confirms only after a crash of the kernel. Add an agent that switches the power"
+                }
+                Reach::Crashed | Reach::Power => continue,
+            };
+            warnings.push(format!("{agent} {words}"));
+        }
+        if let Ok(sections) = self.sections() {
+            warnings.extend(
+                sections
+                    .iter()
+                    .flat_map(|section| self.unknown_keys(&sections, section)),
+            );
+        }
+        warnings
+    }
+
+    fn unknown_keys(&self, sections: &Sections, section: &Section) -> Vec<String> {
+        let readers = || self.readers(sections, section).filter(|agent| !agent.is_kill());
+        let (mut seen, mut warnings) = (BTreeSet::new(), Vec::new());
+        for (line, told) in section.every_told() {
+            for (key, _) in told.pairs().filter(|(key, _)| seen.insert(key.clone())) {
+                let is_read = keys::names_machine(key) || readers().any(|agent| agent.reads(key));
+                if let Some(agent) = readers().next().filter(|_| !is_read) {
+                    let why =
+                        format!("{agent} has no parameter {key}=, and ignores it. Correct or remove it");
+                    warnings.push(self.at(line, &why));
+                }
+            }
+        }
+        warnings
+    }
+
+    fn readers(&self, sections: &Sections, section: &Section) -> impl Iterator<Item = &FenceAgent> {
+        (self.agents.iter()).filter(move |agent| sections.of(agent).name() == section.name())
+    }
+
+    fn at(&self, line: Option<usize>, why: &str) -> String {
+        match self.map.zip(line) {
+            Some((map, line)) => map.named(format_args!("line {line}: {why}")),
+            None => why.to_owned(),
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! The fence agents of a host in their order, each with its section of the fence map.
+
+mod examine;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use std::time::{Duration, Instant};
+
+use ostrakon_core::format::LogEntry;
+use ostrakon_core::format::ids::VolumeId;
+
+use super::agent::Call;
+use super::known::is_here;
+use super::map::{Sections, Told, line_to_add};
+use super::params::{Claim, Pairs, published};
+use super::{FenceAgent, FenceMap};
+
+pub(crate) use status::{HostStatus, host_at};
+
+/// Time for all agents together, unless they say that they need more.
+const TIME_DEFAULT: Duration = Duration::from_secs(30);
+
+/// Agents and their map. Each method reads the map again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Chain<'a> {
+    agents: &'a [FenceAgent],
+    map: Option<&'a FenceMap>,
+}
+
+/// Who fences whom.
+#[derive(Clone, Copy)]
+pub(super) struct Parties<'a> {
+    pub(super) own: &'a LogEntry,
+    pub(super) victim: &'a LogEntry,
+    /// Whether the victim is known to be a process of this host.
+    pub(super) share_host: bool,
+}
+
+impl<'a> Chain<'a> {
+    pub(crate) const fn new(agents: &'a [FenceAgent], map: Option<&'a FenceMap>) -> Self {
+        Self { agents, map }
+    }
+
+    /// Whether an agent would be asked to fence `victim`. Asks no fence device.
+    ///
+    /// # Errors
+    /// Why each agent would not, and what to do.
+    pub(crate) fn can_fence(&self, own: &LogEntry, victim: &LogEntry) -> Result<(), String> {
+        let sections = self.sections()?;
+        let parties = Parties {
+            own,
+            victim,
+            share_host: false,
+        };
+        let mut failures = Vec::new();
+        for agent in self.agents {
+            match agent.check().and_then(|()| self.aim(&sections, agent, parties)) {
+                Ok(_) => return Ok(()),
+                Err(why) => failures.push(why),
+            }
+        }
+        failures.dedup();
+        if failures.is_empty() {
+            return Err("this host has no fence agent".to_owned());
+        }
+        Err(failures.join("; "))
+    }
+
+    /// The line that the map needs so that each agent can fence `host`.
+    pub(crate) fn missing_line(&self, host: &LogEntry) -> Option<String> {
+        let map = self.map?;
+        let Ok(sections) = map.read() else {
+            return Some(line_to_add(Some(map), None, host.addr.ip()));
+        };
+        let mut used = self.agents.iter().map(|agent| sections.of(agent));
+        let lacking = used.find(|section| section.find(host).is_none())?;
+        Some(line_to_add(Some(map), lacking.name(), host.addr.ip()))
+    }
+
+    /// Asks the agents one after the other, and returns the call that was confirmed. They share
+    /// `time_max` by their needs.
+    pub(super) fn fence(
+        &self,
+        volume: VolumeId,
+        parties: Parties<'_>,
+        time_max: Duration,
+        failures: &mut Vec<String>,
+    ) -> Option<Call> {
+        let sections = self.sections().map_err(|why| failures.push(why)).ok()?;
+        let host = *parties.victim;
+        let claim = Claim::of(published(&host.fence_param));
+        failures.extend(claim.refused.iter().map(|part| {
+            format!("ignored {part:?}, which the victim published: a host may publish only its plug")
+        }));
+        let mut calls = Vec::new();
+        for agent in self.agents.iter().cloned() {
+            match self.aim(&sections, &agent, parties) {
+                Ok(pairs) => calls.push(Call {
+                    agent,
+                    volume,
+                    host,
+                    pairs,
+                }),
+                Err(why) => failures.push(why),
+            }
+        }
+        failures.dedup();
+        let begun = Instant::now();
+        let need = |call: &Call| self.need(&call.agent, &call.pairs);
+        let mut needs: Duration = calls.iter().map(need).sum();
+        let mut remedy = None;
+        for call in calls {
+            let left = time_max.saturating_sub(begun.elapsed());
+            match call.fence(left.mul_f64(need(&call).div_duration_f64(needs))) {
+                Ok(()) => return Some(call),
+                Err(error) => failures.push(error.to_string()),
+            }
+            needs -= need(&call);
+            let section = sections.of(&call.agent);
+            let has_line = section.find(&host).is_some_and(|told| !told.line.is_empty());
+            if !has_line && claim.text.is_empty() && !is_here(host.addr.ip(), parties.own.addr.ip()) {
+                remedy = Some(line_to_add(self.map, section.name(), host.addr.ip()));
+            }
+        }
+        failures.extend(remedy.map(|remedy| format!("the plug of the victim is not known: {remedy}")));
+        None
+    }
+
+    fn sections(&self) -> Result<Sections, String> {
+        self.map
+            .map_or_else(|| Ok(Sections::without_map()), FenceMap::read)
+    }
+
+    /// The time for one agent. It is never zero.
+    fn need(&self, agent: &FenceAgent, pairs: &Pairs) -> Duration {
+        let least = TIME_DEFAULT / self.agents.len() as u32;
+        agent.time_needed(pairs).map_or(least, |needed| needed.max(least))
+    }
+
+    /// The parameters with which `agent` fences the victim, or why it must not be asked.
+    fn aim(&self, sections: &Sections, agent: &FenceAgent, parties: Parties<'_>) -> Result<Pairs, String> {
+        agent.check_kind()?;
+        let section = sections.of(agent);
+        let told = self.told(sections, agent, parties.victim)?;
+        if !agent.is_kill() && parties.have_one_plug(section.find(parties.own), &told) {
+            return Err(format!(
+                "{agent} was not asked, because the victim has the address or the plug of this host, which would be \
+                 switched off. If the victim left something behind here, reboot this host. If it runs elsewhere, {}",
+                line_to_add(self.map, section.name(), parties.victim.ballot.rid)
+            ));
+        }
+        self.check_targets(section, agent)?;
+        self.pairs(sections, agent, &told)
+    }
+
+    fn told(&self, sections: &Sections, agent: &FenceAgent, host: &LogEntry) -> Result<Told, String> {
+        let section = sections.of(agent);
+        section.find(host).ok_or_else(|| {
+            let remedy = line_to_add(self.map, section.name(), host.addr.ip());
+            format!("no line for the victim at {}: {remedy}", host.addr)
+        })
+    }
+
+    /// An agent's parameters. If agents share lines, and the command line contradicts these, it is
+    /// not known whose device they name. A guess could switch off the wrong machine.
+    fn pairs(&self, sections: &Sections, agent: &FenceAgent, told: &Told) -> Result<Pairs, String> {
+        let shares =
+            |other: &&FenceAgent| *other != agent && sections.of(other).name() == sections.of(agent).name();
+        for key in agent.overridden(told) {
+            if let Some(other) = self.agents.iter().filter(shares).find(|other| other.reads(key)) {
+                let remedy = match agent.section() {
+                    name if name == other.section() => {
+                        "Add ,section=NAME to the agent, and [NAME]".to_owned()
+                    }
+                    name => format!("Add [{name}]"),
+                };
+                return Err(format!(
+                    "{agent} has its own {key}=, but shares another with {other} in the fence map; expected a section for \
+                     each fence device. {remedy} to the end of the map, followed by the lines for this agent"
+                ));
+            }
+        }
+        agent.pairs(told)
+    }
+}
+
+impl Parties<'_> {
+    /// Whether an agent with these parameters for the victim would switch off this host.
+    fn have_one_plug(&self, own: Option<Told>, victim: &Told) -> bool {
+        if self.share_host {
+            return true;
+        }
+        let is_here = || is_here(self.victim.addr.ip(), self.own.addr.ip());
+        if let Some(target) = victim.target() {
+            let own = own.and_then(|own| own.target());
+            return own.is_some_and(|own| own.overlaps(&target) || own.has_names_of(&target) && is_here());
+        }
+        let claim = Claim::of(published(&self.victim.fence_param));
+        if claim.text.is_empty() {
+            return is_here();
+        }
+        claim == Claim::of(published(&self.own.fence_param))
+    }
+}

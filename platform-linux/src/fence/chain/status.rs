@@ -1,0 +1,128 @@
+//! Asks the agents whether hosts are on. That tests addresses, passwords and plugs.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid, Term, VolumeId};
+use ostrakon_core::format::{FenceParam, LogEntry};
+
+use super::Chain;
+use crate::fence::agent::Call;
+use crate::fence::map::{Line, Sections, Told, Who};
+use crate::fence::{FenceAgent, Power, fence_param};
+
+/// After this many time-outs, an agent is not asked for further hosts.
+const TIME_OUTS_MAX: usize = 2;
+
+/// What one agent says about one host.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct HostStatus {
+    /// The host, as the map names it.
+    pub(crate) host: String,
+    pub(crate) agent: String,
+    pub(crate) power: Power,
+}
+
+/// A host of which only the server address and the published plug are known.
+pub(crate) fn host_at(addr: SocketAddr, fence_param: FenceParam) -> LogEntry {
+    LogEntry {
+        ballot: Ballot {
+            term: Term(0),
+            rid: Rid::new(u64::MAX).expect("not 0"),
+        },
+        host: HostId(0),
+        boot: BootId([0; 16]),
+        addr,
+        quiet_ms: 0,
+        fence_confirmed: false,
+        fence_param,
+    }
+}
+
+impl Chain<'_> {
+    /// Asks each agent that has parameters for `host`. Each has `limit`.
+    pub(crate) fn status_of(&self, volume: VolumeId, host: &LogEntry, limit: Duration) -> Vec<HostStatus> {
+        let Ok(sections) = self.sections() else {
+            return Vec::new();
+        };
+        let ask = |agent: &FenceAgent| {
+            let told = sections.of(agent).find(host)?;
+            Some(HostStatus {
+                host: host.addr.ip().to_string(),
+                agent: agent.to_string(),
+                power: self.power(&sections, agent, &told, (volume, *host), limit),
+            })
+        };
+        self.agents.iter().filter_map(ask).collect()
+    }
+
+    /// Asks each agent for each host of the map. Each call has `limit`. The calls follow one
+    /// another, because many power switches allow one login at a time.
+    ///
+    /// # Errors
+    /// If the map cannot be read.
+    pub(crate) fn status_of_all(&self, volume: VolumeId, limit: Duration) -> Result<Vec<HostStatus>, String> {
+        let sections = self.sections()?;
+        let used = self.agents.iter().map(|agent| sections.of(agent));
+        let everywhere = Vec::from_iter(used.flat_map(|section| &section.lines));
+        let mut all = Vec::new();
+        for agent in self.agents {
+            let section = sections.of(agent);
+            let mut lines = Vec::from_iter(section.lines.iter().map(|line| (line, Ok(section.told(line)))));
+            // This section may have forgotten a host of another one.
+            for &line in &everywhere {
+                if lines
+                    .iter()
+                    .all(|(known, _)| known.who.is_another_host(&line.who))
+                {
+                    lines.push((line, self.told(&sections, agent, &host_of(line))));
+                }
+            }
+            let mut time_outs = 0;
+            for (line, told) in lines {
+                let begun = Instant::now();
+                let power = match told {
+                    Ok(_) if time_outs == TIME_OUTS_MAX => Power::Failed(format!(
+                        "{agent}: not asked, because it gave no answer for other hosts"
+                    )),
+                    Ok(told) => self.power(&sections, agent, &told, (volume, host_of(line)), limit),
+                    Err(why) => Power::Failed(why),
+                };
+                time_outs += usize::from(begun.elapsed() >= limit);
+                let (host, agent) = (line.who.to_string(), agent.to_string());
+                all.push(HostStatus { host, agent, power });
+            }
+        }
+        Ok(all)
+    }
+
+    fn power(
+        &self,
+        sections: &Sections,
+        agent: &FenceAgent,
+        told: &Told,
+        (volume, host): (VolumeId, LogEntry),
+        limit: Duration,
+    ) -> Power {
+        let call = |pairs| Call {
+            agent: agent.clone(),
+            volume,
+            host,
+            pairs,
+        };
+        let pairs = agent
+            .check_kind()
+            .and_then(|()| self.pairs(sections, agent, told));
+        pairs.map_or_else(Power::Failed, |pairs| call(pairs).status(limit))
+    }
+}
+
+fn host_of(line: &Line) -> LogEntry {
+    let mut host = host_at((Ipv4Addr::UNSPECIFIED, 0).into(), FenceParam::default());
+    match &line.who {
+        Who::Addresses(addresses) => host.addr = (addresses[0].0, addresses[0].1.unwrap_or(0)).into(),
+        Who::Param(text) => host.fence_param = fence_param(text).unwrap_or_default(),
+        Who::Rid(rid) => host.ballot.rid = *rid,
+    }
+    host
+}

@@ -1,0 +1,252 @@
+//! Tests with agents that write down what they are asked.
+
+use std::fs;
+use std::process::Command;
+use std::sync::{Arc, mpsc};
+
+use ostrakon_core::platform::fence::FenceRequest;
+
+use super::*;
+use crate::fence::bench::{means, victim};
+use crate::fence::trial::find_trouble;
+use crate::fence::{FenceReport, Fencer, Means, Power};
+use crate::sys::child;
+
+const POWER: &str = r#"<action name="on" automatic="0"/><action name="off"/><action name="status"/>"#;
+const LONG: Duration = Duration::from_secs(60);
+
+struct Rack {
+    folder: tempfile::TempDir,
+    means: Means,
+}
+
+fn with_parameters(names: &[&str]) -> String {
+    String::from_iter(names.iter().map(|name| format!("<parameter name=\"{name}\"/>"))) + POWER
+}
+
+impl Rack {
+    fn new(map: &str) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let means = Means {
+            time_max: LONG,
+            ..means(&[], folder.path())
+        };
+        let mut rack = Self { folder, means };
+        rack.write("map", map);
+        rack.means.map = Some(FenceMap::open(&rack.folder.path().join("map")).unwrap());
+        rack
+    }
+
+    /// Another process writes. The child of another test could inherit a file that is open here,
+    /// and the kernel would then refuse to execute it.
+    fn write(&self, name: &str, text: &str) {
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", "cat >$0; chmod 700 $0", name])
+            .current_dir(&self.folder);
+        assert!(child::run(command, text, LONG).unwrap().is_success());
+    }
+
+    /// Adds an agent. Its `body` finds the input in `$asked`.
+    fn agent(mut self, line: &str, metadata: &str, body: &str) -> Self {
+        let script = format!(
+            "#!/bin/sh\ncd ${{0%/*}}\nasked=$(grep -v ^ostrakon | paste -sd' ')\n\
+             [ \"$asked\" = action=metadata ] && exec echo '<resource-agent>{metadata}</resource-agent>'\n\
+             echo \"$asked\" >>log\n{body}\n"
+        );
+        self.write(line.split(',').next().unwrap(), &script);
+        let agent = FenceAgent::parse(&format!("{}/{line}", self.folder.path().display()));
+        self.means.agents.push(agent.unwrap());
+        self
+    }
+
+    fn start_fence(&self) -> (Fencer, FenceReport) {
+        let (wake, woken) = mpsc::channel();
+        let mut fencer = Fencer::new(self.means.clone(), Arc::new(move || wake.send(()).unwrap()));
+        let victim = victim("10.0.0.2:7", "");
+        fencer.start(&FenceRequest { victim, attempt: 1 });
+        woken.recv_timeout(LONG / 2).unwrap();
+        let report = fencer.next_report().unwrap();
+        (fencer, report)
+    }
+
+    fn fences(&self) -> bool {
+        let (fencer, report) = self.start_fence();
+        fencer.finish();
+        report.how.is_some()
+    }
+
+    fn log(&self) -> Vec<String> {
+        let log = fs::read_to_string(self.folder.path().join("log"));
+        log.unwrap_or_default().lines().map(str::to_owned).collect()
+    }
+
+    fn expect_refusal(&self, words: &str) {
+        let error = self.means.chain().check().unwrap_err();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[test]
+fn the_line_of_a_host_wins_under_every_alias() {
+    let metadata = format!(r#"<parameter name="rack" obsoletes="shelf"/>{POWER}"#);
+    for keys in [
+        ["ip", "ipaddr"],
+        ["username", "login"],
+        ["systems_uri", "systems-uri"],
+        ["passwd", "password_script"],
+        ["rack", "shelf"],
+    ] {
+        for [own, common] in [keys, [keys[1], keys[0]]] {
+            let rack = Rack::new(&format!("* {common}=all\n10.0.0.2 {own}=own plug=1"));
+            let rack = rack.agent("fence_x", &metadata, "");
+            assert!(rack.fences());
+            assert_eq!(rack.log(), [format!("action=off {own}=own plug=1")]);
+        }
+    }
+    let rack = Rack::new("10.0.0.2 IP=own plug=' 1'");
+    let rack = rack.agent("fence_x,ipaddr=all,uuid=all", &with_parameters(&["ip"]), "");
+    assert!(rack.fences());
+    assert_eq!(rack.log(), ["action=off ip=own plug=\" 1\""]);
+    let rack = Rack::new("10.0.0.2 ip=a ipaddr=b").agent("x", "", "");
+    rack.expect_refusal("line 1: ip= and ipaddr= are one parameter");
+}
+
+#[test]
+fn each_agent_gets_only_its_section() {
+    let map = "* password=1\n10.0.0.2 ip=bmc plug=0\n[pdu]\n* ip=a\n10.0.0.2 plug=2\n[b]\n10.0.0.2 plug=3";
+    let rack = Rack::new(map).agent("bmc", "", "false").agent("pdu", "", "");
+    rack.expect_refusal("line 6: no agent reads");
+    let rack = rack.agent("pdu,section=b", "", "grep -q plug=3 log");
+    assert_eq!(rack.means.chain().check(), Ok(()));
+    assert!(rack.fences());
+    let told = ["ip=bmc plug=0 password=1", "plug=2 ip=a", "plug=3 section=b"];
+    assert_eq!(rack.log(), told.map(|told| format!("action=off {told}")));
+    rack.agent("pdu,section=c", "", "").expect_refusal("expected [c]");
+}
+
+#[test]
+fn an_agent_with_its_own_device_never_gets_that_of_another() {
+    let rack = Rack::new("* password=1\n10.0.0.2 ip=bmc plug=2");
+    let rack = rack.agent("bmc", "", "false").agent("pdu,ipaddr=pdu", "", "");
+    rack.expect_refusal("Add [pdu]");
+    assert!(!rack.fences());
+    assert_eq!(rack.log().len(), 1);
+}
+
+#[test]
+fn one_bmc_for_two_hosts_is_refused() {
+    let map = "* ip=a\n10.0.0.1 plug=1\n10.0.0.2 plug=2";
+    let rack = Rack::new(map).agent("fence_x", &with_parameters(&["ip", "plug", "port_as_ip"]), "");
+    rack.expect_refusal("the same machine as for line 2");
+    assert!(!rack.fences());
+    assert!(
+        Rack::new(map)
+            .agent("fence_x", &with_parameters(&["ip", "plug"]), "")
+            .fences()
+    );
+}
+
+#[test]
+fn an_agent_whose_success_proves_nothing_is_refused_and_never_asked() {
+    let unfences = POWER.replace('0', "1");
+    for (name, metadata) in [
+        ("fence_scsi", ""),
+        ("fence_mpath", ""),
+        ("fence_heuristics_ping", POWER),
+        ("fence_evacuate", POWER),
+        ("fence_x", &with_parameters(&["crosscableip"])),
+        ("fence_x", &unfences),
+        ("fence_x", r#"<action name="reboot"/>"#),
+    ] {
+        let rack = Rack::new("*").agent(name, metadata, "");
+        assert!(rack.means.agents[0].check().unwrap_err().contains("is no fence"));
+        assert!(!rack.fences() && rack.log().is_empty(), "{name} {metadata}");
+    }
+    assert!(FenceAgent::parse("env fence_scsi").unwrap().check().is_err());
+    assert!(Rack::new("*").agent("fence_brocade", &unfences, "").fences());
+    let rack = Rack::new("* action=reboot").agent("fence_brocade", &unfences, "");
+    rack.expect_refusal("connect a victim again");
+}
+
+#[test]
+fn sbd_confirms_only_a_message_that_it_has_sent_and_waited_for() {
+    for (off, cycle, confirms, calls) in [
+        ("echo Success: Powered OFF", "false", true, 1),
+        ("echo Success: Already OFF", "false", false, 2),
+        ("echo Success: Already OFF", "true", true, 2),
+        ("echo Success: Powered OFF; echo ERROR: >&2", "false", false, 2),
+    ] {
+        let body = format!("case $asked in *onoff*) ;; *reboot*cycle*) {cycle} ;; *) {off} ;; esac");
+        let rack = Rack::new("*").agent("fence_x", &with_parameters(&["sbd_path"]), &body);
+        assert_eq!((rack.fences(), rack.log().len()), (confirms, calls), "{off}");
+    }
+}
+
+#[test]
+fn a_reboot_is_confirmed_when_the_victim_is_off() {
+    let map = "10.0.0.2 plug=2 action=reboot";
+    let slow_on = "case $asked in *=off*) ;; *) while [ -e map ]; do sleep 0.05; done ;; esac";
+    let rack = Rack::new(map).agent("fence_x", POWER, slow_on);
+    let (fencer, report) = rack.start_fence();
+    assert!(report.how.is_some());
+    fs::remove_file(rack.folder.path().join("map")).unwrap();
+    fencer.finish();
+    assert_eq!(rack.log(), ["action=off plug=2", "action=on plug=2"]);
+    let rack = Rack::new(map).agent("home_made", POWER, "");
+    assert!(rack.fences());
+    assert_eq!(rack.log(), ["plug=2 action=reboot method=onoff"]);
+}
+
+#[test]
+fn agents_get_the_time_that_they_say_they_need() {
+    assert_eq!(
+        Rack::new("*").agent("x", "", "").means.chain().time_needed(),
+        TIME_DEFAULT
+    );
+    let slow = r#"<parameter name="power_timeout"><content default="150"/></parameter>"#;
+    let metadata = with_parameters(&["delay"]) + slow;
+    let rack = Rack::new("10.0.0.1 plug=1\n10.0.0.2 delay=10 pulg=2").agent("fence_x", &metadata, "");
+    let chain = rack.means.chain();
+    assert_eq!(chain.time_needed(), Duration::from_secs(235));
+    assert!(chain.warnings(LONG)[0].contains("may need 235 s"));
+    assert!(matches!(&chain.warnings(chain.time_needed())[..], [one] if one.contains("no parameter pulg=")));
+}
+
+#[test]
+fn no_agent_hides_the_trial_of_the_next() {
+    let rack = Rack::new("*").agent("fence_a", r#"<action name="off"/>"#, "false");
+    assert_eq!(find_trouble(&rack.means), None);
+    let rack = rack
+        .agent("fence_b", "", "false")
+        .agent("fence_c", POWER, "exit 2");
+    let trouble = find_trouble(&rack.means).unwrap();
+    assert!(
+        trouble.contains("fence_b: not confirmed") && trouble.contains("fence_c says"),
+        "{trouble}"
+    );
+}
+
+#[test]
+fn every_host_of_the_map_is_tried_with_every_agent() {
+    let rack = Rack::new("10.0.0.1 plug=1\n10.0.0.2 plug=2\n[pdu]\n10.0.0.1 plug=1");
+    let rack = rack
+        .agent("fence_x", POWER, "case $asked in *plug=2*) exit 2; esac")
+        .agent("pdu", "", "");
+    let chain = rack.means.chain();
+    let all = chain.status_of_all(rack.means.volume, LONG).unwrap();
+    let powers = Vec::from_iter(all.iter().map(|status| &status.power));
+    assert!(
+        matches!(
+            powers[..],
+            [Power::On, Power::Off, Power::NoStatus, Power::Failed(_)]
+        ),
+        "{all:?}"
+    );
+    assert_eq!(all[3].host, "10.0.0.2");
+    let can_fence = |addr| chain.can_fence(&rack.means.own, &victim(addr, ""));
+    assert_eq!(can_fence("10.0.0.2:7"), Ok(()));
+    assert!(can_fence("10.0.0.3:7").unwrap_err().contains("[pdu] in"));
+    assert!(can_fence("10.0.0.1:8").unwrap_err().contains("plug of this host"));
+    assert_eq!(rack.log().len(), 2);
+}

@@ -1,0 +1,115 @@
+//! What the keys of fence agents mean: which are one parameter, and which select a machine.
+
+use std::collections::BTreeMap;
+
+use super::params::Pairs;
+
+/// Old names of parameters, and their new names. An agent takes the one that it reads last.
+const ALIASES: [(&str, &str); 12] = [
+    ("cmd_prompt", "command_prompt"),
+    ("debug", "debug_file"),
+    ("hidden_page", "page"),
+    ("ipaddr", "ip"),
+    ("login", "username"),
+    ("node_name", "nodename"),
+    ("passwd", "password"),
+    ("passwd_script", "password_script"),
+    ("port", "plug"),
+    ("ribcl", "ribcl_version"),
+    ("secure", "ssh"),
+    ("sudo", "use_sudo"),
+];
+
+/// Two parameters for one thing. An agent that gets both prefers the first.
+const RIVALS: [(&str, &str); 4] = [
+    ("password_script", "password"),
+    ("snmp_priv_passwd_script", "snmp_priv_passwd"),
+    ("ssl_insecure", "ssl_secure"),
+    ("uuid", "plug"),
+];
+
+/// Keys that name a machine by themselves.
+const NAMES: [&str; 6] = ["ip", "plug", "nodename", "uuid", "systems_uri", "target"];
+
+/// The one name of a parameter, under each of its aliases and spellings.
+pub(super) fn canonical(key: &str) -> String {
+    let key = spelling(key);
+    let alias = ALIASES.iter().find(|(old, _)| *old == key);
+    alias.map_or(key, |(_, new)| (*new).to_owned())
+}
+
+/// A key in lower case, and with underscores.
+pub(super) fn spelling(key: &str) -> String {
+    key.to_ascii_lowercase().replace('-', "_")
+}
+
+/// Whether two canonical keys set the same thing.
+pub(super) fn compete(one: &str, other: &str) -> bool {
+    one == other || RIVALS.contains(&(one, other)) || RIVALS.contains(&(other, one))
+}
+
+/// The value of the parameter with this canonical key.
+pub(super) fn value<'a>(pairs: &'a Pairs, key: &str) -> Option<&'a str> {
+    let found = pairs.iter().find(|pair| canonical(&pair.0) == key);
+    found.map(|(_, value)| value.as_str())
+}
+
+pub(super) fn names_machine(key: &str) -> bool {
+    NAMES.contains(&canonical(key).as_str())
+}
+
+/// Whether a parameter contains a secret. The name of a program that prints one is not secret.
+pub(super) fn is_secret(key: &str) -> bool {
+    let words = ["passw", "secret", "token", "community", "apikey"];
+    words.iter().any(|word| key.contains(word)) && !key.ends_with("script")
+}
+
+/// Whether a canonical key says how an agent works, and neither where nor as whom.
+pub(super) fn is_tuning(key: &str) -> bool {
+    let starts = [
+        "action", "method", "delay", "retr", "verbose", "quiet", "debug", "ssl", "ssh", "lanplus", "cipher",
+    ];
+    let ends = ["timeout", "_wait", "_sleep", "_version", "_prompt", "_only"];
+    starts.iter().any(|start| key.starts_with(start)) || ends.iter().any(|end| key.ends_with(end))
+}
+
+fn is_login(key: &str) -> bool {
+    let keys = [
+        "username",
+        "password_script",
+        "identity_file",
+        "privlvl",
+        "auth",
+        "use_sudo",
+    ];
+    is_secret(key) || keys.contains(&key)
+}
+
+/// The parameters that say what is switched off. An unknown parameter may do so.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Target(BTreeMap<String, String>);
+
+impl Target {
+    /// The first value of each parameter counts.
+    pub(super) fn of<'a>(pairs: impl IntoIterator<Item = &'a (String, String)>) -> Self {
+        let mut selecting = BTreeMap::new();
+        for (key, value) in pairs {
+            selecting.entry(canonical(key)).or_insert_with(|| value.clone());
+        }
+        selecting.retain(|key, _| !is_tuning(key) && !is_login(key));
+        Self(selecting)
+    }
+
+    /// Whether both would switch off one machine. A plug may be a list of outlets.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let share = |one: &str, other: &str| one.split(',').any(|plug| other.split(',').any(|it| it == plug));
+        let mut both = self.0.iter().zip(other.0.values());
+        self.0.keys().eq(other.0.keys())
+            && both.all(|((key, one), other)| one == other || key == "plug" && share(one, other))
+    }
+
+    /// Whether both have the same address and plug.
+    pub(super) fn has_names_of(&self, other: &Self) -> bool {
+        NAMES.iter().all(|&key| self.0.get(key) == other.0.get(key))
+    }
+}

@@ -1,0 +1,283 @@
+//! The operator's map from victims to parameters of fence agents.
+//!
+//! Each line is a victim, followed by `key=value` pairs, separated by white space. A value may be in
+//! quotes, and a word that begins with `#` starts a comment. The victim is a server address
+//! (`10.0.0.7` or `10.0.0.7:7000`), a rid, or `param:` and the text that the victim published with
+//! `--fence-param`. The addresses of one host are separated by commas. The line of a rid counts, or
+//! else the first line that matches. Two hosts cannot have the same plug.
+//!
+//! A line such as `[fence_apc]` begins a *section*. That agent reads only its section. Agents
+//! without a section read the lines before the first one.
+//!
+//! The pairs of `*` apply to every victim, unless its own line has the same key. A victim needs its
+//! own line, unless it published its plug or the map has only `*`.
+//!
+//! The file contains passwords, and decides what runs as root. So it must belong to root or to this
+//! user, and nobody else may read or write it.
+
+mod syntax;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use ostrakon_core::format::LogEntry;
+
+use super::FenceAgent;
+use super::keys::{self, Target};
+use super::params::{Claim, Pairs, published};
+use crate::text_file;
+use syntax::Parsed;
+
+pub(super) use syntax::Who;
+
+/// Largest map, in bytes.
+const MAP_BYTES_MAX: u64 = 1 << 20;
+
+/// The operator's parameters for a victim.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Told {
+    /// Pairs of the victim's own line. Empty if it has none.
+    pub(super) line: Pairs,
+    /// Pairs for every victim.
+    pub(super) common: Pairs,
+}
+
+/// A map file. It is read again for each fence, so that the operator can correct it between two
+/// tries.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FenceMap(PathBuf);
+
+/// The content of a map. The first section has no name.
+pub(super) struct Sections(Vec<Section>);
+
+#[derive(Default)]
+pub(super) struct Section {
+    name: Option<String>,
+    /// The number of its first line, if it has one.
+    pub(super) begins: Option<usize>,
+    /// The pairs of all lines `*`, if there is one.
+    common: Option<Pairs>,
+    /// The number of the first line `*`.
+    common_line: Option<usize>,
+    pub(super) lines: Vec<Line>,
+}
+
+/// The line of one victim.
+pub(super) struct Line {
+    number: usize,
+    pub(super) who: Who,
+    pairs: Pairs,
+}
+
+impl FenceMap {
+    /// Opens a map, and checks that it can be read.
+    ///
+    /// # Errors
+    /// The error and its line.
+    pub fn open(path: &Path) -> Result<Self, String> {
+        let map = Self(path.to_owned());
+        // The first check is strict. Later a file that others can read does not prevent a fence,
+        // but one that others can write does.
+        map.parse(0o077).map(|_| map)
+    }
+
+    pub(super) fn read(&self) -> Result<Sections, String> {
+        self.parse(0o022)
+    }
+
+    /// Puts the name of the file before a message.
+    pub(super) fn named(&self, what: impl fmt::Display) -> String {
+        format!("{}: {what}", self.0.display())
+    }
+
+    /// Parses all lines. Refuses a file that gives others any of the permissions in `mode`.
+    fn parse(&self, mode: u32) -> Result<Sections, String> {
+        let named = |what: &dyn fmt::Display| self.named(what);
+        let mut file = File::open(&self.0).map_err(|error| named(&error))?;
+        let meta = file.metadata().map_err(|error| named(&error))?;
+        let own = rustix::process::geteuid().as_raw();
+        if ![0, own].contains(&meta.uid()) {
+            let found = format!("belongs to user {}, expected root or user {own}", meta.uid());
+            return Err(named(&format!("{found}: chown it")));
+        }
+        if meta.mode() & mode != 0 {
+            let found = format!("others may read or write it (mode {:04o})", meta.mode() & 0o7777);
+            return Err(named(&format!(
+                "{found}, but it holds passwords: run chmod 600 on it"
+            )));
+        }
+        let length = meta.len();
+        if length > MAP_BYTES_MAX {
+            return Err(named(&format_args!(
+                "{length} bytes, expected at most {MAP_BYTES_MAX}"
+            )));
+        }
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes).map_err(|error| named(&error))?;
+        let text = text_file::decode(&bytes).map_err(|error| named(&error))?;
+        Sections::parse(&text).map_err(|(line, why)| named(&format_args!("line {line}: {why}")))
+    }
+}
+
+/// Describes which line to add to which file, if agents do not find a victim.
+pub(super) fn line_to_add(map: Option<&FenceMap>, section: Option<&str>, who: impl fmt::Display) -> String {
+    let file = match (map, section) {
+        (Some(FenceMap(path)), Some(section)) => format!("[{section}] in {}", path.display()),
+        (Some(FenceMap(path)), None) => path.display().to_string(),
+        (None, _) => "a file of mode 600, and name that with --fence-map".to_owned(),
+    };
+    format!("add the line \"{who} plug=NAME\", or what else your agent needs to find that host, to {file}")
+}
+
+impl Sections {
+    /// No parameters, for any victim.
+    pub(super) fn without_map() -> Self {
+        Self(vec![Section {
+            common: Some(Pairs::new()),
+            ..Section::default()
+        }])
+    }
+
+    fn parse(text: &str) -> Result<Self, (usize, String)> {
+        let mut sections = Self(vec![Section::default()]);
+        for (text, number) in text.lines().zip(1..) {
+            sections.add(text, number).map_err(|why| (number, why))?;
+        }
+        let Some((first, second)) = sections
+            .iter()
+            .find_map(|section| section.collision(Told::target))
+        else {
+            return Ok(sections);
+        };
+        let why = format!(
+            "the same ip= and plug as in line {first}, for another host: an agent would switch off the wrong one. Give each host \
+             its own. If it is one host, write its addresses into one line, separated by commas"
+        );
+        Err((second, why))
+    }
+
+    fn add(&mut self, text: &str, number: usize) -> Result<(), String> {
+        let section = self.0.last_mut().expect("the first is always there");
+        match syntax::parse(text)? {
+            Parsed::Nothing => Ok(()),
+            Parsed::Everybody(pairs) => section.add_common(pairs, number),
+            Parsed::Host(who, pairs) => section.add_line(Line { number, who, pairs }),
+            Parsed::Section(name) if self.named(&name).is_some() => Err(format!(
+                "a second section {name:?}, expected one. For a second device of one agent, choose another name, and add \
+                 ,section=NAME to that agent"
+            )),
+            Parsed::Section(name) => {
+                self.0.push(Section {
+                    name: Some(name),
+                    begins: Some(number),
+                    ..Section::default()
+                });
+                Ok(())
+            }
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Section> {
+        self.0.iter()
+    }
+
+    /// The section that an agent reads.
+    pub(super) fn of(&self, agent: &FenceAgent) -> &Section {
+        self.named(agent.section()).unwrap_or(&self.0[0])
+    }
+
+    fn named(&self, name: &str) -> Option<&Section> {
+        self.iter().find(|section| section.name() == Some(name))
+    }
+}
+
+impl Section {
+    fn add_common(&mut self, pairs: Pairs, number: usize) -> Result<(), String> {
+        self.begins.get_or_insert(number);
+        self.common_line.get_or_insert(number);
+        let common = self.common.get_or_insert_default();
+        pairs.into_iter().try_for_each(|pair| syntax::add(common, pair))
+    }
+
+    fn add_line(&mut self, line: Line) -> Result<(), String> {
+        let hides = |earlier: &&Line| earlier.who.hides(&line.who) && earlier.pairs != line.pairs;
+        if let Some(earlier) = self.lines.iter().find(hides) {
+            return Err(format!(
+                "this line would not count, because line {} is for the same host. Join the two. If this one is for another \
+                 agent, write [AGENT] in a line before it",
+                earlier.number
+            ));
+        }
+        self.begins.get_or_insert(line.number);
+        self.lines.push(line);
+        Ok(())
+    }
+
+    pub(super) fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    /// The parameters for this victim. `None` if it needs a line.
+    pub(super) fn find(&self, victim: &LogEntry) -> Option<Told> {
+        let matching = self.lines.iter().filter(|line| line.who.matches(victim));
+        if let Some(own) = matching.min_by_key(|line| !matches!(line.who, Who::Rid(_))) {
+            return Some(self.told(own));
+        }
+        // If other hosts have lines, this one was forgotten. An agent that needs no plug would then
+        // switch off another host.
+        let guesses = self.lines.is_empty() || !Claim::of(published(&victim.fence_param)).text.is_empty();
+        (guesses && self.common.is_some()).then(|| self.told_without_line())
+    }
+
+    pub(super) fn told(&self, line: &Line) -> Told {
+        Told {
+            line: line.pairs.clone(),
+            ..self.told_without_line()
+        }
+    }
+
+    fn told_without_line(&self) -> Told {
+        Told {
+            line: Pairs::new(),
+            common: self.common.clone().unwrap_or_default(),
+        }
+    }
+
+    /// The parameters for a victim without a line, and for each line, with their place in the file.
+    pub(super) fn every_told(&self) -> impl Iterator<Item = (Option<usize>, Told)> {
+        let lines = self.lines.iter().map(|line| (Some(line.number), self.told(line)));
+        [(self.common_line, self.told_without_line())]
+            .into_iter()
+            .chain(lines)
+    }
+
+    /// The numbers of two lines that have one target for different hosts.
+    pub(super) fn collision(&self, target_of: impl Fn(&Told) -> Option<Target>) -> Option<(usize, usize)> {
+        let aimed =
+            Vec::from_iter((self.lines.iter()).filter_map(|line| Some((line, target_of(&self.told(line))?))));
+        aimed.iter().enumerate().find_map(|(at, (line, target))| {
+            let mut earlier = aimed[..at].iter();
+            let (first, _) =
+                earlier.find(|(other, its)| its.overlaps(target) && other.who.is_another_host(&line.who))?;
+            Some((first.number, line.number))
+        })
+    }
+}
+
+impl Told {
+    /// The pairs of the victim's line, and then those for every victim.
+    pub(super) fn pairs(&self) -> impl Iterator<Item = &(String, String)> {
+        self.line.iter().chain(&self.common)
+    }
+
+    /// What is switched off, if the victim's line says so.
+    pub(super) fn target(&self) -> Option<Target> {
+        let names_it = self.line.iter().any(|(key, _)| keys::names_machine(key));
+        names_it.then(|| Target::of(self.pairs()))
+    }
+}

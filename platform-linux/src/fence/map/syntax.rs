@@ -1,0 +1,224 @@
+//! Parses one line of the fence map. No message repeats a value, because it may be a password.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+
+use ostrakon_core::format::LogEntry;
+use ostrakon_core::format::ids::Rid;
+
+use crate::fence::keys;
+use crate::fence::params::{Claim, Pairs, pair, pair_for_all, published};
+
+/// Opening and closing quotes, also those of word processors.
+const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
+
+const NO_KEY: &str =
+    "found a word without key, expected key=value. Put a value with blanks into quotes: plug=\"db 2\"";
+
+pub(super) enum Parsed {
+    Nothing,
+    Section(String),
+    Everybody(Pairs),
+    Host(Who, Pairs),
+}
+
+/// The victim that a line is for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(in crate::fence) enum Who {
+    Rid(Rid),
+    /// The addresses of one host, at least one.
+    Addresses(Vec<Address>),
+    Param(String),
+}
+
+/// `None` stands for any port.
+type Address = (IpAddr, Option<u16>);
+
+pub(super) fn parse(line: &str) -> Result<Parsed, String> {
+    if is_over(line) {
+        return Ok(Parsed::Nothing);
+    }
+    let (first, mut rest) = word(line);
+    let name = first.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
+    if let Some(name) = name.filter(|_| addresses(first).is_none() && is_over(rest)) {
+        return Ok(Parsed::Section(name.to_owned()));
+    }
+    if first == "*" {
+        return pairs(rest, pair_for_all).map(Parsed::Everybody);
+    }
+    let mut who = first.to_owned();
+    while !is_over(rest) && (who.ends_with(',') || rest.trim_start().starts_with(',')) {
+        let (more, after) = word(rest);
+        who += more;
+        rest = after;
+    }
+    Ok(Parsed::Host(Who::parse(&who)?, pairs(rest, pair)?))
+}
+
+/// Whether only blanks or a comment follow.
+fn is_over(text: &str) -> bool {
+    text.trim_start().chars().next().is_none_or(|first| first == '#')
+}
+
+/// The next word, and the rest.
+fn word(text: &str) -> (&str, &str) {
+    let text = text.trim_start();
+    text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()))
+}
+
+fn pairs(mut text: &str, check: fn(&str) -> Result<(String, String), String>) -> Result<Pairs, String> {
+    let mut pairs = Pairs::new();
+    while !is_over(text) {
+        let (before, after) = text.trim_start().split_once('=').ok_or(NO_KEY)?;
+        let key = before.trim_end();
+        if !key
+            .chars()
+            .all(|letter| letter.is_alphanumeric() || "_-.".contains(letter))
+        {
+            return Err(NO_KEY.to_owned());
+        }
+        // `a = b` is one pair, but `a= b=c` are two.
+        let (value, rest) = value(key, if key == before { after } else { after.trim_start() })?;
+        if value.is_empty() && keys::names_machine(key) {
+            return Err(format!("{key}= has no value; expected one right after the ="));
+        }
+        add(&mut pairs, check(&format!("{key}={value}"))?)?;
+        text = rest;
+    }
+    Ok(pairs)
+}
+
+/// Adds a pair, unless it is there already.
+pub(super) fn add(pairs: &mut Pairs, (key, value): (String, String)) -> Result<(), String> {
+    match pairs.iter().find(|pair| pair.0 == key) {
+        None => pairs.push((key, value)),
+        Some(pair) if pair.1 == value => {}
+        Some(_) => return Err(format!("{key}= has two values, expected one. Remove the other")),
+    }
+    Ok(())
+}
+
+/// The value at the start of `text`, and the rest. Quotes count only around a whole value, so that
+/// a password without blanks needs none.
+fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), String> {
+    let is_secret = keys::is_secret(&keys::canonical(key));
+    if let Some(&(open, close)) = QUOTES.iter().find(|(open, _)| text.starts_with(*open)) {
+        match quoted(&text[open.len_utf8()..], close) {
+            Some(found) => return Ok(found),
+            None if is_secret => {}
+            None => {
+                return Err(format!(
+                    "{key}= begins with a quote; expected {close} at the end of its value"
+                ));
+            }
+        }
+    }
+    let (value, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
+    let mut later = value.split([',', ';']).skip(1);
+    if keys::names_machine(key) && later.any(|part| part.is_empty() || part.contains('=')) {
+        return Err(format!(
+            "found a comma or semicolon after the value of {key}=, expected blanks between pairs"
+        ));
+    }
+    Ok((value.to_owned(), rest))
+}
+
+/// The text before the closing quote, and the rest. Within double quotes, `\"` and `\\` stand for
+/// their second character.
+fn quoted(text: &str, close: char) -> Option<(String, &str)> {
+    let (mut value, mut letters) = (String::new(), text.chars());
+    loop {
+        match letters.next()? {
+            '\\' if close == '"' && letters.as_str().starts_with(['"', '\\']) => value.push(letters.next()?),
+            letter if letter == close => break,
+            letter => value.push(letter),
+        }
+    }
+    let rest = letters.as_str();
+    letters
+        .next()
+        .is_none_or(char::is_whitespace)
+        .then_some((value, rest))
+}
+
+fn addresses(text: &str) -> Option<Vec<Address>> {
+    text.split(',').map(address).collect()
+}
+
+fn address(text: &str) -> Option<Address> {
+    if let Ok(addr) = text.parse::<SocketAddr>() {
+        return Some((addr.ip().to_canonical(), Some(addr.port())));
+    }
+    let bracketed = text.strip_prefix('[').and_then(|text| text.split_once(']'));
+    let (ip, port) = match bracketed.unwrap_or((text, "")) {
+        (ip, "") => (ip, None),
+        (ip, port) => (ip, Some(port.strip_prefix(':')?.parse().ok()?)),
+    };
+    // The zone of a link-local address differs from host to host.
+    let ip: IpAddr = ip.split('%').next()?.parse().ok()?;
+    Some((ip.to_canonical(), port))
+}
+
+fn covers(&(ip, port): &Address, other: &Address) -> bool {
+    ip == other.0 && (port.is_none() || port == other.1)
+}
+
+impl Who {
+    fn parse(text: &str) -> Result<Self, String> {
+        if let Some(param) = text.strip_prefix("param:") {
+            return Ok(Self::Param(param.to_owned()));
+        }
+        if let Some(addresses) = addresses(text) {
+            return Ok(Self::Addresses(addresses));
+        }
+        let rid = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
+        rid.and_then(Rid::new).map(Self::Rid).ok_or_else(|| {
+            // A word with = may be a password that slipped into this line.
+            let found = text.split_once('=').map_or(text, |(key, _)| key);
+            format!(
+                "{found:?}: expected an address as in --server-addr, a rid of 16 hexadecimal digits, param:TEXT, *, or \
+                 [AGENT] alone in its line. A comment begins with #"
+            )
+        })
+    }
+
+    pub(super) fn matches(&self, victim: &LogEntry) -> bool {
+        let addr = (victim.addr.ip().to_canonical(), Some(victim.addr.port()));
+        match self {
+            Self::Rid(rid) => *rid == victim.ballot.rid,
+            Self::Addresses(addresses) => addresses.iter().any(|own| covers(own, &addr)),
+            Self::Param(param) => Claim::of(published(&victim.fence_param)).text == *param,
+        }
+    }
+
+    /// Whether a later line would never count for one of its victims.
+    pub(super) fn hides(&self, later: &Self) -> bool {
+        self.any_two(later, covers).unwrap_or(self == later)
+    }
+
+    /// Whether the two are known to be different hosts.
+    pub(in crate::fence) fn is_another_host(&self, other: &Self) -> bool {
+        self.any_two(other, |one, other| one.0 == other.0) == Some(false)
+    }
+
+    /// `None` unless both are addresses.
+    fn any_two(&self, other: &Self, test: fn(&Address, &Address) -> bool) -> Option<bool> {
+        let (Self::Addresses(own), Self::Addresses(others)) = (self, other) else {
+            return None;
+        };
+        Some(own.iter().any(|own| others.iter().any(|other| test(own, other))))
+    }
+}
+
+impl fmt::Display for Who {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Rid(rid) => rid.fmt(f),
+            Self::Param(param) => write!(f, "param:{}", crate::untrusted::printable(param)),
+            Self::Addresses(addresses) => match addresses[0] {
+                (ip, Some(port)) => SocketAddr::new(ip, port).fmt(f),
+                (ip, None) => ip.fmt(f),
+            },
+        }
+    }
+}
