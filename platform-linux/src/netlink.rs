@@ -3,11 +3,15 @@
 //! The numbers are those of linux/netlink.h, linux/rtnetlink.h and linux/if_link.h.
 
 use std::io;
+use std::time::Duration;
 
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::net::netlink::SocketAddrNetlink;
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
+use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
+
+/// The protocol for interfaces and addresses.
+const ROUTE: Option<Protocol> = None;
 
 /// Types of messages.
 const ERROR: u16 = 2;
@@ -19,8 +23,15 @@ pub(crate) const GET_ADDRESS: u16 = 22;
 
 /// Flags of requests.
 const DUMP: u16 = 0x301;
-pub(crate) const ACKNOWLEDGED: u16 = 0x5;
+const ACKNOWLEDGED: u16 = 0x5;
 pub(crate) const CREATE_OR_REPLACE: u16 = 0x500;
+
+/// Flag of an answer: the objects have changed during the dump, so some may be missing.
+const INTERRUPTED: u16 = 0x10;
+
+/// How often an interrupted dump is tried, and the pause between two tries.
+const DUMP_TRIES_MAX: usize = 100;
+const DUMP_PAUSE: Duration = Duration::from_millis(5);
 
 /// Size of a message's header: length, type, flags, sequence number and port.
 const HEAD_BYTES: usize = 16;
@@ -50,9 +61,10 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn all() -> io::Result<Vec<Self>> {
-        let mut links = Vec::new();
-        dump(GET_LINK, |message| links.extend(Self::parse(message)))?;
-        Ok(links)
+        Ok(dump(GET_LINK)?
+            .iter()
+            .filter_map(|message| Self::parse(message))
+            .collect())
     }
 
     pub(crate) fn named(name: &str) -> io::Result<Self> {
@@ -73,58 +85,87 @@ impl Link {
 
     /// A socket that becomes readable when any link changes.
     pub(crate) fn changes() -> io::Result<OwnedFd> {
-        let socket = open()?;
+        let socket = open(ROUTE)?;
         rustix::net::bind(&socket, &SocketAddrNetlink::new(0, LINK_CHANGES))?;
         Ok(socket)
     }
 }
 
-fn open() -> Result<OwnedFd, Errno> {
-    // No protocol means NETLINK_ROUTE.
+/// The answers to one request, without their headers.
+type Answers = Vec<Vec<u8>>;
+
+fn open(protocol: Option<Protocol>) -> Result<OwnedFd, Errno> {
     rustix::net::socket_with(
         AddressFamily::NETLINK,
         SocketType::RAW,
         SocketFlags::CLOEXEC,
-        None,
+        protocol,
     )
 }
 
-/// Requests all objects of a type, and calls `take` with each answer without its header.
-pub(crate) fn dump(kind: u16, take: impl FnMut(&[u8])) -> io::Result<()> {
-    Ok(request(kind, DUMP, &[0; LINK_BYTES], take)?)
+/// Requests all objects of a type. The result is complete, or an error.
+pub(crate) fn dump(kind: u16) -> io::Result<Answers> {
+    repeat_if_interrupted(|| exchange(ROUTE, kind, DUMP, &[0; LINK_BYTES]))
 }
 
-/// Sends a request, and calls `take` with each answer without its header.
-pub(crate) fn request(kind: u16, flags: u16, body: &[u8], mut take: impl FnMut(&[u8])) -> Result<(), Errno> {
-    let socket = open()?;
+fn repeat_if_interrupted(mut dump: impl FnMut() -> Result<Answers, Errno>) -> io::Result<Answers> {
+    for _ in 0..DUMP_TRIES_MAX {
+        match dump() {
+            Err(Errno::INTR) => std::thread::sleep(DUMP_PAUSE),
+            result => return Ok(result?),
+        }
+    }
+    Err(io::Error::other(
+        "the network of this host changes faster than it can be read",
+    ))
+}
+
+/// Requests a change, and waits for its result.
+pub(crate) fn change(kind: u16, flags: u16, body: &[u8]) -> Result<(), Errno> {
+    exchange(ROUTE, kind, ACKNOWLEDGED | flags, body).map(drop)
+}
+
+fn exchange(protocol: Option<Protocol>, kind: u16, flags: u16, body: &[u8]) -> Result<Answers, Errno> {
+    let socket = open(protocol)?;
+    rustix::net::send(&socket, &message(kind, flags, body), SendFlags::empty())?;
+    let (mut bytes, mut answers) = (vec![0; 64 * 1024], Vec::new());
+    loop {
+        let receive = || rustix::net::recv(&socket, &mut bytes[..], RecvFlags::TRUNC);
+        let (_, length) = rustix::io::retry_on_intr(receive)?;
+        if take_answers(bytes.get(..length).ok_or(Errno::MSGSIZE)?, &mut answers)? {
+            return Ok(answers);
+        }
+    }
+}
+
+fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     let length = ((HEAD_BYTES + body.len()) as u32).to_ne_bytes();
-    let request = [
+    [
         &length[..],
         &kind.to_ne_bytes(),
         &flags.to_ne_bytes(),
         &[0; 8],
         body,
     ]
-    .concat();
-    rustix::net::send(&socket, &request, SendFlags::empty())?;
-    let mut bytes = vec![0; 64 * 1024];
-    loop {
-        let receive = || rustix::net::recv(&socket, &mut bytes[..], RecvFlags::empty());
-        let (length, _) = rustix::io::retry_on_intr(receive)?;
-        let mut rest = &bytes[..length];
-        while let Some(length) = number(rest, 0).map(|length| length as usize) {
-            let (message, kind) = rest
-                .get(HEAD_BYTES..length)
-                .zip(half(rest, 4))
-                .ok_or(Errno::BADMSG)?;
-            match (kind, number(message, 0)) {
-                (DONE, _) | (ERROR, Some(0)) => return Ok(()),
-                (ERROR, Some(negative)) => return Err(Errno::from_raw_os_error(-(negative as i32))),
-                _ => take(message),
-            }
-            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+    .concat()
+}
+
+/// Takes the messages of one datagram. Returns whether it was the last.
+fn take_answers(mut rest: &[u8], answers: &mut Answers) -> Result<bool, Errno> {
+    while let Some(length) = number(rest, 0).map(|length| length as usize) {
+        let body = rest.get(HEAD_BYTES..length).ok_or(Errno::BADMSG)?;
+        if half(rest, 6).is_some_and(|flags| flags & INTERRUPTED != 0) {
+            return Err(Errno::INTR);
         }
+        // A dump that fails half-way has its error in the last message.
+        match (half(rest, 4), number(body, 0).map(u32::cast_signed)) {
+            (Some(DONE | ERROR), Some(error @ ..0)) => return Err(Errno::from_raw_os_error(-error)),
+            (Some(DONE | ERROR), _) => return Ok(true),
+            _ => answers.push(body.to_vec()),
+        }
+        rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
+    Ok(false)
 }
 
 /// The type and the value of each attribute.
@@ -153,4 +194,49 @@ pub(crate) fn number(bytes: &[u8], at: usize) -> Option<u32> {
 
 fn half(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_ne_bytes(bytes.get(at..at + 2)?.try_into().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A dump in which the kernel answers each try with the next of these datagrams.
+    fn dump_of(datagrams: &[Vec<u8>]) -> io::Result<Answers> {
+        let mut datagrams = datagrams.iter().cycle();
+        repeat_if_interrupted(|| {
+            let mut answers = Vec::new();
+            assert!(take_answers(datagrams.next().unwrap(), &mut answers)?);
+            Ok(answers)
+        })
+    }
+
+    fn datagram(body: &[u8; 4], flags: [u16; 2], error: i32) -> Vec<u8> {
+        [
+            message(NEW_ADDRESS, flags[0], body),
+            message(DONE, flags[1], &error.to_ne_bytes()),
+        ]
+        .concat()
+    }
+
+    #[test]
+    fn an_interrupted_dump_is_discarded_and_repeated() {
+        let tries = [
+            datagram(b"torn", [INTERRUPTED, 0], 0),
+            datagram(b"torn", [0, INTERRUPTED], 0),
+            datagram(b"good", [0, 0], 0),
+        ];
+        assert_eq!(dump_of(&tries).unwrap(), [b"good"]);
+        assert!(
+            dump_of(&tries[..1])
+                .unwrap_err()
+                .to_string()
+                .contains("changes faster")
+        );
+    }
+
+    #[test]
+    fn a_dump_that_ends_with_an_error_is_not_complete() {
+        let error = dump_of(&[datagram(b"half", [0, 0], -libc::EMSGSIZE)]).unwrap_err();
+        assert_eq!(error.raw_os_error(), Some(libc::EMSGSIZE));
+    }
 }

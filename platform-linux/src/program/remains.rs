@@ -38,10 +38,11 @@ pub(super) struct Addresses {
 impl Addresses {
     pub(super) fn now() -> io::Result<Self> {
         let interfaces = Link::all()?.iter().map(|link| link.index).collect();
-        let mut addresses = BTreeMap::new();
-        netlink::dump(netlink::GET_ADDRESS, |message| {
-            addresses.extend(host_address(message))
-        })?;
+        let messages = netlink::dump(netlink::GET_ADDRESS)?;
+        let addresses = messages
+            .iter()
+            .filter_map(|message| host_address(message))
+            .collect();
         Ok(Self {
             interfaces,
             addresses,

@@ -71,8 +71,7 @@ impl Address {
         let preferred = if self.ip.is_ipv4() { valid } else { 0 };
         let lifetimes = [preferred, valid, 0, 0].map(u32::to_ne_bytes).concat();
         let message = [self.message(&link), attribute(CACHE_INFO, &lifetimes)].concat();
-        let flags = netlink::ACKNOWLEDGED | netlink::CREATE_OR_REPLACE;
-        netlink::request(netlink::NEW_ADDRESS, flags, &message, |_| ())?;
+        netlink::change(netlink::NEW_ADDRESS, netlink::CREATE_OR_REPLACE, &message)?;
         match announced {
             true => announce(self.ip, &link),
             false => Ok(()),
@@ -85,7 +84,7 @@ impl Address {
             return Ok(());
         };
         let message = self.message(&link);
-        match netlink::request(netlink::DELETE_ADDRESS, netlink::ACKNOWLEDGED, &message, |_| ()) {
+        match netlink::change(netlink::DELETE_ADDRESS, 0, &message) {
             Err(errno) if errno != Errno::ADDRNOTAVAIL && Addresses::now()?.contains(self.ip) => {
                 Err(errno.into())
             }
