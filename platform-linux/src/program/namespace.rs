@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets, UnshareFlags};
 
 use crate::inspect::{self, entries};
 use crate::kernel;
+use crate::sys::mount_table::{Mount, MountTable, MountWatch};
 
 /// A block device, by its major and minor number.
 pub(crate) type Device = (u32, u32);
@@ -117,11 +118,10 @@ fn hide_block_devices() -> io::Result<()> {
 /// Unmounts `/dev` in the program's namespace. Returns `false` if a device that was opened there is
 /// still open. A write of Linux AIO keeps its file open, wherever in the kernel it waits.
 pub(super) fn release_devices() -> bool {
-    let table = inspect::read("/proc/self/mountinfo").unwrap_or_default();
-    let table = String::from_utf8_lossy(&table);
-    let paths = table.lines().filter_map(|line| line.split(' ').nth(4));
+    let table = MountTable::of_this_process().unwrap_or_default();
+    let paths = table.iter().map(|mount| mount.path.clone());
     // Without a table, the mounts below `/dev` keep it busy.
-    let paths = paths.map(unescape).chain([PathBuf::from("/dev")]);
+    let paths = paths.chain([PathBuf::from("/dev")]);
     let is_below = |path: &Path, top| path.parent().is_some_and(|parent| parent.starts_with(top));
     let matters =
         |path: &PathBuf| path.starts_with("/dev") && !NO_DISKS.iter().any(|top| is_below(path, top));
@@ -156,7 +156,7 @@ fn is_in_user_namespace() -> bool {
 
 /// The filesystems on block devices that the program mounted.
 pub(super) struct Mounts {
-    table: File,
+    table: MountWatch,
     /// Devices that were mounted before the program started.
     before: BTreeSet<Device>,
     /// All devices of the program seen so far. A device that was unmounted lazily may still be
@@ -168,7 +168,7 @@ pub(super) struct Mounts {
     pub(super) shares_before: BTreeSet<PathBuf>,
 }
 
-/// One line of the mount table.
+/// A filesystem on a block device.
 #[derive(PartialEq, Eq, Debug)]
 struct Mounted {
     device: Device,
@@ -180,7 +180,7 @@ struct Mounted {
 impl Mounts {
     pub(super) fn of_this_namespace() -> io::Result<Self> {
         let mut mounts = Self {
-            table: File::open("/proc/self/mountinfo")?,
+            table: MountWatch::open()?,
             before: BTreeSet::new(),
             seen: BTreeSet::new(),
             told: 0,
@@ -190,17 +190,12 @@ impl Mounts {
         Ok(mounts)
     }
 
-    /// This file becomes readable with priority when something is mounted or unmounted.
-    pub(super) const fn table(&self) -> &File {
+    pub(super) const fn table(&self) -> &MountWatch {
         &self.table
     }
 
     fn all(&mut self) -> io::Result<Vec<Mounted>> {
-        let mut text = Vec::new();
-        self.table.rewind()?;
-        self.table.read_to_end(&mut text)?;
-        let text = String::from_utf8_lossy(&text);
-        Ok(text.lines().filter_map(parse).collect())
+        Ok(self.table.read()?.iter().filter_map(on_disk).collect())
     }
 
     /// Current mounts of the program.
@@ -248,26 +243,24 @@ pub(super) fn mounted_here() -> BTreeSet<Device> {
 
 /// Mount points of the writable network and cluster filesystems of this process.
 pub(super) fn shares() -> BTreeSet<PathBuf> {
-    let table = inspect::read("/proc/self/mountinfo").unwrap_or_default();
-    let share = |line: &str| {
-        let (mount, filesystem) = line.split_once(" - ")?;
-        let mut fields = filesystem.split(' ');
-        let counts = SHARED.contains(&fields.next()?) && fields.nth(1)?.starts_with("rw");
-        mount.split(' ').nth(4).filter(|_| counts).map(unescape)
-    };
-    String::from_utf8_lossy(&table)
-        .lines()
-        .filter_map(share)
+    shares_in(&MountTable::of_this_process().unwrap_or_default())
+}
+
+fn shares_in(table: &MountTable) -> BTreeSet<PathBuf> {
+    let counts = |mount: &&Mount| SHARED.contains(&&*mount.kind) && mount.filesystem_has("rw");
+    table
+        .iter()
+        .filter(counts)
+        .map(|mount| mount.path.clone())
         .collect()
 }
 
 fn mounted_in(process: &Path, left_out: &[&str]) -> BTreeSet<Device> {
-    let table = inspect::read(process.join("mountinfo")).unwrap_or_default();
-    let mounted = String::from_utf8_lossy(&table);
-    mounted
-        .lines()
-        .filter(|line| !left_out.iter().any(|kind| line.contains(&format!(" - {kind} "))))
-        .filter_map(parse)
+    let table = MountTable::of(process).unwrap_or_default();
+    table
+        .iter()
+        .filter(|mount| !left_out.contains(&&*mount.kind))
+        .filter_map(on_disk)
         .map(|mounted| mounted.device)
         .collect()
 }
@@ -301,8 +294,7 @@ fn first_mount(process: &Path) -> Option<Vec<u8>> {
     if inspect::read(process.join("uid_map")).ok() != inspect::read("/proc/self/uid_map").ok() {
         return None;
     }
-    let table = BufReader::new(inspect::open(process.join("mountinfo")).ok()?);
-    table.split(b'\n').next()?.ok()
+    MountTable::fingerprint(process)
 }
 
 /// Parses a device number, as the kernel writes it.
@@ -316,23 +308,17 @@ fn is_on(file: &File, device: Device) -> io::Result<bool> {
     Ok((major(found), minor(found)) == device)
 }
 
-/// Parses a line of the mount table. `None` if the filesystem is not on a block device.
-fn parse(line: &str) -> Option<Mounted> {
-    let (mount, filesystem) = line.split_once(" - ")?;
-    let mut fields = mount.split(' ').skip(2);
-    let device = number(fields.next()?)?;
-    let path = unescape(fields.nth(1)?);
-    let by_host = fields.any(|tag| tag.starts_with("master:"));
-    let (kind, source) = filesystem.split_once(' ')?;
-    let device = match device {
-        (0, _) if NUMBERED.contains(&kind) => block_device(unescape(source.split(' ').next()?))?,
+/// `None` if the filesystem is not on a block device.
+fn on_disk(mount: &Mount) -> Option<Mounted> {
+    let device = match mount.device {
+        (0, _) if NUMBERED.contains(&&*mount.kind) => block_device(&mount.source)?,
         (0, _) => return None,
         device => device,
     };
     Some(Mounted {
         device,
-        path,
-        by_host,
+        path: mount.path.clone(),
+        by_host: mount.has_master,
     })
 }
 
@@ -345,29 +331,13 @@ pub(crate) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
         .then(|| (major(device), minor(device)))
 }
 
-/// Decodes a path. The kernel writes blanks and some other characters as octal numbers, such as
-/// `\040`.
-pub(super) fn unescape(text: &str) -> PathBuf {
-    let mut parts = text.split('\\');
-    let mut plain = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        match part.get(..3).and_then(|code| u8::from_str_radix(code, 8).ok()) {
-            Some(code) => {
-                plain.push(char::from(code));
-                plain += &part[3..];
-            }
-            None => plain += part,
-        }
-    }
-    plain.into()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_line_of_the_mount_table_names_a_block_device_or_does_not_matter() {
+        let parse = |line: &str| MountTable::parse(line.as_bytes()).iter().find_map(on_disk);
         let mounted = |by_host, path: &str| {
             Some(Mounted {
                 device: (7, 0),
@@ -390,5 +360,14 @@ mod tests {
         ] {
             assert_eq!(parse(line), None, "{line}");
         }
+    }
+
+    #[test]
+    fn a_share_whose_path_is_not_utf8_keeps_its_path() {
+        let table = MountTable::parse(b"2 1 0:9 / /\xfc rw - cifs //h/a rw\n3 1 0:8 / /b rw - cifs //h/b ro");
+        let paths = shares_in(&table)
+            .into_iter()
+            .map(|path| path.into_os_string().into_encoded_bytes());
+        assert_eq!(Vec::from_iter(paths), [b"/\xfc"]);
     }
 }

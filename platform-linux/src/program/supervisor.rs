@@ -255,8 +255,7 @@ impl Supervisor {
             PollFd::new(&self.signals, PollFlags::IN),
             PollFd::new(&self.orders, PollFlags::IN),
         ];
-        let table = self.mounts.as_ref().map(Mounts::table);
-        fds.extend(table.map(|table| PollFd::new(table, PollFlags::PRI)));
+        fds.extend(self.mounts.iter().map(|mounts| mounts.table().changes()));
         match rustix::event::poll(&mut fds, Some(&timeout)) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(errno) => return Err(errno.into()),

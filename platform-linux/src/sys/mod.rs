@@ -2,3 +2,4 @@
 
 pub(crate) mod cached_path;
 pub(crate) mod child;
+pub(crate) mod mount_table;

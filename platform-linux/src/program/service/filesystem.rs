@@ -6,12 +6,13 @@ use std::path::Path;
 use std::str::FromStr;
 use std::{fmt, thread};
 
-use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::event::Timespec;
 use serde::{Deserialize, Serialize};
 
 use super::journal::rescue_journal;
 use super::launch::quiet;
 use crate::program::{namespace, remains};
+use crate::sys::mount_table::MountWatch;
 
 /// How often the mount points are looked at. The kernel does not report a rename.
 const LOOK_INTERVAL: Timespec = Timespec {
@@ -147,7 +148,7 @@ pub(super) fn watch(
         return Ok(());
     }
     let cannot = |error| format!("cannot watch the filesystems: {error}");
-    let table = File::open("/proc/self/mountinfo").map_err(cannot)?;
+    let table = MountWatch::open().map_err(cannot)?;
     let mounted = Vec::from_iter(
         filesystems
             .iter()
@@ -156,7 +157,7 @@ pub(super) fn watch(
     let body = move || {
         loop {
             // An interrupted wait only causes another look.
-            let _ = rustix::event::poll(&mut [PollFd::new(&table, PollFlags::PRI)], Some(&LOOK_INTERVAL));
+            let _ = rustix::event::poll(&mut [table.changes()], Some(&LOOK_INTERVAL));
             let gone = mounted
                 .iter()
                 .find(|(each, number)| each.number_at_directory() != *number);

@@ -11,7 +11,7 @@ use rustix::fs::StatVfsMountFlags;
 use rustix::io::Errno;
 
 use super::Filesystem;
-use crate::program::namespace::unescape;
+use crate::sys::mount_table::{Mount, MountTable};
 
 /// A failure counts if it lasts this long. A `remount,ro` looks like a failure until it has ended.
 const REMOUNT_TIME: Duration = Duration::from_secs(3);
@@ -76,16 +76,15 @@ fn stays_failed(directory: &str) -> bool {
 /// `None` if the kernel does not tell.
 fn has_failed(directory: &str) -> Option<bool> {
     let directory = fs::canonicalize(directory).ok()?;
-    let table = fs::read("/proc/self/mountinfo").ok()?;
-    let table = String::from_utf8_lossy(&table);
-    let mount = Mount::find(&table, &directory)?;
-    Some(match mount.kind {
+    let table = MountTable::of_this_process().ok()?;
+    let mount = table.at(&directory)?;
+    Some(match &*mount.kind {
         "ext2" | "ext3" | "ext4" => {
-            mount.is_forced_read_only()
+            is_forced_read_only(mount)
                 || has_shut_down(&directory)
-                || (mount.ext4_errors()? > 0 && refuses_changes(&directory))
+                || (ext4_errors(mount)? > 0 && refuses_changes(&directory))
         }
-        "btrfs" => mount.is_forced_read_only(),
+        "btrfs" => is_forced_read_only(mount),
         _ => false,
     })
 }
@@ -103,46 +102,19 @@ fn refuses_changes(directory: &Path) -> bool {
         && rustix::fs::statvfs(directory).is_ok_and(|found| !found.f_flag.contains(StatVfsMountFlags::RDONLY))
 }
 
-/// A line of the mount table.
-struct Mount<'a> {
-    /// Major and minor number, with a colon.
-    device: &'a str,
-    kind: &'a str,
-    mount_options: &'a str,
-    filesystem_options: &'a str,
+/// Number of errors since the last `e2fsck`.
+fn ext4_errors(mount: &Mount) -> Option<u64> {
+    let (major, minor) = mount.device;
+    let disk = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
+    let count = Path::new("/sys/fs/ext4")
+        .join(disk.file_name()?)
+        .join("errors_count");
+    fs::read_to_string(count).ok()?.trim().parse().ok()
 }
 
-impl<'a> Mount<'a> {
-    /// The topmost mount at this directory.
-    fn find(table: &'a str, directory: &Path) -> Option<Self> {
-        table.lines().rev().find_map(|line| {
-            let (mount, filesystem) = line.split_once(" - ")?;
-            let (mut mount, mut filesystem) = (mount.split(' '), filesystem.split(' '));
-            let device = mount.nth(2)?;
-            mount.nth(1).filter(|path| unescape(path) == directory)?;
-            Some(Self {
-                device,
-                kind: filesystem.next()?,
-                mount_options: mount.next()?,
-                filesystem_options: filesystem.nth(1)?,
-            })
-        })
-    }
-
-    /// Number of errors since the last `e2fsck`.
-    fn ext4_errors(&self) -> Option<u64> {
-        let disk = fs::read_link(Path::new("/sys/dev/block").join(self.device)).ok()?;
-        let count = Path::new("/sys/fs/ext4")
-            .join(disk.file_name()?)
-            .join("errors_count");
-        fs::read_to_string(count).ok()?.trim().parse().ok()
-    }
-
-    /// An error changes only the filesystem. An operator's `remount,ro` of this mount changes both.
-    fn is_forced_read_only(&self) -> bool {
-        let is_read_only = |option| matches!(option, "ro" | "emergency_ro");
-        self.mount_options.starts_with("rw") && self.filesystem_options.split(',').any(is_read_only)
-    }
+/// An error changes only the filesystem. An operator's `remount,ro` of this mount changes both.
+fn is_forced_read_only(mount: &Mount) -> bool {
+    mount.is_writable && (mount.filesystem_has("ro") || mount.filesystem_has("emergency_ro"))
 }
 
 #[cfg(test)]
@@ -182,9 +154,10 @@ mod tests {
                  72 71 8:2 / /a\\040b {mount} master:1 - ext4 /dev/shared {filesystem}\n\
                  73 52 8:3 / /other rw - ext4 /dev/other ro\n"
             );
-            let found = Mount::find(&table, "/a b".as_ref()).unwrap();
+            let mounts = MountTable::parse(table.as_bytes());
+            let found = mounts.at("/a b".as_ref()).unwrap();
             assert_eq!(
-                (found.kind, found.is_forced_read_only()),
+                (&*found.kind, is_forced_read_only(found)),
                 ("ext4", is_forced),
                 "{table}"
             );

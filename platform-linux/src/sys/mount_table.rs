@@ -1,0 +1,162 @@
+//! The mount table of a process, in the format of proc_pid_mountinfo(5). It is parsed as bytes,
+//! because a path need not be UTF-8.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use rustix::event::{PollFd, PollFlags};
+
+use crate::inspect;
+
+const THIS_PROCESS: &str = "/proc/self";
+const TABLE: &str = "mountinfo";
+
+/// One line of the table.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Mount {
+    /// Major and minor number of the filesystem. The major is 0 unless this is the number of a disk.
+    pub(crate) device: (u32, u32),
+    /// The mount point.
+    pub(crate) path: PathBuf,
+    /// Whether this mount allows writes. Its filesystem may still refuse them.
+    pub(crate) is_writable: bool,
+    /// Whether the mount receives the changes of another mount namespace.
+    pub(crate) has_master: bool,
+    /// The type of the filesystem.
+    pub(crate) kind: String,
+    /// For most types, the user who mounts can choose any source.
+    pub(crate) source: PathBuf,
+    filesystem_options: Vec<u8>,
+}
+
+impl Mount {
+    fn parse(line: &[u8]) -> Option<Self> {
+        let mut fields = line.split(|&byte| byte == b' ');
+        let (major, minor) = str::from_utf8(fields.nth(2)?).ok()?.split_once(':')?;
+        let (path, options) = (fields.nth(1)?, fields.next()?);
+        let tags = Vec::from_iter(fields.by_ref().take_while(|tag| tag != b"-"));
+        Some(Self {
+            device: (major.parse().ok()?, minor.parse().ok()?),
+            path: unescape(path),
+            is_writable: options.starts_with(b"rw"),
+            has_master: tags.iter().any(|tag| tag.starts_with(b"master:")),
+            kind: String::from_utf8_lossy(fields.next()?).into_owned(),
+            source: unescape(fields.next()?),
+            filesystem_options: fields.next().unwrap_or_default().to_vec(),
+        })
+    }
+
+    /// Whether the filesystem has this option. All its mounts share these options.
+    pub(crate) fn filesystem_has(&self, option: &str) -> bool {
+        let mut options = self.filesystem_options.split(|&byte| byte == b',');
+        options.any(|found| found == option.as_bytes())
+    }
+}
+
+/// The mounts of one namespace, in the order of the kernel.
+#[derive(Debug, Default)]
+pub(crate) struct MountTable(Vec<Mount>);
+
+impl MountTable {
+    pub(crate) fn of_this_process() -> io::Result<Self> {
+        Self::of(Path::new(THIS_PROCESS))
+    }
+
+    /// `process` is a folder in `/proc`.
+    pub(crate) fn of(process: &Path) -> io::Result<Self> {
+        Ok(Self::parse(&inspect::read(process.join(TABLE))?))
+    }
+
+    /// The first line of the table of a process, which differs between mount namespaces.
+    pub(crate) fn fingerprint(process: &Path) -> Option<Vec<u8>> {
+        let table = BufReader::new(inspect::open(process.join(TABLE)).ok()?);
+        table.split(b'\n').next()?.ok()
+    }
+
+    pub(crate) fn parse(text: &[u8]) -> Self {
+        Self(
+            text.split(|&byte| byte == b'\n')
+                .filter_map(Mount::parse)
+                .collect(),
+        )
+    }
+
+    pub(crate) fn iter(&self) -> std::slice::Iter<'_, Mount> {
+        self.0.iter()
+    }
+
+    /// The topmost mount at this directory, whose path must have no links.
+    pub(crate) fn at(&self, directory: &Path) -> Option<&Mount> {
+        self.iter().rfind(|mount| mount.path == directory)
+    }
+}
+
+/// The table of this process, kept open to notice its changes.
+#[derive(Debug)]
+pub(crate) struct MountWatch(File);
+
+impl MountWatch {
+    pub(crate) fn open() -> io::Result<Self> {
+        inspect::open(Path::new(THIS_PROCESS).join(TABLE)).map(Self)
+    }
+
+    /// Becomes ready when something is mounted or unmounted.
+    pub(crate) fn changes(&self) -> PollFd<'_> {
+        PollFd::new(&self.0, PollFlags::PRI)
+    }
+
+    /// Works even if something was mounted over `/proc` meanwhile.
+    pub(crate) fn read(&mut self) -> io::Result<MountTable> {
+        let mut text = Vec::new();
+        self.0.rewind()?;
+        self.0.read_to_end(&mut text)?;
+        Ok(MountTable::parse(&text))
+    }
+}
+
+/// Decodes a path. The kernel and `/etc/fstab` write blanks and some other characters as octal
+/// numbers, such as `\040`.
+pub(crate) fn unescape(mut text: &[u8]) -> PathBuf {
+    let mut plain = Vec::new();
+    loop {
+        let (byte, rest) = match text {
+            [
+                b'\\',
+                high @ b'0'..=b'3',
+                middle @ b'0'..=b'7',
+                low @ b'0'..=b'7',
+                rest @ ..,
+            ] => ((high & 7) << 6 | (middle & 7) << 3 | low & 7, rest),
+            [byte, rest @ ..] => (*byte, rest),
+            [] => return OsString::from_vec(plain).into(),
+        };
+        plain.push(byte);
+        text = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_keep_their_bytes_whatever_they_look_like() {
+        let table = MountTable::parse(
+            b"1 0 0:50 / /M\xfcller\\040-\\040\\134040\r ro shared:1 master:2 - nfs4 h:/\xff rw,hard\n\
+              2 1 8:17 / /- rw - ext4  ro,errors=remount-ro\n\
+              3 1\n",
+        );
+        let [share, disk] = &table.0[..] else {
+            panic!("{table:?}")
+        };
+        assert_eq!(share.path.as_os_str().as_encoded_bytes(), b"/M\xfcller - \\040\r");
+        assert_eq!(share.source.as_os_str().as_encoded_bytes(), b"h:/\xff");
+        assert!(share.has_master && !share.is_writable && share.filesystem_has("hard"));
+        assert_eq!((disk.device, &*disk.kind), ((8, 17), "ext4"));
+        assert!(!disk.has_master && disk.is_writable && disk.filesystem_has("ro"));
+        assert_eq!(table.at("/-".as_ref()), Some(disk));
+    }
+}
