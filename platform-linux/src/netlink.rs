@@ -17,6 +17,7 @@ const ROUTE: Option<Protocol> = None;
 const ERROR: u16 = 2;
 const DONE: u16 = 3;
 const GET_LINK: u16 = 18;
+const SET_LINK: u16 = 19;
 pub(crate) const NEW_ADDRESS: u16 = 20;
 pub(crate) const DELETE_ADDRESS: u16 = 21;
 pub(crate) const GET_ADDRESS: u16 = 22;
@@ -43,6 +44,16 @@ const LINK_BYTES: usize = 16;
 const HARDWARE_ADDRESS: u16 = 1;
 const NAME: u16 = 3;
 
+/// The nested attributes that lead to the IPv4 settings of a link: `IFLA_AF_SPEC`, `AF_INET` and
+/// `IFLA_INET_CONF`.
+const IPV4_SETTINGS: [u16; 3] = [26, 2, 1];
+
+/// The number of a setting, from 1 (linux/ip.h).
+const PROMOTE_SECONDARIES: u16 = 20;
+
+/// The bits of an attribute's type that are no flags.
+const TYPE_MASK: u16 = 0x3fff;
+
 /// Flags of a link: it is switched on, and it has a carrier.
 const UP_WITH_CARRIER: u32 = 0x1_0001;
 
@@ -57,6 +68,7 @@ pub(crate) struct Link {
     pub(crate) has_carrier: bool,
     /// `None` if the interface is not Ethernet.
     pub(crate) mac: Option<[u8; 6]>,
+    promotes_secondaries: bool,
 }
 
 impl Link {
@@ -73,14 +85,33 @@ impl Link {
     }
 
     fn parse(message: &[u8]) -> Option<Self> {
-        let find = |wanted| attributes(message.get(LINK_BYTES..)?).find(|&(kind, _)| kind == wanted);
-        let name = find(NAME)?.1.split(|&byte| byte == 0).next()?;
+        let attributes = message.get(LINK_BYTES..)?;
+        let name = find_attribute(attributes, NAME)?
+            .split(|&byte| byte == 0)
+            .next()?;
+        let settings = IPV4_SETTINGS.into_iter().try_fold(attributes, find_attribute);
+        let promotes = settings.and_then(|all| number(all, 4 * usize::from(PROMOTE_SECONDARIES - 1)));
         Some(Self {
             index: number(message, 4)?,
             name: String::from_utf8_lossy(name).into_owned(),
             has_carrier: number(message, 8)? & UP_WITH_CARRIER == UP_WITH_CARRIER,
-            mac: find(HARDWARE_ADDRESS).and_then(|(_, mac)| mac.try_into().ok()),
+            mac: find_attribute(attributes, HARDWARE_ADDRESS).and_then(|mac| mac.try_into().ok()),
+            promotes_secondaries: promotes.is_some_and(|value| value != 0),
         })
+    }
+
+    /// Makes the kernel keep the other IPv4 addresses of a network when the first one goes. Unlike the
+    /// sysctl, this also works where `/proc/sys` is read-only.
+    pub(crate) fn promote_secondaries(&self) -> Result<(), Errno> {
+        if self.promotes_secondaries {
+            return Ok(());
+        }
+        let on = attribute(PROMOTE_SECONDARIES, &1_u32.to_ne_bytes());
+        let nested = IPV4_SETTINGS
+            .iter()
+            .rfold(on, |inner, &kind| attribute(kind, &inner));
+        let head = [0, self.index, 0, 0].map(u32::to_ne_bytes);
+        change(SET_LINK, 0, &[head.concat(), nested].concat())
     }
 
     /// A socket that becomes readable when any link changes.
@@ -168,14 +199,16 @@ fn take_answers(mut rest: &[u8], answers: &mut Answers) -> Result<bool, Errno> {
     Ok(false)
 }
 
-/// The type and the value of each attribute.
-pub(crate) fn attributes(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    std::iter::from_fn(move || {
-        let (length, kind) = (usize::from(half(rest, 0)?), half(rest, 2)?);
+/// The value of the first attribute of this type.
+pub(crate) fn find_attribute(mut rest: &[u8], kind: u16) -> Option<&[u8]> {
+    loop {
+        let length = usize::from(half(rest, 0)?);
         let value = rest.get(4..length)?;
-        rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some((kind, value))
-    })
+        if half(rest, 2)? & TYPE_MASK == kind {
+            return Some(value);
+        }
+        rest = rest.get(length.next_multiple_of(4)..)?;
+    }
 }
 
 /// Encodes an attribute. The length of the value must be a multiple of four.

@@ -17,8 +17,9 @@ use super::Added;
 use super::namespace::{self, Device};
 use super::wire::Report;
 use crate::inspect::{self, entries};
-use crate::netlink::{self, Link, number};
+use crate::netlink::Link;
 use crate::runtime::{Note, write_note};
+use crate::sys::address::HostAddress;
 
 /// How long a device may stay busy after the last process of the program and its mount table are
 /// gone.
@@ -38,11 +39,8 @@ pub(super) struct Addresses {
 impl Addresses {
     pub(super) fn now() -> io::Result<Self> {
         let interfaces = Link::all()?.iter().map(|link| link.index).collect();
-        let messages = netlink::dump(netlink::GET_ADDRESS)?;
-        let addresses = messages
-            .iter()
-            .filter_map(|message| host_address(message))
-            .collect();
+        let entry = |address: &HostAddress| ((address.interface, address.ip), counts(address));
+        let addresses = HostAddress::all()?.iter().map(entry).collect();
         Ok(Self {
             interfaces,
             addresses,
@@ -66,12 +64,6 @@ impl Addresses {
     pub(super) fn to_note(&self) -> String {
         let noted = (&self.interfaces, Vec::from_iter(&self.addresses));
         serde_json::to_string(&noted).expect("a note has only text and numbers")
-    }
-
-    pub(super) fn is_permanent(&self, address: IpAddr) -> bool {
-        self.addresses
-            .iter()
-            .any(|(&(_, found), &counts)| counts && found == address)
     }
 
     pub(super) fn contains(&self, address: IpAddr) -> bool {
@@ -201,58 +193,10 @@ pub(super) fn numbers(device: u64) -> Device {
     (rustix::fs::major(device), rustix::fs::minor(device))
 }
 
-// The kernel's format for addresses: linux/if_addr.h.
-
-/// Size of an address message before its attributes: family, prefix length, flags, scope and
-/// interface.
-const ADDRESS_BYTES: usize = 8;
-
-/// Attributes of an address. `ADDRESS` may be that of the other end, `LOCAL` is always the host's
-/// own. Linux 5.18 and later has `PROTOCOL`, which says who added the address.
-pub(super) const ADDRESS: u16 = 1;
-pub(super) const LOCAL: u16 = 2;
-const FLAGS: u16 = 8;
-const PROTOCOL: u16 = 11;
-
-/// Flag of an address that does not expire.
-const PERMANENT: u32 = 0x80;
-
-/// Flag of an address for which the kernel makes temporary ones. Network managers set it for
-/// addresses from router advertisements.
-const MANAGES_TEMPORARY: u32 = 0x100;
-
-/// Flag: the kernel adds no route for the network of this address.
-const NO_PREFIX_ROUTE: u32 = 0x200;
-
-/// Value of `PROTOCOL`: the address is from a router advertisement.
-const ROUTER_ADVERTISEMENT: u8 = 2;
-
-/// The interface, the address, and whether it can count as left behind. Only permanent, global
-/// addresses count. Addresses from router advertisements do not count, because any host of the
-/// network can send these.
-fn host_address(message: &[u8]) -> Option<((u32, IpAddr), bool)> {
-    let (&flags, &scope) = (message.get(2)?, message.get(3)?);
-    let (mut flags, mut protocol, mut found) = (u32::from(flags), None, None);
-    for (kind, value) in netlink::attributes(message.get(ADDRESS_BYTES..)?) {
-        match kind {
-            LOCAL => found = address(value),
-            ADDRESS if found.is_none() => found = address(value),
-            FLAGS => flags = number(value, 0)?,
-            PROTOCOL => protocol = value.first().copied(),
-            _ => {}
-        }
-    }
-    // This flag is the only sign that NetworkManager made the address from an advertisement.
-    let managed = flags & NO_PREFIX_ROUTE != 0 && found.is_some_and(|found| found.is_ipv6());
-    let advertised = managed || flags & MANAGES_TEMPORARY != 0 || protocol == Some(ROUTER_ADVERTISEMENT);
-    let counts = flags & PERMANENT != 0 && scope == 0 && !advertised;
-    Some(((number(message, 4)?, found?), counts))
-}
-
-fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    four.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-        .ok()
+/// Only permanent, global addresses can count as left behind. Addresses from router advertisements
+/// do not count, because any host of the network can send these.
+fn counts(address: &HostAddress) -> bool {
+    address.is_permanent() && address.is_global() && !address.is_advertised()
 }
 
 #[cfg(test)]
@@ -302,44 +246,6 @@ mod tests {
         // Every user can fill such a folder.
         fs::set_permissions(&below, std::os::unix::fs::PermissionsExt::from_mode(0o1777)).unwrap();
         assert_eq!(find_node(folder.path(), (7, 200)), None);
-    }
-
-    #[test]
-    fn an_address_from_a_router_advertisement_is_nobodys() {
-        let own = [0x20, 1, 0xd, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
-        let message = |flags: u32, protocol: u8| {
-            let interface = 7_u32.to_ne_bytes();
-            let mut message = [&[10, 64, flags as u8, 0][..], &interface].concat();
-            for (kind, value) in [
-                (ADDRESS, &own[..]),
-                (FLAGS, &flags.to_ne_bytes()),
-                (PROTOCOL, &[protocol, 0, 0, 0]),
-            ] {
-                // The padding after one byte is not part of the value's length.
-                let length = if kind == PROTOCOL {
-                    5
-                } else {
-                    4 + value.len() as u16
-                };
-                message.extend([length.to_ne_bytes(), kind.to_ne_bytes()].concat());
-                message.extend(value);
-            }
-            message
-        };
-        for (flags, protocol, counts) in [
-            (PERMANENT, 0, true),
-            (PERMANENT | NO_PREFIX_ROUTE, 0, false),
-            (PERMANENT | NO_PREFIX_ROUTE | MANAGES_TEMPORARY, 0, false),
-            (PERMANENT, ROUTER_ADVERTISEMENT, false),
-            (0, 0, false),
-        ] {
-            let found = host_address(&message(flags, protocol));
-            assert_eq!(
-                found,
-                Some(((7, IpAddr::from(own)), counts)),
-                "{flags:#x} {protocol}"
-            );
-        }
     }
 
     #[test]

@@ -2,4 +2,5 @@
 
 pub(crate) mod cached_path;
 pub(crate) mod child;
+pub(crate) mod address;
 pub(crate) mod mount_table;

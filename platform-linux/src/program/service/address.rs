@@ -8,12 +8,11 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use rustix::io::Errno;
-use rustix::net::AddressFamily;
 use serde::{Deserialize, Serialize};
 
 use super::announce::announce;
-use crate::netlink::{self, Link, attribute};
-use crate::program::remains::{self, Addresses};
+use crate::netlink::Link;
+use crate::sys::address::{self, HostAddress};
 use crate::{clock, kernel};
 
 /// How long an address lasts without a renewal. The kernel counts whole seconds.
@@ -24,12 +23,6 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 
 /// This many renewals also announce the address, because an announcement may be lost.
 const ANNOUNCEMENTS: u32 = 4;
-
-/// Attribute of an address: its lifetimes.
-const CACHE_INFO: u16 = 6;
-
-/// Flag of an IPv6 address: use it at once, without a search for duplicates.
-const NO_DAD: u8 = 2;
 
 /// An address, and its network interface.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -51,64 +44,103 @@ impl Address {
     /// A message for the operator.
     pub fn check(&self) -> Result<(), String> {
         Link::named(&self.nic).map_err(|error| format!("{error}; `ip link` lists them"))?;
-        match Addresses::now()
-            .map_err(|error| error.to_string())?
-            .is_permanent(self.ip)
-        {
-            true => {
-                Err("this host has this address permanently; expected an address that no host has".to_owned())
-            }
-            false => Ok(()),
-        }
+        self.refuse_address_of_host().map_err(|error| error.to_string())
     }
 
-    /// Adds or renews the address.
-    pub(super) fn add(&self, announced: bool) -> io::Result<()> {
+    fn on_this_host(&self) -> io::Result<impl Iterator<Item = HostAddress>> {
+        Ok(HostAddress::all()?
+            .into_iter()
+            .filter(|found| found.ip == self.ip))
+    }
+
+    fn refuse_address_of_host(&self) -> io::Result<()> {
+        // Behind a load balancer, each host has the address on its loopback, with the scope "host".
+        let interface = Link::named(&self.nic)?.index;
+        let mut rivals = self
+            .on_this_host()?
+            .filter(|found| found.is_global() || found.interface == interface);
+        let how = match rivals.find(belongs_to_host) {
+            None => return Ok(()),
+            Some(found) if found.is_permanent() => "permanently",
+            Some(_) => "from DHCP or a router",
+        };
+        Err(io::Error::other(format!(
+            "this host has this address {how}; expected an address that no host has"
+        )))
+    }
+
+    /// Adds and announces the address, unless it is one of the host's own.
+    pub(super) fn add(&self) -> io::Result<()> {
+        self.refuse_address_of_host()?;
+        self.renew(true)
+    }
+
+    fn renew(&self, announced: bool) -> io::Result<()> {
         let link = Link::named(&self.nic)?;
-        let valid = LIFETIME.as_secs() as u32;
+        self.spare_others(&link)?;
         // The host must not choose this address for its own connections. IPv4 chooses the first
         // address of a network. IPv6 avoids an address that is not preferred.
-        let preferred = if self.ip.is_ipv4() { valid } else { 0 };
-        let lifetimes = [preferred, valid, 0, 0].map(u32::to_ne_bytes).concat();
-        let message = [self.message(&link), attribute(CACHE_INFO, &lifetimes)].concat();
-        netlink::change(netlink::NEW_ADDRESS, netlink::CREATE_OR_REPLACE, &message)?;
+        if self.is_before_address_of_host() {
+            self.delete()?;
+        }
+        let preferred = if self.ip.is_ipv4() {
+            LIFETIME
+        } else {
+            Duration::ZERO
+        };
+        address::add(&link, self.ip, self.prefix, preferred, LIFETIME)?;
         match announced {
             true => announce(self.ip, &link),
             false => Ok(()),
         }
     }
 
-    /// Removes the address, if this host has it.
+    /// After a restart of the network, this address may be back before the host's own.
+    fn is_before_address_of_host(&self) -> bool {
+        let all = HostAddress::all().unwrap_or_default();
+        let mut own = all.iter().filter(|found| found.ip == self.ip);
+        own.any(|own| {
+            all.iter()
+                .any(|other| belongs_to_host(other) && own.is_primary_of(other))
+        })
+    }
+
+    /// By default, the first IPv4 address of a network takes all others with it, also when it expires.
+    fn spare_others(&self, link: &Link) -> Result<(), Errno> {
+        if self.ip.is_ipv4() {
+            link.promote_secondaries()
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Removes the address, if a service has added it.
     pub(in crate::program) fn remove(&self) -> io::Result<()> {
+        match self.on_this_host()?.all(|found| belongs_to_host(&found)) {
+            true => Ok(()),
+            false => self.delete(),
+        }
+    }
+
+    fn delete(&self) -> io::Result<()> {
         let Some(link) = Link::all()?.into_iter().find(|link| link.name == self.nic) else {
             return Ok(());
         };
-        let message = self.message(&link);
-        match netlink::change(netlink::DELETE_ADDRESS, 0, &message) {
-            Err(errno) if errno != Errno::ADDRNOTAVAIL && Addresses::now()?.contains(self.ip) => {
+        match self
+            .spare_others(&link)
+            .and_then(|()| address::delete(&link, self.ip, self.prefix))
+        {
+            Err(errno) if errno != Errno::ADDRNOTAVAIL && self.on_this_host()?.next().is_some() => {
                 Err(errno.into())
             }
             _ => Ok(()),
         }
     }
+}
 
-    fn message(&self, link: &Link) -> Vec<u8> {
-        let (family, flags, ip) = match self.ip {
-            IpAddr::V4(ip) => (AddressFamily::INET, 0, ip.octets().to_vec()),
-            IpAddr::V6(ip) => (AddressFamily::INET6, NO_DAD, ip.octets().to_vec()),
-        };
-        let head = [
-            [family.as_raw() as u8, self.prefix, flags, 0],
-            link.index.to_ne_bytes(),
-        ]
-        .concat();
-        [
-            head,
-            attribute(remains::LOCAL, &ip),
-            attribute(remains::ADDRESS, &ip),
-        ]
-        .concat()
-    }
+/// The short lifetime marks the address of a service.
+fn belongs_to_host(address: &HostAddress) -> bool {
+    address.lifetime > LIFETIME
 }
 
 impl FromStr for Address {
@@ -136,7 +168,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// A thread that renews addresses until this value is dropped.
+/// A thread that renews addresses until this value is dropped, and then removes them.
 pub(in crate::program) struct Renewal(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 impl Renewal {
@@ -154,9 +186,14 @@ impl Renewal {
                 }
                 for address in &addresses {
                     // Fails if the interface is gone. The host then hands the service over.
-                    let _ = address.add(announcements > 0);
+                    let _ = address.renew(announcements > 0);
                 }
                 announcements = announcements.saturating_sub(1);
+            }
+            // These are the service's, even if somebody has just made them permanent.
+            for address in &addresses {
+                // `Address::remove` tries again, and reports a failure.
+                let _ = address.delete();
             }
         };
         let thread = thread::Builder::new().name("ostrakon-address".to_owned());
@@ -191,5 +228,73 @@ mod tests {
         ] {
             assert!(text.parse::<Address>().is_err(), "{text}");
         }
+    }
+
+    fn ip(words: &str) -> String {
+        ostrakon_harness::processes::run("ip", &Vec::from_iter(words.split(' '))).unwrap()
+    }
+
+    /// Runs a test in a network of its own, with the kernel's default for secondary addresses.
+    fn in_own_network(test: fn(Address)) {
+        let body = move || {
+            if let Err(why) = kernel::unshare(rustix::thread::UnshareFlags::NEWNET) {
+                return ostrakon_harness::skipped::note("addresses of a host", &why.to_string());
+            }
+            for nic in ["all", "default"] {
+                std::fs::write(format!("/proc/sys/net/ipv4/conf/{nic}/promote_secondaries"), "0").unwrap();
+            }
+            ip("link add eth0 up type veth peer name switch");
+            ip("link set switch up");
+            test("10.0.0.100/24@eth0".parse().unwrap());
+        };
+        thread::spawn(body).join().unwrap();
+    }
+
+    fn addresses() -> Vec<String> {
+        let all = HostAddress::all().unwrap().into_iter().map(|found| found.ip);
+        all.filter(IpAddr::is_ipv4).map(|ip| ip.to_string()).collect()
+    }
+
+    #[test]
+    fn the_address_of_the_host_stays_when_an_earlier_one_of_the_service_goes_or_expires() {
+        in_own_network(|floating| {
+            floating.add().unwrap();
+            ip("address add 10.0.0.1/24 dev eth0");
+            for _ in (0..600).take_while(|_| addresses().len() == 2) {
+                thread::sleep(Duration::from_millis(50));
+            }
+            assert_eq!(addresses(), ["10.0.0.1"]);
+        });
+        in_own_network(|floating| {
+            floating.add().unwrap();
+            ip("address add 10.0.0.1/24 dev eth0");
+            floating.remove().unwrap();
+            assert_eq!(addresses(), ["10.0.0.1"]);
+        });
+    }
+
+    #[test]
+    fn a_renewal_gives_the_first_place_back_to_the_host() {
+        in_own_network(|floating| {
+            floating.add().unwrap();
+            ip("address add 10.0.0.1/24 dev eth0");
+            floating.renew(false).unwrap();
+            assert_eq!(addresses(), ["10.0.0.1", "10.0.0.100"]);
+        });
+    }
+
+    #[test]
+    fn an_address_that_the_host_has_itself_is_neither_taken_nor_removed() {
+        in_own_network(|floating| {
+            for (time, how) in [("forever", "permanently"), ("3600", "DHCP")] {
+                ip(&format!(
+                    "address replace 10.0.0.100/24 dev eth0 valid_lft {time} preferred_lft {time}"
+                ));
+                assert!(floating.check().unwrap_err().contains(how));
+                assert!(floating.add().is_err());
+                floating.remove().unwrap();
+                assert_eq!(addresses(), ["10.0.0.100"]);
+            }
+        });
     }
 }

@@ -88,7 +88,7 @@ fn prepare(service: &Service) -> Result<(), String> {
     })?;
     for address in &service.addresses {
         address
-            .add(true)
+            .add()
             .map_err(|error| format!("address {address} cannot be added: {error}"))?;
     }
     report(&Report::Prepared);
