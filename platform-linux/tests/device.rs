@@ -81,6 +81,30 @@ fn a_lease_that_the_time_outs_of_the_disk_outlast_is_refused_until_they_are_set(
 }
 
 #[test]
+fn a_lease_is_refused_on_a_driver_that_never_gives_up_and_warned_of_on_an_unknown_one() {
+    let bench = Bench::formatted("1");
+    let addr = format!("--server-addr={}", free_addr());
+    let on = |disk| {
+        [
+            "mount",
+            "IMAGE",
+            "--json",
+            &addr,
+            "--fence=lease",
+            "--pretend-sysfs",
+            disk,
+        ]
+    };
+    let (_, error) = bench.expect(1, &on("/nonexistent/rbd0"));
+    assert!(
+        error.contains("driver rbd") && error.contains("No setting"),
+        "{error}"
+    );
+    let mut host = Mount::start(bench.command(&on("/nonexistent/nbd0")));
+    assert_eq!(host.wait("slow_disk")["disk"], json!("nbd0"));
+}
+
+#[test]
 fn a_voter_on_a_read_only_device_or_a_taken_port_is_refused_at_its_start() {
     let bench = Bench::formatted("1");
     let disk = scsi_disk(&bench);

@@ -91,9 +91,9 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE")]
     fence_map: Option<PathBuf>,
     /// Longest time for a fence, all agents together. After that this leader gives up and lets
-    /// another one try
-    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = milliseconds(100))]
-    fence_timeout_ms: u64,
+    /// another one try. Default: what the agents say they need, at least 30000
+    #[arg(long, value_name = "MS", value_parser = milliseconds(100))]
+    fence_timeout_ms: Option<u64>,
     /// Length of the lease: how long this mount may act as leader after one look at the device
     #[arg(long, value_name = "MS", default_value_t = 2_500, value_parser = milliseconds(200))]
     lease_ms: u64,
@@ -209,7 +209,7 @@ impl Args {
             fences: self.fence.clone(),
             fence_param: self.fence_param,
             fence_map: self.fence_map.clone(),
-            fence_timeout: ms(self.fence_timeout_ms),
+            fence_timeout: self.fence_timeout_ms.map(ms),
             lease_time: ms(self.lease_ms),
             watchdog: self.watchdog.clone(),
             io_timeout: ms(self.io_timeout_ms),

@@ -149,7 +149,7 @@ fn nobody_leaves_for_ever() {
 fn core_waits_for_as_long_as_a_dead_process_of_this_host_is_waited_out() {
     let line = "--server-addr 10.0.0.1:7 --fence agent:true --fence-timeout-ms 1000 --io-timeout-ms 40000";
     let plan = plan(line).unwrap();
-    assert_eq!(plan.fence_timeout, Duration::from_secs(1));
+    assert_eq!(plan.fence_time(), Duration::from_secs(1));
     let waits = plan.config(rid()).voter.unwrap().fence_time_max;
     assert!(waits > Duration::from_secs(40) + DEAD_AFTER_MIN, "{waits:?}");
 }

@@ -196,6 +196,16 @@ fn layers(path: &Path, stack: &Stack, findings: &mut Findings) {
 fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     let (mut about, limit) = (findings.about(Topic::WriteTime), options.io_timeout);
     let Some(disk) = stack.slower_than(limit) else {
+        if let Some(disk) = stack.unknown_driver().filter(|_| options.is_lease_alone()) {
+            about.warn(
+                format!("--fence lease may not hold on {}: {}", disk.name, disk.patience()),
+                "Limit the time of a write on the machine that provides the disk, or give --watchdog too",
+            );
+            return about.tell_as(Notice::SlowDisk {
+                disk: disk.clone(),
+                limit,
+            });
+        }
         return about.good("the kernel shows no time-out of the volume above --io-timeout-ms");
     };
     let text = format!(
@@ -221,6 +231,10 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
 }
 
 fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
+    if stack.disks.iter().any(Disk::never_gives_up) {
+        return "No setting changes that. Give --watchdog too, or use a fence agent without a lease"
+            .to_owned();
+    }
     if stack.disks.iter().any(|disk| disk.needs_long_waits) {
         return "Do not shorten the time-outs of iSCSI with multipath: see docs/storage.md#lost-paths. Give --watchdog \
                 too, or use a fence agent without a lease"

@@ -1,9 +1,11 @@
 //! What the fences need of this host. What is missing may appear later, for example on a
 //! filesystem that is not mounted yet.
 
+use ostrakon_core::platform::time::Duration;
+
 use super::{Cause, Findings, Options, Topic};
 use crate::clock;
-use crate::fence::{Covered, FenceMap, Volatile};
+use crate::fence::{Chain, Covered, FenceMap, Volatile};
 
 pub(super) fn examine_agents(options: &Options, findings: &mut Findings) {
     let mut about = findings.about(Topic::FenceAgent);
@@ -27,6 +29,21 @@ pub(super) fn open_map(options: &Options, findings: &mut Findings) -> Option<Fen
         ),
     }
     map.ok()
+}
+
+/// Examines the agents together with their map. Returns the time for a fence.
+pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings: &mut Findings) -> Duration {
+    let (agents, mut about) = (options.agents(), findings.about(Topic::FenceAgent));
+    let chain = Chain::new(&agents, map);
+    if let Err(why) = chain.check() {
+        about.refuse_error(Cause::Host, why, "Correct that on every host: see docs/fences.md");
+    }
+    let needed = || Duration::from_secs(chain.time_needed().as_secs());
+    let time = options.fence_timeout.unwrap_or_else(needed);
+    for doubt in chain.doubts(clock::std_duration(time)) {
+        about.warn(doubt.text, doubt.remedy);
+    }
+    time
 }
 
 /// Asks the disks, and changes none. Refuses those that may forget a fence, unless the operator

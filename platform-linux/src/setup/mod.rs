@@ -44,7 +44,7 @@ pub(crate) struct Setup {
 
 impl Setup {
     /// Examines all but the volume. The set-up may be used only if no finding is a refusal.
-    pub(crate) fn examine(options: Options) -> (Self, Findings) {
+    pub(crate) fn examine(mut options: Options) -> (Self, Findings) {
         let mut findings = Findings::default();
         rules::apply(&options, &mut findings);
         let service = options.service.as_ref();
@@ -52,6 +52,7 @@ impl Setup {
         fence::examine_agents(&options, &mut findings);
         device::examine_data_disks(&options, &mut findings);
         let map = fence::open_map(&options, &mut findings);
+        options.fence_timeout = Some(fence::examine_chain(&options, map.as_ref(), &mut findings));
         fence::examine_reservations(&options, &mut findings);
         if let Some(program) = &mut program {
             program.namespaces = service::has_namespaces(&options, &program.service, &mut findings);
@@ -72,7 +73,7 @@ impl Setup {
             agents: options.agents(),
             reservation: None,
             map: self.map.clone(),
-            time_max: clock::std_duration(options.fence_timeout),
+            time_max: clock::std_duration(options.fence_time()),
             write_time_max: clock::std_duration(config.write_time_max),
             own: LogEntry {
                 ballot: Ballot { term: Term(0), rid },

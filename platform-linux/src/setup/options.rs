@@ -12,7 +12,7 @@ use ostrakon_core::platform::time::Duration;
 
 use super::unit;
 use crate::fence::coverage::Silencing;
-use crate::fence::{FenceAgent, Volatile};
+use crate::fence::{self, FenceAgent, Volatile};
 use crate::host::HookCommands;
 use crate::placement::Policy;
 use crate::program::service::{Filesystem, Launch, Service};
@@ -27,7 +27,8 @@ pub(crate) struct Options {
     pub(crate) fences: Vec<Fence>,
     pub(crate) fence_param: Option<FenceParam>,
     pub(crate) fence_map: Option<PathBuf>,
-    pub(crate) fence_timeout: Duration,
+    /// If the operator has set none, the examination asks the agents.
+    pub(crate) fence_timeout: Option<Duration>,
     pub(crate) lease_time: Duration,
     pub(crate) watchdog: Option<PathBuf>,
     pub(crate) io_timeout: Duration,
@@ -75,6 +76,12 @@ pub(crate) enum Fence {
 }
 
 impl Options {
+    /// Longest time for all agents together.
+    pub(crate) fn fence_time(&self) -> Duration {
+        self.fence_timeout
+            .unwrap_or(Duration::from_secs(fence::TIME_DEFAULT.as_secs()))
+    }
+
     pub(crate) const fn is_voter(&self) -> bool {
         self.server_addr.is_some()
     }
@@ -186,7 +193,7 @@ impl Options {
         let voter = self.server_addr.map(|addr| VoterConfig {
             can_fence: !self.agents().is_empty() || self.is_scsi(),
             lease: self.lease(),
-            fence_time_max: self.fence_timeout.max(outwait),
+            fence_time_max: self.fence_time().max(outwait),
             ..VoterConfig::fencing(addr, self.fence_param.unwrap_or_default())
         });
         Config {

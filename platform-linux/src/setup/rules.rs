@@ -186,7 +186,7 @@ impl Rules<'_> {
             );
         }
         self.refuse_if(
-            AGENT_TIME_MIN.times(agents) > options.fence_timeout,
+            AGENT_TIME_MIN.times(agents) > options.fence_time(),
             "--fence-timeout-ms is too short for so many agents: expected at least 100 for each",
             "Raise it, or leave it out",
         );

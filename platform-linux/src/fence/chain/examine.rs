@@ -7,6 +7,12 @@ use super::{Chain, TIME_DEFAULT};
 use crate::fence::map::{Section, Sections};
 use crate::fence::{FenceAgent, Reach, keys};
 
+/// Something that may keep a fence from working.
+pub(crate) struct Doubt {
+    pub(crate) text: String,
+    pub(crate) remedy: &'static str,
+}
+
 impl Chain<'_> {
     /// Checks that each section has an agent, and that each agent gets clear parameters.
     ///
@@ -66,57 +72,66 @@ impl Chain<'_> {
                 .flat_map(|(_, told)| agent.pairs(&told));
             pairs.map(|pairs| self.need(agent, &pairs)).max()
         };
-        TIME_DEFAULT.max(self.agents.iter().filter_map(longest).sum())
+        let sum: Duration = self.agents.iter().filter_map(longest).sum();
+        TIME_DEFAULT.max(Duration::from_secs(sum.as_secs()))
     }
 
-    /// What may keep a fence from working within `time_max`, and what to do.
-    pub(crate) fn warnings(&self, time_max: Duration) -> Vec<String> {
-        let mut warnings = Vec::new();
+    /// What may keep a fence from working within `time_max`.
+    pub(crate) fn doubts(&self, time_max: Duration) -> Vec<Doubt> {
+        let mut doubts = Vec::new();
         let needed = self.time_needed();
         if needed > time_max.max(TIME_DEFAULT) {
-            warnings.push(format!(
-                "the fence agents may need {} s, but are killed after {} ms. Leave out --fence-timeout-ms, or raise it",
-                needed.as_secs(),
-                time_max.as_millis()
-            ));
+            doubts.push(Doubt {
+                text: format!(
+                    "the fence agents may need {} s, but are killed after {} ms",
+                    needed.as_secs(),
+                    time_max.as_millis()
+                ),
+                remedy: "Leave out --fence-timeout-ms, or raise it",
+            });
         }
         for agent in self.agents {
-            let words = match agent.reach() {
-                Reach::Nothing => "switches nothing off. Use it only for trials",
-                Reach::Storage => {
-                    "cuts a port, and ends no program. Reboot a fenced host before you enable its port"
-                }
-                Reach::Crashed if self.agents.len() == 1 => {
-                    "confirms only after a crash of the kernel. Add an agent that switches the power"
-                }
+            let (words, remedy) = match agent.reach() {
+                Reach::Nothing => ("switches nothing off", "Use another agent for real data"),
+                Reach::Storage => (
+                    "cuts a port, and ends no program",
+                    "Reboot a fenced host before you enable its port",
+                ),
+                Reach::Crashed if self.agents.len() == 1 => (
+                    "confirms only after a crash of the kernel",
+                    "Add an agent that switches the power",
+                ),
                 Reach::Crashed | Reach::Power => continue,
             };
-            warnings.push(format!("{agent} {words}"));
+            let text = format!("{agent} {words}");
+            doubts.push(Doubt { text, remedy });
         }
         if let Ok(sections) = self.sections() {
-            warnings.extend(
+            doubts.extend(
                 sections
                     .iter()
                     .flat_map(|section| self.unknown_keys(&sections, section)),
             );
         }
-        warnings
+        doubts
     }
 
-    fn unknown_keys(&self, sections: &Sections, section: &Section) -> Vec<String> {
+    fn unknown_keys(&self, sections: &Sections, section: &Section) -> Vec<Doubt> {
         let readers = || self.readers(sections, section).filter(|agent| !agent.is_kill());
-        let (mut seen, mut warnings) = (BTreeSet::new(), Vec::new());
+        let (mut seen, mut doubts) = (BTreeSet::new(), Vec::new());
         for (line, told) in section.every_told() {
             for (key, _) in told.pairs().filter(|(key, _)| seen.insert(key.clone())) {
                 let is_read = keys::names_machine(key) || readers().any(|agent| agent.reads(key));
                 if let Some(agent) = readers().next().filter(|_| !is_read) {
-                    let why =
-                        format!("{agent} has no parameter {key}=, and ignores it. Correct or remove it");
-                    warnings.push(self.at(line, &why));
+                    let why = format!("{agent} has no parameter {key}=, and ignores it");
+                    doubts.push(Doubt {
+                        text: self.at(line, &why),
+                        remedy: "Correct or remove it",
+                    });
                 }
             }
         }
-        warnings
+        doubts
     }
 
     fn readers(&self, sections: &Sections, section: &Section) -> impl Iterator<Item = &FenceAgent> {

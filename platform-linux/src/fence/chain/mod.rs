@@ -19,7 +19,7 @@ use super::{FenceAgent, FenceMap};
 pub(crate) use status::{HostStatus, host_at};
 
 /// Time for all agents together, unless they say that they need more.
-const TIME_DEFAULT: Duration = Duration::from_secs(30);
+pub(crate) const TIME_DEFAULT: Duration = Duration::from_secs(30);
 
 /// Agents and their map. Each method reads the map again.
 #[derive(Clone, Copy, Debug)]

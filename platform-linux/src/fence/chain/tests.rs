@@ -209,8 +209,10 @@ fn agents_get_the_time_that_they_say_they_need() {
     let rack = Rack::new("10.0.0.1 plug=1\n10.0.0.2 delay=10 pulg=2").agent("fence_x", &metadata, "");
     let chain = rack.means.chain();
     assert_eq!(chain.time_needed(), Duration::from_secs(235));
-    assert!(chain.warnings(LONG)[0].contains("may need 235 s"));
-    assert!(matches!(&chain.warnings(chain.time_needed())[..], [one] if one.contains("no parameter pulg=")));
+    assert!(chain.doubts(LONG)[0].text.contains("may need 235 s"));
+    assert!(
+        matches!(&chain.doubts(chain.time_needed())[..], [one] if one.text.contains("no parameter pulg="))
+    );
 }
 
 #[test]

@@ -465,7 +465,7 @@ fn describe_notice(notice: &Notice) -> Description {
                 "settings": disk.advice(*limit).0,
             }),
             format!(
-                "{}: {}, which is longer than --io-timeout-ms ({}); only the fence covers this",
+                "{}: {}, which is longer than --io-timeout-ms ({}); a lease alone does not cover this",
                 disk.name,
                 disk.patience(),
                 limit.as_millis_ceil()
