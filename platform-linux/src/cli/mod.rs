@@ -6,6 +6,7 @@ mod fence;
 mod fence_kill;
 mod format;
 mod generate;
+mod help;
 mod kv;
 mod metadata;
 mod mount;
@@ -102,7 +103,7 @@ pub fn main() -> ExitCode {
         Ok(expanded) => expanded,
         Err(why) => return Exit::Usage.because(why).into(),
     };
-    let parsed = command()
+    let parsed = help::shorten(command())
         .try_get_matches_from(arguments)
         .and_then(|matches| Cli::from_arg_matches(&matches));
     let cli = match parsed {
@@ -212,13 +213,6 @@ fn explain_for_service(argument: clap::Arg) -> clap::Arg {
         "device" => argument.value_name("SERVICE|DEVICE").help(
             "The name of a service in /etc/ostrakon, or its file *.toml: this must be the first argument. Or a block \
              device or image file",
-        ),
-        "fence" => argument.value_name("agent:PROGRAM|script:PROGRAM|scsi|lease").help(
-            "How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile \
-             or lease. Required, may be repeated",
-        ),
-        "json" => argument.help(
-            "Print events as JSON, one object a line, with event, rid, at_ms and, where they apply, term and server_addr",
         ),
         _ => argument,
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use ostrakon_core::format::FenceParam;
 use ostrakon_core::platform::time::Duration;
 
+use crate::cli::help;
 use crate::fence::{FenceAgent, Volatile, fence_param};
 use crate::setup::{Fence, Options, Pretence};
 
@@ -72,87 +73,108 @@ use crate::setup::{Fence, Options, Pretence};
 pub(super) struct Args {
     /// Block device or image file
     device: PathBuf,
-    /// Take part in elections, and serve at this address. All other hosts must reach this host by
-    /// it. Choose a port below 512, because other users and the NFS client do not take these
+    /// Take part in elections, and serve at this address.
+    ///
+    /// All other hosts must reach this host by it. Choose a port below 512, because other users and
+    /// the NFS client do not take these.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
     server_addr: Option<SocketAddr>,
-    /// How to make sure that earlier leaders write no more: agent:PROGRAM, script:PROGRAM, scsi,
-    /// scsi:volatile or lease. Required for a voter, may be repeated
-    #[arg(long, value_name = "agent:PROGRAM|script:PROGRAM|scsi|lease", value_parser = parse_fence)]
+    /// What stops earlier leaders: agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile or lease.
+    ///
+    /// Required for a voter, may be repeated.
+    #[arg(long, help_heading = help::FENCING, value_name = "HOW", value_parser = parse_fence)]
     fence: Vec<Fence>,
-    /// Plug of this host at its power switch or hypervisor, for agents that need one: NAME,
-    /// plug=NAME, port=NAME or nodename=NAME, at most 40 bytes. Everything else that an agent needs
-    /// belongs in the --fence-map of the other hosts
-    #[arg(long, value_name = "STR", value_parser = fence_param)]
+    /// Plug of this host at its power switch or hypervisor.
+    ///
+    /// Some agents need it: NAME, plug=NAME, port=NAME or nodename=NAME, at most 40 bytes.
+    /// Everything else that an agent needs belongs in the --fence-map of the other hosts.
+    #[arg(long, help_heading = help::FENCING, value_name = "STR", value_parser = fence_param)]
     fence_param: Option<FenceParam>,
-    /// File with parameters of fence agents for each host. Other users must not be able to read it.
-    /// Each line is a server address, a rid or param:TEXT, followed by key=value pairs. The first
-    /// line that matches counts. The pairs of * apply to every host
-    #[arg(long, value_name = "FILE")]
+    /// File with parameters of fence agents for each host.
+    ///
+    /// Other users must not be able to read it. Each line is a server address, a rid or param:TEXT,
+    /// followed by key=value pairs. The first line that matches counts. The pairs of * apply to
+    /// every host.
+    #[arg(long, help_heading = help::FENCING, value_name = "FILE")]
     fence_map: Option<PathBuf>,
-    /// Longest time for a fence, all agents together. After that this leader gives up and lets
-    /// another one try. Default: what the agents say they need, at least 30000
-    #[arg(long, value_name = "MS", value_parser = milliseconds(100))]
+    /// Longest time for a fence, all agents together [default: what they need, at least 30000]
+    ///
+    /// After that this leader gives up and lets another one try.
+    #[arg(long, help_heading = help::FENCING, value_name = "MS", value_parser = milliseconds(100))]
     fence_timeout_ms: Option<u64>,
-    /// Length of the lease: how long this mount may act as leader after one look at the device
-    #[arg(long, value_name = "MS", default_value_t = 2_500, value_parser = milliseconds(200))]
+    /// How long this mount may act as leader after one look at the device
+    #[arg(long, help_heading = help::FENCING, value_name = "MS", default_value_t = 2_500, value_parser = milliseconds(200))]
     lease_ms: u64,
-    /// Watchdog device, such as /dev/watchdog0, for --fence lease. It resets this host if the host
-    /// freezes while it leads, and also if ostrakon is killed. Other hosts wait for
-    /// the lease and then for up to 4.5 time-outs of the watchdog. The kernel needs the parameter
-    /// watchdog.stop_on_reboot=0. Test the reset once on each host, as docs/lease-and-watchdog.md shows
-    #[arg(long, value_name = "DEVICE")]
+    /// Watchdog device, such as /dev/watchdog0, for --fence lease.
+    ///
+    /// It resets this host if the host freezes while it leads, and also if ostrakon is killed.
+    /// Other hosts wait for the lease and then for the reset. The kernel needs the parameter
+    /// watchdog.stop_on_reboot=0. Test the reset once on each host, as docs/lease-and-watchdog.md
+    /// shows.
+    #[arg(long, help_heading = help::FENCING, value_name = "DEVICE")]
     watchdog: Option<PathBuf>,
     /// Use a file in place of the watchdog, with this time-out
     #[arg(long, value_name = "MS", hide = true, requires = "watchdog")]
     watchdog_pretend_ms: Option<u64>,
-    /// Longest time of a write. An I/O that takes longer has failed. Must be the same on all hosts
-    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
+    /// Longest time of a write, the same on all hosts.
+    ///
+    /// An I/O that takes longer has failed.
+    #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
     io_timeout_ms: u64,
-    /// Silence after which a peer counts as disconnected. Plain clients get more time if there are
-    /// thousands of them. A leader may be fenced if it stands still for 1.2 s plus an eighth of
-    /// this time
-    #[arg(long, value_name = "MS", default_value_t = 3_000, value_parser = milliseconds(100))]
+    /// Silence after which a peer counts as disconnected.
+    ///
+    /// Plain clients get more time if there are thousands of them. A leader may be fenced if it
+    /// stands still for 1.2 s plus an eighth of this time.
+    #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 3_000, value_parser = milliseconds(100))]
     silence_ms: u64,
-    /// How long a server waits for absent clients before it evicts them. It waits at least
-    /// --silence-ms plus 1 s, and adds 5 ms for each client
-    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = milliseconds(100))]
+    /// How long a server waits for absent clients before it evicts them.
+    ///
+    /// It waits at least --silence-ms plus 1 s, and adds 5 ms for each client.
+    #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 10_000, value_parser = milliseconds(100))]
     recovery_ms: u64,
-    /// Longest time to leave. Leaving can take long if clients stay, or if there are too few voters
-    /// to elect a server. After this time the mount ends without an answer, and the next server
-    /// removes its record. A leader then has as long again to stop its server. If it needs longer,
-    /// it may be fenced. Choose less than the time after which your service manager kills a process
-    #[arg(long, value_name = "MS", default_value_t = 25_000, value_parser = milliseconds(1))]
+    /// Longest time to leave the cluster.
+    ///
+    /// Leaving can take long if clients stay, or if there are too few voters to elect a server.
+    /// After this time the mount ends without an answer, and the next server removes its record. A
+    /// leader then has as long again to stop its server. If it needs longer, it may be fenced.
+    /// Choose less than the time after which your service manager kills a process.
+    #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 25_000, value_parser = milliseconds(1))]
     unmount_timeout_ms: u64,
-    /// Run this command with the shell when this mount begins to serve. If the command fails,
-    /// another host takes over. The next leader waits until --on-deposed has ended, this host is
-    /// fenced, or its lease is over. Sets OSTRAKON_TERM, OSTRAKON_RID, OSTRAKON_SERVER_RID,
-    /// OSTRAKON_SERVER_ADDR, OSTRAKON_VOLUME and OSTRAKON_HOOK. Needs --on-deposed, and with
-    /// --fence lease also --watchdog
-    #[arg(long, value_name = "COMMAND", requires = "server_addr")]
+    /// Shell command to run when this mount begins to serve.
+    ///
+    /// If the command fails, another host takes over. The next leader waits until --on-deposed has
+    /// ended, this host is fenced, or its lease is over. Sets OSTRAKON_TERM, OSTRAKON_RID,
+    /// OSTRAKON_SERVER_RID, OSTRAKON_SERVER_ADDR, OSTRAKON_VOLUME and OSTRAKON_HOOK. Needs
+    /// --on-deposed, and with --fence lease also --watchdog.
+    #[arg(long, help_heading = help::HOOKS, value_name = "COMMAND", requires = "server_addr")]
     on_elected: Option<String>,
-    /// Run this command with the shell when this mount no longer leads. If the command fails, this
-    /// host has not stopped cleanly: the next leader fences it, or waits until its lease has ended.
-    /// If ostrakon was killed, its next mount on this host runs the command first, or --watchdog
-    /// resets the host. With --fence lease and no --watchdog, the command may then never run
-    #[arg(long, value_name = "COMMAND", requires = "server_addr")]
+    /// Shell command to run when this mount no longer leads.
+    ///
+    /// If the command fails, this host has not stopped cleanly: the next leader fences it, or waits
+    /// until its lease has ended. If ostrakon was killed, its next mount on this host runs the
+    /// command first, or --watchdog resets the host. With --fence lease and no --watchdog, the
+    /// command may then never run.
+    #[arg(long, help_heading = help::HOOKS, value_name = "COMMAND", requires = "server_addr")]
     on_deposed: Option<String>,
-    /// Run this command with the shell whenever this mount connects to a server, also to its own
-    #[arg(long, value_name = "COMMAND")]
+    /// Shell command to run whenever this mount connects to a server, also to its own
+    #[arg(long, help_heading = help::HOOKS, value_name = "COMMAND")]
     on_connected: Option<String>,
-    /// A shared disk that the service writes to, or "none". May be repeated, and must then name all
-    /// of them. Before the start and after the end, ostrakon checks that these disks have no
-    /// request under way, and are not in use. --fence scsi reserves them. If the volume is a block
-    /// device, a program or --on-elected needs this option or --filesystem, except with a lease
-    /// alone. On an image file without either option, ostrakon waits for every disk of this host
+    /// Each shared disk that the service writes to, or "none".
+    ///
+    /// May be repeated, and must then name all of them. Before the start and after the end,
+    /// ostrakon checks that these disks have no request under way, and are not in use. --fence scsi
+    /// reserves them. If the volume is a block device, a program or --on-elected needs this option
+    /// or --filesystem, except with a lease alone. On an image file without either option, ostrakon
+    /// waits for every disk of this host.
     #[arg(long, value_name = "DEVICE", requires = "server_addr")]
     disk: Vec<PathBuf>,
     /// Keep this file up to date with metrics for Prometheus
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, help_heading = help::OUTPUT, value_name = "FILE")]
     metrics_file: Option<PathBuf>,
-    /// Print events as JSON, one object a line, with event, rid, at_ms and, where they apply, term
-    /// and server_addr
-    #[arg(long)]
+    /// Print events as JSON, one object a line.
+    ///
+    /// Each has event, rid, at_ms and, where they apply, term and server_addr.
+    #[arg(long, help_heading = help::OUTPUT)]
     json: bool,
     /// Make each disk operation take this much longer
     #[arg(long, value_name = "MS", default_value_t = 0, hide = true)]

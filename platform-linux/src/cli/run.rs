@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use super::service::file::ServiceFile;
 use super::{Exit, mount, mount_args, service, show};
+use crate::cli::help;
 use crate::disk::Access;
 use crate::setup::{Failure, Options, Setup, check_addr};
 
@@ -14,7 +15,7 @@ use crate::setup::{Failure, Options, Setup, check_addr};
 /// below, or in a file /etc/ostrakon/NAME.toml with the same words as keys. NAME.host.toml beside
 /// it has what differs between hosts. docs/services.md has examples.
 ///
-/// This command mounts the volume as a voter, like `ostrakon mount`, whose help explains --fence.
+/// This command mounts the volume as a voter, like `ostrakon mount`, whose man page explains --fence.
 /// When this host is elected, it first makes sure that earlier leaders write no more. Then it
 /// starts the server, runs --on-elected, and starts PROGRAM. When this host no longer leads, or
 /// leaves, PROGRAM gets --stop-signal. If PROGRAM takes too long, it gets SIGKILL. With --fence
@@ -55,7 +56,7 @@ pub(super) struct Args {
     #[command(flatten)]
     mount: mount_args::Args,
     /// Append events to this file instead of printing them on standard error
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, help_heading = help::OUTPUT, value_name = "FILE")]
     events: Option<PathBuf>,
     #[command(flatten)]
     service: service::args::Args,

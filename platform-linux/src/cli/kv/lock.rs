@@ -57,7 +57,9 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     no_wait: bool,
     /// The lease of the lock. PROGRAM survives a fail-over of up to three quarters of this time,
-    /// but none beyond --timeout-ms. The lock of a dead holder stays for all of this time
+    /// but none beyond --timeout-ms.
+    ///
+    /// The lock of a dead holder stays for all of this time.
     #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = milliseconds(1_000))]
     lease_ms: u64,
     /// Let the mount of this command be the lease. The lock then ends when the mount leaves or is

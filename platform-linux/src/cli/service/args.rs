@@ -6,6 +6,7 @@ use std::time::Duration;
 use ostrakon_core::platform::time;
 
 use super::file::ServiceFile;
+use crate::cli::help;
 use crate::cli::mount_args::milliseconds;
 use crate::placement::Policy;
 use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service};
@@ -19,12 +20,14 @@ const NODE_BYTES_MAX: usize = 63;
 #[group(skip)]
 #[command(next_help_heading = "The service")]
 pub(in crate::cli) struct Args {
-    /// Mount this filesystem before PROGRAM starts. Only the service sees the mount. The device
-    /// counts as a --disk. May be repeated
+    /// Mount this filesystem before PROGRAM starts.
+    ///
+    /// Only the service sees the mount. The device counts as a --disk. May be repeated.
     #[arg(long, value_name = "DEVICE=DIRECTORY[,type=TYPE][,OPTION...]")]
     pub(in crate::cli) filesystem: Vec<Filesystem>,
-    /// Add this address after the filesystems, and announce it. If the interface loses its link,
-    /// another host takes over. May be repeated
+    /// Add this address after the filesystems, and announce it.
+    ///
+    /// If the interface loses its link, another host takes over. May be repeated.
     #[arg(long, value_name = "IP/PREFIX@NIC")]
     address: Vec<Address>,
     /// Start, monitor and stop this OCF resource agent in place of PROGRAM
@@ -33,59 +36,76 @@ pub(in crate::cli) struct Args {
     /// A parameter of the agent. May be repeated
     #[arg(long, value_name = "NAME=VALUE", requires = "ocf", value_parser = parse_parameter)]
     ocf_parameter: Vec<(String, String)>,
-    /// Promise that the agent starts its processes itself, as pgsql does. It must not ask a daemon
-    /// of the host, such as systemd, docker or libvirt, and must not set up anything in the kernel
+    /// Promise that the agent starts its processes itself, as pgsql does.
+    ///
+    /// It must not ask a daemon of the host, such as systemd, docker or libvirt, and must not set
+    /// up anything in the kernel.
     #[arg(long, requires = "ocf")]
     ocf_contained: bool,
-    /// Start, monitor and stop this systemd unit in place of PROGRAM. The unit runs outside the
-    /// namespaces of the service, so the host mounts the filesystems. Needs a fence agent or a
-    /// watchdog
+    /// Start, monitor and stop this systemd unit in place of PROGRAM.
+    ///
+    /// The unit runs outside the namespaces of the service, so the host mounts the filesystems.
+    /// Needs a fence agent or a watchdog.
     #[arg(long, value_name = "NAME")]
     unit: Option<String>,
     /// Run PROGRAM and --check as this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// The sign that the service is ready
-    #[arg(long, value_enum, value_name = "SIGN", default_value = "check")]
+    #[arg(long, help_heading = help::HEALTH, value_enum, value_name = "SIGN", default_value = "check")]
     ready: Ready,
-    /// A service that is not ready after this time has failed. Leave time for its crash recovery
-    #[arg(long, value_name = "MS", default_value_t = ms(Health::default().ready_time), value_parser = milliseconds(1))]
+    /// A service that is not ready after this time has failed.
+    ///
+    /// Leave time for its crash recovery.
+    #[arg(long, help_heading = help::HEALTH, value_name = "MS", default_value_t = ms(Health::default().ready_time), value_parser = milliseconds(1))]
     ready_timeout_ms: u64,
-    /// Run this command with the shell, again and again, beside PROGRAM. It must succeed while the
-    /// service works
-    #[arg(long, value_name = "COMMAND")]
+    /// Run this command with the shell, again and again, beside PROGRAM.
+    ///
+    /// It must succeed while the service works.
+    #[arg(long, help_heading = help::HEALTH, value_name = "COMMAND")]
     check: Option<String>,
-    /// Pause between two checks. These also fail the service if an error has made a --filesystem read-only
-    #[arg(long, value_name = "MS", default_value_t = ms(Health::default().interval), value_parser = milliseconds(10))]
+    /// Pause between two checks.
+    ///
+    /// These also fail the service if an error has made a --filesystem read-only.
+    #[arg(long, help_heading = help::HEALTH, value_name = "MS", default_value_t = ms(Health::default().interval), value_parser = milliseconds(10))]
     check_interval_ms: u64,
     /// A check that takes longer has failed
-    #[arg(long, value_name = "MS", default_value_t = ms(Health::default().check_time), value_parser = milliseconds(10))]
+    #[arg(long, help_heading = help::HEALTH, value_name = "MS", default_value_t = ms(Health::default().check_time), value_parser = milliseconds(10))]
     check_timeout_ms: u64,
     /// After this many failed checks in a row, the service has failed
-    #[arg(long, value_name = "N", default_value_t = Health::default().fall, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, help_heading = help::HEALTH, value_name = "N", default_value_t = Health::default().fall, value_parser = clap::value_parser!(u32).range(1..))]
     check_fall: u32,
-    /// The action after a failure. The service fails if PROGRAM ends by itself, with any exit code. It
-    /// also fails if its checks fail
-    #[arg(long, value_enum, value_name = "POLICY", default_value = "resign")]
+    /// The action after a failure.
+    ///
+    /// The service fails if PROGRAM ends by itself, with any exit code. It also fails if its checks
+    /// fail.
+    #[arg(long, help_heading = help::PLACEMENT, value_enum, value_name = "POLICY", default_value = "resign")]
     pub(in crate::cli) on_exit: OnExit,
-    /// After this many failures, this host does not run the service any more. 0 means no limit. The
-    /// default with a service file is 3
-    #[arg(long, value_name = "N", default_value_t = 0)]
+    /// After this many failures, this host does not run the service any more.
+    ///
+    /// 0 means no limit. The default with a service file is 3.
+    #[arg(long, help_heading = help::PLACEMENT, value_name = "N", default_value_t = 0)]
     failure_limit: u32,
-    /// This host forgets its failures when the service has neither failed here nor started anywhere for
-    /// this long, or at `ostrakon cleanup`
-    #[arg(long, value_name = "MS", default_value_t = 600_000, value_parser = milliseconds(1))]
+    /// When this host forgets its failures.
+    ///
+    /// It does so when the service has neither failed here nor started anywhere for this long, or
+    /// at `ostrakon cleanup`.
+    #[arg(long, help_heading = help::PLACEMENT, value_name = "MS", default_value_t = 600_000, value_parser = milliseconds(1))]
     failure_timeout_ms: u64,
-    /// The name of this host, for `ostrakon move` and --preferred-nodes. The default is the host
-    /// name without its domain
-    #[arg(long, value_name = "NAME", value_parser = parse_node)]
+    /// The name of this host, for `ostrakon move` and --preferred-nodes.
+    ///
+    /// The default is the host name without its domain.
+    #[arg(long, help_heading = help::PLACEMENT, value_name = "NAME", value_parser = parse_node)]
     node: Option<String>,
-    /// Hosts that take over before others, the best first. A service that runs does not move back
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_node)]
+    /// Hosts that take over before others, the best first.
+    ///
+    /// A service that runs does not move back.
+    #[arg(long, help_heading = help::PLACEMENT, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_node)]
     preferred_nodes: Vec<String>,
-    /// How long PROGRAM may take to end when this host leaves on purpose. If another host is taking
-    /// over, PROGRAM has at most 2 s plus --io-timeout-ms, because the new leader then fences this
-    /// host
+    /// How long PROGRAM may take to end when this host leaves on purpose.
+    ///
+    /// If another host is taking over, PROGRAM has at most 2 s plus --io-timeout-ms, because the
+    /// new leader then fences this host.
     #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = milliseconds(0))]
     stop_timeout_ms: u64,
     /// The signal that asks PROGRAM to end
