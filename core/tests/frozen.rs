@@ -1,5 +1,5 @@
 //! Volumes as released formats left them: they are read, and taken over. Nothing of this may ever have to be changed; what a
-//! change of the disk format means is stated in `docs/firmware/porting.md`.
+//! change of the disk format means is stated in `docs/internals/formats.md#versions`.
 
 #![forbid(unsafe_code)]
 

@@ -30,6 +30,7 @@ install -m 644 README.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT
 find docs -type f \( -name '*.md' -o -name '*.svg' \) | while read -r page; do
     install -D -m 644 "$page" "$root/usr/share/doc/ostrakon/$page"
 done
+find "$root/usr/share/doc/ostrakon" -name '*.md' -exec sed -i 's|\(]([./]*\)platform-linux/examples|\1examples|g' {} +
 # The dependencies of the program, with the notices that their licences demand.
 crates=$out/crates
 notices=$root/usr/share/doc/ostrakon/THIRD-PARTY

@@ -12,4 +12,5 @@ pub mod sim;
 /// The porting guide's examples are compiled with the other documentation tests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/firmware/porting.md")]
+#[doc = include_str!("../../docs/firmware/electors.md")]
 struct PortingGuide;

@@ -82,11 +82,6 @@ impl Variant {
     }
 }
 
-/// A file of core's folder.
-pub(crate) fn core_file(name: &str) -> PathBuf {
-    workspace().join("core").join(name)
-}
-
 /// Builds the probe and returns its static library. `RUSTC_BOOTSTRAP` is set only to get the sizes
 /// of stack frames from a stable compiler.
 pub(crate) fn probe(target: &str, variant: Variant) -> Result<PathBuf> {

@@ -2,7 +2,7 @@
 //!
 //! - `build`: builds the probe for each target that is installed.
 //! - `program`: finds the parts of the library that the probe's entry points reach.
-//! - `table`: the measurements as text, to and from `core/SIZE.md`.
+//! - `table`: the measurements as text, to and from `docs/benchmarks.md`.
 
 #![forbid(unsafe_code)]
 
@@ -23,9 +23,9 @@ Measures a voter, a plain client and an elector on each bare target that is inst
 thumbv7em it also measures the voter and the plain client with the store.
 
                      print the table
-  --write [TARGET..] keep it in core/SIZE.md: of all targets, or of those named
+  --write [TARGET..] keep it in docs/benchmarks.md: of all targets, or of those named
   --check            fail if the voter or the elector for thumbv7em has grown by more than 2 % over
-                     core/SIZE.md, or exceeds a budget that it kept there
+                     docs/benchmarks.md, or exceeds a budget that it kept there
   --parts TARGET     what takes most: functions, and the deepest chains of calls
 ";
 

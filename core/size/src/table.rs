@@ -1,9 +1,11 @@
-//! Writes the measurements to the table in `core/SIZE.md`, and checks them against it.
+//! Writes the measurements to the table in `docs/benchmarks.md`, and checks them against it.
 
 use std::fmt::Write;
 
+use ostrakon_harness::cargo::workspace;
+
 use crate::Result;
-use crate::build::{BUDGETED, Variant, core_file};
+use crate::build::{BUDGETED, Variant};
 use crate::program::Size;
 
 /// Bytes of code and constants, and bytes of RAM with all buffers, on the target [`BUDGETED`].
@@ -16,7 +18,8 @@ const DATA: [&str; 2] = ["mount", "RAM"];
 /// How much a figure may exceed the table, in percent.
 const GROWTH_PERCENT: u64 = 2;
 
-/// The first line of the table, which ends `core/SIZE.md`.
+const PAGE: &str = "docs/benchmarks.md";
+/// The first line of the table, which ends that page.
 const HEAD: &str = "| target | kind | code | constants | mount | RAM | stack | start | compiler |\n";
 
 /// One line.
@@ -105,9 +108,9 @@ fn parse(text: &str) -> Vec<Row> {
 
 /// Writes the table. The text above it, and the rows of other targets, stay as they are.
 pub(crate) fn write(rows: &[Row]) -> Result<()> {
-    let path = core_file("SIZE.md");
+    let path = workspace().join(PAGE);
     let kept = std::fs::read_to_string(&path)?;
-    let (prose, _) = kept.split_once(HEAD).ok_or("core/SIZE.md has no table")?;
+    let (prose, _) = kept.split_once(HEAD).ok_or("docs/benchmarks.md has no table")?;
     let mut all = rows.to_vec();
     let measured = |row: &Row| rows.iter().any(|new| new.target == row.target);
     all.extend(parse(&kept).into_iter().filter(|row| !measured(row)));
@@ -117,11 +120,11 @@ pub(crate) fn write(rows: &[Row]) -> Result<()> {
 
 /// Fails if a figure newly exceeds its budget, or has grown too far beyond the table.
 pub(crate) fn check(rows: &[Row]) -> Result<()> {
-    let kept = parse(&std::fs::read_to_string(core_file("SIZE.md"))?);
+    let kept = parse(&std::fs::read_to_string(workspace().join(PAGE))?);
     for row in rows {
         if let Some(before) = row.among(&kept).filter(|kept| kept.compiler != row.compiler) {
             println!(
-                "SKIPPED growth of code and stack, {}: built by {}, core/SIZE.md by {}",
+                "SKIPPED growth of code and stack, {}: built by {}, docs/benchmarks.md by {}",
                 row.name(),
                 row.compiler,
                 before.compiler
@@ -133,7 +136,7 @@ pub(crate) fn check(rows: &[Row]) -> Result<()> {
     }
     let complaints = complaints(rows, &kept);
     if complaints.is_empty() {
-        println!("not grown by more than {GROWTH_PERCENT} % over core/SIZE.md");
+        println!("not grown by more than {GROWTH_PERCENT} % over docs/benchmarks.md");
         return Ok(());
     }
     Err(complaints.join("\n").into())
@@ -150,7 +153,9 @@ fn complaints(rows: &[Row], kept: &[Row]) -> Vec<String> {
             complaints.push(format!("{name}: {bytes} bytes of {what} exceed the budget"));
         }
         let Some(before) = before else {
-            complaints.push(format!("{name}: not in core/SIZE.md; cargo xtask size --write"));
+            complaints.push(format!(
+                "{name}: not in docs/benchmarks.md; cargo xtask size --write"
+            ));
             continue;
         };
         let same_compiler = row.compiler == before.compiler;

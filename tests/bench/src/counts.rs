@@ -28,11 +28,14 @@ cargo xtask counts [--write | --check]
 Counts the instructions of collects, checksums and encoders with callgrind, and prints them. Needs
 valgrind (Debian: apt-get install valgrind).
 
-  --write  writes the counts to core/COUNTS.md
-  --check  fails if a count is more than a tenth above core/COUNTS.md
+  --write  writes the counts to docs/benchmarks.md
+  --check  fails if a count is more than a tenth above docs/benchmarks.md
 ";
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../core/COUNTS.md");
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks.md");
+
+/// The head of our table in that page. An empty line ends the table.
+const HEAD: &str = "| what | instructions |\n|---|--:|\n";
 
 const VOLUME: VolumeId = VolumeId([7; 16]);
 const AT: BlockNo = BlockNo(70);
@@ -101,10 +104,11 @@ fn count_all(wish: Option<&str>) -> Result<()> {
         );
         return Ok(());
     }
-    let kept = std::fs::read_to_string(FILE).during("reading core/COUNTS.md")?;
-    let (head, rows) = kept
-        .split_once("|--:|\n")
-        .ok_or_else(|| Failure::new("core/COUNTS.md has no table"))?;
+    let kept = std::fs::read_to_string(FILE).during("reading docs/benchmarks.md")?;
+    let (above, (rows, below)) = kept
+        .split_once(HEAD)
+        .and_then(|(above, rest)| Some((above, rest.split_once("\n\n")?)))
+        .ok_or_else(|| Failure::new("docs/benchmarks.md has no table of instructions"))?;
     let (mut table, mut complaints) = (String::new(), String::new());
     for (name, _) in TASKS {
         let count = count(name)?;
@@ -119,13 +123,14 @@ fn count_all(wish: Option<&str>) -> Result<()> {
         if before.is_none_or(|before| count > before.max(100) * 11 / 10) {
             let _ = writeln!(
                 complaints,
-                "{name}: {count} instructions, {before:?} in core/COUNTS.md"
+                "{name}: {count} instructions, {before:?} in docs/benchmarks.md"
             );
         }
     }
     print!("{table}");
     if wish == Some("--write") {
-        return std::fs::write(FILE, format!("{head}|--:|\n{table}")).during("writing core/COUNTS.md");
+        return std::fs::write(FILE, format!("{above}{HEAD}{table}\n{below}"))
+            .during("writing docs/benchmarks.md");
     }
     ensure(wish.is_none() || complaints.is_empty(), || {
         format!("{complaints}To accept this, run cargo xtask counts --write")

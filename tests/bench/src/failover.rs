@@ -14,22 +14,8 @@ use crate::report::{median, spread};
 use crate::{Bench, server, switch, voter};
 
 const TEXT: &str = "\
-- **ostrakon**: three voters and a plain client run as processes on one image file, with quorum 2. The
-  time runs from the signal to the leader until its successor has welcomed the plain client. *Clean* is
-  the hand-over after SIGTERM. *Join* is the time of a voter, from its start until it is welcomed. In
-  the rows with a slower disk, each disk operation of each process is delayed. How much longer the
-  fail-over takes tells how many disk operations wait for one another. *Before* is an earlier build.
-  *Agent* is `ostrakon fence-kill`, which knows when the last write of its victim is over. *Switch* is
-  a script that only confirms, as a power switch does. The server then rewrites the client table
-  first. A program of `ostrakon run` begins `--io-timeout-ms` (4 s) after such a fence.
-- **etcd**: three members on loopback addresses. The time ends when another member accepts a write.
-  *Tight* is a heartbeat of 10 ms and an election time of 100 ms, the shortest that etcd accepts.
-- **sanlock**: two hosts without a watchdog. The daemon of the first host and the program that holds
-  the lease are killed together. The time ends when the program of the second host runs. The seconds
-  in its name are its I/O time-out, by default 10 s.
-
-The voters take a frozen leader for dead after 0.8 s of silence and 1.2 s without an answer at the
-doorbell. etcd's store is safe without clocks and fences. Its locks are not: see the next table.";
+From a signal to the leader until its successor serves a client. *Agent* kills a process, and *switch*
+confirms at once, like an ideal power switch. A service starts `io-timeout` after a switch.";
 
 /// Times after each signal, and times to join.
 #[derive(Default)]
@@ -53,14 +39,14 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     for (label, tight) in [("etcd", false), ("etcd, tight", true)] {
         let times = Etcd::start(bench, tight).and_then(|mut etcd| etcd.fail_overs(rounds));
         if let Some(times) = bench.report.optional(label, times) {
-            row(bench, &mut rows, label, &times, None);
+            row(&mut rows, label, &times, None);
         }
     }
     for (label, io_timeout) in [("sanlock, 1 s", 1), ("sanlock, 10 s", 10)] {
         if !bench.quick {
             let times = Sanlock::start(bench, io_timeout).and_then(Sanlock::fail_over);
             if let Some(times) = bench.report.optional(label, times) {
-                row(bench, &mut rows, label, &times, None);
+                row(&mut rows, label, &times, None);
             }
         }
     }
@@ -78,7 +64,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
 
 /// Measures one build with each fence, and with slower disks.
 fn ostrakon(
-    bench: &mut Bench,
+    bench: &Bench,
     rows: &mut Vec<Vec<String>>,
     build: &str,
     binary: &Path,
@@ -86,10 +72,10 @@ fn ostrakon(
 ) -> Result<()> {
     let (agent, lease) = (&Fence::Kill, &Fence::Lease);
     let times = fail_overs(bench, binary, agent, &[], rounds)?;
-    row(bench, rows, &format!("{build}, agent"), &times, None);
+    row(rows, &format!("{build}, agent"), &times, None);
     let fast = median(&times.killed);
     let times = fail_overs(bench, binary, &switch()?, &[], rounds)?;
-    row(bench, rows, &format!("{build}, switch"), &times, None);
+    row(rows, &format!("{build}, switch"), &times, None);
     for (delay, rounds) in [(1, rounds), (10, rounds.min(3)), (40, 1)] {
         let times = fail_overs(
             bench,
@@ -102,29 +88,19 @@ fn ostrakon(
         // Each operation that another one waits for adds its delay to the whole time. One of 1 ms
         // is lost in the noise.
         let operations = (median(&times.killed) - fast) / f64::from(delay);
-        row(
-            bench,
-            rows,
-            &label,
-            &times,
-            Some(operations).filter(|_| delay > 1),
-        );
+        row(rows, &label, &times, Some(operations).filter(|_| delay > 1));
     }
     for (label, arguments) in [
         ("lease", &[][..]),
         ("lease, I/O time-out 1 s", &["--io-timeout-ms", "1000"]),
     ] {
         let times = fail_overs(bench, binary, lease, arguments, rounds.min(3))?;
-        row(bench, rows, &format!("{build}, {label}"), &times, None);
+        row(rows, &format!("{build}, {label}"), &times, None);
     }
     Ok(())
 }
 
-fn row(bench: &mut Bench, rows: &mut Vec<Vec<String>>, label: &str, times: &Times, operations: Option<f64>) {
-    bench.report.fact(label, median(&times.killed));
-    bench
-        .report
-        .fact(&format!("{label}, frozen"), median(&times.frozen));
+fn row(rows: &mut Vec<Vec<String>>, label: &str, times: &Times, operations: Option<f64>) {
     let operations = operations.map_or_else(String::new, |operations| format!("{operations:.0}"));
     rows.push(vec![
         label.to_owned(),

@@ -15,15 +15,7 @@ use crate::peers::{Etcd, Sanlock, start, until};
 use crate::report::number;
 
 const TEXT: &str = "\
-Each system runs a program on the host that leads or holds the lock. The program appends a line to a
-file every 50 ms. All processes of the first host are stopped (SIGSTOP). When the successor's program
-has begun, they go on (SIGCONT). The lines that the first program writes in the next three seconds are
-counted. Each of them is a write to shared data by two hosts at once.
-
-The agent is `ostrakon fence-kill`. After a power switch, the program begins 4 s later.
-
-Under a lease without a watchdog, one such line is possible. The program was frozen between two of its
-own steps, and is ended as soon as it runs again.";
+The leader is frozen, replaced and thawed. Each late line is a write by two hosts at once.";
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let mut rows = Vec::new();

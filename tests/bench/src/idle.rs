@@ -12,9 +12,7 @@ use crate::report::number;
 use crate::{Bench, server};
 
 const TEXT: &str = "\
-All hosts are measured in one window. The kernel counts the operations on each shared device, which is
-a loop device. The table divides them by the hosts that use the device: of ostrakon only the serving
-one does. The kernel also counts what the processes of a host read from and write to storage.";
+The cost of one host while nothing happens.";
 
 /// A new disk in the folder of a cluster.
 fn disk(cluster: &Cluster, mebibytes: usize) -> Result<LoopDevice> {
@@ -150,8 +148,6 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         };
         let operations = (later - operations) as f64 / seconds / hosts;
         let memory = mean(&|_, after| after.memory);
-        bench.report.fact(&format!("{}, memory", kind.label), memory);
-        bench.report.fact(&format!("{}, I/O", kind.label), operations);
         rows.push(vec![
             kind.label.to_owned(),
             kind.device.map_or(String::new(), |_| number(operations)),

@@ -12,12 +12,13 @@ mod service;
 mod store;
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use clap::Parser;
 use ostrakon_harness::cargo::{build, target_folder, workspace};
 use ostrakon_harness::cluster::{Cluster, Fence, MountId, Options};
 use ostrakon_harness::failure::{During, Result, ensure, exit};
+use ostrakon_harness::processes::output;
 use report::Report;
 
 /// A part: its name, and what measures it.
@@ -38,8 +39,8 @@ const PARTS: [Part; 8] = [
 ///
 /// Also measures redb, and etcd, SQLite, sanlock, keepalived and Pacemaker where they are
 /// installed. Writes tables, and the reason for everything that could not be measured. A whole run
-/// takes over half an hour and writes docs/benchmarks.md. A quick run, or one of some parts, writes
-/// target/bench.md.
+/// takes over half an hour and writes docs/benchmarks.md. A run with --quick, --only or --before
+/// writes target/bench.md.
 ///
 /// A whole run needs root (for loop devices), 30,000 open files, and on Debian:
 /// apt-get install etcd-server etcd-client sqlite3 sanlock postgresql-15 keepalived
@@ -82,10 +83,13 @@ fn run(mut bench: Bench) -> Result<()> {
         None => build("ostrakon", !cfg!(debug_assertions))?,
     };
     let only = bench.only.clone();
-    let file = match bench.quick || !only.is_empty() {
+    let file = match bench.quick || !only.is_empty() || bench.before.is_some() {
         true => target_folder().join("bench.md"),
         false => workspace().join("docs/benchmarks.md"),
     };
+    let version = output(Command::new(&bench.binary).arg("--version"))?;
+    let options = String::from_iter(std::env::args().skip(1).map(|option| format!(" {option}")));
+    let origin = format!("{}, by `cargo xtask bench{options}`", version.trim());
     let mut failed = Vec::new();
     for (name, part) in PARTS
         .iter()
@@ -97,7 +101,9 @@ fn run(mut bench: Bench) -> Result<()> {
             failed.push(*name);
         }
     }
-    std::fs::write(&file, bench.report.document()).during(format!("writing {}", file.display()))?;
+    let old = std::fs::read_to_string(&file).unwrap_or_default();
+    std::fs::write(&file, bench.report.document(&origin, &old))
+        .during(format!("writing {}", file.display()))?;
     println!("{}", file.display());
     ensure(failed.is_empty(), || format!("failed: {}", failed.join(", ")))
 }

@@ -1,6 +1,5 @@
-//! The document: tables, and ratios between ostrakon and the other systems.
+//! The document: the tables of one run. `docs/internals/testing.md#how-the-benchmarks-measure` has the methods.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -10,81 +9,18 @@ use ostrakon_harness::processes::run;
 const HEAD: &str = "\
 # Benchmarks
 
-Written by `cargo xtask bench`. Everything was measured in one run, on the same machine and disk.
-Compare the ratios: the times depend on the machine, and on what else it does. Numbers are medians,
-with the smallest and the largest value in brackets. An empty field was not measured.
+Compare rows of one table: times vary by up to a factor of two between runs. Numbers are medians, with their
+range in brackets. An empty field was not measured. [Testing](internals/testing.md#how-the-benchmarks-measure)
+has the methods.
 ";
 
-/// Ratios, and the largest that meets the goal. Some have no goal.
-const RATIOS: [(&str, &str, &str, f64); 11] = [
-    ("fail-over, agent / etcd", "ostrakon, agent", "etcd", 0.1),
-    (
-        "fail-over, agent / etcd at its tightest",
-        "ostrakon, agent",
-        "etcd, tight",
-        1.0,
-    ),
-    (
-        "fail-over, agent / an earlier build",
-        "ostrakon, agent",
-        "before, agent",
-        1.0,
-    ),
-    (
-        "fail-over, switch / an earlier build",
-        "ostrakon, switch",
-        "before, switch",
-        1.0,
-    ),
-    (
-        "fail-over, lease / sanlock at its best",
-        "ostrakon, lease",
-        "sanlock, 1 s",
-        0.1,
-    ),
-    (
-        "fail-over from a frozen leader, agent / etcd",
-        "ostrakon, agent, frozen",
-        "etcd, frozen",
-        f64::INFINITY,
-    ),
-    (
-        "planned move of an address / keepalived",
-        "address alone, planned move",
-        "keepalived, an advert every 100 ms",
-        1.0,
-    ),
-    (
-        "idle: I/O operations of the server / sanlock at its best",
-        "server, I/O",
-        "sanlock, 1 s, I/O",
-        1.0,
-    ),
-    (
-        "idle: I/O operations of the server / sanlock",
-        "server, I/O",
-        "sanlock, 10 s, I/O",
-        f64::INFINITY,
-    ),
-    (
-        "idle: memory of a voter / sanlock",
-        "voter, memory",
-        "sanlock, 1 s, memory",
-        1.0,
-    ),
-    (
-        "idle: memory of the server / sanlock",
-        "server, memory",
-        "sanlock, 1 s, memory",
-        f64::INFINITY,
-    ),
-];
+/// From this heading on, `counts` and `size` write the page.
+const OTHERS: &str = "\n## Instructions\n";
 
 /// The results of a run.
 #[derive(Default)]
 pub(crate) struct Report {
     sections: String,
-    facts: BTreeMap<String, f64>,
     missing: Vec<String>,
 }
 
@@ -103,11 +39,6 @@ impl Report {
         }
     }
 
-    /// Notes a result for the ratios.
-    pub(crate) fn fact(&mut self, name: &str, value: f64) {
-        self.facts.insert(name.to_owned(), value);
-    }
-
     /// Notes that something could not be measured, with the first line of the reason.
     pub(crate) fn missing(&mut self, what: &str, failure: &Failure) {
         eprintln!("{what}: {failure}");
@@ -121,24 +52,9 @@ impl Report {
         result.map_err(|failure| self.missing(what, &failure)).ok()
     }
 
-    pub(crate) fn document(&self) -> String {
-        let mut text = format!("{HEAD}\n{}.\n\n## Ratios\n\n", machine());
-        text += "Times are in milliseconds, memory is in MiB, and operations are per second.\n\n";
-        text += "| | ours | theirs | ratio | goal |\n|---|--:|--:|--:|--:|\n";
-        for (what, ours, theirs, most) in RATIOS {
-            let (Some(ours), Some(theirs)) = (self.facts.get(ours), self.facts.get(theirs)) else {
-                let _ = writeln!(text, "| {what} | | | not measured | |");
-                continue;
-            };
-            let ratio = ours / theirs;
-            let goal = match ratio <= most {
-                _ if most.is_infinite() => String::new(),
-                true => format!("at most {most}: met"),
-                false => format!("at most {most}: **missed**"),
-            };
-            let (ours, theirs) = (number(*ours), number(*theirs));
-            let _ = writeln!(text, "| {what} | {ours} | {theirs} | **{ratio:.3}** | {goal} |");
-        }
+    /// The new page. `origin` names the version and the command. Sizes and counts stay as in `old`.
+    pub(crate) fn document(&self, origin: &str, old: &str) -> String {
+        let mut text = format!("{HEAD}\n{}: {origin}.\n", machine());
         if !self.missing.is_empty() {
             let _ = write!(
                 text,
@@ -146,7 +62,7 @@ impl Report {
                 self.missing.join("\n- ")
             );
         }
-        text + &self.sections
+        text + &self.sections + old.find(OTHERS).map_or("", |at| &old[at..])
     }
 }
 
@@ -212,19 +128,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ratio_is_met_missed_or_not_measured() {
+    fn a_run_replaces_the_last_one_and_keeps_sizes_and_counts() {
         let mut report = Report::default();
-        report.fact("ostrakon, agent", 100.0);
-        report.fact("etcd", 1000.0);
-        report.fact("etcd, tight", 99.0);
-        let text = report.document();
-        for words in [
-            "**0.100** | at most 0.1: met",
-            "**1.010** | at most 1: **missed**",
-            "not measured",
-        ] {
-            assert!(text.contains(words), "{words} in {text}");
-        }
+        report.table("Fail-over", "How.", &["ms"], &[vec!["new".to_owned()]]);
+        let old = include_str!("../../../docs/benchmarks.md");
+        assert!(old.starts_with(HEAD));
+        let text = report.document("this command", old);
+        let (run, others) = text.split_once(OTHERS).expect("the counts");
+        assert!(
+            run.contains("this command") && run.ends_with("| new |\n"),
+            "{run}"
+        );
+        assert_eq!(run.matches("\n## ").count(), 1, "{run}");
+        assert!(others.contains("## Size of core") && old.ends_with(others));
+    }
+
+    #[test]
+    fn a_spread_has_the_median_and_the_range() {
         let times = [3, 1, 2].map(Duration::from_millis);
         assert_eq!(spread(&times), "2.00 (1.00-3.00)");
     }

@@ -12,13 +12,7 @@ use crate::report::number;
 use crate::{Bench, server};
 
 const TEXT: &str = "\
-The clients are core's own plain mounts, each with a TCP connection of its own. One thread of one
-process runs all of them, beside two voters, of which one serves. All share this machine's processors.
-
-- **Cold**: all clients come at once to a server that knows none of them. Each gets a durable record.
-- **Idle server**: everybody is connected, and the clients ping as rarely as the server tells them.
-- **Fail-over**: the server is killed. All clients come at once to its successor, which knows them from
-  their records.";
+All clients come at once: to a new server (*cold*), or to a successor.";
 
 const PATIENCE: Duration = Duration::from_secs(180);
 

@@ -16,22 +16,13 @@ use ostrakon_harness::site::{ADDRESS, NODES, Site};
 use rustix::process::{Pid, Signal};
 
 use crate::Bench;
-use crate::report::{median, spread};
+use crate::report::spread;
 
 const TEXT: &str = "\
-Two hosts and a client are network namespaces. Each host has its own loop device for the data disk.
-The client writes all the time, and the table has its longest wait between two acknowledgements. For
-an address alone, the client only connects. It tries again after 3 ms.
-
-The fence kills processes, and knows when their last write is over. After a fence that switches a
-host off, the service starts `--io-timeout-ms` later. keepalived gets SIGTERM. It neither fences nor
-checks that the address has gone.";
+A client's longest wait. The fence kills processes; after a power switch, add `io-timeout`.";
 
 const OVERLAP_TEXT: &str = "\
-The program writes to ext4 without a pause. Of 20 fail-overs, one follows a kill of the whole host,
-one a freeze, and three a planned move. In the others only ostrakon is killed. Before each mount, the
-new host runs `e2fsck -n`. It also reads the kernel's count of sectors that the other host has
-written, which must not grow any more.";
+A program writes to ext4 through kills, freezes and moves. The hosts share one kernel.";
 
 /// etcd holds this many values of 1 MiB: 158 MB.
 const ETCD_VALUES: u32 = 151;
@@ -77,39 +68,29 @@ fn move_away(site: &Site, host: usize) -> Result<()> {
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let rounds = if bench.quick { 1 } else { 7 };
     let measured = [
-        (
-            "etcd with 158 MB, its host is killed",
-            "1500",
-            etcd(bench, kill, rounds),
-        ),
+        ("etcd with 158 MB, its host is killed", etcd(bench, kill, rounds)),
         (
             "the same, only ostrakon is killed",
-            "1500",
             etcd(bench, Site::kill_ostrakon, rounds),
         ),
-        ("PostgreSQL, planned move", "1000", pg(bench, rounds)),
-        ("address alone, planned move", "50", address(bench, rounds)),
+        ("PostgreSQL, planned move", pg(bench, rounds)),
+        ("address alone, planned move", address(bench, rounds)),
         (
             "keepalived, an advert every 100 ms",
-            "",
             keepalived(bench, "0.1", rounds),
         ),
         (
             "keepalived, an advert every 10 ms",
-            "",
             keepalived(bench, "0.01", rounds),
         ),
     ];
     let mut rows = Vec::new();
-    for (label, goal, times) in measured {
+    for (label, times) in measured {
         if let Some(times) = bench.report.optional(label, times) {
-            bench.report.fact(label, median(&times));
-            rows.push(vec![label.to_owned(), spread(&times), goal.to_owned()]);
+            rows.push(vec![label.to_owned(), spread(&times)]);
         }
     }
-    bench
-        .report
-        .table("Services", TEXT, &["", "wait, ms", "goal, ms"], &rows);
+    bench.report.table("Services", TEXT, &["", "wait, ms"], &rows);
     Ok(())
 }
 

@@ -20,21 +20,8 @@ use crate::report::number;
 use crate::{Bench, server};
 
 const PUTS_TEXT: &str = "\
-Each client puts a random key, and waits until that is durable. One thread runs all clients, beside
-two voters, and all share this machine's processors. The small store has 100,000 keys with values of
-100 bytes. The large one has 5 million keys with values of 300 bytes, which take 2 GB.
-
-Each client is a mount with its own connection. In the rows with four mounts, the clients share
-these, as the threads of four hosts would. The 512 idle watchers watch a key that is hardly ever put.
-The blocks for each put include the records of the mounts, and are exact to one checkpoint.
-
-The others get the puts of the small store, on the same disk:
-
-- **etcd** has one member, and begins empty. Each client has a thread and a connection, and speaks
-  etcd's own protocol, gRPC.
-- **redb** and **SQLite** have one writer and no network. The writer makes 1, 64 or 256 puts in each
-  durable commit, and the times are those of a commit. They keep no history, so they do less work.
-  SQLite is the program `sqlite3` behind a pipe, with a write-ahead log and `synchronous = FULL`.";
+The small store has 100,000 keys, and the large one 5 million. Compare the others with the small one.
+redb and SQLite have no network and no history.";
 
 const PUTS_HEAD: [&str; 7] = [
     "",
@@ -47,13 +34,7 @@ const PUTS_HEAD: [&str; 7] = [
 ];
 
 const KILLS_TEXT: &str = "\
-64 clients put all the time. The leader is killed, and started again when its successor serves. The
-pause is the longest that a put has waited in one fail-over. Each put must have made one revision.
-
-The recovery is a part of the pause. It lasts from the successor's first read of the store until the
-store is ready, and the event `store_ready` reports it. The clients connect again meanwhile, and
-their key exchanges share the server's thread. With one mount, the recovery has that thread almost
-alone.";
+The leader is killed while 64 clients put. The pause includes the recovery.";
 
 const KILLS_HEAD: [&str; 6] = [
     "store",
@@ -65,9 +46,7 @@ const KILLS_HEAD: [&str; 6] = [
 ];
 
 const WATCH_TEXT: &str = "\
-512 clients watch one key, each over its own connection. One thread runs all of them. Another client
-puts the key about every 50 ms. The time runs from the beginning of the put until the last watcher
-has the change, so it includes the durable write.";
+From a put until the last of 512 watchers has it.";
 
 const WATCH_HEAD: [&str; 3] = ["", "puts", "last watcher: median / p99 / longest, ms"];
 

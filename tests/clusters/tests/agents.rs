@@ -520,7 +520,7 @@ fn a_map_that_others_can_read_is_refused_with_the_remedy() {
 #[test]
 fn the_script_of_the_porting_guide_ends_a_process_and_no_other_with_its_number() {
     let bench = Bench::empty();
-    let guide = include_str!("../../../docs/firmware/porting.md");
+    let guide = include_str!("../../../docs/firmware/c.md");
     let (_, rest) = guide.split_once("#!/bin/sh\n").unwrap();
     let (_, end) = script(&bench, rest.split_once("```").unwrap().0);
     let mut victim = Command::new("sleep").arg("60").spawn().unwrap();

@@ -177,10 +177,10 @@ fn redis_answers_on_the_other_host_after_all_of_its_host_is_killed() {
     assert!(acknowledged >= WRITES * (ROUNDS + 1) as u64, "{acknowledged}");
 }
 
-/// The commands of the README, run in a shell exactly as they are printed.
+/// The commands of the manual, run in a shell exactly as they are printed.
 #[test]
-fn what_the_readme_tells_to_try_works_as_written() {
-    const TEST: &str = "the README's example of two hosts on one machine";
+fn what_the_manual_tells_to_try_works_as_written() {
+    const TEST: &str = "the manual's example of two hosts on one machine";
     if !has_redis(TEST) {
         return;
     }
@@ -199,8 +199,8 @@ fn what_the_readme_tells_to_try_works_as_written() {
             return skipped::note(TEST, &format!("no namespaces, which take root: {said:?}"));
         }
     }
-    let readme = include_str!("../../../README.md");
-    let mut blocks = readme.split("```").skip(1).step_by(2);
+    let manual = include_str!("../../../docs/services.md");
+    let mut blocks = manual.split("```").skip(1).step_by(2);
     let typed = blocks.find(|block| block.contains("ip netns add one")).unwrap();
     let bench = Bench::empty();
     let folder = bench.image().parent().unwrap().to_owned();

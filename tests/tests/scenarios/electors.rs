@@ -59,7 +59,7 @@ fn a_pair_keeps_its_leader_at_the_cost_that_the_guide_states() {
     });
 }
 
-/// `docs/firmware/porting.md` has this table.
+/// `docs/firmware/electors.md` has this table.
 #[test]
 fn a_successor_takes_over_within_the_time_that_the_guide_states() {
     for (blocks, ms) in [(64, 1_000), (8, 1_200), (1, 3_000)] {

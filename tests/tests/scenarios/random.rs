@@ -109,12 +109,12 @@ fn another_seed_gives_another_run() {
 
 /// The picture is drawn again before a release, and not after each change of the simulator.
 #[test]
-fn the_run_that_the_readme_draws_ends_well() {
-    let readme = include_str!("../../../README.md");
-    let command = readme
+fn the_run_that_the_manual_draws_ends_well() {
+    let manual = include_str!("../../../docs/internals/testing.md");
+    let command = manual
         .split('`')
-        .find(|words| words.contains("--draw tests/run.svg"))
-        .expect("the README names a command");
+        .find(|words| words.contains("--draw docs/figures/run.svg"))
+        .expect("the manual names a command");
     let seed = command.split(' ').skip_while(|word| *word != "--seed").nth(1);
     let seed = seed.and_then(|seed| seed.parse().ok()).expect("it names a seed");
     let (outcome, picture) = drawn_run(Rules::Ours, seed, Listen::Nobody);

@@ -17,16 +17,7 @@ use crate::Bench;
 use crate::report::spread;
 
 const TEXT: &str = "\
-The hosts, the client and the options of the programs are the same as for ostrakon. One group has
-the stock agents `Filesystem`, `IPaddr2`, and `pgsql` or `anything`. `crm_resource` moves the group.
-Corosync has `two_node` and no encryption. The fence agent kills processes, without a delay.
-Pacemaker has its own files in memory. All timings are the defaults, except `dc-deadtime` (5 s),
-which shortens the start of the cluster.
-
-Corosync 3.1 gives up a host after 6.6 s: 3 s for the token and 3.6 s for the consensus. Both can be
-set shorter. Corosync waits as long after a kill as after a loss of power. ostrakon notices a kill
-sooner, because the connections close. `pgsql` checks only once a second whether PostgreSQL has
-stopped.";
+The same hosts and client, with Corosync's default times.";
 
 const HOST: &str = include_str!("pacemaker-host.sh");
 

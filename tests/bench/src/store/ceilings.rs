@@ -18,12 +18,7 @@ use crate::peers::fill;
 use crate::report::number;
 
 pub(super) const TEXT: &str = "\
-These loops have no store and no encryption. They use the same disk and the same processors.
-
-- An **echo** returns each message over TCP. One thread runs the server, and one runs all clients.
-- A **durable echo** first writes one block durably. Any server must do this much for a lone put.
-- **Durable blocks** come from one writer, in order and 128 at a time. Some disks take more from
-  several writers.";
+Bare loops, without a store or encryption.";
 
 pub(super) const HEAD: [&str; 3] = ["", "clients", "a second"];
 

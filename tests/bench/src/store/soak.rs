@@ -14,12 +14,7 @@ use ostrakon_load::Puts;
 use super::{PATIENCE, connect, percentiles};
 
 pub(super) const TEXT: &str = "\
-256 clients put all the time, and nobody is killed. So each election and each fence is needless. The
-voters fence by an agent. `--soak-minutes` sets the time for each store.
-
-The leader itself reads only twice a second, which gives too few samples. So a thread of the
-benchmark reads the whole quorum region (256 KiB) every 20 ms, as a voter on another host would.
-That thread has no real-time priority, and does not wait for the leader's loop.";
+256 clients put, and nobody is killed. A thread reads the quorum region meanwhile.";
 
 pub(super) const HEAD: [&str; 7] = [
     "store",
