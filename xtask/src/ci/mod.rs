@@ -1,5 +1,6 @@
 //! `cargo xtask ci`: the checks before a merge. Each step can run alone.
 
+mod manual;
 mod sources;
 
 use std::path::PathBuf;
@@ -34,6 +35,11 @@ const STEPS: &[Step] = &[
         name: "sources",
         about: "no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines, no open to-do",
         run: sources::check,
+    },
+    Step {
+        name: "manual",
+        about: "links and names of pages lead somewhere, and no guide is too long",
+        run: manual::check,
     },
     Step {
         name: "deny",

@@ -1,0 +1,208 @@
+//! The manual: links lead somewhere, sources name only pages that exist, and guides stay short.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ostrakon_harness::cargo::workspace;
+use ostrakon_harness::failure::{During, Result, ensure};
+
+/// The most words of a page, as `wc -w` counts them. The first matching prefix counts.
+const WORDS_MAX: [(&str, usize); 4] = [
+    ("README.md", 800),
+    ("CHANGELOG.md", 600),
+    ("docs/internals/", usize::MAX),
+    ("", 3_000),
+];
+
+/// Names of files that programs write, and that are no pages.
+const GENERATED: [&str; 2] = ["bench.md", "target/bench.md"];
+
+/// Where the Debian package has the manual.
+const INSTALLED: &str = "usr/share/doc/ostrakon/";
+
+/// Each file and folder by its path in the repository, with its text if it has one.
+type Tree = BTreeMap<String, String>;
+
+pub(super) fn check() -> Result<Vec<String>> {
+    let mut tree = Tree::new();
+    read(&workspace(), "", &mut tree)?;
+    // The tests below name pages that do not exist.
+    tree.insert(file!().to_owned(), String::new());
+    let complaints = complaints(&tree);
+    ensure(complaints.is_empty(), || complaints.join("\n")).map(|()| Vec::new())
+}
+
+fn read(folder: &Path, prefix: &str, tree: &mut Tree) -> Result<()> {
+    for entry in std::fs::read_dir(folder).during(folder.display())? {
+        let path = entry.during(folder.display())?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let hidden = name.starts_with('.') && ![".ci", ".cargo"].contains(&&*name);
+        if hidden || name == "target" || path.join("CACHEDIR.TAG").exists() {
+            continue;
+        }
+        if path.is_dir() {
+            read(&path, &format!("{prefix}{name}/"), tree)?;
+        }
+        tree.insert(
+            format!("{prefix}{name}"),
+            std::fs::read_to_string(&path).unwrap_or_default(),
+        );
+    }
+    Ok(())
+}
+
+fn complaints(tree: &Tree) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for (file, text) in tree {
+        let mut complain = |what: String| complaints.push(format!("{file}: {what}"));
+        let links = if is_page(file) { links(text) } else { Vec::new() };
+        for link in links.iter().filter(|link| !exists(tree, file, link)) {
+            complain(format!("the link {link} leads to no file or heading"));
+        }
+        for name in page_names(text).filter(|name| !links.contains(name)) {
+            let from_top = name
+                .rsplit(INSTALLED)
+                .next()
+                .unwrap_or(name)
+                .trim_start_matches(['.', '/']);
+            if !exists(tree, file, name) && !["", "docs/"].iter().any(|top| exists(tree, top, from_top)) {
+                complain(format!("{name} is no page or heading of the manual"));
+            }
+        }
+        if !is_page(file) {
+            continue;
+        }
+        let words = text.split_whitespace().count();
+        let limit = WORDS_MAX.iter().find(|(prefix, _)| file.starts_with(prefix));
+        if let Some((_, most)) = limit.filter(|(_, most)| words > *most) {
+            complain(format!("{words} words, at most {most} are allowed"));
+        }
+        let listed = tree
+            .get("README.md")
+            .is_some_and(|readme| readme.contains(&format!("]({file})")));
+        if file.starts_with("docs/") && !listed {
+            complain("the README has no link to this page".to_owned());
+        }
+    }
+    complaints
+}
+
+fn is_page(path: &str) -> bool {
+    Path::new(path)
+        .extension()
+        .is_some_and(|extension| extension == "md")
+}
+
+/// The lines outside blocks of code.
+fn prose(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```").step_by(2).flat_map(str::lines)
+}
+
+/// The targets of links and pictures, except those on the web.
+fn links(page: &str) -> Vec<&str> {
+    prose(page)
+        .flat_map(|line| line.split("](").skip(1))
+        .filter_map(|rest| rest.split([')', ' ']).next())
+        .filter(|target| !target.contains("://"))
+        .collect()
+}
+
+/// The words that look like `PAGE.md` or `PAGE.md#ANCHOR`, except those on the web.
+fn page_names(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter: char| !letter.is_alphanumeric() && !"_-./#".contains(letter))
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| word.split('#').next().is_some_and(is_page))
+        .filter(|word| !word.starts_with("//") && !GENERATED.contains(word))
+}
+
+/// Whether a target, as seen from this file, is there with its anchor.
+fn exists(tree: &Tree, from: &str, target: &str) -> bool {
+    let (path, wanted) = target.split_once('#').unwrap_or((target, ""));
+    let text = resolve(from, path).and_then(|path| tree.get(&path));
+    text.is_some_and(|text| wanted.is_empty() || prose(text).filter_map(anchor).any(|found| found == wanted))
+}
+
+fn resolve(from: &str, path: &str) -> Option<String> {
+    let mut parts = Vec::from_iter(from.split('/'));
+    if !path.is_empty() {
+        parts.pop();
+    }
+    for part in path.split('/').filter(|part| !["", "."].contains(part)) {
+        if part == ".." {
+            parts.pop()?;
+        } else {
+            parts.push(part);
+        }
+    }
+    Some(parts.join("/"))
+}
+
+/// The anchor that forges give to this line, if it is a heading.
+fn anchor(line: &str) -> Option<String> {
+    let title = line
+        .strip_prefix('#')?
+        .trim_start_matches('#')
+        .strip_prefix(' ')?;
+    let mut anchor = title.to_lowercase().replace(' ', "-");
+    anchor.retain(|letter| letter.is_alphanumeric() || "-_".contains(letter));
+    Some(anchor)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(file: &str, text: &str) -> Vec<String> {
+        let files = [
+            ("README.md", "[a](docs/a.md) [b](docs/b.md)"),
+            ("docs/a.md", "## Store: `fsync`\n```sh\n# comment\n```\n"),
+            ("docs/b.md", ""),
+            (file, text),
+        ];
+        complaints(
+            &files
+                .map(|(file, text)| (file.to_owned(), text.to_owned()))
+                .into(),
+        )
+    }
+
+    #[test]
+    fn a_link_needs_its_file_and_its_heading() {
+        for (target, faults) in [
+            ("a.md#store-fsync", 0),
+            ("../README.md", 0),
+            ("#own", 0),
+            ("https://example.org/c.md", 0),
+            ("a.md#comment", 1),
+            ("#store-fsync", 1),
+            ("docs/a.md", 1),
+            ("../../README.md", 1),
+            ("gone.svg", 1),
+        ] {
+            let found = with("docs/b.md", &format!("# Own\n[two\nlines]({target})"));
+            assert_eq!(found.len(), faults, "{target}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn a_source_names_only_pages_that_exist() {
+        for (name, faults) in [
+            ("docs/a.md#store-fsync", 0),
+            ("docs/a.md#gone", 1),
+            ("GONE.md", 1),
+        ] {
+            assert_eq!(
+                with("src/a.rs", &format!("\"See {name}.\"")).len(),
+                faults,
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_guide_is_short_and_listed() {
+        assert!(with("docs/b.md", &"word ".repeat(3_000)).is_empty());
+        assert!(with("docs/b.md", &"word ".repeat(3_001))[0].contains("3001 words"));
+        assert!(with("docs/c.md", "")[0].contains("no link"));
+    }
+}
