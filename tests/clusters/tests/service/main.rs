@@ -1,5 +1,6 @@
 //! A service with a filesystem, an address and checks, and the commands that steer it.
 
+mod manual;
 mod ocf;
 
 use std::fs;
