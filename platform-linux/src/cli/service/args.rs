@@ -9,9 +9,12 @@ use super::file::ServiceFile;
 use crate::cli::help;
 use crate::cli::mount_args::milliseconds;
 use crate::placement::Policy;
-use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service};
+use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service, Timeouts};
 use crate::program::{OnExit, StopSignal};
 use crate::setup::ServiceOptions;
+
+/// The default of --stop-timeout-ms.
+const STOP_TIME: Duration = Duration::from_secs(10);
 
 /// Longest name of a host, as in DNS.
 const NODE_BYTES_MAX: usize = 63;
@@ -54,11 +57,11 @@ pub(in crate::cli) struct Args {
     /// The sign that the service is ready
     #[arg(long, help_heading = help::HEALTH, value_enum, value_name = "SIGN", default_value = "check")]
     ready: Ready,
-    /// A service that is not ready after this time has failed.
+    /// A service that is not ready after this time has failed. Default: 300000, or as --ocf advises.
     ///
-    /// Leave time for its crash recovery.
-    #[arg(long, help_heading = help::HEALTH, value_name = "MS", default_value_t = ms(Health::default().ready_time), value_parser = milliseconds(1))]
-    ready_timeout_ms: u64,
+    /// Leave time for its crash recovery. The mounts have the same time before that, but at least 5 s.
+    #[arg(long, help_heading = help::HEALTH, value_name = "MS", value_parser = milliseconds(1))]
+    ready_timeout_ms: Option<u64>,
     /// Run this command with the shell, again and again, beside PROGRAM.
     ///
     /// It must succeed while the service works.
@@ -69,9 +72,9 @@ pub(in crate::cli) struct Args {
     /// These also fail the service if an error has made a --filesystem read-only.
     #[arg(long, help_heading = help::HEALTH, value_name = "MS", default_value_t = ms(Health::default().interval), value_parser = milliseconds(10))]
     check_interval_ms: u64,
-    /// A check that takes longer has failed
-    #[arg(long, help_heading = help::HEALTH, value_name = "MS", default_value_t = ms(Health::default().check_time), value_parser = milliseconds(10))]
-    check_timeout_ms: u64,
+    /// A check that takes longer has failed. Default: 10000, or as --ocf advises
+    #[arg(long, help_heading = help::HEALTH, value_name = "MS", value_parser = milliseconds(10))]
+    check_timeout_ms: Option<u64>,
     /// After this many failed checks in a row, the service has failed
     #[arg(long, help_heading = help::HEALTH, value_name = "N", default_value_t = Health::default().fall, value_parser = clap::value_parser!(u32).range(1..))]
     check_fall: u32,
@@ -102,12 +105,12 @@ pub(in crate::cli) struct Args {
     /// A service that runs does not move back.
     #[arg(long, help_heading = help::PLACEMENT, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_node)]
     preferred_nodes: Vec<String>,
-    /// How long PROGRAM may take to end when this host leaves on purpose.
+    /// How long PROGRAM may take to end in a planned stop. Default: 10000, or as --ocf advises.
     ///
     /// If another host is taking over, PROGRAM has at most 2 s plus --io-timeout-ms, because the
     /// new leader then fences this host.
-    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = milliseconds(0))]
-    stop_timeout_ms: u64,
+    #[arg(long, value_name = "MS", value_parser = milliseconds(0))]
+    stop_timeout_ms: Option<u64>,
     /// The signal that asks PROGRAM to end
     #[arg(long, value_enum, value_name = "SIGNAL", default_value = "TERM")]
     stop_signal: StopSignal,
@@ -159,7 +162,7 @@ impl Args {
     fn service(&self) -> Result<Service, String> {
         let launch = match (&self.command[..], &self.ocf, &self.unit) {
             ([_, ..], None, None) => Launch::Exec,
-            ([], Some(ocf), None) => Launch::Ocf(ocf.with(self.ocf_parameter.clone(), self.ocf_contained)),
+            ([], Some(ocf), None) => Launch::Ocf(self.agent(ocf)),
             ([], None, Some(unit)) => Launch::Unit(unit.clone()),
             _ => {
                 return Err(
@@ -169,23 +172,42 @@ impl Args {
                 );
             }
         };
-        let ms = Duration::from_millis;
+        let (given, usual) = (self.timeouts(), Health::default());
+        let stop_time = match &launch {
+            Launch::Ocf(ocf) => ocf.timeouts.stop,
+            Launch::Exec | Launch::Unit(_) => given.stop,
+        };
         Ok(Service {
             filesystems: self.filesystem.clone(),
             addresses: self.address.clone(),
             launch,
             user: None,
             stop_signal: self.stop_signal,
-            stop_time: ms(self.stop_timeout_ms),
+            stop_time: stop_time.unwrap_or(STOP_TIME),
             health: Health {
                 ready: self.ready,
-                ready_time: ms(self.ready_timeout_ms),
+                ready_time: given.start.unwrap_or(usual.ready_time),
                 check: self.check.clone(),
-                interval: ms(self.check_interval_ms),
-                check_time: ms(self.check_timeout_ms),
+                interval: Duration::from_millis(self.check_interval_ms),
+                check_time: given.monitor.unwrap_or(usual.check_time),
                 fall: self.check_fall,
             },
         })
+    }
+
+    fn timeouts(&self) -> Timeouts {
+        Timeouts {
+            start: self.ready_timeout_ms.map(Duration::from_millis),
+            monitor: self.check_timeout_ms.map(Duration::from_millis),
+            stop: self.stop_timeout_ms.map(Duration::from_millis),
+        }
+    }
+
+    /// The agent advises the time limits that the operator has not set.
+    fn agent(&self, ocf: &Ocf) -> Ocf {
+        let mut ocf = ocf.with(self.ocf_parameter.clone(), self.ocf_contained);
+        ocf.timeouts = self.timeouts().or(ocf.advice().unwrap_or_default());
+        ocf
     }
 
     fn policy(&self, file: &ServiceFile) -> Policy {

@@ -55,7 +55,10 @@ fn start(options: &ProgramOptions) -> String {
     match (&options.service.launch, &options.service.user) {
         (Launch::Exec, None) => format!("start {}", shell_line(&words)),
         (Launch::Exec, Some(user)) => format!("start, as {}: {}", user.name, shell_line(&words)),
-        (Launch::Ocf(ocf), _) => format!("start the agent {}", ocf.path().display()),
+        (Launch::Ocf(ocf), _) => {
+            let time = format_duration(ocf.timeouts.start.unwrap_or(options.service.health.ready_time));
+            format!("start the agent {}, within {time}", ocf.path().display())
+        }
         (Launch::Unit(unit), _) => format!("start the unit {unit}"),
     }
 }

@@ -4,24 +4,20 @@ use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
-use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fd::AsFd;
-use rustix::process::{Pid, PidfdFlags, Signal};
 use tempfile::TempDir;
 
 use super::filesystem_errors::FilesystemErrors;
-use super::launch::Action;
+use super::launch::{Action, success};
 use super::steward::report;
 use super::{Service, User};
 use crate::program::wire::{Condition, Report};
-
-/// How often a command that runs is checked for a reason to interrupt it.
-const INTERRUPT_INTERVAL: Duration = Duration::from_millis(50);
+use crate::sys::child;
 
 /// Shortest pause between two checks of a service that starts. The pause grows with the wait.
 const STARTING_INTERVAL: Duration = Duration::from_millis(20);
@@ -115,9 +111,9 @@ fn await_readiness(service: &Service, notify: Option<&NotifySocket>) -> Result<(
 }
 
 fn monitor(service: &Service) -> Result<(), String> {
-    let time = service.health.check_time;
-    let command = service.launch.command(Action::Monitor, time.as_millis());
-    let result = command.map_or(Ok(()), |command| succeeds_within(command, time));
+    let action = Action::Monitor(service.health.interval);
+    let ended = act(service, action, || false);
+    let result = ended.and_then(|status| service.launch.judge(action, status));
     result.map_err(|why| format!("the program does not run: its monitor {why}"))
 }
 
@@ -127,47 +123,39 @@ fn check(service: &Service) -> Result<(), String> {
     };
     let mut command = User::command(service.user.as_ref(), "/bin/sh");
     command.args(["-c", line]).stdout(Stdio::null());
-    succeeds_within(command, service.health.check_time).map_err(|why| format!("the check {why}"))
+    run_within(command, service.health.check_time, || false)
+        .and_then(success)
+        .map_err(|why| format!("the check {why}"))
 }
 
-pub(super) fn succeeds_within(command: Command, time: Duration) -> Result<(), String> {
-    run_within(command, time, || false).and_then(success)
-}
-
-pub(super) fn success(status: ExitStatus) -> Result<(), String> {
-    status
-        .success()
-        .then_some(())
-        .ok_or(format!("ended with {status}"))
+/// Has the agent or systemd carry out an action.
+pub(super) fn act(
+    service: &Service,
+    action: Action,
+    is_interrupted: impl FnMut() -> bool,
+) -> Result<ExitStatus, String> {
+    let usual = match action {
+        Action::Start => service.health.ready_time,
+        Action::Monitor(_) => service.health.check_time,
+        Action::Stop => service.stop_time,
+    };
+    let time = service.launch.time(action, usual);
+    let command = service.launch.command(action, time);
+    command.map_or(Ok(ExitStatus::default()), |command| {
+        run_within(command, time, is_interrupted)
+    })
 }
 
 /// Runs a command, and kills it with all its children if it takes too long. If `is_interrupted`,
 /// only the command itself is killed.
 pub(super) fn run_within(
-    mut command: Command,
+    command: Command,
     time: Duration,
-    mut is_interrupted: impl FnMut() -> bool,
+    is_interrupted: impl FnMut() -> bool,
 ) -> Result<ExitStatus, String> {
-    let cannot = |error: io::Error| format!("cannot be run: {error}");
-    let mut child = command.process_group(0).spawn().map_err(cannot)?;
-    let (pid, begun) = (Pid::from_child(&child), Instant::now());
-    let ended = rustix::process::pidfd_open(pid, PidfdFlags::empty());
-    while !ended
-        .as_ref()
-        .is_ok_and(|ended| is_readable(ended, INTERRUPT_INTERVAL))
-    {
-        if is_interrupted() {
-            child.kill().map_err(cannot)?;
-            break;
-        }
-        if ended.is_err() || begun.elapsed() >= time {
-            let _ = rustix::process::kill_process_group(pid, Signal::KILL);
-            // A command that hangs on a disk ends only when the disk answers.
-            let _ = thread::Builder::new().spawn(move || child.wait());
-            return Err(format!("took longer than {time:?}"));
-        }
-    }
-    child.wait().map_err(cannot)
+    let status =
+        child::status(command, time, is_interrupted).map_err(|error| format!("cannot be run: {error}"))?;
+    status.ok_or(format!("took longer than {time:?}"))
 }
 
 fn is_readable(file: impl AsFd, time: Duration) -> bool {

@@ -1,14 +1,13 @@
 //! The commands that start, watch and stop the program of a service.
 
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::str::FromStr;
+use std::path::Path;
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The folder of OCF resource agents, unless `OCF_ROOT` names another.
-const OCF_ROOT: &str = "/usr/lib/ocf";
+use super::ocf::{self, Ocf};
 
 /// A script that stops the unit `$0`, and fails if something may be left. `systemctl stop` alone
 /// succeeds even if a stop command has failed, or a process remains in the control group.
@@ -30,36 +29,46 @@ pub enum Launch {
     Unit(String),
 }
 
-/// An OCF resource agent with its parameters.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Ocf {
-    provider: String,
-    agent: String,
-    /// Names and values.
-    parameters: Vec<(String, String)>,
-    /// Whether the resource ends with the namespaces of the service.
-    is_contained: bool,
-}
-
 /// A request to an agent or to systemd.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Action {
     Start,
-    Monitor,
+    /// With the pause between two of them. Zero makes it a *probe*, which may find nothing installed.
+    Monitor(Duration),
     Stop,
+}
+
+impl Action {
+    pub(super) const fn verb(self) -> &'static str {
+        match self {
+            Self::Start => "start",
+            Self::Monitor(_) => "monitor",
+            Self::Stop => "stop",
+        }
+    }
 }
 
 impl Launch {
     /// Whether this is an OCF agent whose resource may be outside the namespaces. Only a stop that
     /// succeeds after the end of the start shows that such a resource is gone.
     pub const fn is_open_agent(&self) -> bool {
-        matches!(
-            self,
-            Self::Ocf(Ocf {
-                is_contained: false,
-                ..
-            })
-        )
+        matches!(self, Self::Ocf(ocf) if !ocf.is_contained)
+    }
+
+    /// The time limit of an action: what an agent advises, or else the `usual` one.
+    pub(super) fn time(&self, action: Action, usual: Duration) -> Duration {
+        match self {
+            Self::Ocf(ocf) => ocf.timeouts.of(action).unwrap_or(usual),
+            Self::Exec | Self::Unit(_) => usual,
+        }
+    }
+
+    /// Says why an action that ended with this status has failed.
+    pub(super) fn judge(&self, action: Action, status: ExitStatus) -> Result<(), String> {
+        match self {
+            Self::Ocf(_) => ocf::judge(action, status),
+            Self::Exec | Self::Unit(_) => success(status),
+        }
     }
 
     /// Kills the processes of a unit, and keeps systemd from starting them again.
@@ -72,19 +81,13 @@ impl Launch {
     }
 
     /// The command for an action. `None` for a program in the foreground. An agent is told that it
-    /// has `time_ms` for the action.
-    pub(super) fn command(&self, action: Action, time_ms: u128) -> Option<Command> {
-        let verb = match (self, action) {
-            (_, Action::Start) => "start",
-            (_, Action::Stop) => "stop",
-            (Self::Unit(_), Action::Monitor) => "is-active",
-            (_, Action::Monitor) => "monitor",
-        };
+    /// has `time` for the action.
+    pub(super) fn command(&self, action: Action, time: Duration) -> Option<Command> {
         match self {
             Self::Exec => None,
             Self::Ocf(ocf) => {
                 let volume = std::env::var("OSTRAKON_VOLUME").unwrap_or_default();
-                Some(ocf.command(verb, time_ms, &volume))
+                Some(ocf.command(action, time, &volume))
             }
             Self::Unit(unit) if action == Action::Stop => {
                 let mut command = quiet("sh");
@@ -93,66 +96,14 @@ impl Launch {
             }
             Self::Unit(unit) => {
                 let mut command = quiet("systemctl");
+                let verb = if action == Action::Start {
+                    "start"
+                } else {
+                    "is-active"
+                };
                 command.args([verb, "--quiet", "--", unit]);
                 Some(command)
             }
-        }
-    }
-}
-
-impl Ocf {
-    fn root() -> PathBuf {
-        std::env::var_os("OCF_ROOT").map_or(OCF_ROOT.into(), PathBuf::from)
-    }
-
-    /// The same agent with these settings.
-    #[must_use]
-    pub fn with(&self, parameters: Vec<(String, String)>, is_contained: bool) -> Self {
-        Self {
-            parameters,
-            is_contained,
-            ..self.clone()
-        }
-    }
-
-    /// The file of the agent.
-    pub fn path(&self) -> PathBuf {
-        Self::root()
-            .join("resource.d")
-            .join(&self.provider)
-            .join(&self.agent)
-    }
-
-    pub(super) fn command(&self, verb: &str, time_ms: u128, volume: &str) -> Command {
-        let mut command = quiet(self.path());
-        let parameters = self.parameters.iter();
-        command
-            .arg(verb)
-            .env("OCF_ROOT", Self::root())
-            .env("OCF_RA_VERSION_MAJOR", "1")
-            .env("OCF_RA_VERSION_MINOR", "1")
-            .env("OCF_RESOURCE_PROVIDER", &self.provider)
-            .env("OCF_RESOURCE_TYPE", &self.agent)
-            // Agents name their files after the instance, so each service needs its own.
-            .env("OCF_RESOURCE_INSTANCE", format!("ostrakon-{volume}"))
-            .env("OCF_RESKEY_CRM_meta_timeout", time_ms.to_string())
-            .envs(parameters.map(|(name, value)| (format!("OCF_RESKEY_{name}"), value)));
-        command
-    }
-}
-
-impl FromStr for Ocf {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text.split(':').collect::<Vec<_>>()[..] {
-            ["ocf", provider, agent] | [provider, agent] if !text.contains('/') => Ok(Self {
-                provider: provider.to_owned(),
-                agent: agent.to_owned(),
-                parameters: Vec::new(),
-                is_contained: false,
-            }),
-            _ => Err("expected PROVIDER:AGENT, as in heartbeat:pgsql".to_owned()),
         }
     }
 }
@@ -224,4 +175,11 @@ pub(super) fn quiet(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.stdin(Stdio::null()).env_remove(super::SERVICE_VARIABLE);
     command
+}
+
+pub(super) fn success(status: ExitStatus) -> Result<(), String> {
+    status
+        .success()
+        .then_some(())
+        .ok_or(format!("ended with {status}"))
 }

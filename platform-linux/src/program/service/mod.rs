@@ -11,6 +11,7 @@
 //! addresses expire unless the mount's own process renews them.
 //!
 //! - [`Filesystem`], [`Address`], [`Launch`]: the parts of a service.
+//! - [`Ocf`]: a resource agent. `probe` finds one that already runs.
 //! - `steward`: starts and stops the parts, in order.
 //! - `health`: readiness and periodic checks.
 //! - `filesystem_errors`: finds a filesystem that refuses writes.
@@ -24,6 +25,7 @@ mod filesystem_errors;
 mod health;
 mod journal;
 mod launch;
+mod ocf;
 mod probe;
 mod steward;
 
@@ -36,7 +38,9 @@ pub use address::Address;
 pub(super) use address::Renewal;
 pub use filesystem::Filesystem;
 pub use journal::rescue_journal;
-pub use launch::{Launch, Ocf, STOP_UNIT, User};
+pub use launch::{Launch, STOP_UNIT, User};
+pub use ocf::Ocf;
+pub(crate) use ocf::Timeouts;
 pub use steward::run as run_steward;
 
 use super::StopSignal;

@@ -1,13 +1,14 @@
 //! Finds an OCF resource that runs although no mount has started it. On a host that does not lead,
 //! nothing would stop it.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use std::time::Duration;
 
 use ostrakon_core::format::ids::VolumeId;
 
-use super::health::succeeds_within;
-use super::{Launch, Service};
-use crate::program::inherited_environment;
+use super::health::run_within;
+use super::launch::Action;
+use super::{Launch, Service, ocf};
 use crate::runtime::{Note, RuntimeDir};
 
 impl Service {
@@ -23,25 +24,12 @@ impl Service {
         if !self.launch.is_open_agent() || RuntimeDir::default_dir().has_open_note(volume, Note::Agent) {
             return Ok(());
         }
-        let (time, volume) = (self.health.check_time, volume.to_string());
-        let monitor = ocf.command("monitor", time.as_millis(), &volume);
-        let mut probe = Command::new(monitor.get_program());
-        probe
-            .args(monitor.get_args())
-            .env_clear()
-            .envs(inherited_environment())
-            .envs(
-                monitor
-                    .get_envs()
-                    .filter_map(|(name, value)| Some((name, value?))),
-            )
-            // This tells the agent that a stopped resource is no error.
-            .env("OCF_RESKEY_CRM_meta_interval", "0")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        // An agent may fail without the shared disks, so only success proves something.
-        if succeeds_within(probe, time).is_ok() {
+        let action = Action::Monitor(Duration::ZERO);
+        let time = self.launch.time(action, self.health.check_time);
+        let mut probe = ocf::outside_service(&ocf.command(action, time, &volume.to_string()));
+        probe.stdout(Stdio::null()).stderr(Stdio::null());
+        // An agent may fail without the shared disks, so an error proves nothing.
+        if run_within(probe, time, || false).is_ok_and(ocf::is_active) {
             return Err(format!(
                 "--ocf: the resource of {} already runs on this host, so it could run on two hosts. Stop it, and let \
                  nothing but ostrakon start it",

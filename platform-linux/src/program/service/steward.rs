@@ -7,7 +7,6 @@ use std::ffi::OsString;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::ExitStatus;
 use std::thread;
-use std::time::Duration;
 
 use rustix::net::SendFlags;
 use rustix::process::{Pid, Signal};
@@ -16,7 +15,7 @@ use signal_hook::iterator::Signals;
 
 use super::filesystem::{self, Filesystem};
 use super::filesystem_errors::FilesystemErrors;
-use super::health::{self, NotifySocket};
+use super::health::{self, NotifySocket, act};
 use super::launch::Action;
 use super::{Launch, Ready, Service, User};
 use crate::program::wire::{Condition, Ending, Report};
@@ -134,19 +133,19 @@ fn run_in_foreground(
 /// The agent is also asked to stop after a failed start, because that may have started something.
 fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     let (mut stops, is_open) = (false, service.launch.is_open_agent());
-    let start = act(service, Action::Start, service.health.ready_time, || {
+    let start = act(service, Action::Start, || {
         stops |= signals.pending().any(|signal| signal == SIGTERM);
         stops && !is_open
     });
     let is_start_over = start.as_ref().is_ok_and(|status| status.code().is_some());
-    let started = judge("start", start).and_then(|()| {
+    let started = judge(service, Action::Start, start).and_then(|()| {
         report(&Report::Condition(Condition::Launched));
         watch_health(service, None)
     });
     if started.is_ok() && !stops {
         signals.forever().find(|&signal| signal == SIGTERM);
     }
-    let stopped = judge("stop", act(service, Action::Stop, service.stop_time, || false));
+    let stopped = judge(service, Action::Stop, act(service, Action::Stop, || false));
     report(&match stopped {
         Err(why) => Report::Left(why),
         Ok(()) if is_start_over || !is_open => Report::Stopped,
@@ -155,22 +154,9 @@ fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     if stops { Ok(0) } else { started.map(|()| 0) }
 }
 
-fn act(
-    service: &Service,
-    action: Action,
-    time: Duration,
-    is_interrupted: impl FnMut() -> bool,
-) -> Result<ExitStatus, String> {
-    let command = service.launch.command(action, time.as_millis());
-    command.map_or(Ok(ExitStatus::default()), |command| {
-        health::run_within(command, time, is_interrupted)
-    })
-}
-
-fn judge(verb: &str, ended: Result<ExitStatus, String>) -> Result<(), String> {
-    ended
-        .and_then(health::success)
-        .map_err(|why| format!("the {verb} of the program {why}"))
+fn judge(service: &Service, action: Action, ended: Result<ExitStatus, String>) -> Result<(), String> {
+    let result = ended.and_then(|status| service.launch.judge(action, status));
+    result.map_err(|why| format!("the {} of the program {why}", action.verb()))
 }
 
 fn watch_health(service: &Service, notify: Option<NotifySocket>) -> Result<(), String> {

@@ -13,6 +13,9 @@ use super::{PARTS, break_fence, eventually, refusal, says, site_of};
 
 /// An agent that notes each action. An action fails while the file `no-ACTION-NODE` exists.
 const AGENT: &str = r#"#!/bin/sh
+test $1 != meta-data || exec echo '<resource-agent><actions><action name="start" timeout="90s"/>
+    <action name="monitor" timeout="40"/><action name="stop" timeout="2m"/></actions></resource-agent>'
+echo $1 $OCF_RESKEY_CRM_meta_timeout $OCF_RESKEY_CRM_meta_interval >>$SITE/times
 test $1 = monitor || echo $1 $NODE $OCF_RESKEY_word $(mountpoint /srv/test) >>$SITE/actions
 while test -e $SITE/slow-$1-$NODE; do sleep 0.05; done
 test ! -e $SITE/no-$1-$NODE || exit
@@ -171,4 +174,23 @@ fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
     eventually(&site, "a clean stop", || site.log(0).contains("not stepped down"));
     assert!(site.log(0).contains("the stop of the program ended with"));
     eventually(&site, "no fence", || site.log(1).contains("fencing"));
+}
+
+#[test]
+fn an_agent_gets_the_time_limits_that_it_advises_unless_the_operator_has_set_them() {
+    let head = "device = \"/dev/disk/by-id/VOTES\"\ndisk = [\"none\"]\n";
+    let Some(mut site) = site_with_ocf(head, "ready-timeout = \"70s\"") else {
+        return;
+    };
+    site.start(0).unwrap();
+    let times = || fs::read_to_string(site.folder().join("times")).unwrap_or_default();
+    eventually(&site, "no monitor", || times().lines().count() > 2);
+    site.order(0, "standby", &[]).unwrap();
+    let times = times();
+    // Only the first monitor is a probe.
+    assert!(
+        times.starts_with("monitor 40000 0\nstart 70000 0\nmonitor 40000 50\n"),
+        "{times}"
+    );
+    assert!(times.contains("stop 120000 0\n"), "{times}");
 }
