@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use rustix::ioctl::{Getter, NoArg, Opcode, Updater, ioctl, opcode};
 use rustix::mm::MlockAllFlags;
 use rustix::net::{AddressFamily, SendFlags, SocketAddrAny, SocketFlags, SocketType};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 use rustix::thread::UnshareFlags;
 
 /// `WDIOC_SETTIMEOUT` and `WDIOC_GETTIMEOUT` of linux/watchdog.h: an `int`, in seconds.
@@ -295,6 +295,40 @@ pub(crate) fn broadcast_arp(interface: u32, packet: &[u8]) -> io::Result<()> {
     let to = unsafe { SocketAddrAny::read((&raw const to).cast(), size_of_val(&to) as u32) };
     rustix::net::sendto(&socket, packet, SendFlags::DONTWAIT, &to)?;
     Ok(())
+}
+
+/// The process that has sent a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sender {
+    /// `None` for a process outside this pid namespace, which the type of rustix cannot express.
+    pub(crate) pid: Option<Pid>,
+    pub(crate) uid: u32,
+}
+
+/// Takes a datagram from a socket with `SO_PASSCRED`, without waiting. The kernel closes the files
+/// that came with it, because there is room only for the sender.
+pub(crate) fn receive_with_sender(socket: &impl AsRawFd, bytes: &mut [u8]) -> io::Result<(usize, Sender)> {
+    #[repr(C)]
+    struct Control(libc::cmsghdr, libc::ucred);
+    let mut part = libc::iovec {
+        iov_base: bytes.as_mut_ptr().cast(),
+        iov_len: bytes.len(),
+    };
+    // SAFETY: zeros are valid for these C types.
+    let (mut message, mut control): (libc::msghdr, Control) = unsafe { std::mem::zeroed() };
+    (message.msg_iov, message.msg_iovlen) = (&raw mut part, 1);
+    (message.msg_control, message.msg_controllen) = ((&raw mut control).cast(), size_of::<Control>() as _);
+    // SAFETY: the call writes only to the two buffers, which have these lengths and outlive it.
+    let length = unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut message, libc::MSG_DONTWAIT) };
+    let length = usize::try_from(length).map_err(|_| io::Error::last_os_error())?;
+    let pid = Pid::from_raw(control.1.pid).filter(|_| control.0.cmsg_type == libc::SCM_CREDENTIALS);
+    Ok((
+        length,
+        Sender {
+            pid,
+            uid: control.1.uid,
+        },
+    ))
 }
 
 /// Makes a TCP socket refuse output while this many bytes wait to be sent (`TCP_NOTSENT_LOWAT`).

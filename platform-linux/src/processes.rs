@@ -29,6 +29,12 @@ pub(crate) fn end_group(group: u32) {
     }
 }
 
+/// Whether `ancestor` has started or adopted this process, or one of its ancestors.
+pub(crate) fn descends_from(pid: Pid, ancestor: Pid) -> bool {
+    let parent = |&pid: &i32| stat_of(pid)?.split_whitespace().nth(4 - 3)?.parse().ok();
+    std::iter::successors(parent(&pid.as_raw_pid()), parent).any(|found| found == ancestor.as_raw_pid())
+}
+
 /// Start time of a process, in ticks since the machine started.
 pub(crate) fn start_of(pid: i32) -> Option<u64> {
     stat_of(pid)?.split_whitespace().nth(22 - 3)?.parse().ok()

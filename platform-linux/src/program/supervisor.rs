@@ -30,6 +30,7 @@ use super::namespace::{self, Mounts};
 use super::remains::{BUSY_INTERVAL, BUSY_TIME};
 use super::wire::{Ending, Lines, Order, Report, Right};
 use super::{caches, service};
+use crate::complain::complain;
 use crate::{clock, kernel, runtime};
 
 /// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what
@@ -92,7 +93,7 @@ pub(super) fn run(lock: &Path, block_devices: bool, signal: Signal, command: Vec
         Err(error) => {
             // The program may have filled the pipe that this process reports to.
             kill_others();
-            eprintln!("ostrakon: the supervisor of the program fails: {error}");
+            complain(format_args!("the supervisor of the program fails: {error}"));
             1
         }
     }

@@ -170,7 +170,8 @@ impl Options {
     /// The hooks. The commands for a unit run after --on-elected, and before --on-deposed.
     pub(crate) fn hooks(&self) -> HookCommands {
         let (mut elected, mut deposed) = (self.on_elected.clone(), self.on_deposed.clone());
-        if let Some((start, stop)) = self.unit().map(|name| unit::hooks(name, self.filesystems())) {
+        if let Some((name, service)) = self.unit().zip(self.service.as_ref()) {
+            let (start, stop) = unit::hooks(name, &service.parts);
             let own = |hook: Option<String>| format!("(\n{}\n)", hook.as_deref().unwrap_or("true"));
             elected = Some(format!("{} && {start}", own(elected)));
             deposed = Some(format!("{stop} && {}", own(deposed)));

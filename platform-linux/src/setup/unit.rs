@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::{Cause, Findings, Topic};
-use crate::program::service::{Filesystem, STOP_UNIT};
+use crate::program::service::{Filesystem, STOP_UNIT, Service};
 use crate::untrusted::shell_line;
 
 pub(super) fn examine(unit: &str, has_filesystems: bool, is_left: bool, findings: &mut Findings) {
@@ -88,7 +88,13 @@ fn check_unit(unit: &str, is_left: bool) -> Result<(), String> {
 
 /// The commands for --on-elected and --on-deposed that a unit needs. As hooks, they also run after
 /// ostrakon was killed, and their mounts are checked.
-pub(super) fn hooks(unit: &str, filesystems: &[Filesystem]) -> (String, String) {
+pub(super) fn hooks(unit: &str, service: &Service) -> (String, String) {
+    let filesystems = &service.filesystems;
+    // A hook has no time limit. `--foreground` keeps the command in the hook's process group.
+    let limit = format!(
+        "timeout --foreground --verbose --signal=KILL {}",
+        service.mount_time().as_secs_f64()
+    );
     // In a hook, `/proc/self/exe` is the shell.
     let itself = std::env::current_exe().unwrap_or_else(|_| "ostrakon".into());
     let rescue =
@@ -98,7 +104,8 @@ pub(super) fn hooks(unit: &str, filesystems: &[Filesystem]) -> (String, String) 
     let mounts = filesystems
         .iter()
         .map(rescue)
-        .chain(filesystems.iter().map(mount));
+        .chain(filesystems.iter().map(mount))
+        .map(|command| format!("{limit} {command}"));
     let unmounts = filesystems.iter().rev().map(|filesystem| {
         let directory = shell_line(&[&filesystem.directory]);
         // Killing the users of the filesystem does less harm than the fence that would follow.

@@ -13,6 +13,8 @@
 //! - [`Filesystem`], [`Address`], [`Launch`]: the parts of a service.
 //! - [`Ocf`]: a resource agent. `probe` finds one that already runs.
 //! - `steward`: starts and stops the parts, in order.
+//! - `foreground`: waits for the program, and passes signals on.
+//! - `notify`: hears what the program says about itself.
 //! - `health`: readiness and periodic checks.
 //! - `filesystem_errors`: finds a filesystem that refuses writes.
 //! - `journal`: saves the journal of an ext4 before a mount.
@@ -22,9 +24,11 @@ mod address;
 mod announce;
 mod filesystem;
 mod filesystem_errors;
+mod foreground;
 mod health;
 mod journal;
 mod launch;
+mod notify;
 mod ocf;
 mod probe;
 mod steward;
@@ -54,6 +58,9 @@ const SERVICE_VARIABLE: &str = "OSTRAKON_SERVICE";
 
 /// This program, even if its file was replaced.
 const ITSELF: &str = "/proc/self/exe";
+
+/// A program may be ready within milliseconds, but a mount waits for its disk.
+const MOUNT_TIME_MIN: Duration = Duration::from_secs(5);
 
 /// The parts of a service, apart from the program's command line.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -127,6 +134,11 @@ impl Service {
             Launch::Exec | Launch::Ocf(_) => &self.filesystems,
             Launch::Unit(_) => &[],
         }
+    }
+
+    /// How long the mounts of all filesystems may take. They may have to replay a journal.
+    pub(crate) fn mount_time(&self) -> Duration {
+        self.health.ready_time.max(MOUNT_TIME_MIN)
     }
 
     /// Whether anything checks the health of the program while it runs.

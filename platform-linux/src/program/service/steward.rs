@@ -4,19 +4,22 @@
 //! writes reports to it. SIGTERM asks the steward to stop.
 
 use std::ffi::OsString;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::CommandExt;
 use std::process::ExitStatus;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 
 use rustix::net::SendFlags;
-use rustix::process::{Pid, Signal};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
 use super::filesystem::{self, Filesystem};
 use super::filesystem_errors::FilesystemErrors;
-use super::health::{self, NotifySocket, act};
+use super::foreground::Foreground;
+use super::health::{self, act};
 use super::launch::Action;
+use super::notify::NotifySocket;
 use super::{Launch, Ready, Service, User};
 use crate::program::wire::{Condition, Ending, Report};
 
@@ -65,8 +68,37 @@ fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u
     }
 }
 
+/// Ends the steward from any thread. The supervisor then kills the other processes.
+fn fail(why: String) -> ! {
+    report(&Report::Failed(why));
+    std::process::exit(FAILED.into())
+}
+
+/// Fails the service unless the result is dropped in time. Not only `mount` can hang, but also each
+/// read of the disk and each look at a mount point.
+fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
+    let ((under_way, ended), time) = (mpsc::channel(), service.mount_time());
+    let devices = Vec::from_iter(service.filesystems.iter().map(|each| &*each.device));
+    let step = match &devices[..] {
+        [] => "the preparation of the service".to_owned(),
+        devices => format!("the mount of {}", devices.join(", ")),
+    };
+    let watch = move || {
+        if ended.recv_timeout(time) == Err(RecvTimeoutError::Timeout) {
+            fail(format!(
+                "{step} took longer than {time:?}. Check the disks, or raise ready-timeout"
+            ));
+        }
+    };
+    thread::Builder::new()
+        .spawn(watch)
+        .map_err(|error| format!("no thread to watch the mounts: {error}"))?;
+    Ok(under_way)
+}
+
 /// Mounts the filesystems, and adds the addresses.
 fn prepare(service: &Service) -> Result<(), String> {
+    let _under_way = limit_preparation(service)?;
     filesystem::mount_all(service.private_filesystems())?;
     crate::program::enter_folder_anew()?;
     let (launch, mut held) = (service.launch.clone(), Vec::new());
@@ -82,8 +114,7 @@ fn prepare(service: &Service) -> Result<(), String> {
         // program but a unit.
         launch.kill_unit();
         drop(held);
-        report(&Report::Failed(why));
-        std::process::exit(FAILED.into())
+        fail(why)
     })?;
     for address in &service.addresses {
         address
@@ -97,37 +128,26 @@ fn prepare(service: &Service) -> Result<(), String> {
 fn run_in_foreground(
     service: &Service,
     mut program: impl Iterator<Item = OsString>,
-    mut signals: Signals,
+    signals: Signals,
 ) -> Result<u8, String> {
     let mut command = User::command(service.user.as_ref(), program.next().unwrap_or_default());
-    let offer = || NotifySocket::offer_to(&mut command, service.user.as_ref());
+    let uid = service
+        .user
+        .as_ref()
+        .map_or(rustix::process::getuid().as_raw(), |user| user.uid);
+    let offer = || NotifySocket::offer_to(&mut command, uid);
     let notify = (service.health.ready == Ready::Notify).then(offer).transpose();
     let (notify, _folder) = notify
         .map_err(|error| format!("no socket for NOTIFY_SOCKET: {error}"))?
         .unzip();
-    let mut child = command
+    let child = command
         .args(program)
         .process_group(0)
         .spawn()
         .map_err(|error| error.to_string())?;
-    watch_health(service, notify)?;
-    // Only this thread collects the child, so the pid cannot belong to another process.
-    let pid = Pid::from_child(&child);
-    loop {
-        if let Some(status) = child.try_wait().map_err(|error| error.to_string())? {
-            let ending = status
-                .signal()
-                .map(Ending::Signal)
-                .or(status.code().map(Ending::Code));
-            return Ok(ending.map_or(FAILED, Ending::exit_code));
-        }
-        for signal in signals.wait().filter(|&signal| signal != SIGCHLD) {
-            let _ = match Signal::from_named_raw(signal) {
-                Some(other) if signal != SIGTERM => rustix::process::kill_process(pid, other),
-                _ => rustix::process::kill_process_group(pid, service.stop_signal.signal()),
-            };
-        }
-    }
+    watch_health(service, notify.clone())?;
+    let ending = Foreground::new(signals, service.stop_signal.signal()).wait(child, notify.as_deref());
+    ending.map(Ending::exit_code).map_err(|error| error.to_string())
 }
 
 /// The agent is also asked to stop after a failed start, because that may have started something.
@@ -159,10 +179,12 @@ fn judge(service: &Service, action: Action, ended: Result<ExitStatus, String>) -
     result.map_err(|why| format!("the {} of the program {why}", action.verb()))
 }
 
-fn watch_health(service: &Service, notify: Option<NotifySocket>) -> Result<(), String> {
+fn watch_health(service: &Service, notify: Option<Arc<NotifySocket>>) -> Result<(), String> {
     let service = service.clone();
     FilesystemErrors::watch(service.filesystems.clone(), service.health.interval)
-        .and_then(|errors| thread::Builder::new().spawn(move || health::watch(&service, notify, &errors)))
+        .and_then(|errors| {
+            thread::Builder::new().spawn(move || health::watch(&service, notify.as_deref(), &errors))
+        })
         .map(drop)
         .map_err(|error| format!("no thread for the checks: {error}"))
 }

@@ -2,6 +2,7 @@
 
 mod manual;
 mod ocf;
+mod program;
 
 use std::fs;
 use std::net::TcpStream;

@@ -1,0 +1,94 @@
+//! Waits for the end of a program, and passes the steward's signals on to it.
+
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Child;
+use std::time::Duration;
+
+use rustix::process::{
+    Pid, PidfdFlags, Signal, getpid, kill_process, kill_process_group, pidfd_open, pidfd_send_signal,
+};
+use signal_hook::consts::{SIGCHLD, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use super::notify::{NotifySocket, is_of_service};
+use crate::program::Ending;
+use crate::sys::child::wait_for_end;
+
+/// How often signals are passed on to a process that is no child of the steward.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// An unknown ending counts as a failure, because a write of the process may have failed.
+const FAILURE: Ending = Ending::Code(1);
+
+pub(super) struct Foreground {
+    signals: Signals,
+    /// The program gets this signal in place of SIGTERM.
+    stop_signal: Signal,
+    stops: bool,
+}
+
+impl Foreground {
+    pub(super) const fn new(signals: Signals, stop_signal: Signal) -> Self {
+        Self {
+            signals,
+            stop_signal,
+            stops: false,
+        }
+    }
+
+    /// A program that forks goes on in the process that it has named with `MAINPID=`.
+    pub(super) fn wait(mut self, first: Child, notify: Option<&NotifySocket>) -> io::Result<Ending> {
+        let mut ended = Pid::from_child(&first);
+        let mut ending = self.wait_for_child(first)?;
+        while let Some(main) = notify.and_then(|notify| notify.said().main)
+            && ![ended, getpid()].contains(&main)
+            && let Some(later) = self.follow(main)
+        {
+            (ended, ending) = (main, later);
+        }
+        Ok(ending)
+    }
+
+    fn wait_for_child(&mut self, mut child: Child) -> io::Result<Ending> {
+        // Only this thread collects the child, so the pid cannot belong to another process.
+        let pid = Pid::from_child(&child);
+        loop {
+            if let Some(status) = child.try_wait()? {
+                let ending = status
+                    .signal()
+                    .map(Ending::Signal)
+                    .or(status.code().map(Ending::Code));
+                return Ok(ending.unwrap_or(FAILURE));
+            }
+            for signal in self.signals.wait().filter(|&signal| signal != SIGCHLD) {
+                self.stops |= signal == SIGTERM;
+                let _ = match Signal::from_named_raw(signal) {
+                    Some(other) if signal != SIGTERM => kill_process(pid, other),
+                    _ => kill_process_group(pid, self.stop_signal),
+                };
+            }
+        }
+    }
+
+    /// `None` if the service has no such process. Only the supervisor learns its exit code.
+    fn follow(&mut self, main: Pid) -> Option<Ending> {
+        let process = pidfd_open(main, PidfdFlags::empty())
+            .ok()
+            .filter(|_| is_of_service(main))?;
+        let mut earlier_stop = self.stops.then_some(SIGTERM);
+        while !wait_for_end(&process, SIGNAL_INTERVAL).ok()? {
+            for signal in self
+                .signals
+                .pending()
+                .chain(earlier_stop.take())
+                .filter(|&signal| signal != SIGCHLD)
+            {
+                self.stops |= signal == SIGTERM;
+                let other = Signal::from_named_raw(signal).filter(|_| signal != SIGTERM);
+                let _ = pidfd_send_signal(&process, other.unwrap_or(self.stop_signal));
+            }
+        }
+        Some(FAILURE)
+    }
+}

@@ -1,0 +1,143 @@
+//! The socket in `NOTIFY_SOCKET`, to which a program reports as it does to systemd: see sd_notify(3).
+//!
+//! A daemon may change its user, so every user can reach the socket. The kernel names the sender of
+//! each message, and only processes of the service are heard.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixDatagram;
+use std::process::Command;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use rustix::event::{PollFd, PollFlags};
+use rustix::process::Pid;
+use tempfile::TempDir;
+
+use crate::kernel::{self, Sender};
+use crate::processes;
+use crate::untrusted::printable;
+
+/// Longest message, as in systemd.
+const MESSAGE_BYTES_MAX: usize = 4096;
+
+/// The most messages that one call takes, so that a flood holds nobody up.
+const MESSAGES_PER_CALL: usize = 1024;
+
+/// What the program has said so far.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Said {
+    pub(super) is_ready: bool,
+    /// The program has found itself broken.
+    pub(super) has_failed: bool,
+    pub(super) status: Option<String>,
+    /// The start may last until then.
+    pub(super) needs_until: Option<Instant>,
+    /// The process that goes on after the first one has ended.
+    pub(super) main: Option<Pid>,
+}
+
+pub(super) struct NotifySocket {
+    socket: UnixDatagram,
+    /// The user as which the program starts.
+    uid: u32,
+    said: Mutex<Said>,
+}
+
+impl NotifySocket {
+    /// Makes a socket, names it in the environment of the program, and reads it for as long as this
+    /// process lives. The socket's folder is removed when it is dropped.
+    pub(super) fn offer_to(program: &mut Command, uid: u32) -> io::Result<(Arc<Self>, TempDir)> {
+        // Old files in /tmp get cleaned away, and other users may be unable to enter $TMPDIR.
+        let folder = TempDir::with_prefix_in("ostrakon-notify-", "/run")
+            .or_else(|_| TempDir::with_prefix("ostrakon-"))?;
+        let path = folder.path().join("notify");
+        let socket = UnixDatagram::bind(&path)?;
+        rustix::net::sockopt::set_socket_passcred(&socket, true)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o666))?;
+        fs::set_permissions(&folder, Permissions::from_mode(0o711))?;
+        program.env("NOTIFY_SOCKET", path);
+        let notify = Arc::new(Self {
+            socket,
+            uid,
+            said: Mutex::default(),
+        });
+        let reader = Arc::clone(&notify);
+        thread::Builder::new().spawn(move || {
+            loop {
+                let _ = rustix::event::poll(&mut [PollFd::new(&reader.socket, PollFlags::IN)], None);
+                reader.said();
+            }
+        })?;
+        Ok((notify, folder))
+    }
+
+    /// Includes the messages that wait in the socket.
+    pub(super) fn said(&self) -> Said {
+        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut message = [0; MESSAGE_BYTES_MAX];
+        for _ in 0..MESSAGES_PER_CALL {
+            match kernel::receive_with_sender(&self.socket, &mut message) {
+                Ok((length, sender)) if self.hears(sender) => said.take(&message[..length]),
+                Ok(_) => {}
+                Err(_) => break,
+            }
+        }
+        said.clone()
+    }
+
+    /// A helper such as `systemd-notify` may have ended by now, so its user counts too.
+    fn hears(&self, sender: Sender) -> bool {
+        sender
+            .pid
+            .is_some_and(|pid| sender.uid == self.uid || is_of_service(pid))
+    }
+}
+
+/// Whether a process that the steward sees descends from the supervisor.
+pub(super) fn is_of_service(pid: Pid) -> bool {
+    rustix::process::getppid()
+        .is_some_and(|supervisor| supervisor == Pid::INIT || processes::descends_from(pid, supervisor))
+}
+
+impl Said {
+    fn take(&mut self, message: &[u8]) {
+        let message = String::from_utf8_lossy(message);
+        for assignment in message
+            .split(['\n', '\0'])
+            .filter_map(|line| line.split_once('='))
+        {
+            match assignment {
+                ("READY", "1") => self.is_ready = true,
+                ("WATCHDOG", "trigger") => self.has_failed = true,
+                ("STATUS", text) => self.status = Some(printable(text)),
+                ("MAINPID", pid) => {
+                    self.main = pid.parse().ok().filter(|&pid| pid > 1).and_then(Pid::from_raw)
+                }
+                ("EXTEND_TIMEOUT_USEC", time) => {
+                    let time = time.parse().map(Duration::from_micros).ok();
+                    self.needs_until = time.and_then(|time| Instant::now().checked_add(time));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_has_several_lines_and_nonsense_is_ignored() {
+        let mut said = Said::default();
+        said.take(b"STATUS=READY=1\nREADY=10\nMAINPID=-1\nEXTEND_TIMEOUT_USEC=x\nWATCHDOG=1\n\xff");
+        assert!(!said.is_ready && !said.has_failed && said.main.is_none() && said.needs_until.is_none());
+        said.take(b"MAINPID=7\nSTATUS=up\nREADY=1\0");
+        assert_eq!(
+            (said.is_ready, said.main, said.status.as_deref()),
+            (true, Pid::from_raw(7), Some("up"))
+        );
+    }
+}
