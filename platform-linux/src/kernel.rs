@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use rustix::ioctl::{Getter, NoArg, Opcode, Updater, ioctl, opcode};
 use rustix::mm::MlockAllFlags;
 use rustix::net::{AddressFamily, SendFlags, SocketAddrAny, SocketFlags, SocketType};
-use rustix::process::{Pid, Signal};
+use rustix::process::{Gid, Pid, Signal, Uid};
 use rustix::thread::UnshareFlags;
 
 /// `WDIOC_SETTIMEOUT` and `WDIOC_GETTIMEOUT` of linux/watchdog.h: an `int`, in seconds.
@@ -250,6 +250,26 @@ pub(crate) fn in_own_session(command: &mut Command) -> &mut Command {
     let leave = || Ok(rustix::process::setsid().map(drop)?);
     // SAFETY: between fork and exec only a system call is made, and nothing is allocated.
     unsafe { command.pre_exec(leave) }
+}
+
+/// Starts `command` as this user, with this main group and these further ones.
+pub(crate) fn as_user(command: &mut Command, uid: Uid, gid: Gid, groups: Vec<Gid>) -> &mut Command {
+    let change = move || {
+        rustix::thread::set_thread_groups(&groups)?;
+        rustix::thread::set_thread_res_gid(gid, gid, gid)?;
+        Ok(rustix::thread::set_thread_res_uid(uid, uid, uid)?)
+    };
+    // SAFETY: between fork and exec only system calls are made, and nothing is allocated. The child
+    // has one thread, so the calls change all of it.
+    unsafe { command.pre_exec(change) }
+}
+
+/// The signal with this number, to be sent to another program.
+pub(crate) fn signal_for_others(number: i32) -> Signal {
+    assert!(matches!(number, 1..=31 | 34..=64), "{number} is no signal");
+    // SAFETY: the number is that of a signal. This process neither blocks nor handles it by this value,
+    // so its C library is not disturbed.
+    unsafe { Signal::from_raw_unchecked(number) }
 }
 
 /// Makes the start of `command` fail with `ETIMEDOUT` if its program cannot begin before this time.

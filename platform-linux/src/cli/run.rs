@@ -104,5 +104,6 @@ fn plan(setup: &Setup) -> Option<String> {
         program,
         &service.policy,
         setup.options.silencing()?,
+        &service.process,
     ))
 }

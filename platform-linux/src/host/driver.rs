@@ -28,7 +28,7 @@ use crate::disk::{BlockIo, Caching, DeviceFile, Hold, Pool};
 use crate::fence::{Fencer, Means, Trial};
 use crate::net::Net;
 use crate::offline::Volume;
-use crate::program::{Ending, ProgramOptions, Runner};
+use crate::program::{Ending, ProcessSettings, ProgramOptions, Runner};
 use crate::runtime::{MountLock, Note};
 use crate::{clock, entropy, kernel, machine};
 
@@ -222,6 +222,13 @@ impl<S: Service> Host<S> {
             ended: None,
         };
         Ok(Self { mount, system })
+    }
+
+    /// Completes the options of the program.
+    pub(crate) fn set_process(&mut self, process: ProcessSettings) {
+        if let Some(runner) = &mut self.system.duties.runner {
+            runner.set_process(process);
+        }
     }
 
     /// Runs the mount until it has ended, and returns how. `tell` must not block: the mount stands

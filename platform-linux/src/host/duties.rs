@@ -27,7 +27,7 @@ enum Stage {
 /// Runs commands and the program, but only while this host leads.
 pub(super) struct Duties {
     hooks: Hooks,
-    runner: Option<Runner>,
+    pub(super) runner: Option<Runner>,
     stage: Stage,
     /// Whether the duties run while this host leads.
     pub(super) course: Course,

@@ -139,6 +139,9 @@ impl Node {
         let reservation = host.means.as_ref().and_then(|means| means.reservation.clone());
         let mut host =
             Host::start(host, with_store(Board::default())).map_err(|error| Cause::Host.because(error))?;
+        if let Some(service) = &self.setup.options.service {
+            host.set_process(service.process.clone());
+        }
         let hear = |event| {
             self.reporter.tell(&event);
             if event == HostEvent::Mount(Event::Started) {

@@ -37,6 +37,7 @@ const THAW_INTERVAL: Timespec = Timespec {
 pub(super) struct Attendant {
     pub(super) is_over: Arc<AtomicBool>,
     pub(super) options: ProgramOptions,
+    pub(super) stop_signal: Signal,
     pub(super) write_time_max: Duration,
     pub(super) orders: UnixStream,
     pub(super) ballot: Ballot,
@@ -159,7 +160,9 @@ impl Attendant {
 
     /// If the program cannot add an address, a new one is an administrator's.
     fn may_add_addresses(&self) -> bool {
-        self.options.service.user.as_ref().is_none_or(User::is_root)
+        let ProgramOptions { service, command, .. } = &self.options;
+        let runs_something = !command.is_empty() || service.is_checked();
+        runs_something && service.user.as_ref().is_none_or(User::is_root)
     }
 
     /// Only namespaces can keep the program from block devices.
@@ -169,8 +172,7 @@ impl Attendant {
 
     /// Whether the program ended with exit code 0, by the stop signal, or by SIGKILL.
     fn is_fine(&self, ending: Ending) -> bool {
-        let signals = [self.options.service.stop_signal.signal(), Signal::KILL]
-            .map(|signal| 128 + signal.as_raw() as u8);
+        let signals = [self.stop_signal, Signal::KILL].map(|signal| 128 + signal.as_raw() as u8);
         ending == Ending::Code(0) || signals.contains(&ending.exit_code())
     }
 

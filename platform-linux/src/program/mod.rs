@@ -26,6 +26,7 @@
 //! - `attendant`: the mount's thread that waits for the supervisor, and checks what is left.
 //! - `supervisor`: the supervisor's side.
 //! - [`service`]: the filesystems, addresses and checks of a program.
+//! - `process`, `signal`: the variables and the stop signal of a program.
 //! - `wire`: the messages between them.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 //! - `remains`: devices and addresses that a program leaves behind.
@@ -43,9 +44,11 @@ mod disk_errors;
 mod disk_sockets;
 mod names;
 pub mod namespace;
+mod process;
 mod remains;
 mod runner;
 pub mod service;
+mod signal;
 mod supervisor;
 mod under_way;
 mod wire;
@@ -55,19 +58,19 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::ValueEnum;
 use ostrakon_core::platform::time;
 use rustix::fs::Access;
-use rustix::process::Signal;
 
 pub use added::Added;
 pub use caches::{Disks, NoStart};
 pub(crate) use disk_errors::DiskErrors;
 pub(crate) use disk_sockets::DiskSockets;
 pub use names::restore_link;
+pub(crate) use process::ProcessSettings;
 pub use remains::unmount;
 pub(crate) use remains::{added_since_note, held, name as device_path};
 pub use runner::{End, Limit, Runner, RunnerEvent};
+pub(crate) use signal::AnySignal;
 pub use wire::{Condition, Ending};
 
 /// First argument of a process that is a supervisor. The next arguments are its lock file, whether
@@ -107,20 +110,10 @@ pub enum StopSignal {
     Quit,
 }
 
-impl StopSignal {
-    const fn signal(self) -> Signal {
-        match self {
-            Self::Term => Signal::TERM,
-            Self::Int => Signal::INT,
-            Self::Quit => Signal::QUIT,
-        }
-    }
-}
-
 /// A program, and how to run it.
 #[derive(Clone, Debug)]
 pub struct ProgramOptions {
-    /// The program and its arguments.
+    /// The program and its arguments. Empty for an agent, a unit, or addresses alone.
     pub command: Vec<OsString>,
     /// What to do when the program ends by itself.
     pub on_exit: OnExit,
@@ -139,6 +132,11 @@ pub struct ProgramOptions {
 }
 
 impl ProgramOptions {
+    /// `false` for a service of addresses alone.
+    pub(crate) fn has_program(&self) -> bool {
+        !self.command.is_empty() || self.service.launch != service::Launch::Exec
+    }
+
     /// How long the program may take to end after it was asked to.
     pub const fn stop_time(&self) -> time::Duration {
         time::Duration::from_millis(self.service.stop_time.as_millis() as u64)
@@ -150,7 +148,10 @@ pub fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let lock = PathBuf::from(arguments.next().unwrap_or_default());
     let block_devices = arguments.next().is_some_and(|word| word == WITH_BLOCK_DEVICES);
     let signal = arguments.next().unwrap_or_default();
-    let signal = StopSignal::from_str(&signal.to_string_lossy(), true).unwrap_or(StopSignal::Term);
+    let signal: AnySignal = signal
+        .to_string_lossy()
+        .parse()
+        .unwrap_or(StopSignal::Term.into());
     supervisor::run(&lock, block_devices, signal.signal(), arguments.collect())
 }
 

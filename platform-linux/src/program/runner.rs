@@ -17,7 +17,9 @@ use rustix::net::SendFlags;
 use super::attendant::Attendant;
 use super::service::Launch;
 use super::wire::{Condition, Ending, Order, Right};
-use super::{DiskErrors, OnExit, ProgramOptions, SUPERVISOR_ARGUMENT, WITH_BLOCK_DEVICES};
+use super::{
+    DiskErrors, OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, WITH_BLOCK_DEVICES, process,
+};
 use crate::runtime::MountLock;
 
 /// A process that still exists this long after its kill counts as stuck in the kernel.
@@ -126,6 +128,7 @@ pub(super) type Tell = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
 /// Then call [`lead`](Self::lead) or [`stop`](Self::stop).
 pub struct Runner {
     options: ProgramOptions,
+    process: ProcessSettings,
     environment: Vec<(&'static str, String)>,
     /// Length of the lease, if this mount has one.
     lease: Option<Duration>,
@@ -166,6 +169,7 @@ impl Runner {
         }
         Self {
             options,
+            process: ProcessSettings::default(),
             environment,
             lease,
             write_time_max,
@@ -177,6 +181,11 @@ impl Runner {
             restart_at: Instant(0),
             restart_pause: RESTART_PAUSE_MIN,
         }
+    }
+
+    /// Applies from the next start of the program.
+    pub(crate) fn set_process(&mut self, process: ProcessSettings) {
+        self.process = process;
     }
 
     /// The next event of the program, and the reason if the program has failed with it. If
@@ -339,7 +348,8 @@ impl Runner {
     fn start(&mut self, now: Instant, ballot: Ballot, right: Right) -> io::Result<()> {
         let (orders, theirs) = UnixStream::pair()?;
         order(&orders, Order::Right(right));
-        let (program, stop_signal) = self.options.service.command(&self.options.command);
+        let stop_signal = self.process.stop_signal(&self.options.service);
+        let (program, signal) = self.options.service.command(&self.options.command, stop_signal);
         let mut command = Command::new("/proc/self/exe");
         command
             .arg0("ostrakon")
@@ -350,12 +360,13 @@ impl Runner {
             } else {
                 "none"
             })
-            .arg(format!("{stop_signal:?}"))
+            .arg(signal.to_string())
             .args(program)
             .env_clear()
             .envs(super::inherited_environment())
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .envs(self.options.service.variable())
+            .env(process::VARIABLE, self.process.to_json())
             .env("OSTRAKON_DEVICE", &self.options.device)
             .env("OSTRAKON_TERM", ballot.term.0.to_string())
             .stdin(Stdio::from(std::os::fd::OwnedFd::from(theirs)))
@@ -364,6 +375,7 @@ impl Runner {
         let attendant = Attendant {
             is_over: Arc::clone(&is_over),
             options: self.options.clone(),
+            stop_signal: stop_signal.signal(),
             write_time_max: self.write_time_max,
             orders: orders.try_clone()?,
             ballot,

@@ -29,7 +29,7 @@ use signal_hook::consts;
 use super::namespace::{self, Mounts};
 use super::remains::{BUSY_INTERVAL, BUSY_TIME};
 use super::wire::{Ending, Lines, Order, Report, Right};
-use super::{caches, service};
+use super::{ProcessSettings, caches, service};
 use crate::complain::complain;
 use crate::{clock, kernel, runtime};
 
@@ -322,11 +322,10 @@ impl Supervisor {
         let Some((program, arguments)) = self.command.split_first() else {
             return;
         };
-        let mut command = Command::new(program);
         // A steward reports to the mount on this process's input.
-        let input = match service::is_steward(&self.command) {
-            true => Stdio::inherit(),
-            false => Stdio::null(),
+        let (mut command, input) = match service::is_steward(&self.command) {
+            true => (Command::new(program), Stdio::inherit()),
+            false => (ProcessSettings::inherited().command(program), Stdio::null()),
         };
         command.args(arguments).stdin(input);
         let refused = kernel::refuse_io_uring().map_err(|error| {

@@ -16,7 +16,7 @@ use crate::fence::{self, FenceAgent, Volatile};
 use crate::host::HookCommands;
 use crate::placement::Policy;
 use crate::program::service::{Filesystem, Launch, Service};
-use crate::program::{Disks, OnExit};
+use crate::program::{Disks, OnExit, ProcessSettings};
 use crate::{machine, offline};
 
 /// The options of a mount. `ostrakon mount --help` explains them.
@@ -53,6 +53,8 @@ pub(crate) struct ServiceOptions {
     /// Without its user, whom the examination looks up.
     pub(crate) parts: Service,
     pub(crate) user: Option<String>,
+    pub(crate) group: Option<String>,
+    pub(crate) process: ProcessSettings,
     pub(crate) command: Vec<OsString>,
     pub(crate) on_exit: OnExit,
     pub(crate) policy: Policy,
@@ -161,7 +163,12 @@ impl Options {
 
     /// The disks that the service may write to.
     pub(crate) fn disks(&self) -> Disks {
-        match self.named_disks.is_none() && self.filesystems().is_empty() {
+        let is_addresses_alone =
+            |service: &ServiceOptions| service.command.is_empty() && service.parts.launch == Launch::Exec;
+        let may_write = self.on_elected.is_some()
+            || self.on_deposed.is_some()
+            || !self.service.as_ref().is_some_and(is_addresses_alone);
+        match may_write && self.named_disks.is_none() && self.filesystems().is_empty() {
             true => Disks::All,
             false => Disks::Named(self.data_disks()),
         }

@@ -20,6 +20,10 @@ pub(super) fn examine(
     filesystems(options, is_left, findings);
     addresses(&service.parts, findings);
     let user = service.user.as_deref().and_then(|name| user(name, findings));
+    let user = match &service.group {
+        Some(name) => group(user, name, findings),
+        None => user,
+    };
     program(service, is_left, findings);
     ProgramOptions {
         command: service.command.clone(),
@@ -95,6 +99,19 @@ fn user(name: &str, findings: &mut Findings) -> Option<User> {
             Cause::Host,
             format!("--user {name}: {why}"),
             format!("Make `{}` work", shell_line(&["getent", "passwd", name])),
+        ),
+    }
+    found.ok()
+}
+
+fn group(user: Option<User>, name: &str, findings: &mut Findings) -> Option<User> {
+    let (mut about, found) = (findings.about(Topic::User), User::with_group(user, name));
+    match &found {
+        Ok(_) => about.good(format!("--group {name}: this host has the group")),
+        Err(why) => about.refuse_error(
+            Cause::Host,
+            format!("--group {name}: {why}"),
+            format!("Make `{}` work", shell_line(&["getent", "group", name])),
         ),
     }
     found.ok()

@@ -10,7 +10,7 @@ use crate::cli::help;
 use crate::cli::mount_args::milliseconds;
 use crate::placement::Policy;
 use crate::program::service::{Address, Filesystem, Health, Launch, Ocf, Ready, Service, Timeouts};
-use crate::program::{OnExit, StopSignal};
+use crate::program::{AnySignal, OnExit, ProcessSettings, StopSignal};
 use crate::setup::ServiceOptions;
 
 /// The default of --stop-timeout-ms.
@@ -54,6 +54,12 @@ pub(in crate::cli) struct Args {
     /// Run PROGRAM and --check as this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
+    /// Run PROGRAM and --check with this main group
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["ocf", "unit"])]
+    group: Option<String>,
+    /// A variable for PROGRAM and --check. May be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable, conflicts_with_all = ["ocf", "unit"])]
+    environment: Vec<(String, String)>,
     /// The sign that the service is ready
     #[arg(long, help_heading = help::HEALTH, value_enum, value_name = "SIGN", default_value = "check")]
     ready: Ready,
@@ -112,8 +118,8 @@ pub(in crate::cli) struct Args {
     #[arg(long, value_name = "MS", value_parser = milliseconds(0))]
     stop_timeout_ms: Option<u64>,
     /// The signal that asks PROGRAM to end
-    #[arg(long, value_enum, value_name = "SIGNAL", default_value = "TERM")]
-    stop_signal: StopSignal,
+    #[arg(long, value_name = "SIGNAL", default_value = "TERM")]
+    stop_signal: AnySignal,
     /// The program and its arguments
     #[arg(last = true, num_args = 1.., value_name = "PROGRAM")]
     pub(in crate::cli) command: Vec<OsString>,
@@ -126,6 +132,17 @@ const fn ms(time: Duration) -> u64 {
 fn parse_parameter(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
+}
+
+fn parse_variable(text: &str) -> Result<(String, String), String> {
+    let (name, value) = parse_parameter(text)?;
+    if name.is_empty() || name.contains(char::is_whitespace) || text.contains('\0') {
+        return Err("expected NAME=VALUE, with no blank in the name and no NUL".to_owned());
+    }
+    if name.starts_with("OSTRAKON_") || name == "NOTIFY_SOCKET" {
+        return Err("ostrakon sets such a variable itself; expected another name".to_owned());
+    }
+    Ok((name, value))
 }
 
 pub(super) fn parse_node(text: &str) -> Result<String, String> {
@@ -153,6 +170,11 @@ impl Args {
         Ok(ServiceOptions {
             parts: self.service()?,
             user: self.user.clone(),
+            group: self.group.clone(),
+            process: ProcessSettings {
+                environment: self.environment.clone(),
+                stop_signal: Some(self.stop_signal),
+            },
             command: self.command.clone(),
             on_exit: self.on_exit,
             policy: self.policy(file),
@@ -162,12 +184,13 @@ impl Args {
     fn service(&self) -> Result<Service, String> {
         let launch = match (&self.command[..], &self.ocf, &self.unit) {
             ([_, ..], None, None) => Launch::Exec,
+            ([], None, None) if self.is_addresses_alone() => Launch::Exec,
             ([], Some(ocf), None) => Launch::Ocf(self.agent(ocf)),
             ([], None, Some(unit)) => Launch::Unit(unit.clone()),
             _ => {
                 return Err(
                     "expected exactly one of PROGRAM, --ocf and --unit. In a service file these are exec, \
-                            ocf and unit of [program]"
+                            ocf and unit of [program]. Only a service of addresses alone needs none"
                         .to_owned(),
                 );
             }
@@ -182,7 +205,8 @@ impl Args {
             addresses: self.address.clone(),
             launch,
             user: None,
-            stop_signal: self.stop_signal,
+            // `ProcessSettings` replaces it.
+            stop_signal: StopSignal::Term,
             stop_time: stop_time.unwrap_or(STOP_TIME),
             health: Health {
                 ready: self.ready,
@@ -193,6 +217,11 @@ impl Args {
                 fall: self.check_fall,
             },
         })
+    }
+
+    /// A filesystem or a sign of readiness shows that the program was forgotten.
+    fn is_addresses_alone(&self) -> bool {
+        !self.address.is_empty() && self.filesystem.is_empty() && self.ready == Ready::Check
     }
 
     fn timeouts(&self) -> Timeouts {

@@ -19,13 +19,15 @@ const DEVICE: &str = "device";
 const PROGRAM: &str = "exec";
 
 /// The keys of the tables `[program]` and `[check]`, and their options.
-const TABLES: [(&str, &str, &str); 15] = [
+const TABLES: [(&str, &str, &str); 17] = [
     ("program", "exec", PROGRAM),
     ("program", "ocf", "ocf"),
     ("program", "parameters", "ocf-parameter"),
     ("program", "contained", "ocf-contained"),
     ("program", "unit", "unit"),
     ("program", "user", "user"),
+    ("program", "group", "group"),
+    ("program", "environment", "environment"),
     ("program", "ready", "ready"),
     ("program", "ready-timeout", "ready-timeout-ms"),
     ("program", "stop-signal", "stop-signal"),
@@ -301,7 +303,13 @@ impl Parser<'_> {
             _ if option == PROGRAM => {
                 return Err(self.error(value, "expected a list: [\"program\", \"argument\"]"));
             }
-            DeValue::Table(pairs) if option == "ocf-parameter" => {
+            // As in systemd, one line may set several variables.
+            DeValue::String(line) if option == "environment" => {
+                for pair in shlex::split(line).ok_or_else(|| self.error(value, "expected a closing quote"))? {
+                    self.push(option, Some(pair), value);
+                }
+            }
+            DeValue::Table(pairs) if ["ocf-parameter", "environment"].contains(&option) => {
                 for (name, value) in pairs {
                     self.push(
                         option,

@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
-use clap::ValueEnum;
 use humantime::format_duration;
 
 use crate::clock;
 use crate::fence::coverage::Silencing;
 use crate::placement::Policy;
 use crate::program::service::{Health, Launch, Ready};
-use crate::program::{Disks, OnExit, ProgramOptions};
+use crate::program::{Disks, OnExit, ProcessSettings, ProgramOptions};
 use crate::untrusted::shell_line;
 
-pub(in crate::cli) fn describe(options: &ProgramOptions, policy: &Policy, silencing: Silencing) -> String {
+pub(in crate::cli) fn describe(
+    options: &ProgramOptions,
+    policy: &Policy,
+    silencing: Silencing,
+    process: &ProcessSettings,
+) -> String {
     let service = &options.service;
     let mut steps = vec!["make sure that the last leader writes no more".to_owned()];
     steps.extend(
@@ -27,7 +31,7 @@ pub(in crate::cli) fn describe(options: &ProgramOptions, policy: &Policy, silenc
             .iter()
             .map(|address| format!("add and announce {address}")),
     );
-    steps.push(start(options));
+    steps.extend(options.has_program().then(|| start(options)));
     steps.extend(readiness(&service.health));
     let mut lines = vec![format!(
         "When {} is elected on {}, it will:",
@@ -40,7 +44,7 @@ pub(in crate::cli) fn describe(options: &ProgramOptions, policy: &Policy, silenc
             .map(|(number, step)| format!("  {number}. {step}")),
     );
     lines.extend([
-        format!("Stop:     {}", stop(options)),
+        format!("Stop:     {}", stop(options, process)),
         format!("Health:   {}", health(options)),
         format!("Failure:  {}", failure(options.on_exit, policy)),
         format!("Hosts:    {}", preference(policy)),
@@ -74,14 +78,12 @@ fn readiness(health: &Health) -> Option<String> {
     ))
 }
 
-fn stop(options: &ProgramOptions) -> String {
-    let signal = options
-        .service
-        .stop_signal
-        .to_possible_value()
-        .unwrap_or_default();
+fn stop(options: &ProgramOptions, process: &ProcessSettings) -> String {
+    if !options.has_program() {
+        return "the addresses are removed".to_owned();
+    }
     let how = match options.service.launch {
-        Launch::Exec => format!("SIG{}", signal.get_name()),
+        Launch::Exec => process.stop_signal(&options.service).to_string(),
         Launch::Ocf(_) | Launch::Unit(_) => "its stop action".to_owned(),
     };
     let time = format_duration(options.service.stop_time);

@@ -94,7 +94,7 @@ fn check(service: &Service) -> Result<(), String> {
     let Some(line) = &service.health.check else {
         return Ok(());
     };
-    let mut command = User::command(service.user.as_ref(), "/bin/sh");
+    let mut command = User::command(service.user.as_ref(), "/bin/sh")?;
     command.args(["-c", line]).stdout(Stdio::null());
     run_within(command, service.health.check_time, || false)
         .and_then(success)

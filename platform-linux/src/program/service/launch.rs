@@ -1,13 +1,13 @@
 //! The commands that start, watch and stop the program of a service.
 
 use std::ffi::OsStr;
-use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::ocf::{self, Ocf};
+use crate::program::process;
 
 /// A script that stops the unit `$0`, and fails if something may be left. `systemctl stop` alone
 /// succeeds even if a stop command has failed, or a process remains in the control group.
@@ -21,7 +21,7 @@ shown=$(systemctl show --property=ControlGroup,ExecStop,ExecStopPost -- "$0") ||
 /// How the program of a service is started and stopped.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Launch {
-    /// The program stays in the foreground, and a signal stops it.
+    /// The program stays in the foreground, and a signal stops it. Addresses alone need no program.
     Exec,
     /// An OCF resource agent.
     Ocf(Ocf),
@@ -108,72 +108,13 @@ impl Launch {
     }
 }
 
-/// An account of this host.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct User {
-    /// The name of the account.
-    pub name: String,
-    pub(super) uid: u32,
-    gid: String,
-    home: String,
-}
-
-impl User {
-    /// Looks an account up, by its name or number.
-    ///
-    /// # Errors
-    /// If there is no such account.
-    pub fn find(name: &str) -> Result<Self, String> {
-        let found = quiet("getent").args(["passwd", "--", name]).output();
-        let found = found.map_err(|error| format!("getent cannot be run: {error}"))?;
-        match String::from_utf8_lossy(&found.stdout)
-            .split(':')
-            .collect::<Vec<_>>()[..]
-        {
-            [name, _, uid, gid, _, home, ..] => Ok(Self {
-                name: name.to_owned(),
-                uid: uid
-                    .parse()
-                    .map_err(|_| format!("getent names {uid:?} as its number"))?,
-                gid: gid.to_owned(),
-                home: home.to_owned(),
-            }),
-            _ => Err("this host has no such user. Add it, with the same number on every host".to_owned()),
-        }
-    }
-
-    pub(in crate::program) const fn is_root(&self) -> bool {
-        self.uid == 0
-    }
-
-    /// A command that runs as this user, or as the present one.
-    pub(super) fn command(user: Option<&Self>, program: impl AsRef<OsStr>) -> Command {
-        let Some(user) = user else { return quiet(program) };
-        let mut command = quiet("setpriv");
-        command
-            .args([
-                "--reuid",
-                &user.uid.to_string(),
-                "--regid",
-                &user.gid,
-                "--init-groups",
-                "--",
-            ])
-            .arg(program)
-            .envs([
-                ("HOME", &user.home),
-                ("USER", &user.name),
-                ("LOGNAME", &user.name),
-            ])
-            .current_dir(Path::new("/"));
-        command
-    }
-}
-
 /// A command without input. The steward's own input is its connection to the mount.
 pub(super) fn quiet(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    command.stdin(Stdio::null()).env_remove(super::SERVICE_VARIABLE);
+    command
+        .stdin(Stdio::null())
+        .env_remove(super::SERVICE_VARIABLE)
+        .env_remove(process::VARIABLE);
     command
 }
 

@@ -32,6 +32,7 @@ mod notify;
 mod ocf;
 mod probe;
 mod steward;
+mod user;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -42,12 +43,13 @@ pub use address::Address;
 pub(super) use address::Renewal;
 pub use filesystem::Filesystem;
 pub use journal::rescue_journal;
-pub use launch::{Launch, STOP_UNIT, User};
+pub use launch::{Launch, STOP_UNIT};
 pub use ocf::Ocf;
 pub(crate) use ocf::Timeouts;
 pub use steward::run as run_steward;
+pub use user::User;
 
-use super::StopSignal;
+use super::{AnySignal, StopSignal};
 
 /// First argument of a process that is a steward. The program follows. People do not use this.
 pub const STEWARD_ARGUMENT: &str = "__steward";
@@ -147,12 +149,12 @@ impl Service {
     }
 
     /// The supervisor's command, and the signal that asks it to end.
-    pub(super) fn command(&self, program: &[OsString]) -> (Vec<OsString>, StopSignal) {
+    pub(super) fn command(&self, program: &[OsString], stop_signal: AnySignal) -> (Vec<OsString>, AnySignal) {
         if self.is_only_a_program() {
-            return (program.to_vec(), self.stop_signal);
+            return (program.to_vec(), stop_signal);
         }
         let steward = [ITSELF, STEWARD_ARGUMENT].map(OsString::from);
-        ([&steward, program].concat(), StopSignal::Term)
+        ([&steward, program].concat(), StopSignal::Term.into())
     }
 
     /// The variable for the steward, if there is one.

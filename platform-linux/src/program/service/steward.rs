@@ -21,6 +21,7 @@ use super::health::{self, act};
 use super::launch::Action;
 use super::notify::NotifySocket;
 use super::{Launch, Ready, Service, User};
+use crate::program::ProcessSettings;
 use crate::program::wire::{Condition, Ending, Report};
 
 /// Exit code if the service could not be started.
@@ -128,9 +129,15 @@ fn prepare(service: &Service) -> Result<(), String> {
 fn run_in_foreground(
     service: &Service,
     mut program: impl Iterator<Item = OsString>,
-    signals: Signals,
+    mut signals: Signals,
 ) -> Result<u8, String> {
-    let mut command = User::command(service.user.as_ref(), program.next().unwrap_or_default());
+    let Some(name) = program.next() else {
+        // The service is its addresses alone.
+        watch_health(service, None)?;
+        signals.forever().find(|&signal| signal == SIGTERM);
+        return Ok(0);
+    };
+    let mut command = User::command(service.user.as_ref(), name)?;
     let uid = service
         .user
         .as_ref()
@@ -146,7 +153,8 @@ fn run_in_foreground(
         .spawn()
         .map_err(|error| error.to_string())?;
     watch_health(service, notify.clone())?;
-    let ending = Foreground::new(signals, service.stop_signal.signal()).wait(child, notify.as_deref());
+    let stop_signal = ProcessSettings::inherited().stop_signal(service);
+    let ending = Foreground::new(signals, stop_signal.signal()).wait(child, notify.as_deref());
     ending.map(Ending::exit_code).map_err(|error| error.to_string())
 }
 

@@ -539,6 +539,8 @@ fn what_cannot_work_is_refused_with_file_line_and_remedy() {
             "no network interface eth7",
         ),
         (&["--user", "nobody-at-all"], 1, "no such user"),
+        (&["--group", "none-at-all"], 1, "no such group"),
+        (&["--environment", "OSTRAKON_TERM=9"], 2, "expected another name"),
     ] {
         let (found, why) = refusal(&site, "check", more);
         assert!(

@@ -89,3 +89,23 @@ fn a_mount_that_hangs_fails_the_service() {
         "{log}"
     );
 }
+
+#[test]
+fn a_program_gets_its_variables_its_group_and_any_stop_signal() {
+    let script = r#"trap 'echo got 37; exit' 37
+        echo "is $(/usr/bin/id -u):$(/usr/bin/id -g) $WORD $PATH $HOME $OSTRAKON_PROCESS."; /bin/sleep 99 & wait"#;
+    let keys =
+        "stop-signal = 'SIGRTMIN+3'\nenvironment = { WORD = 'a $b', PATH = '/none', HOME = '/home' }\n";
+    let other =
+        "user = 'nobody'\ngroup = '1'\n[check]\nexec = 'test \"$WORD\" && ! /usr/bin/id -G | /bin/grep -w 0'";
+    // The first needs no steward.
+    for (more, ids) in [("", "0:0"), (other, "65534:1")] {
+        let Some(site) = running(script, &format!("{keys}{more}")) else {
+            return;
+        };
+        await_words(&site, &format!("is {ids} a $b /none /home ."));
+        site.await_service(0).unwrap();
+        site.order(0, "standby", &[]).unwrap();
+        await_words(&site, "got 37");
+    }
+}

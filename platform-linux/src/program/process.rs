@@ -1,0 +1,46 @@
+//! Settings of the program's own process. The supervisor and the steward only pass them on, so a
+//! `PATH` or `LD_PRELOAD` of the program does not affect them.
+
+use std::ffi::OsStr;
+use std::process::Command;
+
+use serde::{Deserialize, Serialize};
+
+use super::AnySignal;
+use super::service::Service;
+
+/// Carries the settings as JSON. Other users could read an argument, and a value may be secret.
+pub(super) const VARIABLE: &str = "OSTRAKON_PROCESS";
+
+/// Additions to [`ProgramOptions`](super::ProgramOptions).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ProcessSettings {
+    /// Further variables of the program and its check.
+    pub(crate) environment: Vec<(String, String)>,
+    /// Replaces the stop signal of the service.
+    pub(crate) stop_signal: Option<AnySignal>,
+}
+
+impl ProcessSettings {
+    pub(crate) fn stop_signal(&self, service: &Service) -> AnySignal {
+        self.stop_signal.unwrap_or(service.stop_signal.into())
+    }
+
+    pub(super) fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("the settings have only text and numbers")
+    }
+
+    /// The settings that this supervisor or steward was given.
+    pub(super) fn inherited() -> Self {
+        serde_json::from_str(&std::env::var(VARIABLE).unwrap_or_default()).unwrap_or_default()
+    }
+
+    /// A command with the variables. As in systemd, their `PATH` does not decide which program runs.
+    pub(super) fn command(&self, program: &OsStr) -> Command {
+        let has_path = self.environment.iter().any(|(name, _)| name == "PATH");
+        let found = has_path.then(|| super::find_program(program.as_ref())).flatten();
+        let mut command = Command::new(found.unwrap_or(program.into()));
+        command.env_remove(VARIABLE).envs(self.environment.clone());
+        command
+    }
+}

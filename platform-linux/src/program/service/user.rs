@@ -1,0 +1,116 @@
+//! The user and the groups of a program. Other programs look them up, because a static build cannot
+//! ask a directory service.
+
+use std::ffi::OsStr;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Gid, Uid};
+use serde::{Deserialize, Serialize};
+
+use super::launch::quiet;
+use crate::kernel;
+use crate::program::ProcessSettings;
+use crate::sys::child;
+
+/// How long a directory service may take to answer.
+const LOOKUP_TIME: Duration = Duration::from_secs(60);
+
+/// An account of this host.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct User {
+    /// The name of the account.
+    pub name: String,
+    pub(super) uid: u32,
+    gid: String,
+    home: String,
+}
+
+impl User {
+    /// Looks an account up, by its name or number.
+    ///
+    /// # Errors
+    /// If there is no such account.
+    pub fn find(name: &str) -> Result<Self, String> {
+        match Vec::from_iter(look_up("getent", "passwd", name)?.split(':'))[..] {
+            [name, _, uid, gid, _, home, ..] => Ok(Self {
+                name: name.to_owned(),
+                uid: number(uid)?,
+                gid: gid.to_owned(),
+                home: home.to_owned(),
+            }),
+            _ => Err("this host has no such user. Add it, with the same number on every host".to_owned()),
+        }
+    }
+
+    /// This user, or else the present one, with another main group.
+    pub(crate) fn with_group(user: Option<Self>, group: &str) -> Result<Self, String> {
+        let found = look_up("getent", "group", group)?;
+        let gid = found
+            .split(':')
+            .nth(2)
+            .ok_or("this host has no such group. Add it, with the same number on every host")?;
+        let user = user.map_or_else(|| Self::find(&rustix::process::getuid().as_raw().to_string()), Ok)?;
+        Ok(Self {
+            gid: gid.to_owned(),
+            ..user
+        })
+    }
+
+    pub(crate) const fn is_root(&self) -> bool {
+        self.uid == 0
+    }
+
+    /// The command of a program or a check. It runs as this user, or as the present one.
+    pub(super) fn command(user: Option<&Self>, program: impl AsRef<OsStr>) -> Result<Command, String> {
+        let process = ProcessSettings::inherited();
+        let mut command = process.command(program.as_ref());
+        command.stdin(Stdio::null()).env_remove(super::SERVICE_VARIABLE);
+        if let Some(user) = user {
+            // A tool such as setpriv would load the program's LD_PRELOAD while it is still root.
+            kernel::as_user(
+                &mut command,
+                Uid::from_raw(user.uid),
+                Gid::from_raw(number(&user.gid)?),
+                user.groups()?,
+            )
+            .envs([
+                ("HOME", &user.home),
+                ("USER", &user.name),
+                ("LOGNAME", &user.name),
+            ])
+            .envs(process.environment)
+            .current_dir("/");
+        }
+        Ok(command)
+    }
+
+    fn groups(&self) -> Result<Vec<Gid>, String> {
+        let groups = look_up("id", "-G", &self.name)?;
+        if groups.is_empty() {
+            return Err(format!("this host has no user {}", self.name));
+        }
+        groups
+            .split_whitespace()
+            .map(|gid| number(gid).map(Gid::from_raw))
+            .collect()
+    }
+}
+
+/// Empty if there is no such name.
+fn look_up(program: &str, what: &str, name: &str) -> Result<String, String> {
+    let mut command = quiet(program);
+    command.args([what, "--", name]);
+    let output =
+        child::run(command, "", LOOKUP_TIME).map_err(|error| format!("{program} cannot be run: {error}"))?;
+    output
+        .status
+        .ok_or(format!("{program} took longer than {LOOKUP_TIME:?}"))?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// For the kernel, the highest number means "stay root".
+fn number(text: &str) -> Result<u32, String> {
+    let number = text.parse().ok().filter(|&number| number != u32::MAX);
+    number.ok_or(format!("found {text:?}, expected the number of a user or group"))
+}
