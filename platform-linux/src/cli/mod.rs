@@ -159,6 +159,14 @@ fn expand_service_file(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Optio
     {
         return Ok(([&arguments[..2], &file.arguments(given)?].concat(), Some(file)));
     }
+    if let [_, command, service, given @ ..] = &arguments[..]
+        && (command == "run" || command == "check")
+        && let Some(missing) = ServiceFile::missing(service)
+        // Only a command line with a fence can do without a file.
+        && !given.iter().any(|word| ["--fence", "--help", "-h"].iter().any(|start| word.to_string_lossy().starts_with(start)))
+    {
+        return Err(missing);
+    }
     Ok((arguments, None))
 }
 

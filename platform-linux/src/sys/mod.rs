@@ -1,6 +1,7 @@
 //! Facts of the kernel, and no decisions.
 
+pub(crate) mod address;
 pub(crate) mod cached_path;
 pub(crate) mod child;
-pub(crate) mod address;
+pub(crate) mod device_tag;
 pub(crate) mod mount_table;

@@ -146,6 +146,8 @@ fn parse_variable(text: &str) -> Result<(String, String), String> {
 }
 
 pub(super) fn parse_node(text: &str) -> Result<String, String> {
+    // A list may have a blank after each comma.
+    let text = text.trim();
     let is_plain = text
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::journal::rescue_journal;
 use super::launch::quiet;
 use crate::program::{namespace, remains};
+use crate::sys::device_tag;
 use crate::sys::mount_table::MountWatch;
 
 /// How often the mount points are looked at. The kernel does not report a rename.
@@ -174,11 +175,23 @@ impl FromStr for Filesystem {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut parts = text.split(',');
-        let paths = parts.next().and_then(|paths| paths.split_once("=/"));
-        let Some((device, directory)) = paths.filter(|(device, _)| device.starts_with('/')) else {
-            return Err("expected DEVICE=DIRECTORY with two absolute paths".to_owned());
+        let expected =
+            "expected DEVICE=DIRECTORY with two absolute paths. DEVICE may also be UUID=... or LABEL=...";
+        let paths = parts.next().unwrap_or_default();
+        // A label may begin with a slash.
+        let paths = if paths.starts_with('/') {
+            paths.split_once("=/")
+        } else {
+            paths.rsplit_once("=/")
         };
+        let (device, directory) = paths.ok_or(expected)?;
+        let device = device_tag::resolve(device)?;
+        if !device.starts_with('/') {
+            return Err(expected.to_owned());
+        }
         let (kinds, options): (Vec<_>, _) = parts
+            .map(str::trim)
+            .filter(|option| !option.is_empty())
             // With this option, `mount` succeeds although the device is missing.
             .filter(|&option| option != "nofail")
             .map(str::to_owned)
@@ -192,7 +205,7 @@ impl FromStr for Filesystem {
             ));
         }
         Ok(Self {
-            device: device.to_owned(),
+            device,
             directory: format!("/{directory}"),
             kind: kinds.last().map(|kind| kind.replacen("type=", "", 1)),
             options,
@@ -218,15 +231,17 @@ mod tests {
             command("/dev/a=/srv,noatime,type=xfs,nofail,logbufs=8").unwrap(),
             "mount -w -t xfs -o noatime,logbufs=8 /dev/a /srv"
         );
+        assert_eq!(
+            command("LABEL=/none=/srv,noatime, ro , nofail,").unwrap(),
+            r"mount -o noatime,ro /dev/disk/by-label/\x2fnone /srv"
+        );
         let loops = [
+            "/dev/a=/srv,ro, loop",
             "/dev/a=/srv,loop",
             "/dev/a=/srv,ro,offset=512",
             "/dev/a=/srv,sizelimit=1M",
         ];
-        for text in ["", "/dev/a", "/dev/a=srv", "UUID=1=/srv"]
-            .into_iter()
-            .chain(loops)
-        {
+        for text in ["", "/dev/a", "/dev/a=srv", "UUID=/srv"].into_iter().chain(loops) {
             assert!(command(text).is_err(), "{text}");
         }
     }

@@ -1,0 +1,474 @@
+//! Service files. Each key becomes an option of `ostrakon run`, so both have one definition.
+
+mod parser;
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use crate::complain::complain;
+use crate::sys::device_tag;
+use parser::parse;
+
+/// The folder of service files that are called by their name.
+const FOLDER: &str = "/etc/ostrakon";
+
+/// Longest service file.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The keys that are not options, but the first and the last arguments.
+const DEVICE: &str = "device";
+const PROGRAM: &str = "exec";
+
+/// One value of an option, and where it was written.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Setting {
+    option: String,
+    /// `None` for a switch.
+    value: Option<String>,
+    /// File and line.
+    origin: String,
+    /// `false` or `[]`, which only removes earlier settings of this option.
+    is_off: bool,
+}
+
+/// The settings of a service on this host.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct ServiceFile {
+    path: PathBuf,
+    settings: Vec<Setting>,
+    /// A hash of the settings that all hosts have in common.
+    pub(super) hash: Option<u64>,
+}
+
+impl ServiceFile {
+    /// Reads the service that this argument names: a file `*.toml`, or a name in `/etc/ostrakon`.
+    /// Then reads `NAME.host.toml` beside it, if there is one. `None` if the argument is a device.
+    pub(in crate::cli) fn find(argument: &OsStr) -> Result<Option<Self>, String> {
+        path_of(argument).map(|path| Self::load(path, parse)).transpose()
+    }
+
+    /// Names the missing file, if this argument can only be the name of a service.
+    pub(in crate::cli) fn missing(argument: &OsStr) -> Option<String> {
+        let name = argument
+            .to_str()
+            .filter(|name| !name.contains('/') && !name.starts_with('-'))?;
+        (path_of(argument).is_none() && !is_there(name.as_ref()))
+            .then(|| format!("{FOLDER}/{name}.toml: no such service file, and {name} is no device"))
+    }
+
+    fn load(
+        path: PathBuf,
+        parse: impl Fn(&Path, &[u8]) -> Result<Vec<Setting>, String>,
+    ) -> Result<Self, String> {
+        let read = |path: &Path| parse(path, &read(path)?);
+        let default = Setting {
+            option: "failure-limit".to_owned(),
+            value: Some("3".to_owned()),
+            origin: path.display().to_string(),
+            is_off: false,
+        };
+        let own = path.with_extension("host.toml");
+        let mut file = Self {
+            settings: vec![default],
+            hash: None,
+            path,
+        };
+        file.overlay(read(&file.path)?);
+        let meanings = file.settings.iter().map(|each| (&each.option, &each.value));
+        file.hash = Some(crate::machine::fnv1a(
+            json!(Vec::from_iter(meanings)).to_string().as_bytes(),
+        ));
+        if is_there(&own) {
+            file.overlay(read(&own)?);
+        }
+        // After the hash, because the result may differ between hosts.
+        for Setting {
+            option,
+            value,
+            origin,
+            ..
+        } in &mut file.settings
+        {
+            if let (DEVICE | "disk", Some(name)) = (option.as_str(), value) {
+                *name = device_tag::resolve(name).map_err(|why| format!("{origin}: {why}"))?;
+            }
+        }
+        Ok(file)
+    }
+
+    /// What a command needs from a file with a mistake. The service may still run with the file as it
+    /// was.
+    fn despite(mistake: String, argument: &OsStr) -> Result<Self, String> {
+        let file = path_of(argument).and_then(|path| Self::load(path, parser::salvage).ok());
+        let Some(file) = file.filter(|file| file.device().is_ok()) else {
+            return Err(mistake);
+        };
+        complain(format_args!(
+            "{mistake}. Mend this before ostrakon starts again on this host"
+        ));
+        Ok(Self { hash: None, ..file })
+    }
+
+    /// Like [`find`](Self::find), and also returns the device that the argument stands for. A
+    /// mistake in another line is only a warning.
+    pub(in crate::cli) fn with_device(argument: &Path) -> Result<(Option<Self>, PathBuf), String> {
+        let name = argument.as_os_str();
+        Self::missing(name).into_iter().for_each(complain);
+        let file = Self::find(name).or_else(|mistake| Self::despite(mistake, name).map(Some))?;
+        let device = file.as_ref().map(Self::device).transpose()?;
+        let device = device.map_or(argument, Path::new).to_owned();
+        Ok((file, device))
+    }
+
+    /// Adds settings, which replace earlier ones of the same option.
+    fn overlay(&mut self, settings: Vec<Setting>) {
+        self.settings
+            .retain(|old| settings.iter().all(|new| new.option != old.option));
+        self.settings
+            .extend(settings.into_iter().filter(|setting| !setting.is_off));
+    }
+
+    pub(in crate::cli) fn values(&self, option: &'static str) -> impl Iterator<Item = &str> {
+        let settings = self
+            .settings
+            .iter()
+            .filter(move |setting| setting.option == option);
+        settings.filter_map(|setting| setting.value.as_deref())
+    }
+
+    pub(in crate::cli) fn device(&self) -> Result<&str, String> {
+        let missing = || {
+            format!(
+                "{}: expected a line device = \"/dev/disk/by-id/...\"",
+                self.path.display()
+            )
+        };
+        self.values(DEVICE).next().ok_or_else(missing)
+    }
+
+    /// The arguments of `ostrakon run`. Those in `given` replace the same options of the file.
+    pub(in crate::cli) fn arguments(&mut self, given: &[OsString]) -> Result<Vec<OsString>, String> {
+        let (options, program) =
+            given.split_at(given.iter().position(|word| word == "--").unwrap_or(given.len()));
+        let names = options
+            .iter()
+            .filter_map(|word| word.to_str()?.strip_prefix("--")?.split('=').next());
+        let replaced = Vec::from_iter(names.chain((!program.is_empty()).then_some(PROGRAM)));
+        self.settings
+            .retain(|setting| !replaced.contains(&&*setting.option));
+        let (mut arguments, mut words) = (vec![self.device()?.into()], Vec::new());
+        for Setting { option, value, .. } in self.settings.iter().filter(|setting| setting.option != DEVICE) {
+            match value {
+                Some(word) if option == PROGRAM => words.push(word.into()),
+                Some(value) => arguments.push(format!("--{option}={value}").into()),
+                None => arguments.push(format!("--{option}").into()),
+            }
+        }
+        let dashes = Vec::from_iter((!words.is_empty()).then(|| "--".into()));
+        Ok([&arguments, options, program, &dashes, &words].concat())
+    }
+
+    fn name_host_file(&self, message: &str) -> String {
+        if self.settings.is_empty() {
+            return message.to_owned();
+        }
+        let own = self.path.with_extension("host.toml");
+        let state = if is_there(&own) {
+            ""
+        } else {
+            ", which does not exist"
+        };
+        message.replace("NAME.host.toml", &format!("{}{state}", own.display()))
+    }
+
+    /// Puts file and line before a message about an option, or about a value.
+    pub(in crate::cli) fn locate(&self, message: &str) -> String {
+        let message = &self.name_host_file(message);
+        let words = message.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
+        let of_option = |word: &str| {
+            let all = Vec::from_iter(
+                self.settings
+                    .iter()
+                    .filter(|setting| word.strip_prefix("--") == Some(&setting.option)),
+            );
+            let is_quoted = |value: &String| message.contains(value.split(',').next().unwrap_or(value));
+            all.iter()
+                .find(|setting| setting.value.as_ref().is_some_and(is_quoted))
+                .or(all.first())
+                .copied()
+        };
+        let begins = |setting: &&Setting| {
+            setting
+                .value
+                .as_ref()
+                .is_some_and(|value| message.starts_with(&format!("{value}:")))
+        };
+        match self
+            .settings
+            .iter()
+            .find(begins)
+            .or_else(|| words.into_iter().find_map(of_option))
+        {
+            Some(setting) => format!("{}: {message}", setting.origin),
+            None if self.settings.is_empty() => message.to_owned(),
+            None => format!("{}: {message}", self.path.display()),
+        }
+    }
+}
+
+/// The service file that an argument names. `None` for a device.
+fn path_of(argument: &OsStr) -> Option<PathBuf> {
+    if argument.as_encoded_bytes().ends_with(b".toml") {
+        return Some(argument.into());
+    }
+    let name = argument.to_str().filter(|name| !name.contains('/'))?;
+    Some(Path::new(FOLDER).join(format!("{name}.toml"))).filter(|path| is_there(path))
+}
+
+/// A link to a missing file counts, so that reading it names that file.
+fn is_there(path: &Path) -> bool {
+    path.symlink_metadata().is_ok()
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    let named = |error| format!("{}: {error}", path.display());
+    let found = fs::metadata(path).map_err(named)?;
+    if found.mode() & 0o022 != 0 || ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
+        return Err(format!(
+            "{0}: another user can change this file, and could so run any command. Run `chown root {0}; chmod go-w {0}`",
+            path.display()
+        ));
+    }
+    if found.len() > FILE_BYTES_MAX {
+        return Err(format!(
+            "{}: found {} bytes, expected a service file of at most 1 MiB",
+            path.display(),
+            found.len()
+        ));
+    }
+    fs::read(path).map_err(named)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(text: &str) -> Result<ServiceFile, String> {
+        let path = PathBuf::from("pg.toml");
+        Ok(ServiceFile {
+            hash: None,
+            settings: parse(&path, text.as_bytes())?,
+            path,
+        })
+    }
+
+    const PG: &str = r#"device = "/dev/v"
+fence = ["agent:a", "lease"]
+io-timeout = "2s"
+json = true
+[[filesystem]]
+device = "/dev/d"
+directory = "/srv"
+options = "noatime"
+[[address]]
+ip = "10.0.0.9/24"
+nic = "eth0"
+[program]
+exec = ["pg", "-D", "/srv/a b"]
+[check]
+exec = ["ready", "a b"]
+fall = 2
+"#;
+
+    #[test]
+    fn keys_become_options_and_the_command_line_wins() {
+        let arguments = |given: &[&str]| {
+            let given = Vec::from_iter(given.iter().map(OsString::from));
+            file(PG).unwrap().arguments(&given).unwrap().join(OsStr::new("|"))
+        };
+        let parts =
+            "--filesystem=/dev/d=/srv,noatime|--address=10.0.0.9/24@eth0|--check=ready 'a b'|--check-fall=2";
+        let all = format!(
+            "/dev/v|--fence=agent:a|--fence=lease|--io-timeout-ms=2000|--json|{parts}|--|pg|-D|/srv/a b"
+        );
+        assert_eq!(arguments(&[]), *all);
+        let replaced = format!("/dev/v|--io-timeout-ms=2000|--json|{parts}|--fence|scsi|--|other|--json");
+        assert_eq!(
+            arguments(&["--fence", "scsi", "--", "other", "--json"]),
+            *replaced
+        );
+    }
+
+    #[test]
+    fn the_file_of_a_host_replaces_keys_also_by_nothing() {
+        let mut file = file("device = \"/dev/v\"\njson = true\ndisk = [\"/dev/a\"]\nnode = \"a\"").unwrap();
+        file.overlay(parse(&file.path, b"json = false\ndisk = []\nnode = \"b\"").unwrap());
+        assert_eq!(file.arguments(&[]).unwrap(), ["/dev/v", "--node=b"]);
+    }
+
+    #[test]
+    fn an_error_names_file_line_and_remedy() {
+        for (text, error) in [
+            (
+                "\nfense = 1",
+                "pg.toml:2: unknown key \"fense\" at this place; expected one of: device, server-addr, fence,",
+            ),
+            (
+                "[check]\n\nintervall = 1",
+                "pg.toml:3: unknown key \"intervall\" at this place; expected one of: exec, interval",
+            ),
+            ("[check]\ninterval = 5", "pg.toml:2: expected a time, such as"),
+            ("[program]\nexec = \"a b\"", "pg.toml:2: expected a list"),
+            (
+                "\n[[address]]\nip = \"a\"",
+                "pg.toml:2: [[address]] needs the key nic",
+            ),
+            (
+                "failure-timeout = \"10M\"",
+                "pg.toml:1: in \"10M\", M means months; expected m for minutes",
+            ),
+            (
+                "failure-timeout = \"infinity\"",
+                "pg.toml:1: found \"infinity\", expected a time of at most",
+            ),
+            (
+                "failure-timeout = \"2d\"",
+                "pg.toml:1: found \"2d\", expected a time of at most",
+            ),
+            (
+                "\nnode\u{a0}= \"a\"",
+                "pg.toml:2: found a no-break or invisible space",
+            ),
+            ("node = “a”", "pg.toml:1: found a typographic quote"),
+            ("[filesystem]", "pg.toml:1: expected [[filesystem]]"),
+            ("\n\ndevice = /dev/a", "pg.toml:3: "),
+        ] {
+            let found = file(text).unwrap_err();
+            assert!(found.starts_with(error), "{found}");
+        }
+    }
+
+    #[test]
+    fn a_message_about_an_option_gets_the_line_of_its_key() {
+        for (message, origin) in [
+            ("--filesystem /dev/d=/srv: no such block device", "pg.toml:5: "),
+            ("invalid value '0' for '--check-fall <N>'", "pg.toml:16: "),
+            ("pg: no such program", "pg.toml:13: "),
+            ("run needs --server-addr", "pg.toml: "),
+        ] {
+            assert_eq!(file(PG).unwrap().locate(message), format!("{origin}{message}"));
+        }
+    }
+
+    fn written(common: &[u8], own: &str) -> (tempfile::TempDir, PathBuf) {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in [("pg.toml", common), ("pg.host.toml", own.as_bytes())] {
+            // Only its owner may write to such a file, whatever the umask.
+            let file = tempfile::NamedTempFile::new_in(&folder).unwrap();
+            fs::write(&file, text).unwrap();
+            file.persist(folder.path().join(name)).unwrap();
+        }
+        let path = folder.path().join("pg.toml");
+        (folder, path)
+    }
+
+    /// Hosts of different versions compare this hash.
+    #[test]
+    fn the_hash_is_that_of_the_first_release_however_the_file_was_saved() {
+        let windows = format!("\u{feff}{}", PG.replace('\n', "\r\n"));
+        let wide = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
+        for text in [PG.as_bytes(), windows.as_bytes(), &wide] {
+            let (_folder, path) = written(text, "node = \"a\"");
+            assert_eq!(
+                ServiceFile::find(path.as_os_str()).unwrap().unwrap().hash,
+                Some(0x1c64_e3c1_0dc0_748c)
+            );
+        }
+    }
+
+    #[test]
+    fn spellings_of_systemd_and_fstab_mean_the_same() {
+        for (text, options) in [
+            ("io-timeout = \"1min 30s\"", &["--io-timeout-ms=90000"][..]),
+            ("io-timeout = \" 1.5 sec\"", &["--io-timeout-ms=1500"]),
+            ("io-timeout-ms = 2_000", &["--io-timeout-ms=2000"]),
+            ("json = \"yes\"", &["--json"]),
+            ("json = \"off\"", &[]),
+            ("node = \"no\"", &["--node=no"]),
+            (
+                "disk = \"PARTLABEL=no such\"",
+                &[r"--disk=/dev/disk/by-partlabel/no\x20such"],
+            ),
+            (
+                "program.environment = { A = 1, B = \"x y\" }",
+                &["--environment=A=1", "--environment=B=x y"],
+            ),
+            (
+                "program.environment = \"A=1 'B=x y'\"",
+                &["--environment=A=1", "--environment=B=x y"],
+            ),
+            (
+                "[[filesystem]]\ndevice = \"/a\"\ndirectory = \"/b\"\noptions = [\"ro\", \"sync\"]",
+                &["--filesystem=/a=/b,ro,sync"],
+            ),
+        ] {
+            let (_folder, path) = written(b"device = \"/dev/v\"", text);
+            let mut file = ServiceFile::find(path.as_os_str()).unwrap().unwrap();
+            assert_eq!(file.arguments(&[]).unwrap()[2..], *options, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_command_finds_the_device_despite_a_mistake_in_another_line() {
+        for mistake in [
+            &b"fense = 1"[..],
+            b"node \"a",
+            b"io-timeout = 5",
+            b"on-elected = \"\xfc\"",
+        ] {
+            let (_folder, path) = written(&[mistake, b"\n", PG.as_bytes()].concat(), "node = \"b\"\n[oops");
+            assert!(ServiceFile::find(path.as_os_str()).is_err());
+            let (file, device) = ServiceFile::with_device(&path).unwrap();
+            assert_eq!(device, Path::new("/dev/v"));
+            assert_eq!(file.unwrap().values("node").next(), Some("b"));
+        }
+        // The command would reach another cluster.
+        for own in ["device = /dev/w", "device = \"/dev/w\"\ndevice = \"/dev/x\""] {
+            let (_folder, path) = written(PG.as_bytes(), own);
+            assert!(
+                ServiceFile::with_device(&path)
+                    .unwrap_err()
+                    .contains("pg.host.toml:")
+            );
+        }
+    }
+
+    #[test]
+    fn a_missing_file_is_named() {
+        assert!(
+            ServiceFile::missing("no-such".as_ref())
+                .unwrap()
+                .starts_with("/etc/ostrakon/no-such.toml: ")
+        );
+        assert_eq!(ServiceFile::missing("/dev/no-such".as_ref()), None);
+        assert!(
+            file(PG)
+                .unwrap()
+                .locate("see NAME.host.toml")
+                .ends_with("pg.host.toml, which does not exist")
+        );
+        let (_folder, path) = written(PG.as_bytes(), "");
+        let own = path.with_extension("host.toml");
+        fs::remove_file(&own).unwrap();
+        std::os::unix::fs::symlink("gone", own).unwrap();
+        assert!(
+            ServiceFile::find(path.as_os_str())
+                .unwrap_err()
+                .contains("pg.host.toml: No such file")
+        );
+    }
+}

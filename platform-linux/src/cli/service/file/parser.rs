@@ -1,0 +1,323 @@
+//! Turns the keys of one service file into settings.
+
+use std::path::Path;
+use std::time::Duration;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::{DEVICE, PROGRAM, Setting};
+use crate::text_file;
+use crate::untrusted::shell_line;
+
+/// The keys of the tables `[program]` and `[check]`, and their options.
+const TABLES: [(&str, &str, &str); 17] = [
+    ("program", "exec", PROGRAM),
+    ("program", "ocf", "ocf"),
+    ("program", "parameters", "ocf-parameter"),
+    ("program", "contained", "ocf-contained"),
+    ("program", "unit", "unit"),
+    ("program", "user", "user"),
+    ("program", "group", "group"),
+    ("program", "environment", "environment"),
+    ("program", "ready", "ready"),
+    ("program", "ready-timeout", "ready-timeout-ms"),
+    ("program", "stop-signal", "stop-signal"),
+    ("program", "stop-timeout", "stop-timeout-ms"),
+    ("program", "on-exit", "on-exit"),
+    ("check", "exec", "check"),
+    ("check", "interval", "check-interval-ms"),
+    ("check", "timeout", "check-timeout-ms"),
+    ("check", "fall", "check-fall"),
+];
+
+/// The longest time that an option takes.
+const TIME_MAX: Duration = Duration::from_secs(86_400);
+
+pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
+    let text = &text_file::decode(bytes).map_err(|why| format!("{}: {why}", path.display()))?;
+    let mut parser = Parser {
+        path,
+        text,
+        settings: Vec::new(),
+    };
+    let table = DeTable::parse(text).map_err(|error| {
+        let offset = error.span().map_or(0, |span| span.start);
+        let why = stray_character(text, offset).unwrap_or(error.message());
+        format!("{}: {why}", parser.origin(offset))
+    })?;
+    table
+        .get_ref()
+        .iter()
+        .try_for_each(|(key, value)| parser.entry(key.get_ref(), value))?;
+    Ok(parser.settings)
+}
+
+/// Reads `device` and `node` from a file that may have mistakes. Fails if the device is in doubt.
+pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
+    parse(path, bytes).or_else(|_| {
+        let text = text_file::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+        let head = text
+            .lines()
+            .map(str::trim)
+            .take_while(|line| !line.starts_with('['));
+        let of_key = |key| {
+            let lines = Vec::from_iter(
+                head.clone()
+                    .filter(|line| line.trim_start_matches(['"', '\'']).starts_with(key)),
+            );
+            parse(path, lines.join("\n").as_bytes())
+        };
+        Ok([of_key(DEVICE)?, of_key("node").unwrap_or_default()].concat())
+    })
+}
+
+/// Describes a character in this line that looks right, and comes from a web page or a word processor.
+fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
+    let start = text.get(..offset)?.rfind('\n').map_or(0, |end| end + 1);
+    text[start..]
+        .chars()
+        .take_while(|letter| !"#\n".contains(*letter))
+        .find_map(|letter| match letter {
+            '\u{2018}'..='\u{201f}' => Some("found a typographic quote, expected \" or '"),
+            '\u{a0}' | '\u{2000}'..='\u{200d}' | '\u{202f}' | '\u{3000}' => {
+                Some("found a no-break or invisible space, expected a plain one. Type the line again")
+            }
+            _ => None,
+        })
+}
+
+/// A time as systemd writes it. A number alone is refused: systemd means seconds, and the options mean
+/// milliseconds.
+fn parse_time(text: &str) -> Result<Duration, String> {
+    let too_long = || format!("found {text:?}, expected a time of at most \"24h\"");
+    match humantime::parse_duration(text.trim()) {
+        Ok(time) if time <= TIME_MAX => Ok(time),
+        Ok(_) if text.contains('M') => Err(format!(
+            "in {text:?}, M means months; expected m for minutes: {:?}",
+            text.to_lowercase()
+        )),
+        Ok(_) => Err(too_long()),
+        Err(_) if text == "infinity" => Err(too_long()),
+        Err(_) => Err(format!(
+            "expected a time, such as \"5s\" or \"200ms\"; found {text:?}"
+        )),
+    }
+}
+
+/// A truth value as TOML or systemd writes it.
+fn truth(value: &DeValue<'_>) -> Option<bool> {
+    value
+        .as_bool()
+        .or_else(|| match &*value.as_str()?.to_lowercase() {
+            "yes" | "true" | "on" => Some(true),
+            "no" | "false" | "off" => Some(false),
+            _ => None,
+        })
+}
+
+type Value<'a> = Spanned<DeValue<'a>>;
+
+struct Parser<'a> {
+    path: &'a Path,
+    text: &'a str,
+    settings: Vec<Setting>,
+}
+
+impl Parser<'_> {
+    fn origin(&self, offset: usize) -> String {
+        let line = 1 + self
+            .text
+            .bytes()
+            .take(offset)
+            .filter(|&byte| byte == b'\n')
+            .count();
+        format!("{}:{line}", self.path.display())
+    }
+
+    fn error(&self, at: &Value<'_>, why: impl std::fmt::Display) -> String {
+        format!("{}: {why}", self.origin(at.span().start))
+    }
+
+    fn push(&mut self, option: &str, value: Option<String>, at: &Value<'_>) {
+        let (option, origin) = (option.to_owned(), self.origin(at.span().start));
+        let is_off = value.is_none() && truth(at.get_ref()) != Some(true);
+        self.settings.push(Setting {
+            option,
+            value,
+            origin,
+            is_off,
+        });
+    }
+
+    /// Takes a key that is in no table.
+    fn entry(&mut self, key: &str, value: &Value<'_>) -> Result<(), String> {
+        match (key, value.get_ref()) {
+            ("program" | "check", DeValue::Table(table)) => table.iter().try_for_each(|(inner, value)| {
+                let rows = TABLES.iter().filter(|row| row.0 == key);
+                let row = rows.clone().find(|row| row.1 == inner.get_ref());
+                let row = row.ok_or_else(|| self.unknown(inner.get_ref(), value, rows.map(|row| row.1)))?;
+                self.option(row.2, value)
+            }),
+            ("program" | "check", _) => Err(self.error(value, format!("expected a table [{key}]"))),
+            ("filesystem" | "address", DeValue::Array(tables)) => {
+                tables.iter().try_for_each(|table| self.part(key, table))
+            }
+            ("filesystem" | "address", _) => {
+                Err(self.error(value, format!("expected [[{key}]], with two brackets")))
+            }
+            _ => {
+                let options = plain_options();
+                let option = options
+                    .iter()
+                    .find(|option| key == *option || key == key_of(option));
+                let tables = ["[[filesystem]]", "[[address]]", "[program]", "[check]"];
+                let keys = options.iter().map(|option| key_of(option)).chain(tables);
+                let option = option.ok_or_else(|| self.unknown(key, value, keys))?;
+                if key.ends_with("-ms") && value.get_ref().is_integer() {
+                    self.push(option, Some(self.text_of(value)?), value);
+                    return Ok(());
+                }
+                self.option(option, value)
+            }
+        }
+    }
+
+    fn unknown<'k>(&self, key: &str, at: &Value<'_>, keys: impl Iterator<Item = &'k str>) -> String {
+        let keys = Vec::from_iter(keys).join(", ");
+        self.error(
+            at,
+            format!("unknown key {key:?} at this place; expected one of: {keys}"),
+        )
+    }
+
+    fn option(&mut self, option: &str, value: &Value<'_>) -> Result<(), String> {
+        match value.get_ref() {
+            DeValue::Array(items) if items.is_empty() => self.push(option, None, value),
+            DeValue::Array(words) if option == "check" => {
+                let words: Result<Vec<_>, _> = words.iter().map(|word| self.text_of(word)).collect();
+                self.push(option, Some(shell_line(&words?)), value);
+            }
+            DeValue::Array(items) => {
+                for item in items.iter() {
+                    self.push(option, Some(self.text_of(item)?), item);
+                }
+            }
+            _ if option == PROGRAM => {
+                return Err(self.error(value, "expected a list: [\"program\", \"argument\"]"));
+            }
+            // As in systemd, one line may set several variables.
+            DeValue::String(line) if option == "environment" => {
+                for pair in shlex::split(line).ok_or_else(|| self.error(value, "expected a closing quote"))? {
+                    self.push(option, Some(pair), value);
+                }
+            }
+            DeValue::Table(pairs) if ["ocf-parameter", "environment"].contains(&option) => {
+                for (name, value) in pairs {
+                    self.push(
+                        option,
+                        Some(format!("{}={}", name.get_ref(), self.text_of(value)?)),
+                        value,
+                    );
+                }
+            }
+            DeValue::Boolean(_) => self.push(option, None, value),
+            word if truth(word).is_some() && is_switch(option) => self.push(option, None, value),
+            _ if option.ends_with("-ms") => {
+                let time = parse_time(&self.text_of(value)?).map_err(|why| self.error(value, why))?;
+                self.push(option, Some(time.as_millis().to_string()), value);
+            }
+            _ => self.push(option, Some(self.text_of(value)?), value),
+        }
+        Ok(())
+    }
+
+    /// Takes one `[[filesystem]]` or `[[address]]`.
+    fn part(&mut self, kind: &str, part: &Value<'_>) -> Result<(), String> {
+        // Each key, what comes before its value in the option, and whether it is required.
+        let keys: &[(&str, &str, bool)] = match kind {
+            "address" => &[("ip", "", true), ("nic", "@", true)],
+            _ => &[
+                ("device", "", true),
+                ("directory", "=", true),
+                ("type", ",type=", false),
+                ("options", ",", false),
+            ],
+        };
+        let DeValue::Table(table) = part.get_ref() else {
+            return Err(self.error(part, format!("expected a table [[{kind}]]")));
+        };
+        if let Some((key, value)) = table
+            .iter()
+            .find(|(key, _)| keys.iter().all(|row| row.0 != key.get_ref()))
+        {
+            return Err(self.unknown(key.get_ref(), value, keys.iter().map(|row| row.0)));
+        }
+        let mut text = String::new();
+        for &(key, before, is_required) in keys {
+            match table.get(key) {
+                Some(value) if is_required && self.text_of(value)?.contains(',') => {
+                    return Err(self.error(value, format!("expected a {key} without a comma")));
+                }
+                Some(value) if key == "options" && value.get_ref().is_array() => {
+                    for option in value.get_ref().as_array().into_iter().flatten() {
+                        text += &format!("{before}{}", self.text_of(option)?);
+                    }
+                }
+                Some(value) => text += &format!("{before}{}", self.text_of(value)?),
+                None if is_required => {
+                    return Err(self.error(part, format!("[[{kind}]] needs the key {key}")));
+                }
+                None => {}
+            }
+        }
+        self.push(kind, Some(text), part);
+        Ok(())
+    }
+
+    fn text_of(&self, value: &Value<'_>) -> Result<String, String> {
+        match value.get_ref() {
+            DeValue::String(text) => Ok(text.to_string()),
+            DeValue::Integer(number) => Ok(number.to_string()),
+            DeValue::Boolean(truth) => Ok(truth.to_string()),
+            other => Err(self.error(
+                value,
+                format!("expected a text or a whole number, found: {}", other.type_str()),
+            )),
+        }
+    }
+}
+
+/// The key of an option. A time has its unit in the value.
+fn key_of(option: &str) -> &str {
+    option.trim_end_matches("-ms")
+}
+
+fn is_switch(option: &str) -> bool {
+    let command = crate::cli::command();
+    let mut arguments = command
+        .find_subcommand("run")
+        .into_iter()
+        .flat_map(clap::Command::get_arguments);
+    arguments.any(|argument| argument.get_long() == Some(option) && !argument.get_action().takes_values())
+}
+
+/// The options of `ostrakon run` that are in no table.
+fn plain_options() -> Vec<String> {
+    let command = crate::cli::command();
+    let arguments = command
+        .find_subcommand("run")
+        .into_iter()
+        .flat_map(clap::Command::get_arguments);
+    let options = arguments
+        .filter(|argument| !argument.is_hide_set())
+        .filter_map(clap::Arg::get_long);
+    let is_plain = |option: &&str| {
+        TABLES.iter().all(|row| row.2 != *option) && !["filesystem", "address"].contains(option)
+    };
+    [DEVICE]
+        .into_iter()
+        .chain(options.filter(is_plain))
+        .map(str::to_owned)
+        .collect()
+}
