@@ -296,6 +296,19 @@ pub(crate) fn announce_pid(command: &mut Command, pipe: OwnedFd) -> &mut Command
 
 /// Sends an ARP packet to all hosts at the Ethernet interface with this index.
 pub(crate) fn broadcast_arp(interface: u32, packet: &[u8]) -> io::Result<()> {
+    let (socket, to) = arp_socket(interface)?;
+    rustix::net::sendto(&socket, packet, SendFlags::DONTWAIT, &to)?;
+    Ok(())
+}
+
+/// A socket that receives the ARP packets of the interface with this index.
+pub(crate) fn listen_to_arp(interface: u32) -> io::Result<OwnedFd> {
+    let (socket, address) = arp_socket(interface)?;
+    rustix::net::bind(&socket, &address)?;
+    Ok(socket)
+}
+
+fn arp_socket(interface: u32) -> io::Result<(OwnedFd, SocketAddrAny)> {
     let socket = rustix::net::socket_with(
         AddressFamily::PACKET,
         SocketType::DGRAM,
@@ -313,8 +326,7 @@ pub(crate) fn broadcast_arp(interface: u32, packet: &[u8]) -> io::Result<()> {
     };
     // SAFETY: `to` is a whole, initialised address of this length.
     let to = unsafe { SocketAddrAny::read((&raw const to).cast(), size_of_val(&to) as u32) };
-    rustix::net::sendto(&socket, packet, SendFlags::DONTWAIT, &to)?;
-    Ok(())
+    Ok((socket, to))
 }
 
 /// The process that has sent a message.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
-use rustix::net::netlink::SocketAddrNetlink;
+use rustix::net::netlink::{SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
 
 /// The protocol for interfaces and addresses.
@@ -21,6 +21,7 @@ const SET_LINK: u16 = 19;
 pub(crate) const NEW_ADDRESS: u16 = 20;
 pub(crate) const DELETE_ADDRESS: u16 = 21;
 pub(crate) const GET_ADDRESS: u16 = 22;
+const SOCKETS_BY_FAMILY: u16 = 20;
 
 /// Flags of requests.
 const DUMP: u16 = 0x301;
@@ -137,6 +138,11 @@ fn open(protocol: Option<Protocol>) -> Result<OwnedFd, Errno> {
 /// Requests all objects of a type. The result is complete, or an error.
 pub(crate) fn dump(kind: u16) -> io::Result<Answers> {
     repeat_if_interrupted(|| exchange(ROUTE, kind, DUMP, &[0; LINK_BYTES]))
+}
+
+/// Requests the sockets that match a request of linux/inet_diag.h.
+pub(crate) fn dump_sockets(request: &[u8]) -> io::Result<Answers> {
+    repeat_if_interrupted(|| exchange(Some(SOCK_DIAG), SOCKETS_BY_FAMILY, DUMP, request))
 }
 
 fn repeat_if_interrupted(mut dump: impl FnMut() -> Result<Answers, Errno>) -> io::Result<Answers> {

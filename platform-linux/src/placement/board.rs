@@ -11,6 +11,7 @@
 //! If the edition is not the present one, the piece is the first of the present edition.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ostrakon_core::bounds::REQUEST_KEPT_BYTES;
 use ostrakon_core::format::ids::{Ballot, Rid};
@@ -18,6 +19,7 @@ use ostrakon_core::format::wire::{Command, Status};
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::server::service::{Reply, Request, Service};
 
+use super::clients::{Known, NEXT_CLIENT};
 use super::{Bulletin, Message, MountId};
 use crate::{clock, entropy};
 
@@ -48,6 +50,8 @@ struct Heard {
 /// The bulletin of a server.
 #[derive(Debug, Default)]
 pub struct Board {
+    /// `None` for a service without addresses.
+    pub(super) clients: Option<Arc<Known>>,
     term: u64,
     bulletin: Bulletin,
     /// The bulletin as JSON.
@@ -184,6 +188,7 @@ impl Service for Board {
         let answered = match request.command {
             PUT => self.put(now, from, request.body).map(|()| Vec::new()),
             GET => self.get(now, from, request.body),
+            NEXT_CLIENT => self.clients.as_ref().and_then(|known| known.answer(request.body)),
             _ => return Reply::Unknown,
         };
         let Some(bytes) = answered else {

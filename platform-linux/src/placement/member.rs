@@ -7,6 +7,7 @@ use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::bulletin::eagerness;
+use super::clients::Clients;
 use super::exchange::Exchange;
 use super::surroundings::Surroundings;
 use super::{Activity, Board, Bulletin, HostReport, Message, Obstacle, StateDir};
@@ -43,6 +44,7 @@ pub struct Member {
     service: Service,
     surroundings: Surroundings,
     exchange: Exchange,
+    clients: Option<Clients>,
     own: HostReport,
     /// The state of the program. Hooks run before and after it.
     program: Activity,
@@ -65,6 +67,7 @@ impl Member {
         Ok(Self {
             service: service.clone(),
             surroundings: Surroundings::watch(state, service, orders)?,
+            clients: Clients::watch(&service.addresses)?,
             exchange: Exchange::new(POLL_INTERVAL),
             own: HostReport {
                 node: policy.node.clone(),
@@ -237,7 +240,7 @@ impl Steer<WithStore<Board>> for Member {
             }
             _ => {}
         }
-        self.exchange.hear(event)
+        self.clients.as_mut().is_some_and(|clients| clients.hear(event)) || self.exchange.hear(event)
     }
 
     fn turn(
@@ -247,6 +250,10 @@ impl Steer<WithStore<Board>> for Member {
         acts: bool,
     ) -> Steering {
         let (id, mut notices) = (mount.rid().value(), Vec::new());
+        if let Some(clients) = &mut self.clients {
+            clients.receive(now, mount);
+            mount.service().service.clients = Some(clients.known());
+        }
         if let Some(bulletin) = self.exchange.receive(now, mount) {
             let term = mount.connected_to().map_or(0, |(server, _)| server.term.0);
             self.take(bulletin, id, term);
@@ -269,10 +276,19 @@ impl Steer<WithStore<Board>> for Member {
             self.exchange.post(&Message::Report(self.own.clone()));
             self.posted = Some(self.own.clone());
         }
+        let for_clients = self
+            .clients
+            .as_mut()
+            .and_then(|clients| clients.send(now, mount, self.own.pid.is_some()));
         Steering {
             course,
             notices,
-            next_turn: self.exchange.send(now, mount),
+            next_turn: self
+                .exchange
+                .send(now, mount)
+                .into_iter()
+                .chain(for_clients)
+                .min(),
         }
     }
 }

@@ -9,11 +9,15 @@
 //! - `exchange`: sends messages to the board, and fetches the bulletin.
 //! - [`Member`]: a host that may run the service.
 //! - [`Visitor`]: a command of the operator.
+//! - `clients`: resets the connections that clients had with the last host.
+//! - `carrier`: decides when a link counts as lost.
 //! - `surroundings`: the network links and the files of a host.
 //! - [`StateDir`]: what a host remembers after a reboot.
 
 mod board;
 mod bulletin;
+mod carrier;
+mod clients;
 mod exchange;
 mod member;
 mod state;

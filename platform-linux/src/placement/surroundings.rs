@@ -1,19 +1,21 @@
 //! Watches the network links, the mount table and the standby of this host, and keeps the
 //! directives in a file. A thread does this, because each of these calls may block.
 
-use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Instant;
 use std::{io, thread};
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fd::OwnedFd;
 use rustix::net::RecvFlags;
 
+use super::carrier::Carrier;
 use super::{Directives, Obstacle, Saving, StateDir};
 use crate::complain::complain;
 use crate::host::Orders;
 use crate::netlink::Link;
 use crate::program::service::{Filesystem, Service};
+use crate::sys::mount_table::MountWatch;
 
 /// How often the files are looked at. A change of a link or a mount is noticed at once.
 const LOOK_INTERVAL: Timespec = Timespec {
@@ -42,29 +44,34 @@ pub(super) struct Surroundings(Arc<Mutex<Shared>>);
 
 struct Watch {
     state: StateDir,
-    nics: Vec<String>,
+    carriers: Vec<Carrier>,
     /// `None` if there is no link to watch.
     changes: Option<OwnedFd>,
-    /// A link without a carrier.
-    down: Option<String>,
+    /// Whether the links have changed since the kernel last listed them.
+    links_changed: bool,
     filesystems: Vec<Filesystem>,
-    mount_table: File,
+    mount_table: MountWatch,
     mounted_by_hand: bool,
 }
 
 impl Surroundings {
     /// `orders` wakes the loop after a change.
     pub(super) fn watch(state: StateDir, service: &Service, orders: Orders) -> io::Result<Self> {
-        let nics = Vec::from_iter(service.addresses.iter().map(|address| address.nic.clone()));
-        let changes = (!nics.is_empty()).then(Link::changes).transpose()?;
+        let carriers = Vec::from_iter(
+            service
+                .addresses
+                .iter()
+                .map(|address| Carrier::new(address, Instant::now())),
+        );
+        let changes = (!carriers.is_empty()).then(Link::changes).transpose()?;
         let directives = state.directives();
         let mut watch = Watch {
             state,
-            nics,
+            links_changed: changes.is_some(),
+            carriers,
             changes,
-            down: None,
             filesystems: service.private_filesystems().to_vec(),
-            mount_table: File::open("/proc/self/mountinfo")?,
+            mount_table: MountWatch::open()?,
             mounted_by_hand: false,
         };
         watch.look_at_links();
@@ -136,7 +143,7 @@ impl Watch {
     }
 
     fn wait(&mut self) {
-        let mut watched = vec![PollFd::new(&self.mount_table, PollFlags::PRI)];
+        let mut watched = vec![self.mount_table.changes()];
         watched.extend(
             self.changes
                 .iter()
@@ -149,8 +156,9 @@ impl Watch {
         if let (true, Some(socket)) = (links_changed, &self.changes) {
             // The messages themselves do not matter.
             while rustix::net::recv(socket, &mut [0; 1], RecvFlags::DONTWAIT).is_ok() {}
-            self.look_at_links();
+            self.links_changed = true;
         }
+        self.look_at_links();
         if mounts_changed {
             self.look_at_mounts();
         }
@@ -169,18 +177,31 @@ impl Watch {
         self.mounted_by_hand = mounted.is_some();
     }
 
-    /// If the kernel does not answer, the last state stays.
+    /// If the kernel does not answer, the last state stays until the next call.
     fn look_at_links(&mut self) {
-        if let Some(Ok(links)) = self.changes.as_ref().map(|_| Link::all()) {
-            let is_up = |nic: &str| links.iter().any(|link| link.name == nic && link.has_carrier);
-            self.down = self.nics.iter().find(|nic| !is_up(nic)).cloned();
+        if self.links_changed
+            && let Ok(links) = Link::all()
+        {
+            self.links_changed = false;
+            for carrier in &mut self.carriers {
+                let is_up = links
+                    .iter()
+                    .any(|link| link.name == carrier.nic && link.has_carrier);
+                carrier.see(is_up, Instant::now());
+            }
         }
     }
 
     fn sight(&self) -> Sight {
+        let lost = self
+            .carriers
+            .iter()
+            .find(|carrier| carrier.is_lost(Instant::now()));
         let standby = self.state.is_on_standby().then_some(Obstacle::Standby);
         Sight {
-            obstacle: self.down.clone().map(Obstacle::NoLink).or(standby),
+            obstacle: lost
+                .map(|carrier| Obstacle::NoLink(carrier.nic.clone()))
+                .or(standby),
             mounted_by_hand: self.mounted_by_hand,
         }
     }

@@ -5,3 +5,4 @@ pub(crate) mod cached_path;
 pub(crate) mod child;
 pub(crate) mod device_tag;
 pub(crate) mod mount_table;
+pub(crate) mod tcp;

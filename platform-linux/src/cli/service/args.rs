@@ -33,6 +33,9 @@ pub(in crate::cli) struct Args {
     /// If the interface loses its link, another host takes over. May be repeated.
     #[arg(long, value_name = "IP/PREFIX@NIC")]
     address: Vec<Address>,
+    /// How long the interface of an address may be without a link
+    #[arg(long, value_name = "MS", default_value_t = ms(Address::CARRIER_DELAY), value_parser = milliseconds(0))]
+    carrier_delay_ms: u64,
     /// Start, monitor and stop this OCF resource agent in place of PROGRAM
     #[arg(long, value_name = "PROVIDER:AGENT")]
     ocf: Option<Ocf>,
@@ -202,9 +205,13 @@ impl Args {
             Launch::Ocf(ocf) => ocf.timeouts.stop,
             Launch::Exec | Launch::Unit(_) => given.stop,
         };
+        let mut addresses = self.address.clone();
+        for address in &mut addresses {
+            address.carrier_delay = Duration::from_millis(self.carrier_delay_ms);
+        }
         Ok(Service {
             filesystems: self.filesystem.clone(),
-            addresses: self.address.clone(),
+            addresses,
             launch,
             user: None,
             // `ProcessSettings` replaces it.

@@ -32,11 +32,17 @@ pub struct Address {
     prefix: u8,
     /// Name of the interface.
     pub nic: String,
+    /// How long the interface may be without a carrier.
+    #[serde(default)]
+    pub(crate) carrier_delay: Duration,
 }
 
 impl Address {
     /// How long an address may stay after its last renewal.
     pub const LINGERS: Duration = Duration::from_secs(LIFETIME.as_secs() + 1);
+
+    /// The default of `carrier_delay`.
+    pub(crate) const CARRIER_DELAY: Duration = Duration::from_secs(2);
 
     /// Checks what this host can know before it leads.
     ///
@@ -154,7 +160,12 @@ impl FromStr for Address {
             let bits = if ip.is_ipv4() { 32 } else { 128 };
             let is_valid = (1..=bits).contains(&prefix) && !ip.is_unspecified() && !ip.is_multicast();
             let nic = nic.to_owned();
-            is_valid.then_some(Self { ip, prefix, nic })
+            is_valid.then_some(Self {
+                ip,
+                prefix,
+                nic,
+                carrier_delay: Self::CARRIER_DELAY,
+            })
         };
         parse().ok_or_else(|| {
             "expected an address with its prefix, and an interface: 10.0.0.100/24@eth0".to_owned()

@@ -19,6 +19,7 @@
 //! - `filesystem_errors`: finds a filesystem that refuses writes.
 //! - `journal`: saves the journal of an ext4 before a mount.
 //! - `announce`: tells the network where an address is.
+//! - `rival`: finds another machine that has an address.
 
 mod address;
 mod announce;
@@ -31,6 +32,7 @@ mod launch;
 mod notify;
 mod ocf;
 mod probe;
+mod rival;
 mod steward;
 mod user;
 

@@ -20,7 +20,7 @@ use super::foreground::Foreground;
 use super::health::{self, act};
 use super::launch::Action;
 use super::notify::NotifySocket;
-use super::{Launch, Ready, Service, User};
+use super::{Launch, Ready, Service, User, rival};
 use crate::program::ProcessSettings;
 use crate::program::wire::{Condition, Ending, Report};
 
@@ -122,6 +122,7 @@ fn prepare(service: &Service) -> Result<(), String> {
             .add()
             .map_err(|error| format!("address {address} cannot be added: {error}"))?;
     }
+    rival::watch(&service.addresses).map_err(|error| format!("no thread to watch the addresses: {error}"))?;
     report(&Report::Prepared);
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! A service with a filesystem, an address and checks, and the commands that steer it.
 
+mod addresses;
 mod manual;
 mod ocf;
 mod program;

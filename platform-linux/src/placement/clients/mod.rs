@@ -1,0 +1,210 @@
+//! Ends the TCP connections that clients had with the last host of the service. A client that waits
+//! for an answer sends nothing, so it would never learn that this host has died.
+//!
+//! The host of the service notes the connections of its addresses. The other hosts copy that table
+//! from its server. The next host *tickles* each connection, which ends in a reset.
+//!
+//! A request of [`NEXT_CLIENT`] is the number of the last change that the host has (8 bytes). The
+//! answer is the next change, or nothing.
+
+mod table;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::{io, thread};
+
+use ostrakon_core::format::wire::{Command, RequestId, Status};
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::server::service::Service;
+
+use crate::complain::complain;
+use crate::host::{HeapMemory, HostEvent};
+use crate::program::service::Address;
+use crate::sys::address::HostAddress;
+use crate::sys::tcp::Connection;
+use crate::{clock, entropy};
+use table::Table;
+
+pub(super) const NEXT_CLIENT: Command = Command(Command::SERVICE.0 + 8);
+
+/// Pause between two looks at the connections, and between two questions that bring no change.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The looks after a start at which connections are tickled. A packet may be lost, or a router may
+/// still send to the last host. Linux answers only one tickle in 500 ms.
+const TICKLES: [u64; 4] = [0, 3, 10, 40];
+
+/// What the loop, the server and the thread have in common.
+#[derive(Debug)]
+pub(super) struct Known {
+    /// The loop only tries this lock, so that it never waits for the thread.
+    table: Mutex<Table>,
+    runs_here: AtomicBool,
+}
+
+/// This host's knowledge of the clients. Its thread runs until all handles are dropped.
+#[derive(Debug)]
+pub(super) struct Clients {
+    known: Arc<Known>,
+    /// The request under way, and its status once it was answered.
+    request: Option<(RequestId, Option<Status>)>,
+    seen: u64,
+    next_at: Instant,
+}
+
+impl Clients {
+    /// `None` for a service without addresses.
+    pub(super) fn watch(addresses: &[Address]) -> io::Result<Option<Self>> {
+        if addresses.is_empty() {
+            return Ok(None);
+        }
+        let table = Mutex::new(Table::new(u64::from_le_bytes(entropy::bytes())));
+        let known = Arc::new(Known {
+            table,
+            runs_here: AtomicBool::new(false),
+        });
+        let (weak, ips) = (
+            Arc::downgrade(&known),
+            Vec::from_iter(addresses.iter().map(|address| address.ip)),
+        );
+        thread::Builder::new()
+            .name("ostrakon-clients".to_owned())
+            .spawn(move || watch(&weak, &ips))?;
+        Ok(Some(Self {
+            known,
+            request: None,
+            seen: 0,
+            next_at: Instant(0),
+        }))
+    }
+
+    pub(super) fn known(&self) -> Arc<Known> {
+        Arc::clone(&self.known)
+    }
+
+    /// Returns whether the event is the answer to a request of this value.
+    pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
+        match (event, &mut self.request) {
+            (HostEvent::Mount(Event::Answered { id, status, .. }), Some((sent, answer))) if id == sent => {
+                *answer = Some(*status);
+                return true;
+            }
+            (HostEvent::Mount(Event::Started), request) => *request = None,
+            _ => {}
+        }
+        false
+    }
+
+    /// Takes the answer that has come. This must happen before the mount gets any new request.
+    pub(super) fn receive<S: Service>(&mut self, now: Instant, mount: &Mount<HeapMemory, S>) {
+        let Some((id, Some(status))) = self.request else {
+            return;
+        };
+        (self.request, self.next_at) = (None, now + INTERVAL);
+        // A server of version 0.1.0 does not know the command.
+        if status == Status::Ok
+            && let Ok(mut table) = self.known.table.try_lock()
+            && let Some(number) = table.take(mount.answer(id))
+        {
+            (self.seen, self.next_at) = (number, now);
+        }
+    }
+
+    /// Asks another host's server for a change, if that is due. Returns the time of the next turn.
+    pub(super) fn send<S: Service>(
+        &mut self,
+        now: Instant,
+        mount: &mut Mount<HeapMemory, S>,
+        runs_here: bool,
+    ) -> Option<Instant> {
+        self.known.runs_here.store(runs_here, Ordering::Relaxed);
+        let is_follower = mount
+            .connected_to()
+            .is_some_and(|(server, _)| server.rid != mount.rid());
+        if !is_follower || self.request.is_some() {
+            return None;
+        }
+        if now >= self.next_at {
+            self.request = Some((mount.submit(NEXT_CLIENT, &self.seen.to_le_bytes())?, None));
+        }
+        Some(self.next_at.max(now))
+    }
+}
+
+impl Known {
+    /// The server's answer to [`NEXT_CLIENT`]. `None` if the request is invalid.
+    pub(super) fn answer(&self, request: &[u8]) -> Option<Vec<u8>> {
+        let seen = u64::from_le_bytes(request.try_into().ok()?);
+        let table = self.table.try_lock().ok();
+        Some(
+            table
+                .and_then(|table| table.change_after(seen))
+                .unwrap_or_default(),
+        )
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().expect("no holder panics")
+    }
+}
+
+/// One stay of the service on this host.
+#[derive(Default)]
+struct Stay {
+    /// The connections of earlier hosts.
+    inherited: Vec<Connection>,
+    open: BTreeSet<Connection>,
+    looks: u64,
+}
+
+fn watch(known: &Weak<Known>, ips: &[IpAddr]) {
+    let mut stay = None;
+    while let Some(known) = known.upgrade() {
+        if !known.runs_here.load(Ordering::Relaxed) {
+            stay = None;
+        } else if stay.is_some() || has_all(ips) {
+            stay.get_or_insert_with(Stay::default).look(&known, ips);
+        }
+        thread::sleep(clock::std_duration(INTERVAL));
+    }
+}
+
+fn has_all(ips: &[IpAddr]) -> bool {
+    HostAddress::all().is_ok_and(|all| ips.iter().all(|ip| all.iter().any(|found| found.ip == *ip)))
+}
+
+impl Stay {
+    fn look(&mut self, known: &Known, ips: &[IpAddr]) {
+        let is_of_service = |each: &Connection| ips.contains(&each.local.ip());
+        let entries = known.table().entries();
+        if self.looks == 0 {
+            self.inherited = entries
+                .iter()
+                .map(|&(_, each)| each)
+                .filter(is_of_service)
+                .collect();
+        }
+        if TICKLES.contains(&self.looks) {
+            // Fails if there is no route to the client.
+            self.inherited.iter().for_each(|each| drop(each.tickle()));
+        }
+        match Connection::all() {
+            Ok(all) => {
+                let earlier =
+                    std::mem::replace(&mut self.open, all.into_iter().filter(is_of_service).collect());
+                for (slot, connection) in table::update(&entries, &self.open, &earlier) {
+                    known.table().put(slot, connection);
+                }
+            }
+            Err(error) if self.looks == 0 => complain(format_args!(
+                "the connections of the service cannot be listed, so clients may hang after a fail-over: {error}. Run `modprobe tcp_diag`"
+            )),
+            Err(_) => {}
+        }
+        self.looks += 1;
+    }
+}

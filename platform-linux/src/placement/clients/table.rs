@@ -1,0 +1,155 @@
+//! A bounded table of connections, which another host copies one change at a time.
+//!
+//! A change is its number (8 bytes), its slot (2), and both ends of the connection. An end is a port
+//! (2) and an address (4 or 16). Numbers are little-endian. The end of a connection is no change: its
+//! slot is only used again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use crate::sys::address::{from_octets, octets};
+use crate::sys::tcp::Connection;
+
+/// The most connections in a table.
+const SLOTS: u16 = 16_384;
+
+/// The most changes of one update. Each costs the server a request of each host.
+const CHANGES_PER_UPDATE: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Table {
+    /// Each connection, with the number of its change.
+    slots: BTreeMap<u16, (u64, Connection)>,
+    changes: BTreeMap<u64, u16>,
+    /// The number of the last change. Tables begin far apart.
+    latest: u64,
+}
+
+impl Table {
+    pub(super) const fn new(seed: u64) -> Self {
+        Self {
+            slots: BTreeMap::new(),
+            changes: BTreeMap::new(),
+            latest: seed / 2,
+        }
+    }
+
+    pub(super) fn entries(&self) -> Vec<(u16, Connection)> {
+        self.slots
+            .iter()
+            .map(|(&slot, &(_, connection))| (slot, connection))
+            .collect()
+    }
+
+    pub(super) fn put(&mut self, slot: u16, connection: Connection) {
+        self.latest += 1;
+        self.changes.insert(self.latest, slot);
+        if let Some((replaced, _)) = self.slots.insert(slot, (self.latest, connection)) {
+            self.changes.remove(&replaced);
+        }
+    }
+
+    /// The next change after this one. A number of another table gets the first.
+    pub(super) fn change_after(&self, seen: u64) -> Option<Vec<u8>> {
+        let next = if seen > self.latest { 0 } else { seen + 1 };
+        let (number, slot) = self.changes.range(next..).next()?;
+        let (_, Connection { local, peer }) = self.slots[slot];
+        let end = |end: SocketAddr| [&end.port().to_le_bytes()[..], &octets(end.ip())].concat();
+        Some(
+            [
+                &number.to_le_bytes()[..],
+                &slot.to_le_bytes(),
+                &end(local),
+                &end(peer),
+            ]
+            .concat(),
+        )
+    }
+
+    /// Takes a change of another table, and returns its number there.
+    pub(super) fn take(&mut self, change: &[u8]) -> Option<u64> {
+        let (&number, rest) = change.split_first_chunk()?;
+        let (&slot, ends) = rest.split_first_chunk()?;
+        let end = |bytes: &[u8]| {
+            let (&port, ip) = bytes.split_first_chunk()?;
+            Some(SocketAddr::new(from_octets(ip)?, u16::from_le_bytes(port)))
+        };
+        let (local, peer) = ends.split_at(ends.len() / 2);
+        self.put(
+            u16::from_le_bytes(slot) % SLOTS,
+            Connection {
+                local: end(local)?,
+                peer: end(peer)?,
+            },
+        );
+        Some(u64::from_le_bytes(number))
+    }
+}
+
+/// Slots for `open` connections that the `entries` of a table lack. Those that were open `earlier`
+/// come first, so that many short connections do not keep a long one out.
+pub(super) fn update(
+    entries: &[(u16, Connection)],
+    open: &BTreeSet<Connection>,
+    earlier: &BTreeSet<Connection>,
+) -> Vec<(u16, Connection)> {
+    let (used, known): (BTreeSet<_>, BTreeSet<_>) = entries
+        .iter()
+        .copied()
+        .filter(|(_, each)| open.contains(each))
+        .unzip();
+    let new = open
+        .intersection(earlier)
+        .chain(open.difference(earlier))
+        .filter(|each| !known.contains(each));
+    (0..SLOTS)
+        .filter(|slot| !used.contains(slot))
+        .zip(new.copied())
+        .take(CHANGES_PER_UPDATE)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::bounds::REQUEST_KEPT_BYTES;
+
+    use super::*;
+
+    fn client(port: u16) -> Connection {
+        let ip = ["10.0.0.1", "fd00::1"][usize::from(port % 2)].parse().unwrap();
+        Connection {
+            local: SocketAddr::new(ip, 80),
+            peer: SocketAddr::new(ip, port),
+        }
+    }
+
+    #[test]
+    fn a_copy_gets_only_the_changes_and_begins_anew_with_each_server() {
+        let (mut copy, mut seen) = (Table::new(0), 0);
+        for seed in [1 << 40, u64::MAX, 1 << 20] {
+            let mut table = Table::new(seed);
+            for (ports, changes) in [(0..10, 10), (0..10, 0), (3..13, 3)] {
+                for (slot, each) in update(&table.entries(), &ports.map(client).collect(), &BTreeSet::new()) {
+                    table.put(slot, each);
+                }
+                for _ in 0..changes {
+                    let change = table.change_after(seen).unwrap();
+                    assert!(change.len() <= REQUEST_KEPT_BYTES);
+                    assert_eq!(copy.take(&change[1..]), None);
+                    seen = copy.take(&change).unwrap();
+                }
+                assert_eq!((table.change_after(seen), table.changes.len()), (None, 10));
+                assert_eq!(copy.entries(), table.entries());
+            }
+        }
+    }
+
+    #[test]
+    fn short_connections_neither_keep_a_long_one_out_nor_overfill_the_table() {
+        let open = (0..=SLOTS).map(client).collect();
+        let changes = update(&[], &open, &[client(999)].into());
+        assert_eq!((changes.len(), changes[0].1), (CHANGES_PER_UPDATE, client(999)));
+        let full = Vec::from_iter((0..SLOTS).map(|slot| (slot, client(slot))));
+        assert_eq!(update(&full, &open, &open), []);
+    }
+}
