@@ -222,7 +222,11 @@ impl ServiceFile {
 
 /// The service file that an argument names. `None` for a device.
 fn path_of(argument: &OsStr) -> Option<PathBuf> {
-    if argument.as_encoded_bytes().ends_with(b".toml") {
+    if argument
+        .as_encoded_bytes()
+        .to_ascii_lowercase()
+        .ends_with(b".toml")
+    {
         return Some(argument.into());
     }
     let name = argument.to_str().filter(|name| !name.contains('/'))?;
@@ -344,6 +348,7 @@ fall = 2
                 "pg.toml:2: found a no-break or invisible space",
             ),
             ("node = “a”", "pg.toml:1: found a typographic quote"),
+            ("```toml", "pg.toml:1: found the frame of a code block"),
             ("[filesystem]", "pg.toml:1: expected [[filesystem]]"),
             ("\n\ndevice = /dev/a", "pg.toml:3: "),
         ] {
@@ -449,6 +454,11 @@ fall = 2
 
     #[test]
     fn a_missing_file_is_named() {
+        assert!(
+            ServiceFile::find("NO.TOML".as_ref())
+                .unwrap_err()
+                .starts_with("NO.TOML: No such file")
+        );
         assert!(
             ServiceFile::missing("no-such".as_ref())
                 .unwrap()

@@ -75,6 +75,9 @@ pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String>
 /// Describes a character in this line that looks right, and comes from a web page or a word processor.
 fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
     let start = text.get(..offset)?.rfind('\n').map_or(0, |end| end + 1);
+    if text[start..].starts_with("```") {
+        return Some("found the frame of a code block, expected a key. Remove this line");
+    }
     text[start..]
         .chars()
         .take_while(|letter| !"#\n".contains(*letter))
