@@ -7,6 +7,7 @@
 //! - [`lan`]: hosts as network namespaces.
 //! - [`loop_device`]: a file as a block device.
 //! - [`processes`]: runs other programs, and finds their children.
+//! - [`released`]: files and sources of earlier releases.
 //! - [`site`]: two hosts that run a service, and its clients.
 //! - [`skipped`]: how a test reports that it could not run.
 
@@ -18,5 +19,6 @@ pub mod failure;
 pub mod lan;
 pub mod loop_device;
 pub mod processes;
+pub mod released;
 pub mod site;
 pub mod skipped;

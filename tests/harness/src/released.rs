@@ -1,0 +1,45 @@
+//! What earlier releases have left: files that they wrote, and their sources.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::cargo::{target_folder, workspace};
+use crate::failure::{During, Result, ensure};
+use crate::processes::output;
+
+/// The commit that wrote the first volume layout.
+pub const FIRST_LAYOUT: &str = "5e30c49";
+
+/// The commit of version 0.1.0.
+pub const VERSION_0_1_0: &str = "c2783ba9";
+
+/// The content of a compressed file below `tests/released/stored`. `name` is without `.gz`.
+pub fn stored(name: &str) -> Result<Vec<u8>> {
+    let path = workspace().join(format!("tests/released/stored/{name}.gz"));
+    let unpacked = Command::new("gzip")
+        .arg("-dc")
+        .arg(path)
+        .output()
+        .during("running gzip")?;
+    ensure(unpacked.status.success(), || {
+        String::from_utf8_lossy(&unpacked.stderr).into_owned()
+    })?;
+    Ok(unpacked.stdout)
+}
+
+/// Unpacks a commit from the repository's history into the target folder, and returns its folder.
+pub fn sources(commit: &str) -> Result<PathBuf> {
+    let folder = target_folder().join("released").join(commit);
+    fs::create_dir_all(&folder).during(format!("making {}", folder.display()))?;
+    let archive = folder.with_extension("tar");
+    let mut git = Command::new("git");
+    git.current_dir(workspace())
+        .args(["archive", commit, "--output"])
+        .arg(&archive);
+    output(&mut git).during(format!(
+        "reading commit {commit}, which needs a clone with its history"
+    ))?;
+    output(Command::new("tar").arg("-xf").arg(&archive).current_dir(&folder))?;
+    Ok(folder)
+}
