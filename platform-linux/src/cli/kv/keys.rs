@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
+use super::hyphens::value_from_input;
 use super::lease::parse_lease;
 use super::print::{Output, Style};
-use super::session::{Stop, Target, read_value};
+use super::session::{Stop, Target};
 use crate::cli::Exit;
 use crate::kv::{self, Detail, Keys, LeaseId, Op, Part, Range, Request, Role};
 
@@ -96,7 +97,7 @@ pub(in crate::cli) struct Put {
 pub(super) fn put(args: &Put) -> Result<Exit, Stop> {
     let value = match &args.value {
         Some(value) => value.as_bytes().to_vec(),
-        None => read_value()?,
+        None => value_from_input()?,
     };
     let put = Op::Put {
         key: args.key.as_bytes(),

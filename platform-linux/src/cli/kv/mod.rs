@@ -3,12 +3,14 @@
 //! - `session`: the connection of a command, its signals and its exit code.
 //! - `print`: answers as text or JSON.
 //! - `keys`, `txn`, `lease`: the commands that send one request.
+//! - `hyphens`: keys and values that look like options.
 //! - `backup`, `archive`: export and import, and their file.
 //! - `lock`, `holder`: runs a program under a lock.
 
 mod archive;
 mod backup;
 mod holder;
+pub(super) mod hyphens;
 mod keys;
 mod lease;
 pub(super) mod lock;

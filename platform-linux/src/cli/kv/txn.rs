@@ -18,8 +18,6 @@ use crate::untrusted::printable;
 ///
 /// The keys that were read are printed as a list. The exit code is 7 if a condition does not hold.
 #[derive(clap::Args, Debug)]
-// Otherwise a value `-h` would print the help, and the exit code would be 0.
-#[command(disable_help_flag = true, arg = Arg::new("help").long("help").help("Print help").action(ArgAction::Help))]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
     target: Target,

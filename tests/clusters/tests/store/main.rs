@@ -1,6 +1,8 @@
 //! The store with the real program: its commands, its locks, and leaders that are killed.
 
+#[path = "../common/mod.rs"]
 mod common;
+mod hyphens;
 
 use std::fs::{self, File};
 use std::io::Write;

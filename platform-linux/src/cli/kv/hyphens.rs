@@ -1,0 +1,68 @@
+//! Keys and values that look like options. None is taken for an option in silence.
+
+use std::ffi::OsString;
+use std::io;
+
+use rustix::fs::{FileType, fstat};
+
+use super::session::{Stop, read_value};
+use crate::cli::Exit;
+use crate::complain::complain;
+use crate::untrusted::printable;
+
+const REMEDY: &str =
+    "If it is a key or a value, put -- before the key, as in `ostrakon kv put DEVICE -- KEY -V`";
+
+/// Refuses a command line of the store that asks for the help or the version among other
+/// arguments. It would end with 0 and do nothing. `arguments` begin with the subcommand.
+pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsString]) -> Result<(), String> {
+    if !arguments
+        .first()
+        .is_some_and(|first| first == "kv" || first == "lock")
+    {
+        return Ok(());
+    }
+    let (mut command, mut rest) = (root, arguments);
+    while let Some(inner) = rest.first().and_then(|word| command.find_subcommand(word)) {
+        (command, rest) = (inner, &rest[1..]);
+    }
+    if rest.len() <= 1 || command.has_subcommands() {
+        return Ok(());
+    }
+    let remedy = match command.get_name() {
+        "txn" => "For such a value, use put-stdin",
+        "lock" => "The name of a lock cannot begin with a hyphen",
+        _ => REMEDY,
+    };
+    Err(format!(
+        "found -h, -V, --help or --version beside other arguments, and did nothing; expected such an option alone. {remedy}"
+    ))
+}
+
+/// The value of a `put` that names none. `kv put DEVICE KEY --json` may mean the value `--json`, so
+/// that form needs a pipe or a file as its input.
+pub(super) fn value_from_input() -> Result<Vec<u8>, Stop> {
+    let is_option = |word: &&OsString| word.len() > 1 && word.as_encoded_bytes().starts_with(b"-");
+    let arguments = Vec::from_iter(std::env::args_os());
+    let option = match &arguments[..] {
+        [_, _, _, _device, key, value] => [key, value].into_iter().find(is_option),
+        _ => None,
+    };
+    let Some(option) = option else {
+        return read_value();
+    };
+    let doubt = format!(
+        "{} was taken for an option, and standard input has no value. {REMEDY}",
+        printable(option.as_encoded_bytes())
+    );
+    if fstat(io::stdin())
+        .is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::CharacterDevice)
+    {
+        return Err(Stop::Because(Exit::Usage, doubt));
+    }
+    let value = read_value()?;
+    if value.is_empty() {
+        complain(format_args!("the key gets an empty value: {doubt}"));
+    }
+    Ok(value)
+}
