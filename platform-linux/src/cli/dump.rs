@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Exit, show};
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
+use crate::offline::first_layout::FenceRing;
 use crate::offline::{
     CopyState, OfflineError, Region, RegionState, StoreHead, Table, TableState, Volume, checksum,
 };
@@ -38,6 +39,9 @@ enum Part {
     Clients,
     /// The label, the markers and the roots of the store, if the volume has one
     Store,
+    /// The fence records that an upgraded volume of the first layout has kept
+    #[value(hide = true)]
+    Fences,
 }
 
 pub(super) fn run(args: &Args) -> Exit {
@@ -64,8 +68,12 @@ pub(super) fn run(args: &Args) -> Exit {
             {
                 parts.insert("store".to_owned(), store(&head));
             }
+            if args.part == Some(Part::Fences) || (args.part.is_none() && args.json) {
+                parts.insert("fences".to_owned(), fences(&FenceRing::read(&volume)));
+            }
             None
         }
+        Err(error) if error.needs_upgrade() => return Exit::of(&error).because(error),
         Err(error) => Some(error),
     };
     let printed = if args.json {
@@ -149,6 +157,13 @@ fn store(head: &StoreHead) -> Value {
     blocks.collect()
 }
 
+fn fences(ring: &FenceRing) -> Value {
+    ring.records
+        .iter()
+        .map(|(at, record)| with_block(at.0, show::fence_record(record)))
+        .collect()
+}
+
 fn with_block(at: u64, mut value: Value) -> Value {
     value["block"] = json!(at);
     value
@@ -177,7 +192,7 @@ fn block_lines(block: &Value) -> Vec<String> {
     let nested = ["log", "records"];
     let mut lines = vec![format!(
         "  block {at}: {}",
-        fields(block, &["block", "log", "records"])
+        fields(block, &[&["block"][..], &nested, &show::FIRST_NAMES].concat())
     )];
     for list in nested.iter().filter_map(|name| block[name].as_array()) {
         lines.extend(list.iter().map(|item| format!("    {}", fields(item, &[]))));

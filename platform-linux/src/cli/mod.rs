@@ -12,6 +12,7 @@ mod metadata;
 mod mount;
 mod mount_args;
 mod panic;
+mod rekey;
 mod rescue_journal;
 mod run;
 mod service;
@@ -19,6 +20,7 @@ mod set_quorum_count;
 mod show;
 mod size;
 mod status;
+mod upgrade;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -76,11 +78,14 @@ enum Command {
     Lock(kv::lock::Args),
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
+    Upgrade(upgrade::Args),
     RescueJournal(rescue_journal::Args),
     Fence(fence::Args),
     FenceKill(fence_kill::Args),
     #[command(hide = true)]
     Generate(generate::Args),
+    #[command(hide = true)]
+    Rekey(rekey::Args),
 }
 
 /// Runs the command line of this process.
@@ -104,7 +109,7 @@ pub fn main() -> ExitCode {
         Err(why) => return Exit::Usage.because(why).into(),
     };
     let parsed = help::shorten(command())
-        .try_get_matches_from(arguments)
+        .try_get_matches_from(&arguments)
         .and_then(|matches| Cli::from_arg_matches(&matches));
     let cli = match parsed {
         Ok(cli) => cli,
@@ -122,6 +127,11 @@ pub fn main() -> ExitCode {
             return Exit::Usage.because(file.locate(&words)).into();
         }
         Err(error) => {
+            if !error.use_stderr()
+                && let Err(why) = kv::hyphens::refuse_stray_help(&command(), &arguments[1..])
+            {
+                return Exit::Usage.because(why).into();
+            }
             // Help and version also come as errors. clap knows which stream each belongs on.
             let _ = error.print();
             return if error.use_stderr() {
@@ -143,6 +153,8 @@ pub fn main() -> ExitCode {
         Command::Lock(args) => return kv::lock::run(&args),
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
+        Command::Upgrade(args) => upgrade::run(&args),
+        Command::Rekey(args) => rekey::run(&args),
         Command::RescueJournal(args) => rescue_journal::run(&args),
         Command::Fence(args) => fence::run(&args),
         Command::Generate(args) => generate::run(&args),

@@ -1,5 +1,7 @@
 //! Parts of volumes as JSON, the same for every command.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::Mark;
 use ostrakon_core::format::{ClientRecord, FenceParam, LogEntry, QuorumHead, SuperBlock, VoteKind};
@@ -8,8 +10,12 @@ use ostrakon_core::superblock::Copies;
 use serde_json::{Value, json};
 
 use crate::fence::published;
+use crate::offline::first_layout::FenceRecord;
 use crate::report::ballot;
 use crate::untrusted::printable;
+
+/// The first release's names for `silent_up_to` and `unreachable`. JSON has them too, for scripts.
+pub(super) const FIRST_NAMES: [&str; 2] = ["fenced", "barren"];
 
 /// Moves to the top, clears the rest of each line, and then everything below. This avoids flicker.
 pub(super) fn whole_screen(text: &str) -> String {
@@ -32,6 +38,7 @@ pub(super) fn super_block(state: &SuperBlock) -> Value {
         "seq": state.seq,
         "quorum_count": state.quorum_count,
         "silent_up_to": mark(state.silent_up_to),
+        "fenced": mark(state.silent_up_to),
         "server": state.server.map(ballot),
         "server_addr": state.server_addr.map(|addr| addr.to_string()),
         "unmount_barrier": state.unmount_barrier,
@@ -83,6 +90,29 @@ pub(super) fn log_entry(entry: &LogEntry) -> Value {
     })
 }
 
+pub(super) fn fence_record(record: &FenceRecord) -> Value {
+    /// The end of the year 9999. RFC 3339 has no later time.
+    const UNIX_S_MAX: u64 = 253_402_300_799;
+    let at = (1..=UNIX_S_MAX)
+        .contains(&record.unix_s)
+        .then(|| UNIX_EPOCH + Duration::from_secs(record.unix_s));
+    json!({
+        "seq": record.seq,
+        "at": at.map(|at| humantime::format_rfc3339_seconds(at).to_string()),
+        "victim": record.victim.to_string(),
+        "term": (record.term.0 > 0).then_some(record.term.0),
+        "host": format!("{:016x}", record.host),
+        "addr": record.addr.map(|addr| addr.to_string()),
+        "by": ballot(record.by),
+        "why": record.why,
+        "how": record.how,
+        "method": printable(&record.method),
+        "result": record.result,
+        "attempts": record.attempts,
+        "others": record.others,
+    })
+}
+
 pub(super) const fn vote_kind(kind: VoteKind) -> &'static str {
     match kind {
         VoteKind::Vote => "vote",
@@ -106,6 +136,7 @@ pub(super) fn quorum_head(head: &QuorumHead) -> Value {
         "won": head.won,
         "sealed": head.sealed,
         "unreachable": head.unreachable,
+        "barren": head.unreachable,
         "round": head.round,
         "answer": head.answer.map(|answer| json!({
             "voters": answer.voters,

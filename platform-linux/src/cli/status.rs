@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::service::file::ServiceFile;
 use super::{Exit, service, show};
 use crate::disk::Access;
+use crate::offline::first_layout::FenceRing;
 use crate::offline::{Region, StoreHead, Table, Volume};
 use crate::untrusted::printable_json;
 
@@ -104,6 +105,8 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
             "label": store.layout().as_ref().map(show::store_label),
             "root": store.newest_root().as_ref().map(show::store_root),
         })),
+        "fenced": show::mark(state.silent_up_to),
+        "fences": Vec::from_iter(FenceRing::read(volume).records.iter().map(|(_, record)| show::fence_record(record))),
         "damaged": damaged,
         "read_ms": begun.elapsed().as_secs_f64() * 1_000.0,
     })

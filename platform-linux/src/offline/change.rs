@@ -79,14 +79,9 @@ pub fn quorum_count(path: &Path, count: u16) -> Result<u16, ChangeError> {
 /// mount that starts at this moment on another host. So the election's blocks are read before and
 /// after the change.
 fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, ChangeError> {
-    let device = DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?;
-    match device.hold(Hold::Alone) {
-        Ok(true) => {}
-        Ok(false) => return Err(ChangeError::Held),
-        Err(error) => return Err(io_error(&device, 0, error)),
-    }
-    let mut volume = Volume::on(device)?;
-    check(&volume)?;
+    let mut volume = Volume::on(hold(path)?)?;
+    let region = Region::read(&volume);
+    check_idle(volume.view(), &region, &Table::read(&volume))?;
     let before = *volume.state();
     let mut view = *volume.view();
     // Another host may make another change at this moment. With the same number, neither copy would
@@ -95,7 +90,6 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
     let mut ours = view.state;
     ours.seq += 1;
     change(&mut ours);
-    let region = Region::read(&volume);
     write(volume.device(), &view, change)?;
     volume.reread()?;
     if *volume.state() != ours || Region::read(&volume).blocks != region.blocks {
@@ -104,7 +98,17 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
     Ok(before)
 }
 
-fn io_error(device: &DeviceFile, block: u64, error: IoError) -> ChangeError {
+/// Opens the device for writing, and keeps the mounts of this host away from it.
+pub(super) fn hold(path: &Path) -> Result<DeviceFile, ChangeError> {
+    let device = DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?;
+    match device.hold(Hold::Alone) {
+        Ok(true) => Ok(device),
+        Ok(false) => Err(ChangeError::Held),
+        Err(error) => Err(io_error(&device, 0, error)),
+    }
+}
+
+pub(super) fn io_error(device: &DeviceFile, block: u64, error: IoError) -> ChangeError {
     ChangeError::Volume(OfflineError::Io {
         path: device.path().to_owned(),
         block,
@@ -112,12 +116,12 @@ fn io_error(device: &DeviceFile, block: u64, error: IoError) -> ChangeError {
     })
 }
 
-fn check(volume: &Volume) -> Result<(), ChangeError> {
-    if let Some(ballot) = volume.view().live_server() {
+/// Fails unless the device shows that nobody is mounted.
+pub(super) fn check_idle(view: &SuperView, region: &Region, table: &Table) -> Result<(), ChangeError> {
+    if let Some(ballot) = view.live_server() {
         return Err(ChangeError::ServerLive(ballot));
     }
-    let region = Region::read(volume);
-    if let Some(&ballot) = region.live_entries(volume.view().silent_up_to()).keys().next() {
+    if let Some(&ballot) = region.live_entries(view.silent_up_to()).keys().next() {
         return Err(ChangeError::EntryLive(ballot));
     }
     let damaged = region.damaged().count();
@@ -126,8 +130,7 @@ fn check(volume: &Volume) -> Result<(), ChangeError> {
         let what = format!("{damaged} blocks of the quorum region are damaged, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what));
     }
-    let table = Table::read(volume);
-    let mounted = table.records(volume.state().unmount_barrier);
+    let mounted = table.records(view.state.unmount_barrier);
     let mounted = mounted.filter(|record| !record.evicted).count();
     if mounted > 0 {
         return Err(ChangeError::Mounted(mounted));

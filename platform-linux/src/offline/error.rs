@@ -8,6 +8,7 @@ use ostrakon_core::format::BlockError;
 use ostrakon_core::platform::disk::DiskError;
 use ostrakon_core::superblock::SuperError;
 
+use super::first_layout;
 use crate::disk::{IoError, OpenError};
 
 /// Why a volume cannot be used. The text says what was found, what was expected and what to do.
@@ -44,6 +45,13 @@ pub enum OfflineError {
     },
 }
 
+impl OfflineError {
+    /// Whether the volume has an earlier format, which `ostrakon upgrade` converts.
+    pub fn needs_upgrade(&self) -> bool {
+        matches!(self, Self::Super { error: SuperError::Invalid(copies), .. } if copies.iter().any(first_layout::is_its_super))
+    }
+}
+
 impl fmt::Display for OfflineError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -53,6 +61,11 @@ impl fmt::Display for OfflineError {
                 f,
                 "{} holds no ostrakon volume. If it had one, check its name, its size and its paths. Otherwise stop ostrakon on \
                  every host, and then run `ostrakon format`",
+                path.display()
+            ),
+            Self::Super { path, .. } if self.needs_upgrade() => write!(
+                f,
+                "{0} holds a volume of an earlier format: while nobody is mounted, `ostrakon upgrade {0}` converts it",
                 path.display()
             ),
             Self::Super { path, error } => {

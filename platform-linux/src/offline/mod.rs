@@ -4,15 +4,18 @@
 //! - [`content`]: whether a device is empty.
 //! - [`format`](mod@format): creates a volume.
 //! - [`change`]: changes the number of votes.
+//! - `upgrade`, `first_layout`: convert a volume of an earlier format.
 
 pub mod change;
 pub mod content;
 mod damage;
 mod error;
+pub(crate) mod first_layout;
 pub mod format;
 mod region;
 mod store;
 mod table;
+pub(crate) mod upgrade;
 mod volume;
 
 pub use damage::Damage;

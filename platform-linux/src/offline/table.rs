@@ -3,6 +3,7 @@
 use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::format::{BlockError, CLIENTS_PER_BLOCK, ClientRecord, TableBlock};
 
+use super::volume::Translation;
 use super::{Damage, Volume, checksum};
 
 /// State of one copy of a table block.
@@ -51,9 +52,14 @@ impl TableState {
 impl Table {
     /// Reads the table. A damaged copy is a state and not an error.
     pub fn read(volume: &Volume) -> Self {
+        Self::translated(volume, <[u8]>::to_vec)
+    }
+
+    /// Like [`read`](Self::read), for a table of an earlier format.
+    pub(super) fn translated(volume: &Volume, translate: Translation) -> Self {
         let (first, id) = (volume.state().geometry.clients, volume.state().volume);
         let count = volume.state().geometry.clients_blocks as usize;
-        let judged = volume.read_settled(first, 2 * count, |at, bytes| judge(bytes, at, id));
+        let judged = volume.read_settled(first, 2 * count, |at, bytes| judge(&translate(bytes), at, id));
         let copies: Vec<_> = judged
             .into_iter()
             .map(|judged| judged.unwrap_or_else(CopyState::Damaged))

@@ -22,11 +22,15 @@ const SETTLE_TIME: Duration = Duration::from_millis(5);
 /// [`SETTLE_TIME`].
 const READINGS_MAX: usize = 20;
 
+/// Turns a block of an earlier format into one of the newest.
+pub(super) type Translation = fn(&[u8]) -> Vec<u8>;
+
 /// A device with a volume, and the super block read when it was opened.
 #[derive(Debug)]
 pub struct Volume {
     device: DeviceFile,
     view: SuperView,
+    translate_super: Translation,
 }
 
 impl Volume {
@@ -38,11 +42,16 @@ impl Volume {
 
     /// Reads the super block of an open device.
     pub fn on(device: DeviceFile) -> Result<Self, OfflineError> {
+        Self::translated(device, <[u8]>::to_vec)
+    }
+
+    /// Like [`on`](Self::on), for a super block of an earlier format.
+    pub(super) fn translated(device: DeviceFile, translate_super: Translation) -> Result<Self, OfflineError> {
         let blocks = size_blocks(&device)?;
         if blocks <= SUPER_COPIES[1].0 {
             return Err(OfflineError::NotAVolume(device.path().to_owned()));
         }
-        let view = read_super(&device)?;
+        let view = read_super(&device, translate_super)?;
         let expected = view.state.geometry.total_blocks();
         if expected > blocks {
             return Err(OfflineError::Truncated {
@@ -51,7 +60,11 @@ impl Volume {
                 expected,
             });
         }
-        Ok(Self { device, view })
+        Ok(Self {
+            device,
+            view,
+            translate_super,
+        })
     }
 
     /// The result of reading the super block.
@@ -76,7 +89,7 @@ impl Volume {
 
     /// Reads the super block again.
     pub fn reread(&mut self) -> Result<(), OfflineError> {
-        self.view = read_super(&self.device)?;
+        self.view = read_super(&self.device, self.translate_super)?;
         Ok(())
     }
 
@@ -133,7 +146,7 @@ pub(super) fn size_blocks(device: &DeviceFile) -> Result<u64, OfflineError> {
     Ok(bytes / BLOCK_BYTES as u64)
 }
 
-fn read_super(device: &DeviceFile) -> Result<SuperView, OfflineError> {
+fn read_super(device: &DeviceFile, translate: Translation) -> Result<SuperView, OfflineError> {
     let mut reader = SuperReader::new(None);
     let mut buffer = AlignedBuffer::blocks(1);
     reader.start();
@@ -144,8 +157,9 @@ fn read_super(device: &DeviceFile) -> Result<SuperView, OfflineError> {
             unreachable!("a running reader asks for a read, not for {request:?}");
         };
         let read = device.read_at(first, buffer.bytes_mut());
+        let block = translate(buffer.bytes());
         let outcome = match read {
-            Ok(()) => DiskOutcome::Read(buffer.bytes()),
+            Ok(()) => DiskOutcome::Read(&block),
             Err(error) => DiskOutcome::Failed(error.class()),
         };
         let judged = reader.handle_disk(id, outcome, checksum);

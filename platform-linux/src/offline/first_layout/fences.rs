@@ -1,0 +1,125 @@
+//! The fence records of the first layout. An upgrade leaves them in place, and nothing adds to them.
+
+use std::net::{SocketAddr, SocketAddrV6};
+
+use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term, VolumeId};
+use serde::Serialize;
+
+use super::is_whole;
+use crate::offline::Volume;
+
+const RING_BLOCKS: usize = 32;
+
+/// The magic number, version 1 and kind 5, which follow the checksum.
+const HEADING: &[u8; 8] = b"OSTR\x01\0\x05\0";
+
+/// One mount that a leader has silenced, or has tried to.
+#[derive(Clone, Debug)]
+pub(crate) struct FenceRecord {
+    /// The newest record has the highest number.
+    pub(crate) seq: u64,
+    pub(crate) victim: Rid,
+    /// 0 if the victim was never elected.
+    pub(crate) term: Term,
+    pub(crate) host: u64,
+    pub(crate) addr: Option<SocketAddr>,
+    pub(crate) by: Ballot,
+    /// 0 if the leader had no calendar.
+    pub(crate) unix_s: u64,
+    pub(crate) attempts: u32,
+    /// Further victims, which have no record of their own.
+    pub(crate) others: u32,
+    pub(crate) why: Reason,
+    pub(crate) how: Way,
+    pub(crate) result: Outcome,
+    pub(crate) method: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Reason {
+    Predecessor,
+    Place,
+    Absent,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Way {
+    Fence,
+    Lease,
+    Evicted,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Outcome {
+    Done,
+    Failed,
+}
+
+/// The valid records of a volume, the newest first.
+#[derive(Debug, Default)]
+pub(crate) struct FenceRing {
+    pub(crate) records: Vec<(BlockNo, FenceRecord)>,
+}
+
+impl FenceRing {
+    /// Only an upgraded volume has a gap for the ring. Others have no records.
+    pub(crate) fn read(volume: &Volume) -> Self {
+        let (geometry, id) = (volume.state().geometry, volume.state().volume);
+        let first = geometry.clients.0 + 2 * u64::from(geometry.clients_blocks);
+        if geometry.reserved.0 != first + RING_BLOCKS as u64 {
+            return Self::default();
+        }
+        let judge = |at, bytes: &[u8]| Ok(decode(bytes, at, id).map(|record| (at, record)));
+        let blocks = volume.read_settled(BlockNo(first), RING_BLOCKS, judge);
+        let mut records = Vec::from_iter(blocks.into_iter().flatten().flatten());
+        records.sort_by_key(|(_, record)| std::cmp::Reverse(record.seq));
+        Self { records }
+    }
+}
+
+fn field<const BYTES: usize>(block: &[u8], offset: usize) -> [u8; BYTES] {
+    std::array::from_fn(|index| block[offset + index])
+}
+
+/// The choices are numbered from 1.
+fn choice<T: Copy>(number: u8, choices: &[T]) -> Option<T> {
+    choices.get(usize::from(number).checked_sub(1)?).copied()
+}
+
+/// `None` for a block that is empty or damaged. docs/internals/formats.md has the offsets.
+fn decode(block: &[u8], at: BlockNo, volume: VolumeId) -> Option<FenceRecord> {
+    let long = |offset| u64::from_le_bytes(field(block, offset));
+    let short = |offset| u32::from_le_bytes(field(block, offset));
+    if !is_whole(block) || field(block, 4) != *HEADING || field(block, 16) != volume.0 || long(32) != at.0 {
+        return None;
+    }
+    let port = u16::from_le_bytes(field(block, 98));
+    Some(FenceRecord {
+        seq: long(64),
+        term: Term(long(72)),
+        victim: Rid::new(long(80))?,
+        host: long(88),
+        addr: match block[96] {
+            4 => Some((field::<4>(block, 104), port).into()),
+            6 => Some(SocketAddrV6::new(field::<16>(block, 104).into(), port, 0, short(100)).into()),
+            _ => None,
+        },
+        by: Ballot {
+            term: Term(long(120)),
+            rid: Rid::new(long(128))?,
+        },
+        unix_s: long(136),
+        attempts: short(144),
+        others: short(148),
+        why: choice(block[152], &[Reason::Predecessor, Reason::Place, Reason::Absent])?,
+        how: choice(block[153], &[Way::Fence, Way::Lease, Way::Evicted])?,
+        result: choice(block[154], &[Outcome::Done, Outcome::Failed])?,
+        method: field::<16>(block, 160)
+            .into_iter()
+            .take_while(|&byte| byte != 0)
+            .collect(),
+    })
+}

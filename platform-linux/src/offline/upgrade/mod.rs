@@ -1,0 +1,158 @@
+//! Converts a volume of an earlier format, while nobody is mounted.
+//!
+//! A volume of the first layout takes three steps. Each write is durable before the next begins.
+//!
+//! 1. *Close* both copies of the super block, so that no release can mount. Without this step, an
+//!    old host could believe one copy while a new host believes the other.
+//! 2. Empty the client table, whose records have another form.
+//! 3. Write both copies in format 1.
+//!
+//! The quorum region and the state in the super block stay as they are. So no term goes back, and
+//! no leader that needs a fence is forgotten. After a power cut, the same steps run again.
+
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::format::{SUPER_COPIES, SuperBlock, encode_table_block};
+use ostrakon_core::superblock::Copies;
+
+use super::change::{self, ChangeError};
+use super::{CopyState, Region, Table, Volume, checksum, first_layout};
+use crate::disk::{Access, AlignedBuffer, DeviceFile, IoError};
+
+/// How the command knows that nobody is mounted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Idle {
+    /// The device must show it.
+    ShownByDevice,
+    /// The operator says that the mounts which the device names have ended.
+    Confirmed,
+}
+
+/// What an upgrade has done.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Upgrade {
+    Converted,
+    /// The volume has the newest format.
+    Needless,
+}
+
+/// Writes one block durably. Tests cut the power in it.
+type Write<'a> = dyn FnMut(&DeviceFile, BlockNo, &[u8]) -> Result<(), IoError> + 'a;
+
+pub(crate) fn upgrade(path: &Path, idle: Idle) -> Result<Upgrade, ChangeError> {
+    upgrade_by(path, idle, &mut write_durably)
+}
+
+fn write_durably(device: &DeviceFile, at: BlockNo, block: &[u8]) -> Result<(), IoError> {
+    let mut buffer = AlignedBuffer::blocks(1);
+    buffer.bytes_mut().copy_from_slice(block);
+    device.write_at(at, buffer.bytes(), true)
+}
+
+fn upgrade_by(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
+    match Volume::open(path, Access::Read) {
+        Err(error) if error.needs_upgrade() => convert(path, idle, write),
+        Err(error) => Err(error.into()),
+        Ok(volume) if lacks_a_copy(&volume) => finish(path, write),
+        Ok(_) => Ok(Upgrade::Needless),
+    }
+}
+
+fn convert(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
+    let mut volume = Volume::translated(change::hold(path)?, first_layout::translate_super)?;
+    let region = Region::read(&volume);
+    let table = Table::translated(&volume, first_layout::translate_table);
+    if idle == Idle::ShownByDevice {
+        check_idle(&volume, &region, &table)?;
+    }
+    let (state, first) = (*volume.state(), volume.view().first_to_write());
+    let supers = [first, 1 - first].map(|copy| super_copy(&state, copy));
+    let closed = supers
+        .iter()
+        .map(|(at, block)| (*at, first_layout::closed_super(block)));
+    write_all(&volume, closed, write)?;
+    // An old voter may have read the super block just before it was closed.
+    volume.reread()?;
+    if *volume.state() != state || Region::read(&volume).blocks != region.blocks {
+        return Err(ChangeError::Changed);
+    }
+    write_all(&volume, emptied(&table, &state).into_iter().chain(supers), write)?;
+    Ok(Upgrade::Converted)
+}
+
+/// Whether the volume looks as if only the last write of a conversion were missing.
+fn lacks_a_copy(volume: &Volume) -> bool {
+    matches!(volume.view().copies, Copies::Only(_))
+        && !volume.state().alone
+        && check_idle(volume, &Region::read(volume), &Table::read(volume)).is_ok()
+}
+
+/// A clean stop counts only in both copies. With one, the next leader would fence a healthy host.
+fn finish(path: &Path, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
+    let volume = Volume::on(change::hold(path)?)?;
+    if !lacks_a_copy(&volume) {
+        return Err(ChangeError::Changed);
+    }
+    write_all(
+        &volume,
+        [super_copy(volume.state(), volume.view().first_to_write())],
+        write,
+    )?;
+    Ok(Upgrade::Converted)
+}
+
+fn check_idle(volume: &Volume, region: &Region, table: &Table) -> Result<(), ChangeError> {
+    let mut view = *volume.view();
+    // A power cut in an earlier run may have destroyed one copy of a complete clean stop.
+    if matches!(view.copies, Copies::Only(_)) {
+        view.copies = Copies::Equal;
+    }
+    change::check_idle(&view, region, table)
+}
+
+fn super_copy(state: &SuperBlock, copy: usize) -> (BlockNo, Vec<u8>) {
+    let mut block = vec![0; BLOCK_BYTES];
+    state.encode(SUPER_COPIES[copy], checksum, &mut block);
+    (SUPER_COPIES[copy], block)
+}
+
+/// Empty copies for each block that has a record or damage. The older copy comes first, so that a
+/// torn write cannot bring back a deleted record.
+fn emptied(table: &Table, state: &SuperBlock) -> Vec<(BlockNo, Vec<u8>)> {
+    let is_empty = |copy: &CopyState| matches!(copy, CopyState::Valid { records, .. } if records.iter().all(Option::is_none));
+    let mut writes = Vec::new();
+    for pair in table
+        .blocks
+        .iter()
+        .filter(|pair| !pair.copies.iter().all(is_empty))
+    {
+        let seqs = pair.copies.each_ref().map(|copy| match copy {
+            CopyState::Valid { seq, .. } => Some(*seq),
+            CopyState::Damaged(_) => None,
+        });
+        let older = usize::from(seqs[1] < seqs[0]);
+        let seq = seqs[1 - older].unwrap_or(0).saturating_add(1);
+        for at in [pair.at[older], pair.at[1 - older]] {
+            let mut block = vec![0; BLOCK_BYTES];
+            encode_table_block(seq, std::iter::empty(), at, state.volume, checksum, &mut block);
+            writes.push((at, block));
+        }
+    }
+    writes
+}
+
+fn write_all(
+    volume: &Volume,
+    blocks: impl IntoIterator<Item = (BlockNo, Vec<u8>)>,
+    write: &mut Write<'_>,
+) -> Result<(), ChangeError> {
+    let device = volume.device();
+    blocks.into_iter().try_for_each(|(at, block)| {
+        write(device, at, &block).map_err(|error| change::io_error(device, at.0, error))
+    })
+}

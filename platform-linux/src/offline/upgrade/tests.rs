@@ -1,0 +1,121 @@
+use std::fs;
+
+use ostrakon_harness::released;
+use tempfile::NamedTempFile;
+
+use super::*;
+
+/// What becomes of the write during which the power fails.
+#[derive(Clone, Copy, Debug)]
+enum Fate {
+    Lost,
+    Destroyed,
+}
+
+fn image(name: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, released::stored(name).unwrap()).unwrap();
+    file
+}
+
+/// Whether the run had this many writes, and so was cut.
+fn cut(path: &Path, idle: Idle, mut writes: usize, fate: Fate) -> bool {
+    let mut is_cut = false;
+    let outcome = upgrade_by(path, idle, &mut |device, at, block| {
+        is_cut = writes == 0;
+        if !is_cut {
+            writes -= 1;
+            return write_durably(device, at, block);
+        }
+        if let Fate::Destroyed = fate {
+            write_durably(device, at, &[0x5a; BLOCK_BYTES])?;
+        }
+        // Fails, because the block is behind the end of the image.
+        device.read_at(BlockNo(1 << 30), AlignedBuffer::blocks(1).bytes_mut())
+    });
+    assert_eq!(outcome.is_err(), is_cut, "{outcome:?}");
+    is_cut
+}
+
+/// Whether the first release would believe a copy of the super block: its ring is in place.
+fn is_open_to_old_hosts(path: &Path) -> bool {
+    let bytes = fs::read(path).unwrap();
+    SUPER_COPIES.iter().any(|at| {
+        let copy = &bytes[at.0 as usize * BLOCK_BYTES..];
+        &copy[4..8] == b"OSTR" && u64::from_le_bytes(copy[176..184].try_into().unwrap()) > 128
+    })
+}
+
+#[test]
+fn an_upgrade_runs_again_after_a_power_cut_at_any_write() {
+    std::thread::scope(|scope| {
+        for (name, idle) in [
+            ("5e30c49/clean.img", Idle::ShownByDevice),
+            ("5e30c49/killed.img", Idle::Confirmed),
+        ] {
+            for fate in [Fate::Lost, Fate::Destroyed] {
+                scope.spawn(move || cut_at_each_write(name, idle, fate));
+            }
+        }
+    });
+}
+
+fn cut_at_each_write(name: &str, idle: Idle, fate: Fate) {
+    let original = image(name);
+    let device = DeviceFile::open(original.path(), Access::Read).unwrap();
+    let old = Volume::translated(device, first_layout::translate_super).unwrap();
+    for writes in 0..=6 {
+        let (file, case) = (image(name), format!("{name}, {fate:?} after {writes} writes"));
+        assert_eq!(cut(file.path(), idle, writes, fate), writes < 6, "{case}");
+        let is_open_to_both =
+            is_open_to_old_hosts(file.path()) && Volume::open(file.path(), Access::Read).is_ok();
+        assert!(!is_open_to_both, "{case}");
+        // The first write of the next run must spare the only valid copy.
+        cut(file.path(), idle, 0, fate);
+        upgrade(file.path(), idle).expect(&case);
+        let new = Volume::open(file.path(), Access::Read).expect(&case);
+        assert_eq!(new.state(), old.state(), "{case}");
+        assert_eq!(new.view().silent_up_to(), old.view().silent_up_to(), "{case}");
+        assert_eq!(Region::read(&new).blocks, Region::read(&old).blocks, "{case}");
+        let table = Table::read(&new);
+        assert_eq!(
+            (table.damaged().count(), table.records(0).count()),
+            (0, 0),
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn a_voter_that_starts_during_an_upgrade_stops_it() {
+    let file = image("5e30c49/clean.img");
+    let outcome = upgrade_by(file.path(), Idle::ShownByDevice, &mut |device, at, block| {
+        write_durably(device, BlockNo(64), block)?;
+        write_durably(device, at, block)
+    });
+    assert!(matches!(outcome, Err(ChangeError::Changed)), "{outcome:?}");
+    assert!(
+        Volume::open(file.path(), Access::Read)
+            .unwrap_err()
+            .needs_upgrade()
+    );
+}
+
+#[test]
+fn a_damaged_copy_is_not_converted_into_a_valid_one() {
+    let file = image("5e30c49/clean.img");
+    let mut bytes = fs::read(&file).unwrap();
+    // A higher `seq` and another quorum count.
+    for offset in [66, 136] {
+        bytes[SUPER_COPIES[0].0 as usize * BLOCK_BYTES + offset] ^= 4;
+    }
+    fs::write(&file, bytes).unwrap();
+    upgrade(file.path(), Idle::ShownByDevice).unwrap();
+    assert_eq!(
+        Volume::open(file.path(), Access::Read)
+            .unwrap()
+            .state()
+            .quorum_count,
+        2
+    );
+}
