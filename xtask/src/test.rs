@@ -1,7 +1,6 @@
 //! `cargo xtask test`: runs every test of the workspace, then lists skipped tests and why.
 
 use std::io::{BufRead, BufReader};
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ostrakon_harness::cargo::{cargo, target_folder};
@@ -18,10 +17,10 @@ many tests passed, and each test that could not run on this machine with the rea
 /// Sums over all suites.
 #[derive(Default, Debug, PartialEq, Eq)]
 struct Totals {
-    suites: u32,
-    passed: u32,
-    failed: u32,
-    ignored: u32,
+    suites: usize,
+    passed: usize,
+    failed: usize,
+    ignored: usize,
 }
 
 /// Runs every test. The arguments go to `cargo test`.
@@ -33,11 +32,8 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     command.args(arguments).env(skipped::FILE_VARIABLE, &reasons);
     let mut totals = Totals::default();
     let outcome = follow(&mut command, |line| totals.add(line));
-    print_skipped(&reasons)?;
-    println!(
-        "In all {} suites: {} passed; {} failed; {} ignored",
-        totals.suites, totals.passed, totals.failed, totals.ignored
-    );
+    let reasons = std::fs::read_to_string(&reasons).during(format!("reading {}", reasons.display()))?;
+    println!("\n{}", totals.report(&reasons));
     outcome
 }
 
@@ -66,7 +62,7 @@ impl Totals {
             let Some((number, what)) = count.split_once(' ') else {
                 continue;
             };
-            let number: u32 = number.parse().unwrap_or(0);
+            let number: usize = number.parse().unwrap_or(0);
             match what {
                 "passed" => self.passed += number,
                 "failed" => self.failed += number,
@@ -75,20 +71,21 @@ impl Totals {
             }
         }
     }
-}
 
-fn print_skipped(reasons: &Path) -> Result<()> {
-    let text = std::fs::read_to_string(reasons).during(format!("reading {}", reasons.display()))?;
-    let mut lines: Vec<&str> = text.lines().collect();
-    lines.sort_unstable();
-    println!(
-        "\nSkipped on this machine: {}",
-        if lines.is_empty() { "nothing" } else { "" }
-    );
-    for line in lines {
-        println!("  {line}");
+    /// The reasons for skipped tests, and the closing line. Cargo counts a skipped test as passed.
+    fn report(&self, reasons: &str) -> String {
+        let (skipped, reasons) = skipped::read(reasons);
+        let list = String::from_iter(
+            reasons
+                .iter()
+                .map(|reason| format!("Skipped on this machine: {reason}\n")),
+        );
+        let (passed, skipped) = (self.passed.saturating_sub(skipped), skipped + self.ignored);
+        format!(
+            "{list}In all {} suites:\n{passed} passed, {} failed, {skipped} skipped",
+            self.suites, self.failed
+        )
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -111,5 +108,14 @@ mod tests {
             ignored: 1,
         };
         assert_eq!(totals, expected);
+    }
+
+    #[test]
+    fn a_skipped_test_counts_once_and_not_as_passed() {
+        let mut totals = Totals::default();
+        totals.add("test result: ok. 9 passed; 0 failed; 1 ignored");
+        let report = totals.report("one\tno root\none\tno btrfs\ntwo\tno root\n");
+        assert_eq!(report.lines().last(), Some("7 passed, 0 failed, 3 skipped"));
+        assert_eq!(report.matches("no root").count(), 1);
     }
 }

@@ -3,6 +3,7 @@
 //! `cargo test` hides the output of passing tests. So the reasons go to a file, which `cargo xtask
 //! test` names in the environment. It prints them when all tests are done.
 
+use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::Path;
@@ -27,6 +28,14 @@ pub fn note(test: &str, reason: &str) {
     let line = format!("{test}: {reason}");
     eprintln!("skipped {line}");
     if let Some(path) = std::env::var_os(FILE_VARIABLE) {
+        // One test may note several reasons, and several tests the same one.
+        let thread = std::thread::current();
+        let line = format!(
+            "{} {:?}\t{}",
+            std::process::id(),
+            thread.id(),
+            line.replace('\n', " ")
+        );
         let written = OpenOptions::new()
             .create(true)
             .append(true)
@@ -37,6 +46,12 @@ pub fn note(test: &str, reason: &str) {
             eprintln!("cannot note it in {}: {error}", path.display());
         }
     }
+}
+
+/// The number of tests in a file of reasons, and the different reasons in it.
+pub fn read(text: &str) -> (usize, BTreeSet<&str>) {
+    let (tests, reasons): (BTreeSet<&str>, _) = text.lines().filter_map(|line| line.split_once('\t')).unzip();
+    (tests.len(), reasons)
 }
 
 /// Why nothing can be built for `target` here, and what to do. `None` if its libraries are
