@@ -146,9 +146,6 @@ impl Bare {
     }
 
     fn build(&self) -> Result<PathBuf> {
-        if let Some(reason) = self.missing()? {
-            return Err(Failure::new(reason));
-        }
         succeed(&mut self.cargo("build"))?;
         Ok(target_folder()
             .join("qemu")
@@ -157,11 +154,23 @@ impl Bare {
             .join(self.name))
     }
 
-    /// What is not installed, and the command that installs it.
-    fn missing(&self) -> Result<Option<String>> {
-        let Self { qemu, package, .. } = self;
+    /// Adds Rust's target. Returns all that is still missing, each with the command that installs it.
+    fn prepare(&self) -> Result<Vec<String>> {
+        let Self {
+            qemu,
+            package,
+            target,
+            ..
+        } = self;
+        if without_target(target)?.is_some() && is_there("rustup") {
+            // If this fails, the target is named as missing.
+            let _ = succeed(Command::new("rustup").args(["target", "add", target]));
+        }
         let how = format!("{qemu} is not installed (Debian: apt-get install {package})");
-        Ok(without_target(self.target)?.or((!is_there(qemu)).then_some(how)))
+        Ok(without_target(target)?
+            .into_iter()
+            .chain((!is_there(qemu)).then_some(how))
+            .collect())
     }
 }
 
@@ -206,13 +215,20 @@ impl Options {
 }
 
 fn show(options: Options) -> Result<()> {
-    let program = |needed: bool, bare: &Bare| if needed { bare.build() } else { Ok(PathBuf::new()) };
-    let image = program(!options.pair && options.voters + options.clients > 0, &IMAGE)?;
-    let board = if options.pair {
-        PAIR.build()?
-    } else {
-        program(options.boards > 0, &BOARD)?
-    };
+    let image = (!options.pair && options.voters + options.clients > 0).then_some(&IMAGE);
+    let board = options
+        .pair
+        .then_some(&PAIR)
+        .or((options.boards > 0).then_some(&BOARD));
+    let missing = image
+        .into_iter()
+        .chain(board)
+        .map(Bare::prepare)
+        .collect::<Result<Vec<_>>>()?
+        .concat();
+    ensure(missing.is_empty(), || missing.join("\n"))?;
+    let program = |bare: Option<&Bare>| bare.map_or_else(|| Ok(PathBuf::new()), Bare::build);
+    let (image, board) = (program(image)?, program(board)?);
     let mut story = Story::new(new_volume(options, &image)?, &[]);
     for (name, count, machine, votes) in options.hosts() {
         for number in 1..=count {
@@ -410,13 +426,14 @@ pub(crate) fn firmware(check: bool) -> Result<()> {
 
 /// Lints a program. Returns whether it can run here. If not, prints what is missing.
 fn lint(bare: &Bare, verbs: &[&str]) -> Result<bool> {
+    let missing = bare.prepare()?;
     if without_target(bare.target)?.is_none() {
         for verb in verbs {
             succeed(bare.cargo(verb).args(["--", "-D", "warnings"]))?;
         }
     }
-    let missing = bare.missing()?;
-    Ok(missing.inspect(|reason| println!("SKIPPED {reason}")).is_none())
+    missing.iter().for_each(|reason| println!("SKIPPED {reason}"));
+    Ok(missing.is_empty())
 }
 
 /// Core's conformance test must pass with one disk in both slots, and fail with two disks. Then the
