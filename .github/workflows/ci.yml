@@ -6,4 +6,6 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The step `api` reads the released commit.
       - run: .ci/run

@@ -40,6 +40,7 @@ Try on other platforms:
 
 Ship:
   package   a Debian package
+  release   upgrades from released commits, and each way to install
 
 Exit codes: 0 success, 1 failure, 2 usage error. A command that runs another program passes its exit code on.
 ";
@@ -81,6 +82,7 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
         "bench" => Command::new(build("ostrakon-bench", !wants_help)?),
         // In the build of the tests: what has grown there has grown in every build.
         "counts" | "size" => Command::new(build(&format!("ostrakon-{name}"), false)?),
+        "release" => Command::new(build("ostrakon-released", false)?),
         "fuzz" => script("tests/fuzz/search.sh"),
         "package" => script("platform-linux/packaging/build-deb.sh"),
         _ => return Err(Failure::usage(format!("there is no command {name}\n\n{HELP}"))),

@@ -91,6 +91,11 @@ const STEPS: &[Step] = &[
         run: || all(cargo_apart("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
     },
     Step {
+        name: "api",
+        about: "the released Rust interface holds, and the released examples compile",
+        run: || with_skips(&mut program("release", &["api"])?),
+    },
+    Step {
         name: "rules-off",
         about: "the simulator finds a violation for each safety rule that is left out of core",
         run: rules_off,
@@ -104,7 +109,15 @@ const STEPS: &[Step] = &[
 
 /// These steps only compute. They run at the lowest priority beside their neighbours in [`WAITING`].
 /// `size` is the first of them, because its builds do not lock the folder of the other builds.
-const COMPUTING: [&str; 6] = ["size", "no-std", "big-endian", "clippy", "doc", "rules-off"];
+const COMPUTING: [&str; 7] = [
+    "size",
+    "no-std",
+    "big-endian",
+    "clippy",
+    "doc",
+    "api",
+    "rules-off",
+];
 
 /// These steps mostly wait for emulated machines or for time-outs.
 const WAITING: [&str; 3] = ["qemu", "firmware", "test"];
@@ -196,8 +209,13 @@ fn cargo_apart(arguments: &str) -> Command {
 
 /// Runs `cargo xtask NAME --check`.
 fn check(name: &str) -> Result<Vec<String>> {
+    with_skips(&mut program(name, &["--check"])?)
+}
+
+/// Runs a command that says what it has skipped.
+fn with_skips(command: &mut Command) -> Result<Vec<String>> {
     let mut skipped = Vec::new();
-    test::follow(&mut program(name, &["--check"])?, |line| {
+    test::follow(command, |line| {
         skipped.extend(line.strip_prefix("SKIPPED ").map(str::to_owned));
     })?;
     Ok(skipped)

@@ -1,0 +1,99 @@
+//! The three ways to install. Each must give a program that formats, elects and keeps a key.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use ostrakon_harness::cargo::{cargo, target_folder, workspace};
+use ostrakon_harness::failure::{During, Result, ensure};
+use ostrakon_harness::processes::{run, succeed};
+use ostrakon_released::Trial;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const CRATES: [&str; 3] = ["ostrakon-core", "ostrakon-c", "ostrakon-linux"];
+
+/// `install` gets an empty folder outside the checkout, and returns the program.
+pub(crate) fn check(install: fn(&Path) -> Result<PathBuf>) -> Result<()> {
+    let folder = tempfile::tempdir().during("making a folder")?;
+    let mut trial = Trial::new(&install(folder.path())?)?;
+    trial.run("format IMAGE --size 16M --quorum-count 1 --store")?;
+    let (_, serving) = trial.elect(2)?;
+    trial.run("kv put IMAGE town Delphi")?;
+    trial.cluster.kill(serving.mount)?;
+    let found = [trial.run("kv get IMAGE town")?, trial.run("--version")?];
+    let expected = ["Delphi".to_owned(), format!("ostrakon {VERSION}")];
+    ensure(found == expected, || {
+        format!("found {found:?}, expected {expected:?}")
+    })
+}
+
+/// Cargo without the settings of the checkout. The installs share their builds of dependencies.
+fn cargo_in(folder: &Path, arguments: &str) -> Command {
+    let mut command = cargo(arguments);
+    command
+        .current_dir(folder)
+        .env("CARGO_TARGET_DIR", target_folder().join("installs"));
+    command
+}
+
+pub(crate) fn from_git(folder: &Path) -> Result<PathBuf> {
+    let url = format!("file://{}", workspace().display());
+    succeed(cargo_in(folder, "install --locked --root . --git").args([&url, "ostrakon-linux"]))?;
+    Ok(folder.join("bin/ostrakon"))
+}
+
+pub(crate) fn from_crates(folder: &Path) -> Result<PathBuf> {
+    succeed(cargo("package --locked").args(CRATES.map(|name| format!("--package={name}"))))?;
+    for name in CRATES.map(|name| format!("{name}-{VERSION}")) {
+        let archive = target_folder().join(format!("package/{name}.crate"));
+        succeed(Command::new("tar").arg("-xf").arg(archive).current_dir(folder))?;
+        has_files(
+            &folder.join(&name),
+            &["README.md", "LICENSE-MIT", "LICENSE-APACHE"],
+        )?;
+        let manifest = std::fs::read_to_string(folder.join(&name).join("Cargo.toml")).during(&name)?;
+        for key in ["keywords", "categories", "[package.metadata.docs.rs]"] {
+            ensure(manifest.contains(key), || format!("{name} lacks {key}"))?;
+        }
+    }
+    // The packaged core stands in for the one of the registry.
+    let core = folder.join(format!("ostrakon-core-{VERSION}"));
+    let mut install = cargo_in(
+        folder,
+        &format!("install --locked --root . --path ostrakon-linux-{VERSION} --config"),
+    );
+    succeed(install.arg(format!("patch.crates-io.ostrakon-core.path='{}'", core.display())))?;
+    Ok(folder.join("bin/ostrakon"))
+}
+
+pub(crate) fn from_debian(folder: &Path) -> Result<PathBuf> {
+    succeed(
+        Command::new("sh")
+            .arg(workspace().join("platform-linux/packaging/build-deb.sh"))
+            .arg(folder),
+    )?;
+    let package = format!(
+        "ostrakon_{VERSION}_{}.deb",
+        run("dpkg", &["--print-architecture"])?
+    );
+    succeed(
+        Command::new("dpkg-deb")
+            .args(["--extract", &package, "installed"])
+            .current_dir(folder),
+    )?;
+    let usr = folder.join("installed/usr");
+    let files = [
+        "lib/systemd/system/ostrakon-run@.service",
+        "share/man/man1/ostrakon.1.gz",
+        "share/bash-completion/completions/ostrakon",
+    ];
+    has_files(&usr, &files)?;
+    Ok(usr.join("bin/ostrakon"))
+}
+
+fn has_files(folder: &Path, names: &[&str]) -> Result<()> {
+    names.iter().try_for_each(|name| {
+        ensure(folder.join(name).is_file(), || {
+            format!("{} lacks {name}", folder.display())
+        })
+    })
+}

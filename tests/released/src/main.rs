@@ -1,0 +1,57 @@
+//! `cargo xtask release`: the long checks of a release.
+
+mod installs;
+mod mixed;
+mod rust_api;
+mod signatures;
+
+use std::process::ExitCode;
+
+use clap::{Parser, ValueEnum};
+use ostrakon_harness::failure::{Result, exit};
+
+/// Checks that this release works beside earlier ones, and that it installs.
+///
+/// The checks need the history of the repository. `git` and `crates` take the last commit.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask release")]
+struct Options {
+    /// The checks to run (default: all)
+    checks: Vec<Check>,
+}
+
+#[derive(Clone, Copy, ValueEnum, Debug)]
+enum Check {
+    /// The released Rust interface holds, and the released examples compile. CI runs this one
+    Api,
+    /// Builds the released commits, and upgrades their clusters
+    Mixed,
+    /// cargo install --git
+    Git,
+    /// cargo package, and cargo install of its crates
+    Crates,
+    /// The Debian package
+    Debian,
+}
+
+fn main() -> ExitCode {
+    let Options { checks } = Options::parse();
+    let checks = if checks.is_empty() {
+        Check::value_variants()
+    } else {
+        &checks
+    };
+    exit(checks.iter().copied().try_for_each(run))
+}
+
+fn run(check: Check) -> Result<()> {
+    match check {
+        Check::Api => rust_api::check(),
+        Check::Mixed => mixed::check(),
+        Check::Git => installs::check(installs::from_git),
+        Check::Crates => installs::check(installs::from_crates),
+        Check::Debian => installs::check(installs::from_debian),
+    }?;
+    println!("{check:?}: ok");
+    Ok(())
+}

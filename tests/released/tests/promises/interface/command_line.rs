@@ -1,0 +1,75 @@
+//! Commands, flags, exit codes and the keys of service files.
+
+use clap::Command;
+use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_linux::cli::{self, Exit};
+use ostrakon_released::Trial;
+
+use super::Facts;
+
+pub(super) fn collect(facts: &mut Facts) {
+    let mut root = cli::command();
+    root.build();
+    add_command(facts, "ostrakon", &root);
+    for exit in [
+        Exit::Done,
+        Exit::Failed,
+        Exit::Usage,
+        Exit::Refused,
+        Exit::NoVolume,
+        Exit::NotClean,
+        Exit::Down,
+        Exit::No,
+        Exit::NoServer,
+        Exit::LockLost,
+        Exit::Salvaged,
+    ] {
+        facts.add(format!("exit {exit:?} = {}", exit as u8));
+    }
+    add_keys(facts);
+}
+
+fn add_command(facts: &mut Facts, path: &str, command: &Command) {
+    facts.add(format!("command {path}"));
+    for argument in command.get_arguments() {
+        let longs = argument
+            .get_long()
+            .into_iter()
+            .chain(argument.get_all_aliases().unwrap_or_default());
+        let names = longs
+            .map(|long| format!("--{long}"))
+            .chain(argument.get_short().map(|short| format!("-{short}")))
+            .chain(argument.get_index().map(|index| format!("#{index}")));
+        let takes_value = argument.get_action().takes_values();
+        for name in names {
+            facts.add(format!(
+                "command {path} {name}{}",
+                if takes_value { " VALUE" } else { "" }
+            ));
+            for choice in argument.get_possible_values() {
+                facts.add(format!("command {path} {name} {}", choice.get_name()));
+            }
+        }
+    }
+    for inner in command
+        .get_subcommands()
+        .filter(|inner| inner.get_name() != "help")
+    {
+        add_command(facts, &format!("{path} {}", inner.get_name()), inner);
+    }
+}
+
+/// The refusal of an unknown key lists the known ones.
+fn add_keys(facts: &mut Facts) {
+    let trial = Trial::new(binary_under_test()).unwrap();
+    for table in ["", "[program]", "[check]", "[[filesystem]]", "[[address]]"] {
+        trial
+            .write("a.toml", format!("{table}\nunheard-of = 1\n"))
+            .unwrap();
+        let message = String::from_utf8(trial.command("run a.toml").output().unwrap().stderr).unwrap();
+        let (_, keys) = message.split_once("expected one of: ").expect(&message);
+        keys.trim()
+            .split(", ")
+            .for_each(|key| facts.add(format!("key {table}{key}")));
+    }
+}

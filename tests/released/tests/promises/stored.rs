@@ -1,0 +1,206 @@
+//! Today's program on the files in `stored/`. What their release read in them is the expected content.
+
+use std::fs;
+
+use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::cluster::event::Kind;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::released::stored;
+use ostrakon_released::Trial;
+use serde_json::Value;
+
+fn open(name: &str) -> Trial {
+    Trial::of_stored(binary_under_test(), &format!("{name}.img")).unwrap()
+}
+
+fn text(name: &str) -> String {
+    String::from_utf8(stored(name).unwrap())
+        .unwrap()
+        .trim()
+        .to_owned()
+}
+
+fn lines(text: &str) -> Value {
+    text.lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap())
+        .collect()
+}
+
+/// Objects may have gained fields. All else must be equal.
+fn assert_holds(found: &Value, expected: &Value, place: &str) {
+    match (found, expected) {
+        (Value::Object(found), Value::Object(expected)) => {
+            for (name, expected) in expected {
+                let place = format!("{place}.{name}");
+                assert_holds(found.get(name).expect(&place), expected, &place);
+            }
+        }
+        (Value::Array(found), Value::Array(expected)) if found.len() == expected.len() => {
+            found
+                .iter()
+                .zip(expected)
+                .for_each(|(found, expected)| assert_holds(found, expected, place));
+        }
+        _ => assert_eq!(found, expected, "{place}"),
+    }
+}
+
+fn assert_status(trial: &Trial, name: &str, except: &[&str]) {
+    let mut expected = lines(&text(&format!("{name}.json")))[0].take();
+    for field in ["device", "read_ms"].iter().chain(except) {
+        expected.as_object_mut().unwrap().remove(*field);
+    }
+    assert_holds(&trial.status().unwrap(), &expected, name);
+}
+
+/// Elects a leader in a higher term. A leader of the image that did not stop must be fenced first.
+fn assert_elects(trial: &mut Trial) {
+    let before = trial.status().unwrap();
+    let old = &before["server"];
+    if old["live"] == true {
+        trial
+            .run(&format!(
+                "fence IMAGE {} --confirmed",
+                old["rid"].as_str().unwrap()
+            ))
+            .unwrap();
+    }
+    let (_, serving) = trial.elect(before["quorum_count"].as_u64().unwrap()).unwrap();
+    assert!(serving.event.term > old["term"].as_u64());
+    let events = trial.cluster.log().since(Mark::START);
+    let mut fences = events.iter().filter(|record| record.event.kind == Kind::Fenced);
+    assert_eq!(
+        old["live"],
+        fences.any(|record| record.event.object["victim_rid"] == old["rid"])
+    );
+}
+
+/// Returns the message, and checks that the image is unchanged.
+fn refusal(trial: &Trial, line: &str, code: i32) -> String {
+    let before = fs::read(trial.cluster.image()).unwrap();
+    let output = trial.command(line).output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    assert!(before == fs::read(trial.cluster.image()).unwrap(), "{line}");
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+#[test]
+fn each_command_names_the_upgrade_for_the_first_layout() {
+    let trial = open("5e30c49/clean");
+    let remedy = format!("`ostrakon upgrade {}`", trial.cluster.image().display());
+    let voter = format!(
+        "IMAGE --server-addr {} --fence lease --disk none -- true",
+        trial.cluster.free_addr().unwrap()
+    );
+    let commands = [
+        "status IMAGE",
+        "status IMAGE --service",
+        "dump IMAGE",
+        "dump IMAGE super",
+        "mount IMAGE",
+        "rekey IMAGE",
+        "set-quorum-count IMAGE 1",
+        "fence IMAGE 1 --confirmed",
+        "kv get IMAGE key",
+        "kv export IMAGE",
+        "lock IMAGE name -- true",
+        "move IMAGE",
+        "standby IMAGE",
+        "maintenance IMAGE",
+        "cleanup IMAGE",
+        &format!("run {voter}"),
+    ];
+    for (line, code) in commands
+        .into_iter()
+        .map(|line| (line, 4))
+        .chain([("format IMAGE --quorum-count 1 --clients-max 40", 3)])
+    {
+        let message = refusal(&trial, line, code);
+        assert!(
+            message.contains(&remedy) && message.lines().count() == 1,
+            "{line}: {message}"
+        );
+    }
+    assert!(refusal(&trial, &format!("check {voter}"), 4).contains(&remedy));
+}
+
+#[test]
+fn the_first_layout_is_whole_after_its_upgrade() {
+    let mut trial = open("5e30c49/clean");
+    trial.run("upgrade IMAGE").unwrap();
+    assert_status(&trial, "5e30c49/clean", &[]);
+    let dump = lines(&trial.run("dump IMAGE fences --json").unwrap());
+    assert!(dump[0]["fences"][0]["victim"].is_string());
+    assert_holds(&dump[0]["fences"], &trial.status().unwrap()["fences"], "dump");
+    assert!(trial.run("rekey IMAGE").unwrap().contains("each election"));
+    assert!(refusal(&trial, "upgrade IMAGE", 0).contains("already"));
+    assert_elects(&mut trial);
+}
+
+#[test]
+fn an_upgrade_forgets_no_leader_that_may_live() {
+    let mut trial = open("5e30c49/killed");
+    assert!(refusal(&trial, "upgrade IMAGE", 3).contains("--confirmed"));
+    trial.run("upgrade IMAGE --confirmed").unwrap();
+    assert_status(&trial, "5e30c49/killed", &["clients"]);
+    assert_elects(&mut trial);
+}
+
+#[test]
+fn volumes_of_format_1_open_unchanged() {
+    assert_status(&open("c2783ba9/electors"), "c2783ba9/electors", &[]);
+    for name in ["c2783ba9/clean", "c2783ba9/killed"] {
+        let mut trial = open(name);
+        assert_status(&trial, name, &[]);
+        assert_elects(&mut trial);
+    }
+}
+
+fn assert_keys_and_history(trial: &Trial) {
+    for (options, expected) in [("", "keys"), ("--revision 5", "keys-at-5")] {
+        let found = trial
+            .run(&format!("kv get IMAGE '' --prefix --json {options}"))
+            .unwrap();
+        assert_holds(
+            &lines(&found),
+            &lines(&text(&format!("c2783ba9/{expected}.jsonl"))),
+            expected,
+        );
+    }
+    let changes = trial
+        .run("kv watch IMAGE '' --prefix --from 7 --limit 57")
+        .unwrap();
+    assert_eq!(changes, text("c2783ba9/changes.txt"));
+    assert!(
+        trial
+            .run("kv lease list IMAGE")
+            .unwrap()
+            .contains("of 86400000 ms")
+    );
+}
+
+#[test]
+fn stores_of_format_1_open_with_their_history() {
+    for name in ["c2783ba9/store", "c2783ba9/store-killed"] {
+        let mut trial = open(name);
+        assert_status(&trial, name, &[]);
+        assert_elects(&mut trial);
+        assert_keys_and_history(&trial);
+        trial.run("kv put IMAGE town Delphi").unwrap();
+    }
+}
+
+#[test]
+fn an_export_of_format_1_is_imported() {
+    let (mut old, mut new) = (open("c2783ba9/store"), Trial::new(binary_under_test()).unwrap());
+    new.run("format IMAGE --size 8M --quorum-count 1 --store")
+        .unwrap();
+    new.write("export", stored("c2783ba9/export.jsonl").unwrap())
+        .unwrap();
+    old.elect(1).and_then(|_| new.elect(1)).unwrap();
+    new.run("kv import IMAGE export").unwrap();
+    // Keys with a lease are no part of a backup.
+    old.run("kv del IMAGE leased").unwrap();
+    let list = "kv get IMAGE '' --prefix";
+    assert_eq!(new.run(list).unwrap(), old.run(list).unwrap());
+}
