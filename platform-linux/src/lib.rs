@@ -40,6 +40,7 @@ pub mod offline;
 pub mod placement;
 mod processes;
 pub mod program;
+mod remains;
 mod report;
 pub mod runtime;
 mod setup;

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use super::Exit;
 use crate::program::service::rescue_journal;
-use crate::program::{Disks, NoStart, namespace};
+use crate::remains::{Disks, NoStart};
+use crate::sys::devices;
 
 /// Save the journal of an ext4 whose unmount or thaw has failed, before you mount it yourself.
 ///
@@ -21,7 +22,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(Args { device }: &Args) -> Exit {
-    if namespace::block_device(device).is_none() {
+    if devices::block_device(device).is_none() {
         return Exit::Usage.because(format_args!(
             "{device}: no such block device; expected the device of the filesystem"
         ));

@@ -48,6 +48,6 @@ pub(super) fn means(agents: &[&str], runtime: &Path) -> Means {
         volume: VolumeId([1; 16]),
         runtime: RuntimeDir::at(runtime),
         on_deposed: None,
-        disks: crate::program::Disks::All,
+        disks: crate::remains::Disks::All,
     }
 }

@@ -15,10 +15,9 @@ use ostrakon_core::format::ids::{HostId, Rid, WriteNr};
 use super::{FenceAgent, Means};
 use crate::clock;
 use crate::disk::Access;
-use crate::host::hooks;
 use crate::inspect;
 use crate::offline::{Damage, Region, RegionState, Volume};
-use crate::program;
+use crate::remains::{self, hook};
 use crate::runtime::{self, Found, Note};
 
 /// How often the device is checked for writes of the victim.
@@ -112,7 +111,7 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
         return Ok(());
     }
     let noted = means.runtime.mounted(means.volume, victim.ballot.rid);
-    if let Some(held) = program::still_in_use(&noted) {
+    if let Some(held) = remains::still_in_use(&noted) {
         return Err(format!(
             "the victim died on this host, but a device that its program or hook mounted is left: {held}"
         ));
@@ -124,13 +123,13 @@ pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
         return Err(format!(
             "the victim died on this host, and {}. Another host must fence this one. Or stop the resource by hand, then \
              run `ostrakon fence DEVICE {} --confirmed`",
-            program::AGENT_NOT_STOPPED,
+            remains::AGENT_NOT_STOPPED,
             victim.ballot.rid
         ));
     }
     run_on_deposed(means, victim)?;
     let rid = victim.ballot.rid;
-    match program::added_since_note(&means.runtime.note(means.volume, rid, Note::Addresses)) {
+    match remains::addresses::added_since_note(&means.runtime.note(means.volume, rid, Note::Addresses)) {
         Ok(None) => Ok(()),
         Ok(Some(address)) => Err(format!(
             "the victim died on this host, and address {address} was added while its program ran. Remove the address. \
@@ -168,8 +167,8 @@ fn run_on_deposed(means: &Means, victim: &LogEntry) -> Result<(), String> {
         std::thread::sleep(LOOK_INTERVAL);
     }
     let error = match &means.on_deposed {
-        Some(command) => program::unmount(Some(&hooked), &program::Added::read(&hooked), || {
-            hooks::run(command, environment, Some(&hooked), true)
+        Some(command) => remains::unmount(Some(&hooked), &remains::Added::read(&hooked), || {
+            hook::run(command, environment, Some(&hooked), true)
         }),
         None => Some("not given".to_owned()),
     };

@@ -2,19 +2,17 @@
 //!
 //! A separate thread runs them one after the other, in the order of the events.
 
-use std::io::{self, Write};
-use std::os::unix::process::CommandExt;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::{Arc, mpsc};
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::config::Config;
 use ostrakon_core::platform::time::Duration;
 
+use crate::clock;
 use crate::fence::Means;
-use crate::program::{self, Added, DiskErrors, Disks, NoStart};
-use crate::{clock, processes, runtime};
+use crate::remains::{Added, DiskErrors, Disks, NoStart, hook};
 
 /// The hooks, as command lines for the shell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -208,7 +206,7 @@ fn run_noted(
         let error = std::fs::write(hooked?, "").err()?;
         return Some(format!("cannot note that --on-deposed is due: {error}"));
     };
-    let command = |note, undoes| run(command, job.environment, note, undoes);
+    let command = |note, undoes| hook::run(command, job.environment, note, undoes);
     let not_started = |why: &str| format!("not started: {why}");
     match job.occasion {
         Occasion::Connected => command(None, false),
@@ -218,61 +216,9 @@ fn run_noted(
             Err(NoStart::Failed(why)) => Some(not_started(&why)),
         },
         Occasion::Deposed if in_use.is_some() => in_use.as_deref().map(not_started),
-        Occasion::Deposed => program::unmount(hooked, added, || command(hooked, true)).or_else(|| {
+        Occasion::Deposed => hook::unmount(hooked, added, || command(hooked, true)).or_else(|| {
             *added = Added::default();
             disks.busy(volume).or_else(|| disks.write_out())
         }),
-    }
-}
-
-/// Runs a command line with the shell, and returns its error. The pid is written to the file `note`
-/// before the command begins. If that fails, for example on a full disk, only a command that
-/// `undoes` another one runs. A later mount may then run it a second time.
-pub(crate) fn run(
-    command: &str,
-    environment: impl IntoIterator<Item = (&'static str, String)>,
-    note: Option<&Path>,
-    undoes: bool,
-) -> Option<String> {
-    let run = || {
-        let mut shell = Command::new("/bin/sh")
-            // The shell waits for a word, which comes after the note was written. If this process
-            // is killed before, the word never comes.
-            .args(["-c", "read -r word && exec /bin/sh -c \"$0\" </dev/null", command])
-            .env_clear()
-            .envs(program::inherited_environment())
-            .envs(environment)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            // If the command fails, its whole process group is killed.
-            .process_group(0)
-            .spawn()?;
-        let noted = note.map_or(Ok(()), |note| runtime::note_process(note, shell.id()));
-        let noted = if undoes { Ok(()) } else { noted };
-        let word = shell.stdin.take().filter(|_| noted.is_ok());
-        let told = word.map_or(Ok(()), |mut word| word.write_all(b"begin\n"));
-        let status = shell.wait()?;
-        if !status.success() {
-            // The hook counts as running until its group is gone. This delays the clean stop.
-            processes::end_group(shell.id());
-        }
-        noted.and(told).map(|()| status)
-    };
-    match run() {
-        Ok(status) if status.success() => None,
-        Ok(status) => Some(status.to_string()),
-        Err(error) => Some(format!("cannot be run: {error}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_what_undoes_another_command_runs_without_a_note() {
-        let nowhere = Some(Path::new("/proc/none/note"));
-        assert_eq!(run("true", [], nowhere, true), None);
-        assert!(run("true", [], nowhere, false).is_some());
     }
 }

@@ -16,14 +16,15 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
-use super::namespace::{self, Device};
-use super::remains::{self, Addresses};
 use super::runner::{Tell, order};
 use super::service::{Address, Renewal, User};
 use super::wire::{Condition, Ending, Order, Report};
-use super::{AGENT_NOT_STOPPED, DiskErrors, End, NoStart, ProgramOptions, RunnerEvent, caches, supervisor};
+use super::{End, NoStart, ProgramOptions, RunnerEvent, supervisor};
 use crate::complain::complain;
+use crate::remains::addresses::Addresses;
+use crate::remains::{self, AGENT_NOT_STOPPED, DiskErrors, claims, device_note};
 use crate::runtime::{MountLock, Note};
+use crate::sys::devices::{self, Device};
 use crate::{clock, kernel};
 
 /// How long SIGSTOP can halt a supervisor.
@@ -151,10 +152,10 @@ impl Attendant {
     /// count, because this process may be frozen or killed before it hears of their mounts.
     fn note_mounted(&self, devices: &BTreeSet<Device>) {
         let own = self.options.service.private_filesystems().iter();
-        let own = own.filter_map(|filesystem| namespace::block_device(&filesystem.device));
+        let own = own.filter_map(|filesystem| devices::block_device(&filesystem.device));
         let all = BTreeSet::from_iter(own.chain(devices.iter().copied()));
         if !all.is_empty() {
-            self.lock.note(Note::Mounted, &Report::Mounted(all).to_string());
+            self.lock.note(Note::Mounted, &device_note::text(&all));
         }
     }
 
@@ -238,7 +239,7 @@ impl Attendant {
             left: not_stopped,
         } = self.listen(&supervisor);
         self.lock.set_note(Note::Agent, not_stopped.is_some());
-        let devices = Vec::from_iter(mounted.iter().filter_map(|&device| remains::name(device)));
+        let devices = Vec::from_iter(mounted.iter().filter_map(|&device| devices::name(device)));
         if !devices.is_empty() {
             (self.tell)(RunnerEvent::Unmounting(devices.clone()));
         }
@@ -259,7 +260,7 @@ impl Attendant {
         if let Some(what) = self
             .remove_addresses()
             .or(not_stopped)
-            .or_else(|| remains::held(&mounted))
+            .or_else(|| claims::held(&mounted))
         {
             return left(what);
         }
@@ -293,7 +294,7 @@ impl Attendant {
         let disks = self.options.disks.and(devices);
         let late = match self.reaches_disks() {
             true => disks.write_out(),
-            false => caches::write_out_shares(&BTreeSet::new()),
+            false => remains::write_out_shares(&BTreeSet::new()),
         };
         if let Some(written) = late {
             return under_way(written);

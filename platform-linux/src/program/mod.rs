@@ -29,46 +29,25 @@
 //! - `process`, `signal`: the variables and the stop signal of a program.
 //! - `wire`: the messages between them.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
-//! - `remains`: devices and addresses that a program leaves behind.
-//! - [`Added`]: mounts and addresses that an --on-elected command has added.
-//! - `caches`: the kernel's caches of disks and network filesystems.
-//! - `names`: the devices of a named disk, whose link may vanish.
-//! - `under_way`: requests that a disk has not answered yet.
-//! - `disk_errors`: failed writes that a disk may still carry out.
-//! - `disk_sockets`: failed writes that a socket may still deliver.
 
-mod added;
 mod attendant;
-mod caches;
-mod disk_errors;
-mod disk_sockets;
-mod names;
 pub mod namespace;
 mod process;
-mod remains;
 mod runner;
 pub mod service;
 mod signal;
 mod supervisor;
-mod under_way;
 mod wire;
-mod writers;
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use ostrakon_core::platform::time;
 use rustix::fs::Access;
 
-pub use added::Added;
-pub use caches::{Disks, NoStart};
-pub(crate) use disk_errors::DiskErrors;
-pub(crate) use disk_sockets::DiskSockets;
-pub use names::restore_link;
+pub use crate::remains::{Added, Disks, NoStart, noted_disks, restore_link, still_in_use, unmount};
+pub use crate::sys::environment::inherited_environment;
 pub(crate) use process::ProcessSettings;
-pub use remains::unmount;
-pub(crate) use remains::{added_since_note, held, name as device_path};
 pub use runner::{End, Limit, Runner, RunnerEvent};
 pub(crate) use signal::AnySignal;
 pub use wire::{Condition, Ending};
@@ -77,15 +56,8 @@ pub use wire::{Condition, Ending};
 /// block devices are allowed, the stop signal, and the program. People do not use this.
 pub const SUPERVISOR_ARGUMENT: &str = "__supervise";
 
-/// The reason why an OCF resource may still run.
-pub(crate) const AGENT_NOT_STOPPED: &str = "the resource agent has not confirmed its stop";
-
 /// Argument of a supervisor whose program may use block devices.
 const WITH_BLOCK_DEVICES: &str = "block-devices";
-
-/// Variables of the service manager for ostrakon. Programs and hooks do not inherit them.
-/// `OSTRAKON_*` is removed too, because a service keeps its arguments there.
-const OWN_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
 /// The action when the program ends by itself, or fails its checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -155,25 +127,6 @@ pub fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     supervisor::run(&lock, block_devices, signal.signal(), arguments.collect())
 }
 
-/// Checks the devices that the program of a dead mount had mounted, and returns one that is still
-/// in use. `note` is the mount's note about them.
-pub fn still_in_use(note: &str) -> Option<String> {
-    remains::held(&noted_devices(note))
-}
-
-/// The paths of the devices in such a note.
-pub fn noted_disks(note: &str) -> impl Iterator<Item = PathBuf> + use<> {
-    noted_devices(note).into_iter().filter_map(remains::name)
-}
-
-fn noted_devices(note: &str) -> BTreeSet<namespace::Device> {
-    let devices = |line: &str| match line.parse() {
-        Ok(wire::Report::Mounted(devices)) => devices,
-        _ => BTreeSet::new(),
-    };
-    note.lines().flat_map(devices).collect()
-}
-
 /// Looks the working directory up again, because a filesystem may have been mounted over it. A
 /// program would otherwise write its relative paths to the local disk.
 fn enter_folder_anew() -> Result<(), String> {
@@ -188,14 +141,6 @@ fn enter_folder_anew() -> Result<(), String> {
         // A user may run in a folder whose parents are closed to that user.
         Ok(()) | Err(_) => Ok(()),
     }
-}
-
-/// The environment for programs and hooks.
-pub fn inherited_environment() -> impl Iterator<Item = (OsString, OsString)> {
-    std::env::vars_os().filter(|(name, _)| {
-        let name = name.to_string_lossy();
-        !name.starts_with("OSTRAKON_") && !OWN_VARIABLES.contains(&&*name)
-    })
 }
 
 /// Finds a program by its path or in PATH. `None` if there is none that this user may execute.

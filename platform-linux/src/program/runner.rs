@@ -17,9 +17,8 @@ use rustix::net::SendFlags;
 use super::attendant::Attendant;
 use super::service::Launch;
 use super::wire::{Condition, Ending, Order, Right};
-use super::{
-    DiskErrors, OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, WITH_BLOCK_DEVICES, process,
-};
+use super::{OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, WITH_BLOCK_DEVICES, process};
+use crate::remains::DiskErrors;
 use crate::runtime::MountLock;
 
 /// A process that still exists this long after its kill counts as stuck in the kernel.

@@ -27,10 +27,11 @@ use rustix::thread::ClockId;
 use signal_hook::consts;
 
 use super::namespace::{self, Mounts};
-use super::remains::{BUSY_INTERVAL, BUSY_TIME};
 use super::wire::{Ending, Lines, Order, Report, Right};
-use super::{ProcessSettings, caches, service};
+use super::{ProcessSettings, service};
 use crate::complain::complain;
+use crate::remains;
+use crate::remains::claims::{BUSY_INTERVAL, BUSY_TIME};
 use crate::{clock, kernel, runtime};
 
 /// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what
@@ -227,7 +228,7 @@ impl Supervisor {
         self.report_mounts()?;
         // Only this process sees the network filesystems that the program has mounted.
         if let Some(mounts) = &self.mounts {
-            self.unseen |= caches::write_out_shares(&mounts.shares_before).is_some();
+            self.unseen |= remains::write_out_shares(&mounts.shares_before).is_some();
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use super::namespace::{Device, number};
+use crate::sys::devices::{Device, number};
 
 /// A message from the mount to the supervisor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,5 +4,8 @@ pub(crate) mod address;
 pub(crate) mod cached_path;
 pub(crate) mod child;
 pub(crate) mod device_tag;
+pub(crate) mod devices;
+pub(crate) mod environment;
 pub(crate) mod mount_table;
+pub(crate) mod mounted;
 pub(crate) mod tcp;

@@ -19,7 +19,7 @@ use super::map::FenceMap;
 use super::reservation::{Barred, Reservation};
 use crate::complain::complain;
 use crate::disk::IoError;
-use crate::program::{self, Disks};
+use crate::remains::{self, Disks};
 use crate::runtime::{Note, RuntimeDir};
 
 /// How often a victim on this host is checked.
@@ -365,13 +365,13 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
         return Tried::failed(why);
     }
     let mounted = means.runtime.mounted(means.volume, victim.ballot.rid);
-    let disks = means.disks.and(program::noted_disks(&mounted));
+    let disks = means.disks.and(remains::noted_disks(&mounted));
     if means
         .runtime
         .has_note(means.volume, victim.ballot.rid, Note::Duties)
         && let Some(why) = (means.disks.busy(&means.device))
             .or_else(|| disks.write_out())
-            .or_else(|| program::DiskSockets::of_this_host().unsent())
+            .or_else(|| remains::DiskSockets::of_this_host().unsent())
     {
         return Tried::failed(why);
     }

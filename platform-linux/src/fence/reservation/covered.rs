@@ -12,8 +12,9 @@ use super::layout::{self, Layout};
 use super::unit::{Unit, not_reservable};
 use super::{paths_of, stall};
 use crate::disk::stack::name;
-use crate::program::{self, DiskSockets, Disks, namespace};
+use crate::remains::{DiskSockets, Disks, claims};
 use crate::runtime::RuntimeDir;
+use crate::sys::devices;
 
 /// The logical units below the volume and the data disks.
 #[derive(Debug)]
@@ -114,10 +115,10 @@ impl Covered {
     /// that has a data disk open for writing.
     fn user(&self, has_claim: bool) -> Option<String> {
         let mut devices = BTreeSet::from_iter(self.units.iter().flat_map(Layout::uppermost));
-        let claimed = namespace::block_device(&self.devices[0]).filter(|_| has_claim);
+        let claimed = devices::block_device(&self.devices[0]).filter(|_| has_claim);
         devices.retain(|&device| Some(device) != claimed);
         let looped = self.units.iter().find_map(Layout::loop_device);
-        program::held(&devices)
+        claims::held(&devices)
             .or_else(|| Some(format!("{} uses one of the disks", looped?)))
             .or_else(|| Disks::Named(self.devices[1..].to_vec()).writer(&self.devices[0]))
     }

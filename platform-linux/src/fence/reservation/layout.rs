@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::stack::{is_multipath, is_private, name, text};
 use crate::inspect::{self, entries};
-use crate::program::namespace::{self, Device};
 use crate::sys::cached_path;
+use crate::sys::devices::{self, Device};
 
 /// The commands that a unit understands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -46,7 +46,7 @@ pub(super) fn below(devices: &[PathBuf]) -> Result<Vec<Layout>, String> {
 fn folder_of(path: &Path) -> Result<PathBuf, String> {
     inspect::metadata(path).map_err(|error| error.to_string())?;
     let (major, minor) =
-        namespace::block_device(path).ok_or("expected a block device: a file has no reservations")?;
+        devices::block_device(path).ok_or("expected a block device: a file has no reservations")?;
     Ok(format!("/sys/dev/block/{major}:{minor}").into())
 }
 
@@ -138,7 +138,7 @@ impl Layout {
         let all = BTreeSet::from_iter(stacked(&self.top).iter().filter_map(|layer| number(layer)));
         let backing = |disk: &Path| {
             let file = text(&disk.join("loop/backing_file"))?;
-            cached_path::block_device(file.as_ref()).or_else(|| namespace::backing_device(&file))
+            cached_path::block_device(file.as_ref()).or_else(|| devices::backing_device(&file))
         };
         let mut disks = entries(Path::new("/sys/block"));
         let found = disks.find(|disk| backing(disk).is_some_and(|device| all.contains(&device)));
@@ -159,7 +159,7 @@ fn identify(path: &Path) -> Option<(Protocol, String)> {
 
 /// The number of a device.
 pub(super) fn number(folder: &Path) -> Option<Device> {
-    namespace::number(&text(&folder.join("dev"))?)
+    devices::number(&text(&folder.join("dev"))?)
 }
 
 /// A device, and all that is made from it. Higher layers come first.

@@ -15,7 +15,7 @@ use super::generic;
 use super::layout::{self, Protocol};
 use super::nvme::Nvme;
 use crate::disk::stack::{name, text};
-use crate::program;
+use crate::sys::devices;
 
 /// Size of the buffer for answers. It holds the keys of a thousand paths.
 const ANSWER_BYTES: u16 = 8 + 8 * 1024;
@@ -111,7 +111,7 @@ impl Node {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
-        let path = layout::number(&self.folder).and_then(program::device_path);
+        let path = layout::number(&self.folder).and_then(devices::name);
         let path = path.ok_or_else(|| Refusal::Other("the path is gone".to_owned()))?;
         let opened = rustix::fs::open(&path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
         let opened = opened.map_err(|errno| Refusal::System(errno.into()))?;

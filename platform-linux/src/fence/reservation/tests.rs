@@ -12,7 +12,7 @@ use super::*;
 use crate::disk::stack::name;
 use crate::disk::{Access, DeviceFile};
 use crate::fence::bench::victim;
-use crate::program::Disks;
+use crate::remains::Disks;
 use crate::runtime::RuntimeDir;
 
 /// The paths of the first and of the second host.

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::journal::rescue_journal;
 use super::launch::quiet;
-use crate::program::{namespace, remains};
+use crate::remains::claims;
 use crate::sys::device_tag;
 use crate::sys::mount_table::MountWatch;
+use crate::sys::{devices, mounted};
 
 /// How often the mount points are looked at. The kernel does not report a rename.
 const LOOK_INTERVAL: Timespec = Timespec {
@@ -40,7 +41,7 @@ impl Filesystem {
     /// A message for the operator.
     pub fn check_device(&self) -> Result<(), String> {
         let missing = "no such block device; expected a name from /dev/disk/by-id";
-        namespace::block_device(&self.device).ok_or(missing)?;
+        devices::block_device(&self.device).ok_or(missing)?;
         if self.is_mounted_here() {
             return Err("this host has mounted the device, so two hosts could write to it. Unmount it, and remove it from \
                  /etc/fstab"
@@ -51,8 +52,7 @@ impl Filesystem {
 
     /// Whether the mount table of this process has the device.
     pub(crate) fn is_mounted_here(&self) -> bool {
-        namespace::block_device(&self.device)
-            .is_some_and(|device| namespace::mounted_here().contains(&device))
+        devices::block_device(&self.device).is_some_and(|device| mounted::mounted_here().contains(&device))
     }
 
     /// Checks the mount point. It may be inside one of the `earlier` filesystems.
@@ -75,7 +75,7 @@ impl Filesystem {
         let directory = &self.directory;
         let above = fs::metadata(Path::new(directory).join("..")).map(|above| above.dev());
         // The mount table names only one disk of a btrfs.
-        if !remains::is_busy(Path::new(&self.device)) || above.ok() == self.number_at_directory() {
+        if !claims::is_busy(Path::new(&self.device)) || above.ok() == self.number_at_directory() {
             return Err(self.lost());
         }
         File::open(directory).map_err(|error| format!("{directory}: {error}"))
@@ -130,8 +130,8 @@ impl Filesystem {
 pub(super) fn mount_all(filesystems: &[Filesystem]) -> Result<(), String> {
     let devices = filesystems
         .iter()
-        .filter_map(|each| namespace::block_device(&each.device));
-    remains::held(&devices.collect()).map_or(Ok(()), Err)?;
+        .filter_map(|each| devices::block_device(&each.device));
+    claims::held(&devices.collect()).map_or(Ok(()), Err)?;
     for each in filesystems {
         rescue_journal(&each.device)?;
     }

@@ -12,7 +12,7 @@ use rustix::fs::OFlags;
 
 use super::launch::quiet;
 use crate::disk::AlignedBuffer;
-use crate::program::remains::open;
+use crate::remains::claims::open;
 
 /// Bytes that may be on a device, and their offset.
 type Signature = (usize, &'static [u8]);

@@ -107,7 +107,7 @@ fn counters() -> BTreeMap<PathBuf, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::program::disk_sockets::tests::Host;
+    use crate::remains::disk_sockets::tests::Host;
 
     #[test]
     fn the_wait_for_a_write_begins_when_it_has_left_its_socket() {

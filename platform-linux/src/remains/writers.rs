@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 use rustix::thread::CapabilitySet;
 
-use super::namespace::Device;
-use super::remains::BUSY_TIME;
+use super::claims::BUSY_TIME;
 use crate::inspect::{self, entries};
+use crate::sys::devices::Device;
 
 /// Pause between two looks at all processes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

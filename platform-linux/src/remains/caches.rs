@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 use rustix::fs::{Advice, OFlags};
 use rustix::io::Errno;
 
-use super::namespace::{self, Device};
-use super::remains::{held, is_busy, name, numbers, open};
+use super::claims::{held, is_busy, open};
 use super::under_way::{self, Disk};
 use super::{names, writers};
 use crate::inspect::{self, entries};
 use crate::kernel;
+use crate::sys::devices::{self, Device, name, numbers};
+use crate::sys::mounted;
 
 /// How long writes may take after the program has ended. Less than the mount waits for its platform
 /// to step down, so that an event gives the reason.
@@ -165,7 +166,7 @@ impl Disks {
     pub fn write_out(&self) -> Option<String> {
         let deadline = Instant::now() + WRITE_TIME;
         self.write_out_by(deadline)
-            .or_else(|| run_all(&namespace::shares(), FLUSH_SHARE, deadline))
+            .or_else(|| run_all(&mounted::shares(), FLUSH_SHARE, deadline))
     }
 
     /// Like [`write_out`](Self::write_out), without the network filesystems.
@@ -267,7 +268,7 @@ impl Disks {
                 let devices = self.resolve();
                 named
                     .iter()
-                    .all(|name| namespace::block_device(name).is_some())
+                    .all(|name| devices::block_device(name).is_some())
                     .then_some(devices)
             }
         }
@@ -285,9 +286,9 @@ fn check_free(parts: &BTreeSet<Device>) -> Result<(), NoStart> {
 }
 
 /// Flushes the network filesystems, except those in `left_out`. Describes one that takes too long.
-pub(super) fn write_out_shares(left_out: &BTreeSet<PathBuf>) -> Option<String> {
+pub(crate) fn write_out_shares(left_out: &BTreeSet<PathBuf>) -> Option<String> {
     run_all(
-        &(&namespace::shares() - left_out),
+        &(&mounted::shares() - left_out),
         FLUSH_SHARE,
         Instant::now() + WRITE_TIME,
     )
@@ -333,12 +334,12 @@ fn is_over(disk: &Path, step: Step, begun: &mut Begun) -> bool {
 }
 
 fn all_devices() -> impl Iterator<Item = Device> {
-    entries("/sys/dev/block".as_ref()).filter_map(|disk| namespace::number(disk.file_name()?.to_str()?))
+    entries("/sys/dev/block".as_ref()).filter_map(|disk| devices::number(disk.file_name()?.to_str()?))
 }
 
 /// Devices that are mounted, or that the kernel swaps to. It may write to these all the time.
 fn in_use() -> BTreeSet<Device> {
-    let mut devices = namespace::mounted_anywhere();
+    let mut devices = mounted::mounted_anywhere();
     // The mount table names only one disk of a btrfs.
     let members = under_way::disks_of_each_btrfs().filter(|disks| !disks.is_disjoint(&devices));
     devices.extend(BTreeSet::from_iter(members.flatten()));

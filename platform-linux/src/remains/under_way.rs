@@ -24,10 +24,10 @@ use std::time::{Duration, Instant};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
-use super::namespace::{self, Device};
-use super::remains::{numbers, open};
+use super::claims::open;
 use crate::disk::{AlignedBuffer, stack};
 use crate::inspect::{self, entries};
+use crate::sys::devices::{self, Device, numbers};
 
 /// Shortest pause between two looks at the counters. The pause grows while a disk hangs.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);
@@ -246,7 +246,7 @@ impl Disk {
         let own = self.with_all_above();
         let is_on_own = |disk: &Self| {
             let backing = disk.text("loop/backing_file");
-            namespace::backing_device(backing.trim_end()).is_some_and(|device| own.contains(&device))
+            devices::backing_device(backing.trim_end()).is_some_and(|device| own.contains(&device))
         };
         Self::all_in(Path::new("/sys/block")).filter(is_on_own).collect()
     }
@@ -257,7 +257,7 @@ impl Disk {
     }
 
     fn device(&self) -> Option<Device> {
-        namespace::number(self.text("dev").trim())
+        devices::number(self.text("dev").trim())
     }
 
     fn holders(&self) -> impl Iterator<Item = Self> + use<> {

@@ -12,10 +12,10 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::namespace::{self, Device};
 use crate::inspect;
 use crate::machine;
 use crate::runtime::RuntimeDir;
+use crate::sys::devices::{self, Device};
 
 /// How long udev may take to make a link, and how often that is checked.
 const LINK_TIME: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ static SEEN: Mutex<BTreeMap<PathBuf, BTreeMap<Device, Option<u64>>>> = Mutex::ne
 /// The device that has this name now. Also each one that had it at an earlier call, and still
 /// exists.
 pub(super) fn devices_of(name: &Path) -> BTreeSet<Device> {
-    let now = namespace::block_device(name);
+    let now = devices::block_device(name);
     let mut seen = SEEN.lock().expect("no holder panics");
     let devices = seen.entry(name.to_owned()).or_default();
     devices.retain(|&device, before| identity(device) == *before);
@@ -39,7 +39,7 @@ pub(super) fn devices_of(name: &Path) -> BTreeSet<Device> {
 /// examine the noted device again, and waits a moment. Only udev decides where the name leads.
 pub fn restore_link(name: &Path) {
     // The caller reports a name that is still missing.
-    let _ = match namespace::block_device(name) {
+    let _ = match devices::block_device(name) {
         Some(device) => note_of(name).and_then(|note| fs::write(note, describe(device)).ok()),
         None if inspect::exists(name) => None,
         None => ask_udev(name),
@@ -49,7 +49,7 @@ pub fn restore_link(name: &Path) {
 fn ask_udev(name: &Path) -> Option<()> {
     let noted = inspect::read_to_string(note_of(name)?).ok()?;
     let (number, _) = noted.split_once(' ')?;
-    namespace::number(number).filter(|&device| describe(device) == noted)?;
+    devices::number(number).filter(|&device| describe(device) == noted)?;
     fs::write(format!("/sys/dev/block/{number}/uevent"), "change").ok()?;
     let deadline = Instant::now() + LINK_TIME;
     while !inspect::exists(name) && Instant::now() < deadline {

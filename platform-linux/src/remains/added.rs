@@ -5,10 +5,11 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use super::namespace::{self, Device};
-use super::remains::Addresses;
+use super::addresses::Addresses;
 use crate::inspect;
 use crate::runtime::write_note;
+use crate::sys::devices::{self, Device};
+use crate::sys::mounted;
 
 /// What appeared while an --on-elected command ran. The kernel does not tell who added it.
 #[derive(Debug, Default)]
@@ -26,9 +27,9 @@ impl Added {
         command: impl FnOnce() -> Option<String>,
     ) -> Option<String> {
         let watch = || {
-            let (devices, addresses) = (namespace::mounted_here(), Addresses::now()?);
+            let (devices, addresses) = (mounted::mounted_here(), Addresses::now()?);
             let error = command();
-            self.devices.extend(&namespace::mounted_here() - &devices);
+            self.devices.extend(&mounted::mounted_here() - &devices);
             self.addresses.extend(Addresses::now()?.added_since(&addresses));
             hooked.map_or(Ok(()), |hooked| self.write(hooked))?;
             io::Result::Ok(error)
@@ -53,7 +54,7 @@ impl Added {
     pub fn read(hooked: &Path) -> Self {
         let note = inspect::read_to_string(Self::note(hooked)).unwrap_or_default();
         Self {
-            devices: note.lines().filter_map(namespace::number).collect(),
+            devices: note.lines().filter_map(devices::number).collect(),
             addresses: note.lines().filter_map(|line| line.parse().ok()).collect(),
         }
     }

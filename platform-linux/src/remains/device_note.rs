@@ -1,0 +1,34 @@
+//! The text of a note that lists devices. Mounts of every release read it.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::claims::held;
+use crate::sys::devices::{self, Device};
+
+const FIRST_WORD: &str = "mounted";
+
+pub(crate) fn text(devices: &BTreeSet<Device>) -> String {
+    let numbers = devices.iter().map(|(major, minor)| format!(" {major}:{minor}"));
+    format!("{FIRST_WORD}{}", String::from_iter(numbers))
+}
+
+/// The devices of several notes, each in a line.
+pub(super) fn parse(notes: &str) -> BTreeSet<Device> {
+    let lists = notes.lines().filter_map(|line| line.strip_prefix(FIRST_WORD));
+    lists
+        .flat_map(str::split_whitespace)
+        .filter_map(devices::number)
+        .collect()
+}
+
+/// Checks the devices that the program of a dead mount had mounted, and returns one that is still
+/// in use. `note` is the mount's note about them.
+pub fn still_in_use(note: &str) -> Option<String> {
+    held(&parse(note))
+}
+
+/// The paths of the devices in such a note.
+pub fn noted_disks(note: &str) -> impl Iterator<Item = PathBuf> + use<> {
+    parse(note).into_iter().filter_map(devices::name)
+}

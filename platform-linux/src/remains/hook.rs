@@ -1,0 +1,115 @@
+//! Runs a hook, with notes that tell a later mount of this host what is left to do.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::Added;
+use super::claims::held;
+use super::device_note;
+use crate::processes;
+use crate::runtime::{self, Note, write_note};
+use crate::sys::environment::inherited_environment;
+use crate::sys::mounted;
+
+/// Runs a command line with the shell, and returns its error. The pid is written to the file `note`
+/// before the command begins. If that fails, for example on a full disk, only a command that
+/// `undoes` another one runs. A later mount may then run it a second time.
+pub(crate) fn run(
+    command: &str,
+    environment: impl IntoIterator<Item = (&'static str, String)>,
+    note: Option<&Path>,
+    undoes: bool,
+) -> Option<String> {
+    let run = || {
+        let mut shell = Command::new("/bin/sh")
+            // The shell waits for a word, which comes after the note was written. If this process
+            // is killed before, the word never comes.
+            .args(["-c", "read -r word && exec /bin/sh -c \"$0\" </dev/null", command])
+            .env_clear()
+            .envs(inherited_environment())
+            .envs(environment)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            // If the command fails, its whole process group is killed.
+            .process_group(0)
+            .spawn()?;
+        let noted = note.map_or(Ok(()), |note| runtime::note_process(note, shell.id()));
+        let noted = if undoes { Ok(()) } else { noted };
+        let word = shell.stdin.take().filter(|_| noted.is_ok());
+        let told = word.map_or(Ok(()), |mut word| word.write_all(b"begin\n"));
+        let status = shell.wait()?;
+        if !status.success() {
+            // The hook counts as running until its group is gone. This delays the clean stop.
+            processes::end_group(shell.id());
+        }
+        noted.and(told).map(|()| status)
+    };
+    match run() {
+        Ok(status) if status.success() => None,
+        Ok(status) => Some(status.to_string()),
+        Err(error) => Some(format!("cannot be run: {error}")),
+    }
+}
+
+/// Runs an --on-deposed command, and returns its error. Also describes a device that the command
+/// has unmounted, but that is still in use. A container may keep it mounted, and so may any user
+/// whose mount namespace is a copy of the host's. What --on-elected has `added` must be gone too.
+///
+/// The file `hooked` exists until the command has succeeded. A second file then lists the unmounted
+/// devices. So a later mount can check them without running the command again, which would fail.
+pub fn unmount(
+    hooked: Option<&Path>,
+    added: &Added,
+    command: impl FnOnce() -> Option<String>,
+) -> Option<String> {
+    let before = mounted::mounted_here();
+    if let Some(error) = command().or_else(|| added.address_left()) {
+        return Some(error);
+    }
+    let unmounted = &(&before - &mounted::mounted_here()) | &added.devices;
+    let note = hooked.filter(|_| !unmounted.is_empty());
+    let note = note.map(|hooked| hooked.with_extension(Note::Unmounted.extension()));
+    let devices = device_note::text(&unmounted);
+    let noted = note.as_ref().map_or(Ok(()), |note| write_note(note, &devices));
+    if noted.is_ok() {
+        // If the file stays, the command runs once more than needed.
+        let _ = hooked.map(fs::remove_file);
+        let _ = hooked.map(Added::note).map(fs::remove_file);
+    }
+    let Some(held) = held(&unmounted) else {
+        // A later leadership of this mount may mount the device again.
+        let _ = note.map(fs::remove_file);
+        return None;
+    };
+    Some(match noted {
+        Err(error) => format!("{held}, and this cannot be noted: {error}"),
+        Ok(()) => held,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_undoes_another_command_runs_without_a_note() {
+        let nowhere = Some(Path::new("/proc/none/note"));
+        assert_eq!(run("true", [], nowhere, true), None);
+        assert!(run("true", [], nowhere, false).is_some());
+    }
+
+    #[test]
+    fn a_hook_that_unmounts_leaves_the_note_of_the_program_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let hooked = folder.path().join("1.hooked");
+        let of_program = hooked.with_extension(Note::Mounted.extension());
+        fs::write(&of_program, "mounted 4095:2").unwrap();
+        let mut added = Added::default();
+        added.devices.insert((4095, 1));
+        assert_eq!(unmount(Some(&hooked), &added, || None), None);
+        assert_eq!(fs::read_to_string(of_program).unwrap(), "mounted 4095:2");
+    }
+}

@@ -1,0 +1,36 @@
+//! What a leadership may leave on this host.
+//!
+//! - `claims`: devices that the kernel still uses.
+//! - `writers`: processes that have a disk open for writing.
+//! - `addresses`: addresses that were added.
+//! - `hook`: runs hooks, and notes that --on-deposed is due.
+//! - [`Added`]: mounts and addresses that an --on-elected command has added.
+//! - `caches`: the kernel's caches of disks and network filesystems.
+//! - `names`: the devices of a named disk, whose link may vanish.
+//! - `under_way`: requests that a disk has not answered yet.
+//! - `disk_errors`: failed writes that a disk may still carry out.
+//! - `disk_sockets`: failed writes that a socket may still deliver.
+
+mod added;
+pub(crate) mod addresses;
+mod caches;
+pub(crate) mod claims;
+pub(crate) mod device_note;
+mod disk_errors;
+mod disk_sockets;
+pub(crate) mod hook;
+mod names;
+mod under_way;
+mod writers;
+
+pub use added::Added;
+pub(crate) use caches::write_out_shares;
+pub use caches::{Disks, NoStart};
+pub use device_note::{noted_disks, still_in_use};
+pub(crate) use disk_errors::DiskErrors;
+pub(crate) use disk_sockets::DiskSockets;
+pub use hook::unmount;
+pub use names::restore_link;
+
+/// The reason why an OCF resource may still run.
+pub(crate) const AGENT_NOT_STOPPED: &str = "the resource agent has not confirmed its stop";

@@ -1,0 +1,101 @@
+//! Block devices by their numbers, and their nodes in `/dev`.
+
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{major, minor};
+
+use crate::inspect::{self, entries};
+
+/// A block device, by its major and minor number.
+pub(crate) type Device = (u32, u32);
+
+/// Parses a device number, as the kernel writes it.
+pub(crate) fn number(text: &str) -> Option<Device> {
+    let (major, minor) = text.split_once(':')?;
+    Some((major.parse().ok()?, minor.parse().ok()?))
+}
+
+pub(crate) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
+    let found = inspect::metadata(path).ok()?;
+    let device = found.rdev();
+    found
+        .file_type()
+        .is_block_device()
+        .then(|| (major(device), minor(device)))
+}
+
+/// The device behind a loop device, from the name of its backing file. That name loses its `/dev`
+/// when the namespace of a program ends. Looks only in `/dev`, because a share may hang.
+pub(crate) fn backing_device(file: &str) -> Option<Device> {
+    let name = file.strip_prefix("/dev/").or_else(|| file.strip_prefix('/'))?;
+    block_device(format!("/dev/{name}"))
+}
+
+/// Path of a device. `None` if the device is gone. In a container, the device may have another name
+/// than the kernel's, also in a subfolder.
+pub(crate) fn name(device: Device) -> Option<PathBuf> {
+    let (major, minor) = device;
+    let told = inspect::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
+    let name = told.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
+    let usual = Path::new("/dev").join(name);
+    let named = Some(&usual).filter(|usual| is_node(usual, device)).cloned();
+    Some(
+        named
+            .or_else(|| find_node(Path::new("/dev"), device))
+            .unwrap_or(usual),
+    )
+}
+
+fn is_node(path: &Path, device: Device) -> bool {
+    let found = inspect::metadata(path)
+        .ok()
+        .filter(|node| node.file_type().is_block_device());
+    found.is_some_and(|node| numbers(node.rdev()) == device)
+}
+
+/// Looks for the device in a folder and below. Skips world-writable folders and links to folders.
+fn find_node(folder: &Path, device: Device) -> Option<PathBuf> {
+    entries(folder).find_map(|path| {
+        let found = inspect::symlink_metadata(&path).ok()?;
+        match found.is_dir() {
+            true if found.mode() & 0o002 == 0 => find_node(&path, device),
+            true => None,
+            false => is_node(&path, device).then_some(path),
+        }
+    })
+}
+
+pub(crate) fn numbers(device: u64) -> Device {
+    (rustix::fs::major(device), rustix::fs::minor(device))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use std::fs;
+
+    #[test]
+    fn a_disk_is_found_by_its_number_whatever_its_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let (below, node) = (folder.path().join("mapper"), folder.path().join("mapper/data"));
+        fs::create_dir(&below).unwrap();
+        // No such disk needs to be there.
+        let made = std::process::Command::new("mknod")
+            .arg(&node)
+            .args(["b", "7", "200"])
+            .output();
+        if !made.is_ok_and(|made| made.status.success()) {
+            return ostrakon_harness::skipped::note(
+                "a disk with another name",
+                "this user may not make nodes",
+            );
+        }
+        assert_eq!(find_node(folder.path(), (7, 200)), Some(node));
+        assert_eq!(find_node(folder.path(), (7, 201)), None);
+        // Every user can fill such a folder.
+        fs::set_permissions(&below, std::os::unix::fs::PermissionsExt::from_mode(0o1777)).unwrap();
+        assert_eq!(find_node(folder.path(), (7, 200)), None);
+    }
+}

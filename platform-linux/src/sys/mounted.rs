@@ -1,0 +1,147 @@
+//! The block devices and network filesystems that are mounted on this host.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use super::devices::{Device, block_device};
+use super::mount_table::{Mount, MountTable};
+use crate::inspect::{self, entries};
+
+/// Filesystems whose device number is not that of their disk, so the source in the mount table
+/// names the disk. The source of other types is not trusted: any user can mount a tmpfs with any
+/// source.
+const NUMBERED: [&str; 2] = ["btrfs", "bcachefs"];
+
+/// Filesystems that several hosts mount at once. FUSE is left out, because any user can mount one
+/// that never answers.
+const SHARED: [&str; 10] = [
+    "9p", "ceph", "cifs", "gfs2", "lustre", "nfs", "nfs4", "ocfs2", "smb3", "virtiofs",
+];
+
+/// Filesystems that cannot write. Package managers such as snapd mount them at any time.
+const READ_ONLY: [&str; 3] = ["erofs", "iso9660", "squashfs"];
+
+/// A filesystem on a block device.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Mounted {
+    pub(crate) device: Device,
+    pub(crate) path: PathBuf,
+    /// Whether the host has mounted this after the program started.
+    pub(crate) by_host: bool,
+}
+
+/// Devices that are mounted in the mount namespace of this process, except [`READ_ONLY`] ones.
+pub(crate) fn mounted_here() -> BTreeSet<Device> {
+    mounted_in(Path::new("/proc/self"), &READ_ONLY)
+}
+
+/// Mount points of the writable network and cluster filesystems of this process.
+pub(crate) fn shares() -> BTreeSet<PathBuf> {
+    shares_in(&MountTable::of_this_process().unwrap_or_default())
+}
+
+fn shares_in(table: &MountTable) -> BTreeSet<PathBuf> {
+    let counts = |mount: &&Mount| SHARED.contains(&&*mount.kind) && mount.filesystem_has("rw");
+    table
+        .iter()
+        .filter(counts)
+        .map(|mount| mount.path.clone())
+        .collect()
+}
+
+fn mounted_in(process: &Path, left_out: &[&str]) -> BTreeSet<Device> {
+    let table = MountTable::of(process).unwrap_or_default();
+    table
+        .iter()
+        .filter(|mount| !left_out.contains(&&*mount.kind))
+        .filter_map(on_disk)
+        .map(|mounted| mounted.device)
+        .collect()
+}
+
+/// Devices that are mounted in any mount namespace of a process that this process can see.
+///
+/// Leaves out processes in other user namespaces. Any user can make these, and fill their mount
+/// tables. They can inherit the mount of a block device, but cannot make one.
+pub(crate) fn mounted_anywhere() -> BTreeSet<Device> {
+    let (mut namespaces, mut devices) = (BTreeSet::new(), BTreeSet::new());
+    let mut first_mounts = BTreeSet::new();
+    let user = inspect::read_link("/proc/self/ns/user").ok();
+    for process in entries("/proc".as_ref()) {
+        let namespace = |kind| inspect::read_link(process.join("ns").join(kind)).ok();
+        // A process without a namespace has ended. Some entries are not processes.
+        let is_new = match namespace("mnt") {
+            Some(link) => namespace("user") == user && namespaces.insert(link),
+            None => first_mount(&process).is_some_and(|line| first_mounts.insert(line)),
+        };
+        if is_new {
+            devices.extend(mounted_in(&process, &[]));
+        }
+    }
+    devices
+}
+
+/// The first line of the mount table of a process, which differs between mount namespaces. A
+/// sandbox can read this line, but not the links to the namespaces. `None` if the process has
+/// another user namespace.
+fn first_mount(process: &Path) -> Option<Vec<u8>> {
+    if inspect::read(process.join("uid_map")).ok() != inspect::read("/proc/self/uid_map").ok() {
+        return None;
+    }
+    MountTable::fingerprint(process)
+}
+
+/// `None` if the filesystem is not on a block device.
+pub(crate) fn on_disk(mount: &Mount) -> Option<Mounted> {
+    let device = match mount.device {
+        (0, _) if NUMBERED.contains(&&*mount.kind) => block_device(&mount.source)?,
+        (0, _) => return None,
+        device => device,
+    };
+    Some(Mounted {
+        device,
+        path: mount.path.clone(),
+        by_host: mount.has_master,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_of_the_mount_table_names_a_block_device_or_does_not_matter() {
+        let parse = |line: &str| MountTable::parse(line.as_bytes()).iter().find_map(on_disk);
+        let mounted = |by_host, path: &str| {
+            Some(Mounted {
+                device: (7, 0),
+                path: path.into(),
+                by_host,
+            })
+        };
+        let line = "68 47 7:0 / /shared\\040data rw,relatime - ext4 /dev/loop0 rw";
+        assert_eq!(parse(line), mounted(false, "/shared data"));
+        let line = "68 47 7:0 / /data rw master:12 - ext4 /dev/loop0 rw";
+        assert_eq!(parse(line), mounted(true, "/data"));
+        for line in [
+            "22 28 0:21 / /proc rw,relatime - proc proc rw",
+            "22 28 0:21 / /net rw,relatime - nfs4 10.0.0.1:/x rw",
+            // Any user can mount these, in a user namespace.
+            "96 73 0:42 / /mnt rw - tmpfs /dev/loop0 rw",
+            "96 73 0:42 / /mnt rw - fuse.btrfs /dev/loop0 rw",
+            "22 28",
+            "",
+        ] {
+            assert_eq!(parse(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_share_whose_path_is_not_utf8_keeps_its_path() {
+        let table = MountTable::parse(b"2 1 0:9 / /\xfc rw - cifs //h/a rw\n3 1 0:8 / /b rw - cifs //h/b ro");
+        let paths = shares_in(&table)
+            .into_iter()
+            .map(|path| path.into_os_string().into_encoded_bytes());
+        assert_eq!(Vec::from_iter(paths), [b"/\xfc"]);
+    }
+}
