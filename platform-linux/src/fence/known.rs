@@ -17,8 +17,8 @@ use crate::clock;
 use crate::disk::Access;
 use crate::inspect;
 use crate::offline::{Damage, Region, RegionState, Volume};
-use crate::remains::{self, hook};
-use crate::runtime::{self, Found, Note};
+use crate::remains::{self, DueHook, Footprint, HookOf, Occasion};
+use crate::runtime::Found;
 
 /// How often the device is checked for writes of the victim.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -98,87 +98,36 @@ pub(super) fn await_silence(means: &Means, victim: &LogEntry) -> Result<(), Stri
     Ok(())
 }
 
-/// Runs --on-deposed for a victim that died on this host before its own --on-deposed command had
-/// succeeded. Does nothing if `ostrakon fence-kill` is an agent, because its mounts share one
-/// machine.
+/// Proves that nothing is left of a victim that died on this host. Runs its --on-deposed command if
+/// that is due. Waits for W even if the time for agents is over, because no agent is asked.
 ///
 /// # Errors
-/// If a device that the victim's program mounted is still in use, or if its OCF agent has not
-/// stopped. Also if there is no --on-deposed command now, if it fails, or if an address of the
-/// program is left after it.
-pub(super) fn undo(means: &Means, victim: &LogEntry) -> Result<(), String> {
-    if means.agents.iter().any(FenceAgent::is_kill) {
-        return Ok(());
-    }
-    let noted = means.runtime.mounted(means.volume, victim.ballot.rid);
-    if let Some(held) = remains::still_in_use(&noted) {
-        return Err(format!(
-            "the victim died on this host, but a device that its program or hook mounted is left: {held}"
-        ));
-    }
-    if means
-        .runtime
-        .has_note(means.volume, victim.ballot.rid, Note::Agent)
-    {
-        return Err(format!(
-            "the victim died on this host, and {}. Another host must fence this one. Or stop the resource by hand, then \
-             run `ostrakon fence DEVICE {} --confirmed`",
-            remains::AGENT_NOT_STOPPED,
-            victim.ballot.rid
-        ));
-    }
-    run_on_deposed(means, victim)?;
+/// What is left, and what to do.
+pub(super) fn prove_gone(means: &Means, victim: &LogEntry) -> Result<(), String> {
     let rid = victim.ballot.rid;
-    match remains::addresses::added_since_note(&means.runtime.note(means.volume, rid, Note::Addresses)) {
-        Ok(None) => Ok(()),
-        Ok(Some(address)) => Err(format!(
-            "the victim died on this host, and address {address} was added while its program ran. Remove the address. \
-             If it is not the program's, run `ostrakon fence DEVICE {rid} --confirmed`"
-        )),
-        Err(error) => Err(format!(
-            "the victim died on this host, and an address may be left: {error}"
-        )),
-    }
-}
-
-/// Runs --on-deposed if it is due, after the victim's last hook has ended.
-fn run_on_deposed(means: &Means, victim: &LogEntry) -> Result<(), String> {
-    let hooked = means.runtime.hooked(means.volume, victim.ballot.rid);
-    if !inspect::exists(&hooked) {
-        return Ok(());
-    }
-    let (rid, term) = (victim.ballot.rid.to_string(), victim.ballot.term.0.to_string());
-    let environment = [
-        ("OSTRAKON_HOOK", "deposed".to_owned()),
-        ("OSTRAKON_TERM", term),
-        ("OSTRAKON_SERVER_RID", rid.clone()),
-        ("OSTRAKON_RID", rid.clone()),
-        ("OSTRAKON_SERVER_ADDR", victim.addr.to_string()),
-        ("OSTRAKON_VOLUME", means.volume.to_string()),
-    ];
-    let deadline = Instant::now() + means.time_max;
-    while let Some(process) = runtime::noted_process(&hooked) {
-        if Instant::now() >= deadline {
-            return Err(format!(
-                "the victim died on this host, and its hook still runs as process {process}: wait until it ends, or \
-                 end it"
-            ));
-        }
-        std::thread::sleep(LOOK_INTERVAL);
-    }
-    let error = match &means.on_deposed {
-        Some(command) => remains::unmount(Some(&hooked), &remains::Added::read(&hooked), || {
-            hook::run(command, environment, Some(&hooked), true)
-        }),
-        None => Some("not given".to_owned()),
+    let hooked = means.runtime.hooked(means.volume, rid);
+    let hook = DueHook {
+        command: means.on_deposed.as_deref(),
+        environment: vec![
+            ("OSTRAKON_HOOK", "deposed".to_owned()),
+            ("OSTRAKON_TERM", victim.ballot.term.0.to_string()),
+            ("OSTRAKON_SERVER_RID", rid.to_string()),
+            ("OSTRAKON_RID", rid.to_string()),
+            ("OSTRAKON_SERVER_ADDR", victim.addr.to_string()),
+            ("OSTRAKON_VOLUME", means.volume.to_string()),
+        ],
+        of: HookOf::DeadMount {
+            hooked: &hooked,
+            patience: means.time_max,
+        },
     };
-    if let Some(error) = error {
-        return Err(format!(
-            "the victim died on this host, and --on-deposed failed: {error}. Do its work by hand, then run \
-             `ostrakon fence DEVICE {rid} --confirmed`"
-        ));
-    }
-    Ok(())
+    let footprint = Footprint {
+        hook: Some(hook),
+        is_alone_on_host: !means.agents.iter().any(FenceAgent::is_kill),
+        ..Footprint::on(&means.device, &means.disks, means.write_time_max)
+    };
+    let footprint = footprint.with_notes_of(&means.runtime, means.volume, rid);
+    remains::prove(&footprint, Occasion::DeadMount).map_err(|left| left.of_dead_mount(rid))
 }
 
 /// The readable blocks of the region. A block that the victim wrote has the number of that write.

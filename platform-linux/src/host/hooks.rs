@@ -12,7 +12,7 @@ use ostrakon_core::platform::time::Duration;
 
 use crate::clock;
 use crate::fence::Means;
-use crate::remains::{Added, DiskErrors, Disks, NoStart, hook};
+use crate::remains::{self, Added, DiskErrors, Disks, DueHook, Footprint, HookOf, Left, NoStart, hook};
 
 /// The hooks, as command lines for the shell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -124,11 +124,11 @@ impl Hooks {
                 let mut begun = Begun::default();
                 for job in due {
                     let occasion = job.occasion;
-                    let mut error = run_noted(job, hooked.as_deref(), &mut begun, (&disks, &volume));
-                    if let (Occasion::Deposed, None, Some(errors)) = (occasion, &error, &disk_errors) {
-                        // `umount` succeeds even if its writes fail.
-                        error = errors.outwait(&disks, clock::std_duration(write_time_max));
-                    }
+                    let footprint = Footprint {
+                        errors: disk_errors.as_ref(),
+                        ..Footprint::on(&volume, &disks, clock::std_duration(write_time_max))
+                    };
+                    let error = run_noted(job, hooked.as_deref(), &mut begun, footprint);
                     if send.send(HookReport { occasion, error }).is_err() {
                         return;
                     }
@@ -200,25 +200,33 @@ fn run_noted(
     job: Job,
     hooked: Option<&Path>,
     Begun { added, in_use }: &mut Begun,
-    (disks, volume): (&Disks, &Path),
+    footprint: Footprint<'_>,
 ) -> Option<String> {
     let Some(command) = &job.command else {
         let error = std::fs::write(hooked?, "").err()?;
         return Some(format!("cannot note that --on-deposed is due: {error}"));
     };
-    let command = |note, undoes| hook::run(command, job.environment, note, undoes);
+    let run = |note| hook::run(command, job.environment.clone(), note, false);
     let not_started = |why: &str| format!("not started: {why}");
     match job.occasion {
-        Occasion::Connected => command(None, false),
-        Occasion::Elected => match disks.purge(volume) {
-            Ok(()) => added.watch(hooked, || command(hooked, false)),
+        Occasion::Connected => run(None),
+        Occasion::Elected => match footprint.disks.purge(footprint.volume) {
+            Ok(()) => added.watch(hooked, || run(hooked)),
             Err(NoStart::InUse(why)) => Some(not_started(in_use.insert(why))),
             Err(NoStart::Failed(why)) => Some(not_started(&why)),
         },
         Occasion::Deposed if in_use.is_some() => in_use.as_deref().map(not_started),
-        Occasion::Deposed => hook::unmount(hooked, added, || command(hooked, true)).or_else(|| {
-            *added = Added::default();
-            disks.busy(volume).or_else(|| disks.write_out())
-        }),
+        Occasion::Deposed => {
+            let hook = Some(DueHook {
+                command: Some(command),
+                environment: job.environment,
+                of: HookOf::ThisMount { hooked, added },
+            });
+            let left = remains::prove(&Footprint { hook, ..footprint }, remains::Occasion::Deposed).err();
+            if !matches!(left, Some(Left::HookFailed(_))) {
+                *added = Added::default();
+            }
+            left.map(|left| left.to_string())
+        }
     }
 }

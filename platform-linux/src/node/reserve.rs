@@ -13,6 +13,7 @@ use crate::disk::Access;
 use crate::fence::{Covered, Means, Reservation};
 use crate::host::Order;
 use crate::offline::{Region, Volume};
+use crate::remains::notes;
 use crate::runtime::RuntimeDir;
 use crate::setup::{Cause, Failure};
 
@@ -90,20 +91,8 @@ fn obstacle(means: &Means, covered: &Covered, has_claim: bool) -> Option<String>
              mount for each host. End that one first"
         ));
     }
-    let dirs = RuntimeDir::candidates();
-    if let Some(note) = dirs.iter().find_map(|dir| dir.open_device(means.volume)) {
-        return Some(format!(
-            "an earlier program of this host left a device open, perhaps for a write under way; expected that nothing \
-             on this host can write to the disks before it registers. Reboot this host. If you have closed that device, \
-             remove {} instead",
-            note.display()
-        ));
-    }
-    let left = covered.remains(has_claim, means.write_time_max)?;
-    Some(format!(
-        "{left}; expected that nothing on this host can write to the disks before it registers. End what uses them, \
-         or reboot this host"
-    ))
+    let proof = covered.prove_free(has_claim, notes::open_device(means.volume), means.write_time_max);
+    proof.err().map(|left| left.before_registering())
 }
 
 /// Removes the mount's key when it leaves and others stay. The last mounts leave their keys, so

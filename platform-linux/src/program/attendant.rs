@@ -21,9 +21,11 @@ use super::service::{Address, Renewal, User};
 use super::wire::{Condition, Ending, Order, Report};
 use super::{End, NoStart, ProgramOptions, RunnerEvent, supervisor};
 use crate::complain::complain;
-use crate::remains::addresses::Addresses;
-use crate::remains::{self, AGENT_NOT_STOPPED, DiskErrors, claims, device_note};
-use crate::runtime::{MountLock, Note};
+use crate::remains::{
+    self, AGENT_NOT_STOPPED, Addresses, AddressesBefore, DiskErrors, Footprint, Occasion, OpenDevice, Watch,
+    notes,
+};
+use crate::runtime::MountLock;
 use crate::sys::devices::{self, Device};
 use crate::{clock, kernel};
 
@@ -93,7 +95,7 @@ impl Attendant {
                 (self.tell)(RunnerEvent::Failed(why));
                 End::InTime
             }
-            Ok((supervisor, before)) => match self.attend(supervisor, &before) {
+            Ok((supervisor, before)) => match self.attend(supervisor, before) {
                 Ok(end) => end,
                 Err(error) => End::Left(format!("cannot check what the program left: {error}")),
             },
@@ -124,11 +126,10 @@ impl Attendant {
             supervisor.wait()?;
             return Err(error);
         }
-        self.lock
-            .set_note(Note::Agent, self.options.service.launch.is_open_agent());
+        notes::agent_runs(&self.lock, self.options.service.launch.is_open_agent());
         self.note_mounted(&BTreeSet::new());
         if self.may_add_addresses() {
-            self.lock.note(Note::Addresses, &before.to_note());
+            notes::addresses_before(&self.lock, &before);
         }
         (self.tell)(RunnerEvent::Started(supervisor.id(), self.ballot));
         order(&self.orders, Order::Start);
@@ -153,10 +154,7 @@ impl Attendant {
     fn note_mounted(&self, devices: &BTreeSet<Device>) {
         let own = self.options.service.private_filesystems().iter();
         let own = own.filter_map(|filesystem| devices::block_device(&filesystem.device));
-        let all = BTreeSet::from_iter(own.chain(devices.iter().copied()));
-        if !all.is_empty() {
-            self.lock.note(Note::Mounted, &device_note::text(&all));
-        }
+        notes::mounted(&self.lock, &own.chain(devices.iter().copied()).collect());
     }
 
     /// If the program cannot add an address, a new one is an administrator's.
@@ -232,13 +230,13 @@ impl Attendant {
     }
 
     /// Waits for the end of the supervisor. Then checks what is left.
-    fn attend(&self, mut supervisor: Child, before: &Addresses) -> io::Result<End> {
+    fn attend(&self, mut supervisor: Child, before: Addresses) -> io::Result<End> {
         let Heard {
             mounted,
             failed,
             left: not_stopped,
         } = self.listen(&supervisor);
-        self.lock.set_note(Note::Agent, not_stopped.is_some());
+        notes::agent_runs(&self.lock, not_stopped.is_some());
         let devices = Vec::from_iter(mounted.iter().filter_map(|&device| devices::name(device)));
         if !devices.is_empty() {
             (self.tell)(RunnerEvent::Unmounting(devices.clone()));
@@ -247,77 +245,35 @@ impl Attendant {
         // are gone.
         let code = supervisor.wait()?.code().and_then(|code| u8::try_from(code).ok());
         self.is_over.store(true, Ordering::SeqCst);
-        if code == Some(supervisor::STILL_OPEN) {
+        let is_open = code == Some(supervisor::STILL_OPEN);
+        if is_open {
             // Noted before the other checks, because they may hang, or find something else.
             self.lock.note_open_device();
         }
-        let left = |what: String| {
-            // With this lock file, a later mount of this host would believe that the host is silent
-            // because this process has ended.
-            self.lock.remove();
-            Ok(End::Left(what))
-        };
-        if let Some(what) = self
-            .remove_addresses()
-            .or(not_stopped)
-            .or_else(|| claims::held(&mounted))
-        {
-            return left(what);
-        }
-        if !self.options.has_deposed_hook
-            && let Some(busy) = self.options.disks.busy(&self.options.device)
-        {
-            return left(busy);
-        }
-        if code == Some(supervisor::UNSEEN) {
-            return left("its mounts could not all be checked in time".to_owned());
-        }
-        if !matches!(
-            code,
-            Some(supervisor::IN_TIME | supervisor::KILLED | supervisor::STILL_OPEN)
-        ) {
-            let what =
-                "the process that watches the program was killed, so nobody knows what is still mounted";
-            return Ok(End::Left(what.to_owned()));
-        }
-        if self.may_add_addresses()
-            && let Some(address) = Addresses::now()?.added_since(before).first()
-        {
-            return left(format!("address {address}"));
-        }
-        self.lock.set_note(Note::Addresses, false);
-        // A later mount of this host can check these writes again, so the lock file stays.
-        let under_way = |what: String| {
-            self.lock.set_note(Note::Writes, true);
-            Ok(End::Left(what))
-        };
-        let disks = self.options.disks.and(devices);
-        let late = match self.reaches_disks() {
-            true => disks.write_out(),
-            false => remains::write_out_shares(&BTreeSet::new()),
-        };
-        if let Some(written) = late {
-            return under_way(written);
-        }
-        if code == Some(supervisor::STILL_OPEN) {
-            return left("a device that it opened is still open, perhaps for a write under way".to_owned());
-        }
         let write_time_max = clock::std_duration(self.write_time_max);
-        let ended = std::time::Instant::now();
-        // A signal may have ended the program before it could tell of a failed write.
-        if let Some(errors) = &self.disk_errors
-            && let Some(unsent) = errors.outwait(&disks, write_time_max)
-        {
-            return under_way(unsent);
-        }
-        if failed || self.options.disks.has_failed() {
-            // A write of the program or of the unmount may have failed, and the disk may still carry
-            // it out.
-            std::thread::sleep(write_time_max.saturating_sub(ended.elapsed()));
-        }
-        Ok(match code {
-            Some(supervisor::IN_TIME) => End::InTime,
-            _ => End::Killed,
+        let footprint = Footprint {
+            mounted,
+            more_disks: devices,
+            errors: self.disk_errors.as_ref(),
+            open_device: is_open.then_some(OpenDevice::Seen),
+            addresses: self.may_add_addresses().then_some(AddressesBefore::Known(before)),
+            stuck_address: self.remove_addresses(),
+            not_stopped,
+            watch: match code {
+                Some(supervisor::IN_TIME | supervisor::KILLED | supervisor::STILL_OPEN) => Watch::Complete,
+                Some(supervisor::UNSEEN) => Watch::Late,
+                _ => Watch::Killed,
+            },
+            hook_follows: self.options.has_deposed_hook,
+            has_failed: failed,
+            reaches_disks: self.reaches_disks(),
+            lock: Some(&self.lock),
+            ..Footprint::on(&self.options.device, &self.options.disks, write_time_max)
+        };
+        Ok(match remains::prove(&footprint, Occasion::ProgramEnded) {
+            Err(left) => End::Left(left.to_string()),
+            Ok(()) if code == Some(supervisor::IN_TIME) => End::InTime,
+            Ok(()) => End::Killed,
         })
     }
 }

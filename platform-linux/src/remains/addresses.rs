@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::inspect;
 use crate::netlink::Link;
@@ -52,11 +52,28 @@ impl Addresses {
     }
 }
 
+/// The addresses that this host had before a program started.
+pub(crate) enum AddressesBefore {
+    Known(Addresses),
+    /// The note of a dead mount. Without it, the program has added none.
+    Noted(PathBuf),
+}
+
+impl AddressesBefore {
+    /// An address that was added since.
+    pub(super) fn added(&self) -> io::Result<Option<IpAddr>> {
+        match self {
+            Self::Known(before) => Ok(Addresses::now()?.added_since(before).first().copied()),
+            Self::Noted(note) => added_since_note(note),
+        }
+    }
+}
+
 /// An address that was added since a dead mount wrote this note, before it started its program.
 ///
 /// # Errors
 /// An error of the system, if the note or the addresses cannot be read.
-pub(crate) fn added_since_note(note: &Path) -> io::Result<Option<IpAddr>> {
+fn added_since_note(note: &Path) -> io::Result<Option<IpAddr>> {
     let text = match inspect::read(note) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         text => text?,

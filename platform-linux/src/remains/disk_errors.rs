@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{DiskSockets, Disks};
+use super::disk_sockets::DiskSockets;
 use crate::inspect::{self, entries};
 
 /// How often the counters are read. They also grow on healthy hosts, for example by SMART queries,
@@ -56,13 +56,7 @@ impl DiskErrors {
     /// Waits until W has passed since the last error before this call. Describes a failed write for
     /// which no wait is long enough.
     #[must_use]
-    pub(crate) fn outwait(&self, disks: &Disks, write_time_max: Duration) -> Option<String> {
-        // The connections come last, because one may return during the wait.
-        self.outwait_errors(write_time_max)
-            .or_else(|| disks.lost_connection())
-    }
-
-    fn outwait_errors(&self, write_time_max: Duration) -> Option<String> {
+    pub(super) fn outwait(&self, write_time_max: Duration) -> Option<String> {
         let begun = Instant::now();
         loop {
             match self.sample() {
@@ -115,11 +109,11 @@ mod tests {
         let host = Host::new("failed");
         host.sockets("tcp", &[(3261, 4, 561)]);
         let errors = DiskErrors::watch_with(host.disk_sockets());
-        assert!(errors.outwait_errors(write_time_max).is_some());
+        assert!(errors.outwait(write_time_max).is_some());
 
         let delivered = Instant::now();
         host.sockets("tcp", &[]);
-        assert_eq!(errors.outwait_errors(write_time_max), None);
+        assert_eq!(errors.outwait(write_time_max), None);
         assert!(delivered.elapsed() >= write_time_max);
     }
 }

@@ -5,14 +5,66 @@ use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
-use super::Added;
-use super::claims::held;
-use super::device_note;
-use crate::processes;
+use super::probes::{Probes, ThisHost};
+use super::{Added, Left, device_note};
 use crate::runtime::{self, Note, write_note};
 use crate::sys::environment::inherited_environment;
 use crate::sys::mounted;
+use crate::{inspect, processes};
+
+/// How often the hook of a dead mount is checked for its end.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// An --on-deposed command that may have to run.
+pub(crate) struct DueHook<'a> {
+    /// `None` if this mount has none, although a dead one may have had one.
+    pub(crate) command: Option<&'a str>,
+    pub(crate) environment: Vec<(&'static str, String)>,
+    pub(crate) of: HookOf<'a>,
+}
+
+/// The mount whose work a hook undoes. The file `hooked` exists while the hook is due.
+#[derive(Clone, Copy)]
+pub(crate) enum HookOf<'a> {
+    ThisMount {
+        hooked: Option<&'a Path>,
+        added: &'a Added,
+    },
+    /// Its last hook may still run, and gets `patience` to end.
+    DeadMount { hooked: &'a Path, patience: Duration },
+}
+
+impl DueHook<'_> {
+    pub(super) fn run(&self, host: &dyn Probes) -> Option<Left> {
+        let undo = |hooked: Option<&Path>, added: &Added| {
+            let command = || match self.command {
+                Some(command) => run(command, self.environment.clone(), hooked, true),
+                None => Some("not given".to_owned()),
+            };
+            unmount_with(host, hooked, added, command).map(Left::HookFailed)
+        };
+        match self.of {
+            HookOf::ThisMount { hooked, added } => undo(hooked, added),
+            HookOf::DeadMount { hooked, .. } if !inspect::exists(hooked) => None,
+            HookOf::DeadMount { hooked, patience } => {
+                await_end(hooked, patience).or_else(|| undo(Some(hooked), &Added::read(hooked)))
+            }
+        }
+    }
+}
+
+fn await_end(hooked: &Path, patience: Duration) -> Option<Left> {
+    let begun = Instant::now();
+    loop {
+        let process = runtime::noted_process(hooked)?;
+        if begun.elapsed() >= patience {
+            return Some(Left::HookRuns(process));
+        }
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+}
 
 /// Runs a command line with the shell, and returns its error. The pid is written to the file `note`
 /// before the command begins. If that fails, for example on a full disk, only a command that
@@ -65,6 +117,15 @@ pub fn unmount(
     added: &Added,
     command: impl FnOnce() -> Option<String>,
 ) -> Option<String> {
+    unmount_with(&ThisHost, hooked, added, command)
+}
+
+fn unmount_with(
+    host: &dyn Probes,
+    hooked: Option<&Path>,
+    added: &Added,
+    command: impl FnOnce() -> Option<String>,
+) -> Option<String> {
     let before = mounted::mounted_here();
     if let Some(error) = command().or_else(|| added.address_left()) {
         return Some(error);
@@ -79,7 +140,7 @@ pub fn unmount(
         let _ = hooked.map(fs::remove_file);
         let _ = hooked.map(Added::note).map(fs::remove_file);
     }
-    let Some(held) = held(&unmounted) else {
+    let Some(held) = host.held(&unmounted) else {
         // A later leadership of this mount may mount the device again.
         let _ = note.map(fs::remove_file);
         return None;

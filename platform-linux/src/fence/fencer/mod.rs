@@ -19,7 +19,7 @@ use super::map::FenceMap;
 use super::reservation::{Barred, Reservation};
 use crate::complain::complain;
 use crate::disk::IoError;
-use crate::remains::{self, Disks};
+use crate::remains::Disks;
 use crate::runtime::{Note, RuntimeDir};
 
 /// How often a victim on this host is checked.
@@ -361,24 +361,10 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
         }
         std::thread::sleep(LOOK_INTERVAL);
     }
-    if let Err(why) = known::undo(means, victim) {
-        return Tried::failed(why);
+    match known::prove_gone(means, victim) {
+        Ok(()) => Tried::done(How::DeadProcess),
+        Err(why) => Tried::failed(why),
     }
-    let mounted = means.runtime.mounted(means.volume, victim.ballot.rid);
-    let disks = means.disks.and(remains::noted_disks(&mounted));
-    if means
-        .runtime
-        .has_note(means.volume, victim.ballot.rid, Note::Duties)
-        && let Some(why) = (means.disks.busy(&means.device))
-            .or_else(|| disks.write_out())
-            .or_else(|| remains::DiskSockets::of_this_host().unsent())
-    {
-        return Tried::failed(why);
-    }
-    // Waits even if the time for agents is over, because no agent is asked about a dead process of
-    // this host.
-    std::thread::sleep(means.write_time_max);
-    Tried::done(How::DeadProcess)
 }
 
 /// Waits until an earlier boot of this host is known to be silent.

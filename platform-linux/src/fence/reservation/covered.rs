@@ -12,9 +12,9 @@ use super::layout::{self, Layout};
 use super::unit::{Unit, not_reservable};
 use super::{paths_of, stall};
 use crate::disk::stack::name;
-use crate::remains::{DiskSockets, Disks, claims};
+use crate::remains::{self, Disks, Footprint, Left, Occasion, OpenDevice, Units};
 use crate::runtime::RuntimeDir;
-use crate::sys::devices;
+use crate::sys::devices::{self, Device};
 
 /// The logical units below the volume and the data disks.
 #[derive(Debug)]
@@ -102,24 +102,45 @@ impl Covered {
     ///
     /// If this mount `has_claim`, nothing else can have the volume open exclusively.
     pub fn remains(&self, has_claim: bool, write_time_max: Duration) -> Option<String> {
-        self.user(has_claim)
-            .or_else(|| Disks::Named(self.devices.clone()).write_out_disks())
-            .or_else(|| DiskSockets::of_this_host().unsent())
-            .or_else(|| {
-                std::thread::sleep(write_time_max);
-                self.user(has_claim)
-            })
+        let left = self.prove_free(has_claim, None, write_time_max).err()?;
+        Some(left.to_string())
     }
 
-    /// Describes a filesystem or another user in the kernel, anywhere on the units. Or a process
-    /// that has a data disk open for writing.
-    fn user(&self, has_claim: bool) -> Option<String> {
-        let mut devices = BTreeSet::from_iter(self.units.iter().flat_map(Layout::uppermost));
-        let claimed = devices::block_device(&self.devices[0]).filter(|_| has_claim);
-        devices.retain(|&device| Some(device) != claimed);
-        let looped = self.units.iter().find_map(Layout::loop_device);
-        claims::held(&devices)
-            .or_else(|| Some(format!("{} uses one of the disks", looped?)))
-            .or_else(|| Disks::Named(self.devices[1..].to_vec()).writer(&self.devices[0]))
+    /// Like [`remains`](Self::remains). A device that an earlier program left open counts too.
+    pub(crate) fn prove_free(
+        &self,
+        has_claim: bool,
+        open_device: Option<OpenDevice>,
+        write_time_max: Duration,
+    ) -> Result<(), Left> {
+        let (volume, data) = (&self.devices[0], Disks::Named(self.devices[1..].to_vec()));
+        let footprint = Footprint {
+            more_disks: vec![volume.clone()],
+            units: Some(&Unclaimed {
+                covered: self,
+                has_claim,
+            }),
+            open_device,
+            ..Footprint::on(volume, &data, write_time_max)
+        };
+        remains::prove(&footprint, Occasion::Registering)
+    }
+}
+
+/// The units, without the volume if this mount has claimed it.
+struct Unclaimed<'a> {
+    covered: &'a Covered,
+    has_claim: bool,
+}
+
+impl Units for Unclaimed<'_> {
+    fn uppermost(&self) -> BTreeSet<Device> {
+        let claimed = devices::block_device(&self.covered.devices[0]).filter(|_| self.has_claim);
+        let all = self.covered.units.iter().flat_map(Layout::uppermost);
+        all.filter(|&device| Some(device) != claimed).collect()
+    }
+
+    fn loop_device(&self) -> Option<String> {
+        self.covered.units.iter().find_map(Layout::loop_device)
     }
 }

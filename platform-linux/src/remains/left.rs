@@ -1,0 +1,120 @@
+//! Why a proof has failed, in words, and what follows for the next mount of this host.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use ostrakon_core::format::ids::Rid;
+
+use super::OpenDevice;
+
+/// Something that is left of a leadership, or may be.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Left {
+    StuckAddress(String),
+    NewAddress(IpAddr),
+    /// The addresses cannot be read, with this error.
+    UnknownAddresses(String),
+    NotStopped(String),
+    Mounted(String),
+    UnseenMounts,
+    Unwatched,
+    /// A hook of a dead mount runs as this process.
+    HookRuns(i32),
+    HookFailed(String),
+    User(String),
+    /// A write in a cache, a queue or a socket.
+    Write(String),
+    OpenDevice(OpenDevice),
+}
+
+/// What the next mount of this host must be told.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Sequel {
+    /// With the lock file, it would take this host for silent because this process has ended.
+    RemoveLock,
+    /// It can check these writes again.
+    NoteWrites,
+    /// The notes tell it what to check.
+    Nothing,
+}
+
+impl Left {
+    pub(super) const fn sequel(&self) -> Sequel {
+        match self {
+            Self::StuckAddress(_)
+            | Self::NewAddress(_)
+            | Self::NotStopped(_)
+            | Self::Mounted(_)
+            | Self::UnseenMounts
+            | Self::User(_)
+            | Self::OpenDevice(_) => Sequel::RemoveLock,
+            Self::Write(_) => Sequel::NoteWrites,
+            Self::UnknownAddresses(_) | Self::Unwatched | Self::HookRuns(_) | Self::HookFailed(_) => {
+                Sequel::Nothing
+            }
+        }
+    }
+
+    /// The words and the remedy, if the dead mount `rid` has left this.
+    pub(crate) fn of_dead_mount(&self, rid: Rid) -> String {
+        let confirm = format!("run `ostrakon fence DEVICE {rid} --confirmed`");
+        let rest = match self {
+            Self::Mounted(held) => format!("but a device that its program or hook mounted is left: {held}"),
+            Self::NotStopped(why) => {
+                format!(
+                    "and {why}. Another host must fence this one. Or stop the resource by hand, then {confirm}"
+                )
+            }
+            Self::HookRuns(_) => format!("and {self}: wait until it ends, or end it"),
+            Self::HookFailed(error) => {
+                format!("and --on-deposed failed: {error}. Do its work by hand, then {confirm}")
+            }
+            Self::NewAddress(_) => format!(
+                "and {self} was added while its program ran. Remove the address. If it is not the program's, {confirm}"
+            ),
+            Self::UnknownAddresses(error) => format!("and an address may be left: {error}"),
+            _ => return self.to_string(),
+        };
+        format!("the victim died on this host, {rest}")
+    }
+
+    /// The words and the remedy, if this keeps a mount from registering.
+    pub(crate) fn before_registering(&self) -> String {
+        let remedy = match self {
+            Self::OpenDevice(OpenDevice::Noted(note)) => format!(
+                "Reboot this host. If you have closed that device, remove {} instead",
+                note.display()
+            ),
+            _ => "End what uses them, or reboot this host".to_owned(),
+        };
+        format!(
+            "{self}; expected that nothing on this host can write to the disks before it registers. {remedy}"
+        )
+    }
+}
+
+impl fmt::Display for Left {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::StuckAddress(words)
+            | Self::NotStopped(words)
+            | Self::Mounted(words)
+            | Self::HookFailed(words)
+            | Self::User(words)
+            | Self::Write(words) => f.write_str(words),
+            Self::NewAddress(address) => write!(f, "address {address}"),
+            Self::UnknownAddresses(error) => write!(f, "cannot check what the program left: {error}"),
+            Self::UnseenMounts => f.write_str("its mounts could not all be checked in time"),
+            Self::Unwatched => f.write_str(
+                "the process that watches the program was killed, so nobody knows what is still mounted",
+            ),
+            Self::HookRuns(process) => write!(f, "its hook still runs as process {process}"),
+            Self::OpenDevice(OpenDevice::Seen) => {
+                f.write_str("a device that it opened is still open, perhaps for a write under way")
+            }
+            Self::OpenDevice(OpenDevice::Noted(_)) => f.write_str(
+                "an earlier program of this host left a device open, perhaps for a write under way",
+            ),
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Writes the footprint of a mount into notes, and reads it back when that mount has died.
+
+use std::collections::BTreeSet;
+
+use ostrakon_core::format::ids::{Rid, VolumeId};
+
+use super::left::Sequel;
+use super::{AGENT_NOT_STOPPED, Addresses, AddressesBefore, Footprint, Left, OpenDevice, device_note};
+use crate::runtime::{MountLock, Note, RuntimeDir};
+use crate::sys::devices::Device;
+
+pub(crate) fn agent_runs(lock: &MountLock, runs: bool) {
+    lock.set_note(Note::Agent, runs);
+}
+
+pub(crate) fn mounted(lock: &MountLock, devices: &BTreeSet<Device>) {
+    if !devices.is_empty() {
+        lock.note(Note::Mounted, &device_note::text(devices));
+    }
+}
+
+pub(crate) fn addresses_before(lock: &MountLock, before: &Addresses) {
+    lock.note(Note::Addresses, &before.to_note());
+}
+
+pub(super) fn addresses_are_gone(lock: &MountLock) {
+    lock.set_note(Note::Addresses, false);
+}
+
+pub(super) fn leave(lock: &MountLock, left: &Left) {
+    match left.sequel() {
+        Sequel::RemoveLock => lock.remove(),
+        Sequel::NoteWrites => lock.set_note(Note::Writes, true),
+        Sequel::Nothing => {}
+    }
+}
+
+/// A device that any program of this volume has left open since the boot.
+pub(crate) fn open_device(volume: VolumeId) -> Option<OpenDevice> {
+    let dirs = RuntimeDir::candidates();
+    dirs.iter()
+        .find_map(|dir| dir.open_device(volume))
+        .map(OpenDevice::Noted)
+}
+
+impl Footprint<'_> {
+    /// Adds what the dead mount `rid` has noted.
+    pub(crate) fn with_notes_of(self, runtime: &RuntimeDir, volume: VolumeId, rid: Rid) -> Self {
+        let has = |note| runtime.has_note(volume, rid, note);
+        Self {
+            mounted: device_note::parse(&runtime.mounted(volume, rid)),
+            addresses: Some(AddressesBefore::Noted(runtime.note(volume, rid, Note::Addresses))),
+            not_stopped: has(Note::Agent).then(|| AGENT_NOT_STOPPED.to_owned()),
+            had_duties: has(Note::Duties),
+            ..self
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The proof that nothing of a leadership is left: which checks each occasion needs, in their order.
+
+use std::time::Instant;
+
+use super::probes::{Probes, ThisHost};
+use super::{Footprint, Left, Watch, notes};
+
+/// A moment at which this host must be silent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Occasion {
+    ProgramEnded,
+    /// This mount has stopped leading, and runs --on-deposed.
+    Deposed,
+    /// A leader was a process of this host, and has died.
+    DeadMount,
+    /// A mount is about to register at its disks, which lets this host write again.
+    Registering,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Check {
+    /// The addresses of the service were removed.
+    ServiceAddresses,
+    /// This host has no address that it lacked before the program.
+    NewAddresses,
+    /// The resource agent or systemd has confirmed the stop.
+    Stopped,
+    /// The supervisor has seen all mounts of the program.
+    Watched,
+    /// The devices that were mounted are free.
+    Mounted,
+    /// --on-deposed succeeds. The addresses and mounts of --on-elected are gone after it.
+    Hook,
+    /// The named disks have no user in the kernel, and no writer.
+    Users,
+    /// The same, anywhere on the logical units of the disks.
+    UnitUsers,
+    /// The caches of disks and shares are written, and no write is under way.
+    Caches,
+    DiskCaches,
+    ShareCaches,
+    /// No device that the program has opened is still open.
+    OpenDevice,
+    /// No failed connection to a disk has data in its socket.
+    Sockets,
+    /// The same, and W has passed since the last error of a disk. `umount` succeeds although its
+    /// writes fail, and a signal may end a program before it tells of a failed write.
+    DiskErrors,
+    /// No path that was written to is down. It may return during the wait for errors, so this check
+    /// follows that one.
+    Paths,
+    /// W has passed since the caches were written, if the program or a disk has failed.
+    WaitAfterFailure,
+    /// W passes.
+    Wait,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum When {
+    Always,
+    /// --on-deposed may still end a user.
+    NoHookFollows,
+    ReachesDisks,
+    ReachesNoDisk,
+    /// Not with `fence-kill`, whose mounts share one machine.
+    AloneOnHost,
+    /// The mount had a program or hooks.
+    HadDuties,
+}
+
+/// The table. A dead mount has no check of paths: a path that stays down would keep this host from
+/// ever leading again.
+const fn checks(occasion: Occasion) -> &'static [(Check, When)] {
+    use {Check::*, When::*};
+    match occasion {
+        Occasion::ProgramEnded => &[
+            (ServiceAddresses, Always),
+            (Stopped, Always),
+            (Mounted, Always),
+            (Users, NoHookFollows),
+            (Watched, Always),
+            (NewAddresses, Always),
+            (Caches, ReachesDisks),
+            (ShareCaches, ReachesNoDisk),
+            (OpenDevice, Always),
+            (DiskErrors, Always),
+            (Paths, Always),
+            (WaitAfterFailure, Always),
+        ],
+        Occasion::Deposed => &[
+            (Hook, Always),
+            (Users, Always),
+            (Caches, Always),
+            (DiskErrors, Always),
+            (Paths, Always),
+        ],
+        Occasion::DeadMount => &[
+            (Mounted, AloneOnHost),
+            (Stopped, AloneOnHost),
+            (Hook, AloneOnHost),
+            (NewAddresses, AloneOnHost),
+            (Users, HadDuties),
+            (Caches, HadDuties),
+            (Sockets, HadDuties),
+            (Wait, Always),
+        ],
+        Occasion::Registering => &[
+            (OpenDevice, Always),
+            (UnitUsers, Always),
+            (DiskCaches, Always),
+            (Sockets, Always),
+            (Wait, Always),
+            (UnitUsers, Always),
+        ],
+    }
+}
+
+/// Proves that nothing of the footprint can write any more. It may wait for W, and for disks.
+///
+/// # Errors
+/// The first thing that is left. The next mount of this host learns of it from the footprint's lock.
+pub(crate) fn prove(footprint: &Footprint<'_>, occasion: Occasion) -> Result<(), Left> {
+    prove_with(footprint, occasion, &ThisHost)
+}
+
+pub(super) fn prove_with(
+    footprint: &Footprint<'_>,
+    occasion: Occasion,
+    host: &dyn Probes,
+) -> Result<(), Left> {
+    let mut written_at = Instant::now();
+    for &(check, _) in checks(occasion).iter().filter(|(_, when)| when.holds(footprint)) {
+        if let Some(left) = check.run(footprint, host, written_at) {
+            footprint.lock.inspect(|lock| notes::leave(lock, &left));
+            return Err(left);
+        }
+        match (check, footprint.lock) {
+            (Check::NewAddresses, Some(lock)) => notes::addresses_are_gone(lock),
+            (Check::Caches | Check::ShareCaches, _) => written_at = Instant::now(),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+impl When {
+    const fn holds(self, footprint: &Footprint<'_>) -> bool {
+        match self {
+            Self::Always => true,
+            Self::NoHookFollows => !footprint.hook_follows,
+            Self::ReachesDisks => footprint.reaches_disks,
+            Self::ReachesNoDisk => !footprint.reaches_disks,
+            Self::AloneOnHost => footprint.is_alone_on_host,
+            Self::HadDuties => footprint.had_duties,
+        }
+    }
+}
+
+impl Check {
+    fn run(self, footprint: &Footprint<'_>, host: &dyn Probes, written_at: Instant) -> Option<Left> {
+        let &Footprint {
+            disks,
+            volume,
+            write_time_max,
+            errors,
+            ..
+        } = footprint;
+        match self {
+            Self::ServiceAddresses => footprint.stuck_address.clone().map(Left::StuckAddress),
+            Self::NewAddresses => match host.new_address(footprint.addresses.as_ref()?) {
+                Ok(address) => address.map(Left::NewAddress),
+                Err(error) => Some(Left::UnknownAddresses(error.to_string())),
+            },
+            Self::Stopped => footprint.not_stopped.clone().map(Left::NotStopped),
+            Self::Watched => match footprint.watch {
+                Watch::Complete => None,
+                Watch::Late => Some(Left::UnseenMounts),
+                Watch::Killed => Some(Left::Unwatched),
+            },
+            Self::Mounted => host.held(&footprint.mounted).map(Left::Mounted),
+            Self::Hook => footprint.hook.as_ref()?.run(host),
+            Self::Users => host.busy(disks, volume).map(Left::User),
+            Self::UnitUsers => {
+                let units = footprint.units?;
+                let looped = units.loop_device();
+                host.held(&units.uppermost())
+                    .or_else(|| Some(format!("{} uses one of the disks", looped?)))
+                    .or_else(|| host.writer(disks, volume))
+                    .map(Left::User)
+            }
+            Self::Caches => host.write_out(&footprint.written()).map(Left::Write),
+            Self::DiskCaches => host.write_out_disks(&footprint.written()).map(Left::Write),
+            Self::ShareCaches => host.write_out_shares().map(Left::Write),
+            Self::OpenDevice => footprint.open_device.clone().map(Left::OpenDevice),
+            Self::Sockets => host.unsent().map(Left::Write),
+            Self::DiskErrors => host.outwait(errors?, write_time_max).map(Left::Write),
+            Self::Paths => errors
+                .and_then(|_| host.lost_connection(&footprint.written()))
+                .map(Left::Write),
+            Self::WaitAfterFailure => {
+                if footprint.has_failed || host.has_failed(disks) {
+                    host.wait(write_time_max.saturating_sub(written_at.elapsed()));
+                }
+                None
+            }
+            Self::Wait => {
+                host.wait(write_time_max);
+                None
+            }
+        }
+    }
+}
