@@ -15,6 +15,7 @@
 //! | [`rules`] | The decisions that safety rests on |
 
 mod client;
+mod counters;
 mod data;
 mod disk;
 mod limits;

@@ -9,7 +9,7 @@ use crate::format::Kind;
 use crate::format::header::{self, HEADER_BYTES};
 use crate::format::ids::{BlockNo, VolumeId};
 use crate::platform::checksum::{Checksum, all_zero};
-use crate::store::data::Counters;
+use crate::store::counters::Counters;
 use crate::store::limits::Block;
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::rules::{Generation, LogName, RootName};

@@ -7,7 +7,7 @@ use super::layout::{self, COPIES};
 use super::{Disk, Tag};
 use crate::format::Kind;
 use crate::server::stream::{Action, Transfer};
-use crate::store::data::Counters;
+use crate::store::counters::Counters;
 use crate::store::limits::Block;
 use crate::store::rules::RootName;
 

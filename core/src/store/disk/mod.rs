@@ -28,7 +28,7 @@ pub use new_store::NewStore;
 pub(super) use opening::Opening;
 pub(super) use recovery::{Recovered, Recovery};
 
-use super::data::Counters;
+use super::counters::Counters;
 use super::limits::{Block, READS_LIMIT};
 use super::rules::{Generation, Rules};
 use super::tree::Tree;

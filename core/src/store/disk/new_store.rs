@@ -5,7 +5,7 @@ use super::layout::{COPIES, Layout, MAPS, MARKERS, ROOTS};
 use crate::format::ids::BlockNo;
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::Checksum;
-use crate::store::data::Counters;
+use crate::store::counters::Counters;
 use crate::store::limits::Block;
 use crate::store::tree::{Link, Page, map_bytes};
 

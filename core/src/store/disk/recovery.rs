@@ -15,7 +15,7 @@ use super::{Disk, Tag};
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::Instant;
 use crate::server::stream::{Action, Transfer};
-use crate::store::data::Counters;
+use crate::store::counters::Counters;
 use crate::store::limits::Block;
 use crate::store::rules::{LogName, Rule, SLOTS, TURNS};
 

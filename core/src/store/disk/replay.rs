@@ -6,6 +6,7 @@ use super::{Context, Disk};
 use crate::store::protocol::bytes::Input;
 use crate::store::protocol::request::Parsed;
 use crate::store::rules::LogName;
+use crate::store::tree::Tree;
 
 #[derive(Clone, Debug)]
 pub(super) struct Replay {
@@ -125,8 +126,13 @@ impl Disk<'_> {
         }
     }
 
-    /// Begins to read the leaves that the next `records` of the replay need.
-    pub(in crate::store) fn read_ahead(&mut self, records: usize) {
+    /// Begins to read the leaves that the next `records` of the replay need. `read_for` does that
+    /// for one request.
+    pub(in crate::store) fn read_ahead(
+        &mut self,
+        records: usize,
+        read_for: impl Fn(&mut Tree<'_>, &[u8]) -> bool,
+    ) {
         let Stage::Replay(replay) = &self.recovery.stage else {
             return;
         };
@@ -140,7 +146,7 @@ impl Disk<'_> {
             })
         });
         for request in heads.take(records) {
-            crate::store::data::read_ahead(&mut self.tree, request);
+            read_for(&mut self.tree, request);
         }
     }
 }

@@ -221,7 +221,7 @@ impl Parts<'_> {
             return;
         }
         if self.work.mode == Mode::Recovering {
-            return self.disk.read_ahead(requests);
+            return self.disk.read_ahead(requests, read_ahead);
         }
         let mut next = self.calls.state.first(Queue::Due);
         for _ in 0..requests {

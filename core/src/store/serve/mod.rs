@@ -14,7 +14,8 @@ mod requests;
 
 pub use calls::{CallSlot, SeatSlot};
 
-use super::data::{Chores, Counters, Data, Times};
+use super::counters::Counters;
+use super::data::{Chores, Data, Times};
 use super::disk::{Checkpoint, Context, Disk, Log, LogState, News, Reads, Recovered, Recovery};
 use super::limits::Block;
 use super::memory::Areas;
