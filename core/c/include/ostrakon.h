@@ -79,6 +79,14 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 // Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
 #define OSTRAKON_ELECTOR_BYTES 11392
 
+// The `count` of OTHER_FAULT: the platform's clock has gone back, perhaps because a 32-bit counter
+// has wrapped. The mount or elector steps down and ends.
+#define OSTRAKON_FAULT_CLOCK_WENT_BACK 1
+
+// The `count` of OTHER_FAULT: another machine or an earlier start has written under this rid. The
+// mount or elector steps down and ends.
+#define OSTRAKON_FAULT_RID_IN_USE 2
+
 // Connections of a server beyond one for each client. See `OSTRAKON_CONNS`.
 #define OSTRAKON_SPARE_CONNS 3
 
@@ -371,7 +379,8 @@ enum ostrakon_detail
     OSTRAKON_DETAIL_CANNOT_LISTEN = 28,
     // FAULT: the server refused the greeting; `count` says why.
     OSTRAKON_DETAIL_REFUSED = 29,
-    // FAULT: something that this version of the header has no name for.
+    // FAULT: `count` is one of `OSTRAKON_FAULT_*`, or 0 if this version of the header has no name
+    // for the fault.
     OSTRAKON_DETAIL_OTHER_FAULT = 30,
     // UNMOUNTED: the mount led, and could neither stop cleanly nor declare its ballot void. Mount
     // anew with a new rid.

@@ -131,7 +131,8 @@ pub enum ostrakon_detail {
     CannotListen = 28,
     /// FAULT: the server refused the greeting; `count` says why.
     Refused = 29,
-    /// FAULT: something that this version of the header has no name for.
+    /// FAULT: `count` is one of `OSTRAKON_FAULT_*`, or 0 if this version of the header has no name
+    /// for the fault.
     OtherFault = 30,
     /// UNMOUNTED: the mount led, and could neither stop cleanly nor declare its ballot void. Mount
     /// anew with a new rid.
@@ -155,6 +156,14 @@ pub enum ostrakon_detail {
     /// FAULT: the volume was formatted for clients, so only mounts can use it. This elector ends.
     VolumeForMounts = 39,
 }
+
+/// The `count` of OTHER_FAULT: the platform's clock has gone back, perhaps because a 32-bit counter
+/// has wrapped. The mount or elector steps down and ends.
+pub const OSTRAKON_FAULT_CLOCK_WENT_BACK: u32 = 1;
+
+/// The `count` of OTHER_FAULT: another machine or an earlier start has written under this rid. The
+/// mount or elector steps down and ends.
+pub const OSTRAKON_FAULT_RID_IN_USE: u32 = 2;
 
 /// An event of a mount. Fields that a kind does not name are 0.
 #[repr(C)]
@@ -244,7 +253,7 @@ const DETAIL_TEXTS: [&CStr; 40] = [
     c"the client table needs more memory",
     c"cannot listen",
     c"the server refuses",
-    c"a new kind of fault",
+    c"another fault (count 1: the clock went back, 2: the rid is in use)",
     c"it could neither stop cleanly nor take its ballot back",
     c"the server speaks no wire version of this build",
     c"a client speaks no wire version of this build",
@@ -481,6 +490,8 @@ impl From<&Fault> for ostrakon_event {
             Fault::LeaseRanOut => with(Detail::LeaseRanOut),
             Fault::VolumeForElectors => with(Detail::VolumeForElectors),
             Fault::VolumeForMounts => with(Detail::VolumeForMounts),
+            Fault::ClockWentBack => with(Detail::OtherFault).counted(OSTRAKON_FAULT_CLOCK_WENT_BACK, 0),
+            Fault::RidInUse => with(Detail::OtherFault).counted(OSTRAKON_FAULT_RID_IN_USE, 0),
             _ => with(Detail::OtherFault),
         }
     }

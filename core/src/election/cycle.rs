@@ -80,7 +80,9 @@ impl Election {
 
     fn take_step(&mut self, now: Instant, next: Next) {
         match next {
-            Next::Pause(pause) => self.pause(now, pause),
+            // A stop pauses without any I/O in between, so it would spin.
+            Next::Pause(pause) if matches!(self.stage, Stage::Stop(_)) => self.pause(now, pause),
+            Next::Pause(pause) => self.pause(now, pause.min(now.vigil().since(now))),
             Next::Sleep => self.step = Step::Pause(Instant::NEVER),
             Next::ReadSuper => self.step = Step::SuperDue { after: false },
             Next::ReadSuperAgain => self.step = Step::SuperDue { after: true },
@@ -326,7 +328,7 @@ impl Election {
             stage if !ring && stage.wants_to_ring(now, voter) => self.step = Step::RingDue,
             stage => {
                 let pause = voter.pause(now, stage);
-                self.pause(now, pause);
+                self.take_step(now, Next::Pause(pause));
             }
         }
     }
@@ -377,7 +379,7 @@ impl Election {
             && lead.read_failed()
         {
             // Writes of this host's program may have failed as well, and may still land.
-            self.voter.victims_quiet_at = self.over_at(now);
+            self.voter.victims_quiet_at = self.voter.victims_quiet_at.max(self.over_at(now));
             self.leader_failed(now);
         }
     }

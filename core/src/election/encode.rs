@@ -12,6 +12,7 @@ impl Election {
         let (at, volume) = (self.voter.seen.region_block(index)?, self.voter.seen.volume?.id);
         let write_nr = WriteNr(self.voter.published.write_nr.0 + 1);
         self.voter.published.write_nr = write_nr;
+        self.voter.published.blocks.set(index, true);
         let head = self.head();
         let (config, seen) = (&self.voter.config, &mut self.voter.seen);
         encode_quorum(&head, seen.log.entries(), at, volume, config.checksum, block);

@@ -32,7 +32,8 @@ use crate::platform::config::{Basics, Config, VoterConfig};
 use crate::platform::event::Event;
 use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::request_ids::{IoIds, Owner};
-use crate::platform::time::Instant;
+use crate::platform::time::{Duration, Instant};
+use crate::superblock::SuperStore;
 
 use cycle::Step;
 use region_reader::Collect;
@@ -213,6 +214,18 @@ impl Election {
     /// The time after which no write of a fenced predecessor can land (A4).
     pub const fn settles_at(&self) -> Instant {
         self.voter.victims_quiet_at
+    }
+
+    /// Sets how long a write of another voter may take. The own W counts if it is longer.
+    pub(crate) fn set_others_write_time(&mut self, time: Duration) {
+        self.voter.victims_write_time = time.max(self.voter.config.write_time_max);
+    }
+
+    /// Whether another host or an earlier start has written under this rid.
+    pub(crate) fn is_rid_in_use(&self, supers: &SuperStore) -> bool {
+        let named = supers.view().and_then(|view| view.state.server);
+        let is_named = named.is_some_and(|server| server.rid == self.voter.config.rid);
+        self.voter.is_rid_in_use || (is_named && self.voter.published.write_nr.0 == 0)
     }
 
     /// The ballot of this mount that is neither void nor stopped cleanly.

@@ -193,6 +193,8 @@ impl Collect {
                 self.block_is_valid(index);
                 if head.writer != voter.config.rid {
                     voter.seen.peers.note(now, &head);
+                } else if !voter.published.blocks.has(index) || head.write_nr.0 > voter.published.write_nr.0 {
+                    voter.is_rid_in_use = true;
                 }
                 if entries.absurd() > 0 {
                     voter.tell(Event::Fault(Fault::AbsurdTerm(at)));

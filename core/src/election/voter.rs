@@ -2,8 +2,10 @@
 
 use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro128PlusPlus;
+use zerocopy::IntoBytes;
 
 use super::failed_writes::FailedWrites;
+use super::rules::seal::Blocks;
 use super::rules::timeouts::Pace;
 use super::rules::votes::Peer;
 use super::seen::Seen;
@@ -64,6 +66,8 @@ pub(super) struct Published {
     /// ballot after the void itself was overwritten.
     pub(super) void_spreads: Option<(Ballot, u32)>,
     pub(super) write_nr: WriteNr,
+    /// The blocks of the region to which this mount has ever issued a write.
+    pub(super) blocks: Blocks,
     /// A region write of this mount has succeeded.
     pub(super) wrote: bool,
     pub(super) ring: u64,
@@ -105,6 +109,8 @@ pub(super) struct OnlyVotes {
 #[repr(C)]
 pub(super) struct Voter {
     pub(super) disk_failing: bool,
+    /// The device has this rid in a block or an entry that this mount has not written.
+    pub(super) is_rid_in_use: bool,
     pub(super) told: Told,
     pub(super) published: Published,
     pub(super) config: Basics,
@@ -121,6 +127,8 @@ pub(super) struct Voter {
     /// The time after which no write of a fenced predecessor can land (A4). It also covers the
     /// writes that this host made while its disk failed.
     pub(super) victims_quiet_at: Instant,
+    /// How long a write of a predecessor may take. At least the own W.
+    pub(super) victims_write_time: Duration,
     pub(super) settings: VoterConfig,
     pub(super) seen: Seen,
     /// The predecessors of this mount's ballot, and how far each is silenced. The stage `Silence`
@@ -159,6 +167,7 @@ impl Voter {
                 void_due: false,
                 void_spreads: None,
                 write_nr: WriteNr(0),
+                blocks: Blocks::NONE,
                 wrote: false,
                 ring: 0,
                 round,
@@ -183,6 +192,8 @@ impl Voter {
             failed_writes: FailedWrites::new(),
             victims_quiet_at: Instant(0),
             disk_failing: false,
+            is_rid_in_use: false,
+            victims_write_time: config.write_time_max,
             events: heapless::Deque::new(),
         }
     }
@@ -219,6 +230,11 @@ impl Voter {
     /// Merges a log entry (R1).
     pub(super) fn merge(&mut self, entry: &PackedEntry) {
         let (me, void_term) = (self.config.rid, self.published.void_term);
+        // A confirmed fence ends the ballot in any case.
+        if entry.ballot().rid == me && !entry.fence_confirmed() {
+            self.is_rid_in_use |=
+                PackedEntry::from(&self.entry(entry.ballot())).as_bytes() != entry.as_bytes();
+        }
         self.seen.merge(entry, (me, void_term));
     }
 

@@ -94,13 +94,16 @@ impl Elector {
         self.election.leave_to_others(now);
     }
 
-    fn platform_acts(&self) -> bool {
-        self.office.is_some_and(|office| office.duty.acts())
+    /// The ballot under which the platform acts as leader.
+    pub(super) fn acts_under(&self) -> Option<Ballot> {
+        self.office
+            .filter(|office| office.duty.acts())
+            .map(|office| office.ballot)
     }
 
     /// Whether this elector was told to leave, and its platform does not act as leader.
     pub(super) fn is_leaving(&self) -> bool {
-        self.life != Life::Stays && !self.platform_acts()
+        self.life != Life::Stays && self.acts_under().is_none()
     }
 
     /// Lets the platform lead and step down, as the election goes.

@@ -121,7 +121,10 @@ impl Elector {
         let config = self.election.config();
         let fault = match self.supers.handle_read(id, outcome, config.checksum, &mut |_| {}) {
             Some(result) => {
-                self.reads_super_at = result.is_err().then_some(now + BEAT_INTERVAL);
+                self.reads_super_at = match result {
+                    Ok(_) => now.vigil().if_ever(),
+                    Err(_) => Some(now + BEAT_INTERVAL),
+                };
                 let failed_before = core::mem::replace(&mut self.super_fails, result.is_err());
                 result.err().filter(|_| !failed_before).map(Fault::Super)
             }
@@ -148,6 +151,13 @@ impl Elector {
     /// or a candidacy.
     pub fn set_eagerness(&mut self, eagerness: Eagerness) {
         self.election.set_eagerness(eagerness);
+    }
+
+    /// Sets the longest [`write_time_max`](crate::Config::write_time_max) of the other voters, which
+    /// the device does not show. After a later fence, this voter waits for the longer of that time
+    /// and its own.
+    pub fn set_others_write_time(&mut self, time: Duration) {
+        self.election.set_others_write_time(time);
     }
 
     /// The ballot of another elector that leads, as long as its heartbeat is heard.

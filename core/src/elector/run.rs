@@ -4,7 +4,7 @@ use super::{Elector, Life};
 use crate::platform::disk::DiskRequest;
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
-use crate::platform::leadership::{Leadership, Remains};
+use crate::platform::leadership::{Breach, Leadership, Remains};
 use crate::platform::logging;
 use crate::platform::time::Instant;
 
@@ -61,7 +61,9 @@ impl Elector {
     /// Pass all pending input first. The next turn is due at
     /// [`next_deadline`](Self::next_deadline), or when input arrives.
     pub fn turn(&mut self, platform: &mut impl ElectorPlatform) -> Option<Unmounted> {
-        self.poll(platform.now());
+        let now = platform.now();
+        self.end_at_breach(now, platform);
+        self.poll(now);
         self.give_leadership(platform);
         let right = self.writes_until(platform.now());
         platform.guard(right.map(|(_, until)| until));
@@ -75,6 +77,16 @@ impl Elector {
         match self.life {
             Life::Ended(how) => Some(how),
             Life::Stays | Life::Leaves { .. } => None,
+        }
+    }
+
+    fn end_at_breach(&mut self, now: Instant, platform: &mut impl ElectorPlatform) {
+        let breach = Breach::find(now, self.polled_at, self.election.is_rid_in_use(&self.supers));
+        if let Some(breach) = breach.filter(|_| !self.has_ended()) {
+            self.election.tell(Event::Fault(breach.fault()));
+            self.end(Breach::step_down(now, self.acts_under(), |order| {
+                platform.follow(order)
+            }));
         }
     }
 

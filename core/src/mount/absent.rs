@@ -6,7 +6,7 @@ use crate::format::ids::{Ballot, Rid};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::Event;
 use crate::platform::fence::{FenceOutcome, FenceRequest};
-use crate::platform::time::Instant;
+use crate::platform::time::{Duration, Instant};
 use crate::superblock::SuperStore;
 
 /// An empty type with the methods of [`crate::election::Election`] that a mount calls.
@@ -30,6 +30,7 @@ impl Election {
         set_wanted(&mut self, Instant, bool, Option<Lost>);
         set_admitted(&mut self, bool);
         set_eagerness(&mut self, Eagerness);
+        set_others_write_time(&mut self, Duration);
         reached_server(&mut self);
         server_is_silent(&mut self, Instant);
         set_facts(&mut self, Instant, LeaderFacts);
@@ -54,6 +55,7 @@ impl Election {
         is_disk_failing(&self) -> bool;
         bell_since(&self) -> Option<Instant>;
         right(&self, Instant) -> Option<Ballot>;
+        is_rid_in_use(&self, &SuperStore) -> bool;
         is_off(&self) -> bool;
         is_abandoned(&self) -> bool;
         is_stopping(&self) -> bool;

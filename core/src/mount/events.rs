@@ -3,12 +3,14 @@
 use core::mem::{replace, take};
 
 use crate::platform::event::{Event, Fault, Unmounted};
+use crate::platform::leadership::Breach;
 
 /// Remembers which events are due, and gives each out once.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OwnEvents {
     started_told: bool,
     refusal_due: bool,
+    breach: Option<Breach>,
     unmounting_due: bool,
     quorum: Option<(u16, u16)>,
     quorum_due: bool,
@@ -19,6 +21,10 @@ impl OwnEvents {
     /// The volume is for electors, so this mount never starts.
     pub(super) const fn refuse_volume(&mut self) {
         (self.refusal_due, self.started_told) = (true, true);
+    }
+
+    pub(super) const fn note_breach(&mut self, breach: Breach) {
+        self.breach = Some(breach);
     }
 
     pub(super) const fn begin_unmounting(&mut self) {
@@ -38,6 +44,9 @@ impl OwnEvents {
         }
         if take(&mut self.refusal_due) {
             return Some(Event::Fault(Fault::VolumeForElectors));
+        }
+        if let Some(breach) = self.breach.take() {
+            return Some(Event::Fault(breach.fault()));
         }
         if take(&mut self.unmounting_due) {
             return Some(Event::Unmounting);

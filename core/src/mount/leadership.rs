@@ -16,7 +16,7 @@ use crate::bounds::DEPOSED_TIME;
 use crate::format::ids::Ballot;
 use crate::platform::event::Unmounted;
 use crate::platform::leadership::{Duty, Leadership, Remains, Then};
-use crate::platform::time::Instant;
+use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
 use crate::server::service::Service;
 use crate::server::{Memory, State};
@@ -141,6 +141,22 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if let Some(election) = &mut self.election {
             election.set_eagerness(eagerness);
         }
+    }
+
+    /// Sets the longest [`write_time_max`](crate::Config::write_time_max) of the other voters, which
+    /// the device does not show. After a later fence, this voter waits for the longer of that time
+    /// and its own.
+    pub fn set_others_write_time(&mut self, time: Duration) {
+        if let Some(election) = &mut self.election {
+            election.set_others_write_time(time);
+        }
+    }
+
+    /// How much longer a write of a predecessor that this voter has fenced may land.
+    pub fn settling_time(&self, now: Instant) -> Duration {
+        self.election
+            .as_ref()
+            .map_or(Duration::ZERO, |election| election.settles_at().since(now))
     }
 
     /// Sets whether this leader does useful work even if no other mount reaches it. It then does

@@ -6,6 +6,7 @@ use crate::bounds::MESSAGES_PER_TURN;
 use crate::platform::disk::DiskRequest;
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
+use crate::platform::leadership::Breach;
 use crate::platform::net::{Closed, ConnId, NetRequest, NetSink, ProofOfDeath};
 use crate::platform::time::Instant;
 use crate::server::Memory;
@@ -93,7 +94,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// Pass all pending input first. The next turn is due at
     /// [`next_deadline`](Self::next_deadline), or when input arrives.
     pub fn turn(&mut self, platform: &mut impl Platform) -> Option<Unmounted> {
-        self.poll(platform.now());
+        let now = platform.now();
+        self.end_at_breach(now, platform);
+        self.poll(now);
         self.give_leadership(platform);
         let right = self.writes_until(platform.now());
         platform.guard(right.map(|(_, until)| until));
@@ -132,6 +135,22 @@ impl<M: Memory, S: Service> Mount<M, S> {
         match self.life {
             Life::Ended(how) => Some(how),
             Life::Mounted | Life::WindingUp { .. } => None,
+        }
+    }
+
+    fn end_at_breach(&mut self, now: Instant, platform: &mut impl Platform) {
+        let is_rid_in_use = self
+            .election
+            .as_ref()
+            .is_some_and(|election| election.is_rid_in_use(&self.supers));
+        if let Some(breach) = Breach::find(now, self.polled_at, is_rid_in_use).filter(|_| !self.has_ended()) {
+            let acts_under = self
+                .served
+                .filter(|served| served.platform_acts())
+                .map(|served| served.ballot);
+            self.events.note_breach(breach);
+            self.force();
+            self.life = Life::Ended(Breach::step_down(now, acts_under, |order| platform.follow(order)));
         }
     }
 

@@ -147,6 +147,9 @@ pub enum Unmounted {
     Evicted,
     /// The mount led, and could neither stop cleanly nor declare its ballot void. The next leader
     /// silences that ballot. Mount anew with a fresh rid.
+    ///
+    /// This also follows [`Fault::ClockWentBack`] and [`Fault::RidInUse`]. Writes may then still be
+    /// outstanding.
     Superseded,
     /// The mount led, and something of its leadership is left on this host, or its platform did not
     /// answer. The next leader has this host fenced, or waits until its lease has run out.
@@ -251,6 +254,12 @@ pub enum Fault {
     VolumeForElectors,
     /// The volume was formatted for clients, so only mounts can use it. This elector ends.
     VolumeForMounts,
+    /// The platform's clock has gone back, perhaps because a 32-bit counter has wrapped. The mount
+    /// or elector steps down and ends. Extend the counter to 64 bits.
+    ClockWentBack,
+    /// The device has this rid in a block that another host or an earlier start has written. The
+    /// mount or elector steps down and ends. Draw a new random rid for each start.
+    RidInUse,
 }
 
 const _: () = assert!(PEERS_MAX <= u16::MAX as usize);

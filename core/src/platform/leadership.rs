@@ -2,6 +2,7 @@
 //! back" in `docs/internals/design.md`.
 
 use crate::format::ids::Ballot;
+use crate::platform::event::{Fault, Unmounted};
 use crate::platform::time::Instant;
 
 /// The duty of this host as leader. This is a state, not an event: read it after each poll.
@@ -38,6 +39,42 @@ pub enum Remains {
     Nothing,
     /// Something that cannot be stopped.
     Something,
+}
+
+/// A broken promise of the platform. Every rule rests on the clock and the rid, so the mount ends
+/// at once. It writes no clean stop, and the next leader silences its ballot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Breach {
+    Clock,
+    Rid,
+}
+
+impl Breach {
+    pub(crate) fn find(now: Instant, polled_at: Instant, is_rid_in_use: bool) -> Option<Self> {
+        (now < polled_at)
+            .then_some(Self::Clock)
+            .or(is_rid_in_use.then_some(Self::Rid))
+    }
+
+    pub(crate) const fn fault(self) -> Fault {
+        match self {
+            Self::Clock => Fault::ClockWentBack,
+            Self::Rid => Fault::RidInUse,
+        }
+    }
+
+    /// Gives a platform that acts under a ballot one order to step down. Returns how the mount ends.
+    pub(crate) fn step_down(
+        now: Instant,
+        acts_under: Option<Ballot>,
+        follow: impl FnOnce(Leadership) -> Option<Remains>,
+    ) -> Unmounted {
+        let (by, until) = (now, now);
+        match acts_under.map(|ballot| follow(Leadership::StepDown { ballot, by, until })) {
+            None | Some(Some(Remains::Nothing)) => Unmounted::Superseded,
+            Some(None | Some(Remains::Something)) => Unmounted::NotSteppedDown,
+        }
+    }
 }
 
 /// The platform's last order under one ballot. Mounts and electors share these rules.

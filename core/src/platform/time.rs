@@ -87,6 +87,19 @@ impl Instant {
         (self != Self::NEVER).then_some(self)
     }
 
+    /// The time from which a voter keeps a disk request under way, because a 32-bit counter of
+    /// microseconds or milliseconds is about to wrap. Such a clock never reaches a later deadline,
+    /// so only an input brings the turn that finds the fault.
+    pub(crate) const fn vigil(self) -> Self {
+        /// Two ticks of a clock with 100 Hz.
+        const BEFORE_WRAP: u64 = 20_000;
+        match self.0 >> 32 {
+            0 => Self((1 << 32) - BEFORE_WRAP),
+            1..1_000 => Self((1_000 << 32) - BEFORE_WRAP),
+            _ => Self::NEVER,
+        }
+    }
+
     /// Time since `earlier`; zero if `earlier` lies ahead.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub const fn since(self, earlier: Self) -> Duration {

@@ -364,7 +364,8 @@ impl<S: Service> Parts<'_, S> {
     /// Starts the timers of a server whose address is published. Absence counts from now on.
     pub(super) fn begin_to_serve(&mut self, now: Instant) {
         self.run.recovery.absence_counts_from = now;
-        let predecessors_quiet_at = now + self.config.write_time_max;
+        let expected = self.run.timers.due_at(Timer::PredecessorQuiet).if_ever();
+        let predecessors_quiet_at = expected.unwrap_or(now).max(now + self.config.write_time_max);
         self.run.timers.set(Timer::TableRenewal, predecessors_quiet_at);
         self.count_crowd(now);
         self.plan_sweep(now);

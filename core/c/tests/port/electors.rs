@@ -181,3 +181,19 @@ fn a_volume_of_the_other_kind_is_named_as_the_fault() {
     assert_eq!(for_mounts.events[0].detail, ostrakon_detail::VolumeForMounts);
     assert_eq!(host.board.events[0].detail, ostrakon_detail::VolumeForElectors);
 }
+
+#[test]
+fn a_rid_in_use_and_a_clock_that_goes_back_end_an_elector() {
+    let has_told = |host: &Host, fault| {
+        let mut events = host.board.events.iter();
+        events.any(|event| (event.detail, event.count) == (ostrakon_detail::OtherFault, fault))
+    };
+    let (mut first, mut twin) = (Host::new(1), Host::new(1));
+    run([&mut first], 10);
+    run([&mut first, &mut twin], 5);
+    assert!(has_told(&twin, OSTRAKON_FAULT_RID_IN_USE) && first.leads() && !twin.leads());
+    first.board.now = 0;
+    run([&mut first], 1);
+    assert!(has_told(&first, OSTRAKON_FAULT_CLOCK_WENT_BACK));
+    assert_eq!((first.board.steps_down, first.status().ended), (1, 1));
+}

@@ -109,7 +109,7 @@ impl Silence {
             sealed,
             since: now,
             // A leader that steps down gets up to W more before it is fenced.
-            until: now + longest + voter.config.write_time_max + voter.settings.fence_time_max,
+            until: now + longest + voter.victims_write_time + voter.settings.fence_time_max,
             rang: None,
         }
     }
@@ -236,7 +236,7 @@ impl Stage {
             FenceOutcome::Done | FenceOutcome::Drained => {
                 victim.state = VictimState::Fenced;
                 if outcome == FenceOutcome::Done {
-                    voter.victims_quiet_at = now + voter.config.write_time_max;
+                    voter.victims_quiet_at = voter.victims_quiet_at.max(now + voter.victims_write_time);
                 }
                 voter.seen.log.confirm_fence(ballot);
                 Event::Silenced {
@@ -303,7 +303,7 @@ impl Voter {
         };
         victim.state = match how {
             Silenced::FencedBefore => {
-                self.victims_quiet_at = now + self.config.write_time_max;
+                self.victims_quiet_at = self.victims_quiet_at.max(now + self.victims_write_time);
                 VictimState::Fenced
             }
             _ => VictimState::Silent,
@@ -344,7 +344,7 @@ impl Voter {
         // This holds even if one copy of the super block has the victim's clean stop already.
         let leads = self.seen.server() == Some(ballot);
         let (since, patience) = if leads {
-            let quiet = Duration::from_millis(victim.quiet_ms.into()).max(self.config.write_time_max);
+            let quiet = Duration::from_millis(victim.quiet_ms.into()).max(self.victims_write_time);
             (self.recently(now), ASK_TIME + quiet)
         } else {
             let mute = self.config.write_time_max + self.ask_time(ballot);

@@ -2,6 +2,7 @@
 
 extern crate std;
 
+mod breaches;
 mod heartbeat;
 mod leadership;
 mod limits;

@@ -1,5 +1,6 @@
 //! Whole mounts, driven by `Mount::turn`. This file has the tests of a single mount.
 
+mod breaches;
 mod eagerness;
 mod joining;
 mod late_writes;

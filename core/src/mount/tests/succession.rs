@@ -137,3 +137,19 @@ fn the_record_of_a_client_that_does_not_return_goes_and_no_sooner_than_its_time(
     assert!(gone.since(began) >= SECOND.times(10));
     assert_eq!(world.nodes[0].clients_mounted(), 1);
 }
+
+#[test]
+fn a_successor_waits_for_the_longer_of_its_own_write_time_and_that_of_the_others() {
+    for (others, seconds) in [(20, 20), (1, 4)] {
+        let mut world = World::with_voters(1, 2);
+        let (dead, next) = (world.leader(), world.followers()[0]);
+        world.nodes[next].set_others_write_time(SECOND.times(others));
+        world.fence = Some(FenceOutcome::Done);
+        world.kill(dead);
+        let fenced = world.until(next, SECOND.times(9), |event| {
+            matches!(event, Event::Silenced { .. })
+        });
+        assert!(world.run_until(SECOND.times(30), |world| world.leads(next).is_some()));
+        assert_eq!(world.now.since(fenced).0 / SECOND.0, seconds);
+    }
+}

@@ -442,6 +442,14 @@ fn fault_words(fault: &Fault) -> (&'static str, String) {
             "the device could not be read within the lease; clients get no answers until it can be read"
                 .to_owned(),
         ),
+        Fault::ClockWentBack => (
+            "clock_went_back",
+            "the clock of this host has gone back; this mount ends, and a new one begins".to_owned(),
+        ),
+        Fault::RidInUse => (
+            "rid_in_use",
+            "another host writes under this rid, perhaps a clone of this machine; this mount ends".to_owned(),
+        ),
         other => ("other", format!("{other:?}")),
     }
 }

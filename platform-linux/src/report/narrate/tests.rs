@@ -223,6 +223,8 @@ fn every_fault_has_a_kind_and_words_of_its_own() {
         Fault::Unproven("10.0.0.1:7".parse().unwrap()),
         Fault::Impostor(Rid::new(7).unwrap()),
         Fault::LeaseRanOut,
+        Fault::ClockWentBack,
+        Fault::RidInUse,
     ];
     let mut kinds: Vec<_> = faults.iter().map(|fault| fault_words(fault).0).collect();
     kinds.sort_unstable();
