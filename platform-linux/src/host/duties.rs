@@ -7,6 +7,7 @@ use ostrakon_core::platform::time::Instant;
 
 use super::{Course, HookReport, Hooks, Notice, Occasion};
 use crate::program::{End, Ending, OnExit, Runner, RunnerEvent};
+use crate::sys::room::Room;
 
 /// The ending of a program that could not start, or has failed a check.
 const NO_OWN_ENDING: Ending = Ending::Code(1);
@@ -29,6 +30,8 @@ pub(super) struct Duties {
     hooks: Hooks,
     pub(super) runner: Option<Runner>,
     stage: Stage,
+    /// Kept from the beginning of a stop until its end.
+    room: Option<Room>,
     /// Whether the duties run while this host leads.
     pub(super) course: Course,
     /// Whether effects of the last leadership are left.
@@ -63,6 +66,7 @@ impl Duties {
             hooks,
             runner,
             stage: Stage::Idle,
+            room: None,
             course: Course::Run,
             remains: Remains::Nothing,
             over: None,
@@ -85,11 +89,14 @@ impl Duties {
             }
             self.hook_ended(&report, &mut told);
         }
+        let mut stops = matches!(leadership, Leadership::StepDown { .. });
         let is_left_alone = self.course == Course::Keep;
         while let Some(runner) = &mut self.runner
             && let Some((event, failure)) = runner.next_event(now, is_left_alone)
         {
             let on_exit = runner.on_exit();
+            self.room.take_if(|_| matches!(event, RunnerEvent::Started(..)));
+            stops |= failure.is_some() || matches!(event, RunnerEvent::Stopping(_));
             if matches!(event, RunnerEvent::Started { .. }) && !self.left_behind {
                 self.remains = Remains::Nothing;
             }
@@ -117,6 +124,11 @@ impl Duties {
             self.give_up(Wants::Resign, &mut told);
         }
         while self.go_on(now, leadership) {}
+        self.room = match self.stage {
+            Stage::Idle => None,
+            Stage::Elected(_) | Stage::Leads(_) if !stops => self.room.take(),
+            _ => self.room.take().or_else(Room::keep),
+        };
         if let (Stage::Idle, Leadership::StepDown { until, .. }) = (self.stage, leadership) {
             // When a lease runs out, the program is killed in time. That is no clean stop, but the
             // next look may give the right back.

@@ -32,6 +32,7 @@ pub use guard::Guard;
 pub use hooks::{HookCommands, HookReport, Hooks, Occasion};
 pub use memory::HeapMemory;
 pub use orders::{Order, Orders};
+pub(crate) use steer::Both;
 pub use steer::{Course, Steer, Steering};
 pub use store::{StoreHeap, StoreNews, WithStore, with_store};
 pub use waits::{Wait, Waiting};

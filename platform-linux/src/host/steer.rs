@@ -1,7 +1,7 @@
 //! Code that has a turn in the loop of a host, beside the mount.
 
 use ostrakon_core::mount::Mount;
-use ostrakon_core::platform::time::Instant;
+use ostrakon_core::platform::time::{Instant, earliest};
 
 use super::{HeapMemory, HostEvent, Notice};
 
@@ -46,5 +46,31 @@ impl<S> Steer<S> for () {
 
     fn turn(&mut self, _now: Instant, _mount: &mut Mount<HeapMemory, S>, _acts: bool) -> Steering {
         Steering::default()
+    }
+}
+
+/// Two that steer one mount, if they are there. The second one decides on the course.
+pub(crate) struct Both<'a, A, B>(pub(crate) Option<&'a mut A>, pub(crate) Option<&'a mut B>);
+
+impl<S, A: Steer<S>, B: Steer<S>> Steer<S> for Both<'_, A, B> {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        self.0.as_mut().is_some_and(|first| first.hear(event))
+            || self.1.as_mut().is_some_and(|second| second.hear(event))
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, S>, acts: bool) -> Steering {
+        let first = self
+            .0
+            .as_mut()
+            .map(|first| first.turn(now, mount, acts))
+            .unwrap_or_default();
+        let mut steering = self
+            .1
+            .as_mut()
+            .map(|second| second.turn(now, mount, acts))
+            .unwrap_or_default();
+        steering.notices.extend(first.notices);
+        steering.next_turn = earliest(&[first.next_turn, steering.next_turn]);
+        steering
     }
 }

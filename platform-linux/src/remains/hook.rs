@@ -85,6 +85,7 @@ pub(crate) fn run(
             .envs(environment)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
+            .stderr(crate::sys::room::stderr_for_hook())
             // If the command fails, its whole process group is killed.
             .process_group(0)
             .spawn()?;

@@ -8,4 +8,5 @@ pub(crate) mod devices;
 pub(crate) mod environment;
 pub(crate) mod mount_table;
 pub(crate) mod mounted;
+pub(crate) mod room;
 pub(crate) mod tcp;

@@ -1,0 +1,85 @@
+//! Makes room in a full stdout or stderr during a stop. Hooks, agents and the program share these
+//! outputs. If one of them hung in its last words, the stop would fail, and this host be fenced.
+//!
+//! A pipe through this process would do too, but its writers would die with this process.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::process::Stdio;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::net::sockopt;
+use rustix::pipe;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The largest buffer. Without privileges, the kernel's own limits are lower.
+const BUFFER_BYTES_MAX: usize = 64 << 20;
+
+/// Watches the outputs until it is dropped.
+pub(crate) struct Room {
+    _watches: Sender<()>,
+}
+
+impl Room {
+    /// `None` if the system grants no thread.
+    pub(crate) fn keep() -> Option<Self> {
+        let (_watches, ended) = mpsc::channel();
+        let thread = std::thread::Builder::new().name("ostrakon-room".to_owned());
+        let spawned = thread.spawn(move || {
+            while ended.recv_timeout(LOOK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                enlarge_if_full(io::stdout().as_fd());
+                enlarge_if_full(io::stderr().as_fd());
+            }
+        });
+        spawned.ok().map(|_| Self { _watches })
+    }
+}
+
+/// The stderr of a hook: the own one, unless it is full or its reader is gone.
+pub(crate) fn stderr_for_hook() -> Stdio {
+    match takes_more(io::stderr().as_fd()) {
+        true => Stdio::inherit(),
+        false => Stdio::null(),
+    }
+}
+
+fn takes_more(output: BorrowedFd<'_>) -> bool {
+    let mut fds = [PollFd::new(&output, PollFlags::OUT)];
+    rustix::event::poll(&mut fds, Some(&Timespec::default())).is_err() || fds[0].revents() == PollFlags::OUT
+}
+
+/// Doubles the buffer of a pipe or a socket, as far as the kernel allows.
+fn enlarge_if_full(output: BorrowedFd<'_>) {
+    if takes_more(output) {
+        return;
+    }
+    if let Ok(bytes @ ..BUFFER_BYTES_MAX) = pipe::fcntl_getpipe_size(output) {
+        let _ = pipe::fcntl_setpipe_size(output, 2 * bytes);
+    } else if let Ok(bytes @ ..BUFFER_BYTES_MAX) = sockopt::socket_send_buffer_size(output) {
+        // The kernel doubles this number.
+        let forced = sockopt::set_socket_send_buffer_size_force(output, bytes);
+        let _ = forced.or_else(|_| sockopt::set_socket_send_buffer_size(output, bytes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_pipe_and_a_full_socket_take_more() {
+        let (pipe, socket) = (
+            io::pipe().unwrap(),
+            std::os::unix::net::UnixStream::pair().unwrap(),
+        );
+        for output in [pipe.1.as_fd(), socket.1.as_fd()] {
+            rustix::io::ioctl_fionbio(output, true).unwrap();
+            while rustix::io::write(output, &[0; 4096]).is_ok() {}
+            enlarge_if_full(output);
+            assert_eq!(rustix::io::write(output, &[0; 4096]), Ok(4096));
+        }
+    }
+}
