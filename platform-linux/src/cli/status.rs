@@ -22,12 +22,16 @@ use crate::untrusted::printable_json;
 /// names may be long gone, and the server may have died a moment ago.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// The name of a service in /etc/ostrakon, or its file. Or a block device or image file
+    /// The name of a service in /etc/ostrakon, or its file. Or a block device or image file. The
+    /// default is every service in /etc/ostrakon
     #[arg(value_name = "SERVICE|DEVICE")]
-    device: PathBuf,
+    device: Option<PathBuf>,
     /// Show the service of this DEVICE, which has no service file
     #[arg(long)]
     service: bool,
+    /// Also exit with 6 if no other host could take over
+    #[arg(long)]
+    require_successor: bool,
     /// Print one JSON object instead of text
     #[arg(long)]
     json: bool,
@@ -40,15 +44,25 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
-    if args.service || !matches!(ServiceFile::find(args.device.as_os_str()), Ok(None)) {
-        let pause = args.watch.then_some(Duration::from_millis(args.interval_ms));
-        return service::status::run(&args.device, args.json, pause).unwrap_or_else(|exit| exit);
+    let view = service::status::View {
+        json: args.json,
+        pause: args.watch.then_some(Duration::from_millis(args.interval_ms)),
+        requires_successor: args.require_successor,
+    };
+    let Some(device) = &args.device else {
+        return service::status::list(view).unwrap_or_else(|exit| exit);
+    };
+    if args.service || args.require_successor || !matches!(ServiceFile::find(device.as_os_str()), Ok(None)) {
+        return service::status::run(device, view).unwrap_or_else(|exit| exit);
     }
     loop {
         let begun = Instant::now();
-        let volume = match Volume::open(&args.device, Access::Read) {
+        let volume = match Volume::open(device, Access::Read) {
             Ok(volume) => volume,
-            Err(error) => return Exit::of(&error).because(error),
+            Err(error) => {
+                let missing = ServiceFile::missing(device.as_os_str());
+                return Exit::of(&error).because(missing.unwrap_or_else(|| error.to_string()));
+            }
         };
         let status = gather(&volume, begun);
         let words = match (args.json, args.watch) {
@@ -157,7 +171,11 @@ fn text(status: &Value) -> String {
         items(&status["log"]).len(),
         status["carried_by"]
     ));
-    lines.extend(items(&status["log"]).iter().map(entry_line));
+    lines.extend(
+        items(&status["log"])
+            .iter()
+            .map(|entry| entry_line(entry, status)),
+    );
     lines.extend(store_line(&status["store"]).map(|line| format!("store         {line}")));
     lines.push(format!(
         "disk          all of this was read in {:.1} ms",
@@ -228,9 +246,14 @@ fn client_line(client: &Value) -> String {
 }
 
 /// A leader in the election log, and whether a successor must still silence it.
-fn entry_line(entry: &Value) -> String {
+fn entry_line(entry: &Value, status: &Value) -> String {
+    let is_server = ["rid", "term"]
+        .iter()
+        .all(|key| entry[key] == status["server"][key]);
     let stand = if entry["fenced"] == json!(true) {
         "fenced"
+    } else if is_server && items(&status["log"]).last() == Some(entry) {
+        "leads"
     } else {
         "not silenced"
     };

@@ -203,6 +203,7 @@ impl<S: Service> Host<S> {
             fencer: means.map(|means| Fencer::new(means, wake)),
             duties: Duties::new(hooks, runner),
             write_time_max,
+            longest_write_time: write_time_max,
             settles: false,
             device_is_gone: false,
             rejoin: Rejoin::default(),
@@ -372,7 +373,7 @@ impl Platform for Driver<'_> {
         self.tell_once(HostEvent::Mount(event));
         // Core lets this host lead when the last write of the fenced leader is over.
         if settles && self.system.duties.has_duties() {
-            let notice = Notice::Settling(self.system.write_time_max);
+            let notice = Notice::Settling(self.system.longest_write_time);
             self.tell_once(HostEvent::Notice(notice));
         }
     }
@@ -442,6 +443,12 @@ impl Driver<'_> {
     ) -> Option<Instant> {
         let steering = steer.turn(clock::now(), mount, self.system.duties.acts());
         let system = &mut *self.system;
+        for notice in &steering.notices {
+            if let Notice::WriteTime { longest, .. } = *notice {
+                system.longest_write_time = longest.max(system.write_time_max);
+                mount.set_others_write_time(longest);
+            }
+        }
         system.program_moved |=
             std::mem::replace(&mut system.duties.course, steering.course) != steering.course;
         system

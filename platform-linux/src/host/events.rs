@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ostrakon_core::format::ids::Rid;
 use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::Duration;
@@ -73,6 +74,21 @@ pub enum Notice {
     ServiceFailed(String),
     /// This host may run the service again, or may not for this reason.
     Eligibility(Option<String>),
+    /// The longest `io-timeout` of all voters has changed. A [`Steer`](super::Steer) that reports this
+    /// makes its host wait that long after a fence.
+    WriteTime {
+        /// The time of this host.
+        own: Duration,
+        /// The longest time.
+        longest: Duration,
+    },
+    /// The mount with this rid runs on the host with this name.
+    Host(Rid, String),
+    /// This host has examined itself, and could not take over for these reasons. Empty if it could
+    /// again.
+    Fitness(Vec<String>),
+    /// The names of the hosts that could take over if the leader died now.
+    Successors(Vec<String>),
     /// Maintenance has begun or ended.
     Maintenance(bool),
     /// The service is handed over to the host with this name.

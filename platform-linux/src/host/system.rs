@@ -19,7 +19,7 @@ use super::waits::Waits;
 use super::{Guard, Heartbeat, HostEvent, Notice, Order, Orders};
 use crate::clock;
 use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool, Writing};
-use crate::fence::{Fencer, Trial};
+use crate::fence::{Fencer, How, Trial};
 use crate::net::{NET_TOKENS, Net};
 use crate::runtime::MountLock;
 
@@ -85,6 +85,8 @@ pub(super) struct System {
     pub(super) trial: Option<Trial>,
     pub(super) duties: Duties,
     pub(super) write_time_max: Duration,
+    /// The longest W of all voters, as far as this host knows.
+    pub(super) longest_write_time: Duration,
     /// The storage may still have a write of the leader that was fenced last.
     pub(super) settles: bool,
     pub(super) device_is_gone: bool,
@@ -210,8 +212,17 @@ impl System {
         }
         while let Some(report) = self.fencer.as_mut().and_then(Fencer::next_report) {
             let now = clock::now();
-            mount.handle_fence(now, report.victim, report.outcome());
-            self.settles |= report.outcome() == FenceOutcome::Done;
+            let outcome = match report.how {
+                // These two have waited only for the W of this mount.
+                Some(How::DeadProcess | How::EarlierBoot)
+                    if self.longest_write_time > self.write_time_max =>
+                {
+                    FenceOutcome::Done
+                }
+                _ => report.outcome(),
+            };
+            mount.handle_fence(now, report.victim, outcome);
+            self.settles |= outcome == FenceOutcome::Done;
             self.news.push(HostEvent::Notice(Notice::Fence(report)));
         }
     }

@@ -5,6 +5,7 @@
 
 mod claim;
 mod mount;
+mod profile;
 mod reserve;
 mod signals;
 
@@ -20,7 +21,7 @@ use crate::clock;
 use crate::complain::complain;
 use crate::fence::Victims;
 use crate::host::{Guard, Notice, Order, Orders, Watchdog, WatchdogError};
-use crate::placement::Member;
+use crate::placement::{Member, WriteTimes};
 use crate::program::{Ending, restore_link};
 use crate::report::{Metrics, Printer, Reporter};
 use crate::runtime::RuntimeDir;
@@ -56,6 +57,7 @@ struct Lasting {
     /// How the program ended last.
     ending: Option<Ending>,
     member: Option<Member>,
+    write_times: Option<WriteTimes>,
     victims: Victims,
     has_mounted: bool,
     /// Whether the last mount has lost a registration, or may have.
@@ -114,7 +116,8 @@ impl Node {
         let (options, orders) = (&setup.options, Orders::default());
         let metrics = options.metrics_file.as_deref().map(Metrics::start).transpose();
         let metrics = metrics.map_err(failed("--metrics-file cannot be written"))?;
-        let reporter = Reporter::new(printer, options.json, metrics, orders.clone());
+        let mut reporter = Reporter::new(printer, options.json, metrics, orders.clone());
+        setup.program.iter().for_each(|program| reporter.watch(program));
         obey_signals(orders.clone(), options.service.is_some(), guard.clone())
             .map_err(failed("cannot listen to signals"))?;
         raise_file_limit();

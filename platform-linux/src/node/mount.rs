@@ -7,16 +7,17 @@ use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::platform::event::{Event, Unmounted};
 
 use super::claim::claim;
+use super::profile::{examination, profile};
 use super::reserve::{self, neighbour};
 use super::{Node, failed};
 use crate::disk::{Access, Stack};
 use crate::entropy;
 use crate::fence::Means;
 use crate::host::{
-    HeapMemory, Heartbeat, Host, HostEvent, HostOptions, Notice, Order, Steer, StoreNews, with_store,
+    Both, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, Notice, Order, Steer, StoreNews, with_store,
 };
 use crate::offline::Volume;
-use crate::placement::{Board, Member, StateDir};
+use crate::placement::{Board, Member, StateDir, WriteTimes};
 use crate::report::{Notify, notify};
 use crate::runtime::{MountLock, RuntimeDir};
 use crate::setup::{Cause, Failure};
@@ -119,12 +120,26 @@ impl Node {
         Ok(true)
     }
 
-    /// Lets this host take part in the placement of its service, if it has one.
+    /// Lets this host take part in the placement of its service, if it has one. Every voter
+    /// compares its write time with those of the others.
     fn join_placement(&mut self, volume: VolumeId, notices: &[Notice]) -> Result<(), Failure> {
+        let options = &self.setup.options;
+        if let (Some(addr), None) = (options.server_addr, &self.lasting.write_times) {
+            self.lasting.write_times = Some(WriteTimes::new(
+                volume,
+                addr,
+                options.io_timeout,
+                self.orders.clone(),
+            ));
+        }
         if let (Some(service), None) = (&self.setup.options.service, &self.lasting.member) {
             let state = StateDir::of(volume, &service.policy.node);
             let member = Member::new(service.policy.clone(), &service.parts, state, self.orders.clone());
-            self.lasting.member = Some(member.map_err(failed("cannot watch the links"))?);
+            let member = self
+                .lasting
+                .member
+                .insert(member.map_err(failed("cannot watch the links"))?);
+            member.introduce(profile(options), examination(self.setup.clone()));
         }
         if let Some(member) = &mut self.lasting.member {
             for notice in notices {
@@ -151,10 +166,8 @@ impl Node {
                 }
             }
         };
-        let ended = match &mut self.lasting.member {
-            Some(member) => host.run_steered(&mut StoreNews::new(member), hear),
-            None => host.run_steered(&mut StoreNews::new(&mut ()), hear),
-        };
+        let mut steer = Both(self.lasting.write_times.as_mut(), self.lasting.member.as_mut());
+        let ended = host.run_steered(&mut StoreNews::new(&mut steer), hear);
         self.lasting.ending = host.program_ending().or(self.lasting.ending);
         let how = ended.map_err(failed("waiting for events fails"))?;
         if let Some(reservation) = &reservation {

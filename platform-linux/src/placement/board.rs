@@ -20,7 +20,9 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::server::service::{Reply, Request, Service};
 
 use super::clients::{Known, NEXT_CLIENT};
-use super::{Bulletin, Message, MountId};
+use super::edition::{Annex, AnnexMessage};
+use super::write_times::{Register, WRITE_TIME};
+use super::{Bulletin, Edition, Message, MountId};
 use crate::{clock, entropy};
 
 pub(super) const PUT: Command = Command::SERVICE;
@@ -31,7 +33,7 @@ pub(super) const PUT_PIECE_BYTES: usize = REQUEST_KEPT_BYTES - 4;
 const GET_PIECE_BYTES: usize = REQUEST_KEPT_BYTES - 10;
 
 /// Longest message.
-const MESSAGE_BYTES_MAX: usize = 1_800;
+pub(super) const MESSAGE_BYTES_MAX: usize = 1_800;
 
 /// The most hosts in a bulletin, and the most senders of unfinished messages.
 const HOSTS_MAX: usize = 32;
@@ -54,7 +56,9 @@ pub struct Board {
     pub(super) clients: Option<Arc<Known>>,
     term: u64,
     bulletin: Bulletin,
-    /// The bulletin as JSON.
+    annex: Annex,
+    register: Register,
+    /// The bulletin and its annex as JSON.
     text: Vec<u8>,
     /// Changes with the text. Each server begins with a random number.
     edition: u64,
@@ -66,6 +70,10 @@ impl Board {
     /// The bulletin as it is now. The copy that a host has fetched may be older.
     pub(super) const fn bulletin(&self) -> &Bulletin {
         &self.bulletin
+    }
+
+    pub(super) const fn register(&mut self) -> &mut Register {
+        &mut self.register
     }
 
     /// The host to hand over to, once every host knows that it is this one.
@@ -89,7 +97,20 @@ impl Board {
         }
         message.extend(piece);
         if message.len() >= total {
-            self.take(now, from, serde_json::from_slice(&message).ok()?);
+            match serde_json::from_slice(&message) {
+                Ok(AnnexMessage::Report { report, profile }) => {
+                    self.annex.profiles.insert(from, profile);
+                    self.take(now, from, Message::Report(*report));
+                }
+                Ok(AnnexMessage::Standby(order)) => {
+                    self.annex.orders.insert(order.host, order);
+                    self.publish();
+                }
+                Err(_) => {
+                    self.annex.profiles.remove(&from);
+                    self.take(now, from, serde_json::from_slice(&message).ok()?);
+                }
+            }
             return Some(());
         }
         if self.unfinished.len() >= HOSTS_MAX {
@@ -164,7 +185,22 @@ impl Board {
         } = &mut self.bulletin;
         let may_run = |id| hosts.get(&id).is_some_and(|host| host.obstacle.is_none());
         target.take_if(|&mut id| id == *leader || !may_run(id) || directives.maintenance);
-        let text = serde_json::to_vec(&self.bulletin).expect("a bulletin has only text and numbers");
+        let Annex {
+            profiles,
+            orders,
+            witnesses,
+        } = &mut self.annex;
+        profiles.retain(|id, _| hosts.contains_key(id));
+        orders.retain(|id, order| {
+            profiles
+                .get(id)
+                .is_some_and(|host| !matches!(host.obeyed, Some((number, _)) if number == order.number))
+        });
+        hosts.keys().for_each(|&id| self.register.note_no_witness(id));
+        *witnesses = self.register.witnesses();
+        let (bulletin, annex) = (self.bulletin.clone(), self.annex.clone());
+        let text =
+            serde_json::to_vec(&Edition { bulletin, annex }).expect("a bulletin has only text and numbers");
         if text != self.text {
             (self.text, self.edition) = (text, self.edition.wrapping_add(1));
         }
@@ -189,6 +225,10 @@ impl Service for Board {
             PUT => self.put(now, from, request.body).map(|()| Vec::new()),
             GET => self.get(now, from, request.body),
             NEXT_CLIENT => self.clients.as_ref().and_then(|known| known.answer(request.body)),
+            WRITE_TIME => self
+                .register
+                .answer(from, request.body)
+                .inspect(|_| self.publish()),
             _ => return Reply::Unknown,
         };
         let Some(bytes) = answered else {
@@ -201,6 +241,10 @@ impl Service for Board {
     fn client_gone(&mut self, client: Rid) {
         self.unfinished.remove(&client.value());
         self.keep_hosts(|id, _| id != client.value());
+        self.register.note_no_witness(client.value());
+        if self.annex.witnesses != self.register.witnesses() {
+            self.publish();
+        }
     }
 }
 

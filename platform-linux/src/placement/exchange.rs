@@ -7,8 +7,8 @@ use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::server::service::Service;
 
+use super::Edition;
 use super::board::{GET, PUT, PUT_PIECE_BYTES};
-use super::{Bulletin, Message};
 use crate::host::{HeapMemory, HostEvent};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,7 +57,7 @@ impl Exchange {
         &mut self,
         now: Instant,
         mount: &Mount<HeapMemory, S>,
-    ) -> Option<Bulletin> {
+    ) -> Option<Edition> {
         let Request::Answered(id, status) = self.request else {
             return None;
         };
@@ -75,7 +75,7 @@ impl Exchange {
         None
     }
 
-    fn take_piece(&mut self, now: Instant, answer: &[u8]) -> Option<Bulletin> {
+    fn take_piece(&mut self, now: Instant, answer: &[u8]) -> Option<Edition> {
         self.next_at = now + self.interval;
         let (&edition, rest) = answer.split_first_chunk()?;
         let (&total, piece) = rest.split_first_chunk().filter(|(_, piece)| !piece.is_empty())?;
@@ -90,7 +90,7 @@ impl Exchange {
         // Also after the last piece, because the next question tells the server that it has
         // arrived.
         self.next_at = now;
-        (self.incoming.len() == total).then(|| serde_json::from_slice(&self.incoming).ok())?
+        (self.incoming.len() == total).then(|| Edition::parse(&self.incoming))?
     }
 
     /// Whether [`post`](Self::post) may be called.
@@ -99,7 +99,7 @@ impl Exchange {
     }
 
     /// Begins to send a message. The next bulletin is from after its arrival.
-    pub(super) fn post(&mut self, message: &Message) {
+    pub(super) fn post(&mut self, message: &impl serde::Serialize) {
         let text = serde_json::to_vec(message).expect("a message has only text and numbers");
         (self.outgoing, self.next_at) = (Some((text, 0)), Instant(0));
         self.incoming.clear();

@@ -6,11 +6,14 @@ use ostrakon_core::mount::{Leadership, Mount};
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
 
+use super::board::MESSAGE_BYTES_MAX;
 use super::bulletin::eagerness;
 use super::clients::Clients;
+use super::edition::AnnexMessage;
 use super::exchange::Exchange;
+use super::outlook::Outlook;
 use super::surroundings::Surroundings;
-use super::{Activity, Board, Bulletin, HostReport, Message, Obstacle, StateDir};
+use super::{Activity, Board, Bulletin, Examination, HostReport, Message, Obstacle, Profile, StateDir};
 use crate::clock;
 use crate::host::{Course, HeapMemory, HostEvent, Notice, Orders, Steer, Steering, WithStore};
 use crate::program::service::Service;
@@ -46,12 +49,13 @@ pub struct Member {
     exchange: Exchange,
     clients: Option<Clients>,
     own: HostReport,
+    outlook: Outlook,
     /// The state of the program. Hooks run before and after it.
     program: Activity,
     /// Whether the start of an OCF agent is under way, and cannot be interrupted.
     agent_starts: bool,
     /// The last report to the present server.
-    posted: Option<HostReport>,
+    posted: Option<(HostReport, Profile)>,
     bulletin: Option<Bulletin>,
     /// The time of this host's last failure, or of a later start on any host.
     failed_at: Instant,
@@ -65,6 +69,7 @@ impl Member {
     pub fn new(policy: Policy, service: &Service, state: StateDir, orders: Orders) -> io::Result<Self> {
         let rank = policy.preferred.iter().position(|node| *node == policy.node);
         Ok(Self {
+            outlook: Outlook::new(state.clone(), orders.clone()),
             service: service.clone(),
             surroundings: Surroundings::watch(state, service, orders)?,
             clients: Clients::watch(&service.addresses)?,
@@ -82,6 +87,31 @@ impl Member {
             failed_at: Instant(0),
             policy,
         })
+    }
+
+    /// Gives this host its settings for the others to compare, and a way to examine itself.
+    pub(crate) fn introduce(&mut self, profile: Profile, examination: Examination) {
+        self.outlook.introduce(profile, examination);
+    }
+
+    /// Sends the state of this host, if it has changed.
+    fn post(&mut self) {
+        let is_known = |(report, profile): &(_, _)| *report == self.own && *profile == self.outlook.profile;
+        if !self.exchange.is_free() || self.posted.as_ref().is_some_and(is_known) {
+            return;
+        }
+        let (report, profile) = self
+            .posted
+            .insert((self.own.clone(), self.outlook.profile.clone()))
+            .clone();
+        let whole = AnnexMessage::Report {
+            report: Box::new(report),
+            profile,
+        };
+        match serde_json::to_vec(&whole) {
+            Ok(text) if text.len() <= MESSAGE_BYTES_MAX => self.exchange.post(&whole),
+            _ => self.exchange.post(&Message::Report(self.own.clone())),
+        }
     }
 
     fn activity_after(&self, event: &RunnerEvent) -> Option<Activity> {
@@ -137,6 +167,7 @@ impl Member {
         let old = std::mem::replace(&mut self.own.directives, new);
         notices.extend((new.maintenance != old.maintenance).then_some(Notice::Maintenance(new.maintenance)));
         if new.cleaned != old.cleaned {
+            self.outlook.examine_again();
             self.forget_failures();
         }
     }
@@ -254,9 +285,11 @@ impl Steer<WithStore<Board>> for Member {
             clients.receive(now, mount);
             mount.service().service.clients = Some(clients.known());
         }
-        if let Some(bulletin) = self.exchange.receive(now, mount) {
+        if let Some(edition) = self.exchange.receive(now, mount) {
             let term = mount.connected_to().map_or(0, |(server, _)| server.term.0);
-            self.take(bulletin, id, term);
+            let quorum = mount.super_view().map_or(0, |view| view.state.quorum_count);
+            self.outlook.read(&edition, id, quorum.into(), &mut notices);
+            self.take(edition.bulletin, id, term);
         }
         self.follow_directives(&mut notices);
         self.look_for_obstacle(now, &mut notices);
@@ -272,14 +305,19 @@ impl Steer<WithStore<Board>> for Member {
         if leads && !self.own.directives.maintenance && !self.agent_starts {
             notices.extend(self.hand_over(now, mount));
         }
-        if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {
-            self.exchange.post(&Message::Report(self.own.clone()));
-            self.posted = Some(self.own.clone());
-        }
         let for_clients = self
             .clients
             .as_mut()
             .and_then(|clients| clients.send(now, mount, self.own.pid.is_some()));
+        // An operator may be working on the disks of a host that is on standby or in maintenance.
+        let stands_by = !acts && self.own.obstacle.is_none() && !self.own.directives.maintenance;
+        let leader = mount.connected_to().map(|(server, _)| server.rid.value());
+        self.outlook.turn(
+            now,
+            leader.filter(|&leader| stands_by && leader != id),
+            &mut notices,
+        );
+        self.post();
         Steering {
             course,
             notices,

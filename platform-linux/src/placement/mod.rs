@@ -5,6 +5,8 @@
 //! to hand it over, and how eagerly to become a candidate. Nothing here can cause two leaders.
 //!
 //! - `bulletin`: the reports, and the rules that follow from them.
+//! - `edition`, `outlook`, `fitness`: the annex of the bulletin, which says who could take over.
+//! - `write_times`: the longest `io-timeout` of all voters.
 //! - [`Board`]: the server's side.
 //! - `exchange`: sends messages to the board, and fetches the bulletin.
 //! - [`Member`]: a host that may run the service.
@@ -14,18 +16,27 @@
 //! - `surroundings`: the network links and the files of a host.
 //! - [`StateDir`]: what a host remembers after a reboot.
 
+mod background;
 mod board;
 mod bulletin;
 mod carrier;
 mod clients;
+mod edition;
 mod exchange;
+mod fitness;
 mod member;
+mod outlook;
 mod state;
 mod surroundings;
 mod visitor;
+mod write_times;
 
 pub use board::Board;
 pub use bulletin::{Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Saving, Version};
+pub(crate) use edition::{Edition, Profile, StandbyOrder};
+pub(crate) use fitness::{Examination, Scope};
 pub use member::{Member, Policy};
 pub use state::StateDir;
+pub(crate) use visitor::Visit;
 pub use visitor::{Progress, Visitor};
+pub(crate) use write_times::WriteTimes;

@@ -1,9 +1,11 @@
-//! What a host remembers of a service after a reboot: its standby, and the directives.
+//! What a host remembers of a service after a reboot: its standby, the directives, and the
+//! `io-timeout` of the other hosts.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::platform::time::Duration;
 
 use super::Directives;
 use crate::inspect;
@@ -52,6 +54,18 @@ impl StateDir {
 
     pub(super) fn keep(&self, directives: &Directives) -> io::Result<()> {
         self.write("directives", &serde_json::to_vec(directives)?)
+    }
+
+    pub(super) fn longer_write_time(&self) -> Option<Duration> {
+        let text = inspect::read(self.0.join("io-timeout-ms")).ok()?;
+        serde_json::from_slice(&text).ok().map(Duration::from_millis)
+    }
+
+    pub(super) fn keep_longer_write_time(&self, time: Option<Duration>) -> io::Result<()> {
+        self.write(
+            "io-timeout-ms",
+            &serde_json::to_vec(&time.map(Duration::as_millis_ceil))?,
+        )
     }
 
     /// Replaces a file in one durable step.

@@ -12,9 +12,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::platform::event::Event;
 
-use super::Description;
+use super::narrate::fault_words;
+use super::service_gauges::ServiceGauges;
 use crate::complain::complain;
+use crate::host::{HostEvent, Notice};
+use crate::program::RunnerEvent;
+use crate::program::service::Service;
 
 /// How often the file is written without a change. If it is older, ostrakon was killed.
 const REFRESH: Duration = Duration::from_secs(15);
@@ -32,13 +37,14 @@ pub(crate) struct Metrics {
     done: Receiver<()>,
     labels: String,
     events: BTreeMap<&'static str, u64>,
-    errors: BTreeMap<String, u64>,
+    errors: BTreeMap<&'static str, u64>,
     fences: [u64; 2],
     connected: bool,
     leads: bool,
     program: bool,
     term: u64,
     clients: u64,
+    service: Option<ServiceGauges>,
 }
 
 impl Metrics {
@@ -77,7 +83,13 @@ impl Metrics {
             program: false,
             term: 0,
             clients: 0,
+            service: None,
         })
+    }
+
+    /// Adds the gauges of a service.
+    pub(super) fn watch(&mut self, service: &Service) {
+        self.service = Some(ServiceGauges::new(service.is_only_a_program()));
     }
 
     /// Starts counting for a new mount.
@@ -86,30 +98,29 @@ impl Metrics {
         (self.connected, self.leads, self.program) = (false, false, false);
     }
 
-    /// Counts an event.
-    pub(crate) fn count(&mut self, event: &Description) {
-        *self.events.entry(event.event).or_default() += 1;
-        let number = |name: &str| event.fields.get(name).and_then(serde_json::Value::as_u64);
-        match event.event {
-            "connected" => self.connected = true,
-            "disconnected" | "unmounted" => self.connected = false,
-            "serving" => self.leads = true,
-            "recovered" => self.clients = number("clients").unwrap_or(0),
-            "stopped_serving" => self.leads = false,
-            "program_started" => self.program = true,
-            "program_gone" => self.program = false,
-            "fence_report" => {
-                let done = event.fields.get("done") == Some(&serde_json::Value::Bool(true));
-                self.fences[usize::from(done)] += 1;
-            }
-            "error" => {
-                let kind = event.fields.get("kind").and_then(serde_json::Value::as_str);
-                *self.errors.entry(kind.unwrap_or("other").to_owned()).or_default() += 1;
-            }
-            _ => {}
+    /// Counts an event, which has this name.
+    pub(crate) fn count(&mut self, event: &HostEvent, name: &'static str) {
+        *self.events.entry(name).or_default() += 1;
+        match event {
+            HostEvent::Mount(event) => match event {
+                Event::Connected { server, .. } => (self.connected, self.term) = (true, server.term.0),
+                Event::Disconnected { .. } | Event::Unmounted(_) => self.connected = false,
+                Event::Elected(ballot) => self.term = ballot.term.0,
+                Event::Serving { ballot, .. } => (self.leads, self.term) = (true, ballot.term.0),
+                Event::Recovered { clients } => self.clients = (*clients).into(),
+                Event::StoppedServing { .. } => self.leads = false,
+                Event::Fault(fault) => *self.errors.entry(fault_words(fault).0).or_default() += 1,
+                _ => {}
+            },
+            HostEvent::Notice(notice) => match notice {
+                Notice::Program(RunnerEvent::Started(..)) => self.program = true,
+                Notice::Program(RunnerEvent::Gone(_)) => self.program = false,
+                Notice::Fence(report) => self.fences[usize::from(report.how.is_some())] += 1,
+                _ => {}
+            },
         }
-        if ["connected", "serving", "elected"].contains(&event.event) {
-            self.term = number("term").unwrap_or(self.term);
+        if let Some(service) = &mut self.service {
+            service.hear(event);
         }
         self.publish();
     }
@@ -146,7 +157,11 @@ impl Metrics {
                 self.clients,
             ),
         ];
-        for (name, help, value) in gauges {
+        let service = self
+            .service
+            .iter()
+            .flat_map(|service| service.gauges(self.connected));
+        for (name, help, value) in gauges.into_iter().chain(service) {
             line(
                 &mut text,
                 format_args!("# HELP ostrakon_{name} {help}\n# TYPE ostrakon_{name} gauge"),
@@ -228,17 +243,24 @@ fn write(path: &Path, text: &str) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Map, json};
+    use ostrakon_core::format::ids::{Ballot, Term};
+    use ostrakon_core::platform::event::Fault;
 
     use super::*;
+    use crate::fence::{FenceReport, How};
 
-    fn event(name: &'static str, fields: serde_json::Value) -> Description {
-        let fields = fields.as_object().cloned().unwrap_or_else(Map::new);
-        Description {
-            event: name,
-            fields,
-            text: String::new(),
+    fn ballot(term: u64) -> Ballot {
+        Ballot {
+            term: Term(term),
+            rid: Rid::new(7).unwrap(),
         }
+    }
+
+    fn serving(term: u64) -> HostEvent {
+        HostEvent::Mount(Event::Serving {
+            ballot: ballot(term),
+            addr: ([127, 0, 0, 1], 7).into(),
+        })
     }
 
     #[test]
@@ -259,29 +281,41 @@ mod tests {
         let path = folder.path().join("ostrakon.prom");
         let mut metrics = Metrics::start(&path).unwrap();
         metrics.begin(Rid::new(7).unwrap(), VolumeId([1; 16]));
-        metrics.count(&event("serving", json!({ "term": 4 })));
-        metrics.count(&event("error", json!({ "kind": "disk" })));
-        metrics.count(&event("fence_report", json!({ "done": true })));
-        metrics.count(&event("fence_report", json!({ "done": false })));
+        metrics.count(&serving(4), "serving");
+        metrics.count(&HostEvent::Mount(Event::Fault(Fault::LogFull)), "error");
+        for how in [Some(How::Barred), None] {
+            let report = FenceReport {
+                victim: ballot(3),
+                how,
+                failures: Vec::new(),
+            };
+            metrics.count(&HostEvent::Notice(Notice::Fence(report)), "fence_report");
+        }
         let text = metrics.text();
         for line in [
             "ostrakon_leads{rid=\"0000000000000007\",volume=\"01010101010101010101010101010101\"} 1\n",
             "event=\"serving\"} 1\n",
             "ostrakon_term{",
-            "kind=\"disk\"} 1\n",
+            "kind=\"log_full\"} 1\n",
             "result=\"done\"} 1\n",
             "result=\"failed\"} 1\n",
         ] {
             assert!(text.contains(line), "{line}: {text}");
         }
-        metrics.count(&event("stopped_serving", json!({})));
+        metrics.count(
+            &HostEvent::Mount(Event::StoppedServing {
+                ballot: ballot(4),
+                clean: true,
+            }),
+            "stopped_serving",
+        );
         assert!(metrics.text().contains("01010101\"} 0\n"));
         let begun = std::time::Instant::now();
         while std::fs::read_to_string(&path).unwrap() != metrics.text() {
             assert!(begun.elapsed().as_secs() < 10);
             std::thread::sleep(Duration::from_millis(2));
         }
-        metrics.count(&event("serving", json!({ "term": 5 })));
+        metrics.count(&serving(5), "serving");
         drop(metrics);
         let last = std::fs::read_to_string(&path).unwrap();
         assert!(last.contains("event=\"serving\"} 2\n"), "{last}");

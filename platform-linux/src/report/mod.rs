@@ -1,10 +1,13 @@
 //! Tells what a mount does: in words, as JSON, as metrics, and to systemd.
 
+mod log_file;
 mod metrics;
+mod names;
 mod narrate;
 pub(crate) mod notify;
 mod printer;
 mod reporter;
+mod service_gauges;
 
 pub(crate) use metrics::Metrics;
 pub(crate) use narrate::ballot;

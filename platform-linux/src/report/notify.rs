@@ -8,6 +8,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use ostrakon_core::platform::event::Event;
+
+use super::Description;
+use crate::host::{HostEvent, Notice};
+
 /// Tries to report readiness while the manager's queue is full, and the pause between two tries.
 const READY_TRIES: u32 = 500;
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
@@ -33,26 +38,28 @@ impl Notify {
     }
 
     /// Reports an event. `is_ending` says that the process will not mount again.
-    pub(crate) fn event(&self, event: &str, text: &str, is_ending: bool) {
+    pub(crate) fn event(&self, event: &HostEvent, description: &Description, is_ending: bool) {
+        use HostEvent::{Mount, Notice as Host};
         if self.0.is_none() {
             return;
         }
         let text = match event {
             // Every user can read the status, and a fence agent may print a password.
-            "fence_report" | "fence_failed" | "not_fenceable" => "(see the log)",
-            _ => text,
+            Host(Notice::Fence(_) | Notice::NotFenceable(_) | Notice::Fitness(_))
+            | Mount(Event::FenceFailed { .. }) => "(see the log)",
+            _ => &description.text,
         };
-        let status = format!("STATUS={} {text}", event.replace('_', " "));
-        let text = match event {
-            "silencing" => return,
+        let status = format!("STATUS={} {text}", description.event.replace('_', " "));
+        let (text, tries) = match event {
+            Host(Notice::Silencing(_) | Notice::Host(..) | Notice::Successors(_)) => return,
             // Ready as soon as the volume was found. A server needs a quorum of hosts, and these
             // may boot only after this host is ready.
-            "started" => format!("READY=1\n{status}"),
+            Mount(Event::Started) => (format!("READY=1\n{status}"), READY_TRIES),
             // The manager kills a process that goes on after this.
-            "unmounting" if is_ending => format!("STOPPING=1\n{status}"),
-            _ => status,
+            Mount(Event::Unmounting) if is_ending => (format!("STOPPING=1\n{status}"), 0),
+            _ => (status, 0),
         };
-        let mut tries = 0..if event == "started" { READY_TRIES } else { 0 };
+        let mut tries = 0..tries;
         while !self.tell(&text) && tries.next().is_some() {
             std::thread::sleep(RETRY_PAUSE);
         }
@@ -84,6 +91,7 @@ fn connect(name: OsString) -> Option<UnixDatagram> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use HostEvent::Mount;
 
     #[test]
     fn both_kinds_of_sockets_are_reached() {
@@ -98,24 +106,41 @@ mod tests {
             (format!("@{name}").into(), by_name),
         ] {
             let notify = Notify(connect(named));
-            let heard = |event: &str, is_ending| {
-                notify.event(event, "server 1", is_ending);
+            let heard = |event, name, is_ending| {
+                let told = Description {
+                    event: name,
+                    fields: serde_json::Map::new(),
+                    text: "server 1".to_owned(),
+                };
+                notify.event(&event, &told, is_ending);
                 let mut bytes = [0; 100];
                 let length = socket.recv(&mut bytes).unwrap();
                 String::from_utf8(bytes[..length].to_vec()).unwrap()
             };
-            assert_eq!(heard("started", false), "READY=1\nSTATUS=started server 1");
-            assert_eq!(heard("connected", false), "STATUS=connected server 1");
-            assert_eq!(heard("unmounting", false), "STATUS=unmounting server 1");
             assert_eq!(
-                heard("unmounting", true),
+                heard(Mount(Event::Started), "started", false),
+                "READY=1\nSTATUS=started server 1"
+            );
+            assert_eq!(
+                heard(Mount(Event::Unmounting), "unmounting", false),
+                "STATUS=unmounting server 1"
+            );
+            assert_eq!(
+                heard(Mount(Event::Unmounting), "unmounting", true),
                 "STOPPING=1\nSTATUS=unmounting server 1"
             );
-            assert_eq!(heard("stopped_serving", false), "STATUS=stopped serving server 1");
-            assert_eq!(heard("fence_report", false), "STATUS=fence report (see the log)");
+            assert_eq!(
+                heard(Mount(Event::PlainClient), "plain_client", false),
+                "STATUS=plain client server 1"
+            );
+            for secret in [Notice::NotFenceable(String::new()), Notice::Fitness(Vec::new())] {
+                assert_eq!(
+                    heard(HostEvent::Notice(secret), "x", false),
+                    "STATUS=x (see the log)"
+                );
+            }
         }
         assert!(connect("/nonexistent/notify".into()).is_none());
-        Notify(None).event("started", "nobody listens", false);
     }
 
     #[test]

@@ -2,10 +2,10 @@
 //! a leader.
 
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::sync::mpsc::{self, RecvTimeoutError, SyncSender, TrySendError};
 use std::time::Duration;
 
+use super::log_file::LogFile;
 use crate::complain::complain;
 
 /// Lines that can wait for the reader. Further ones are dropped and counted.
@@ -19,7 +19,8 @@ const FULL_PAUSE: Duration = Duration::from_millis(10);
 
 /// Writes lines without ever waiting.
 pub(crate) struct Printer {
-    lines: Option<SyncSender<String>>,
+    /// Each line, and how many were dropped before it.
+    lines: Option<SyncSender<(String, u64)>>,
     done: mpsc::Receiver<()>,
     dropped: u64,
 }
@@ -35,15 +36,13 @@ impl Printer {
         Self::to(std::io::stderr())
     }
 
-    /// Appends to a file. Only its owner can read a new one, because fence agents print passwords
-    /// when they fail.
+    /// Appends to a file.
     pub(crate) fn file(path: &std::path::Path) -> std::io::Result<Self> {
-        let mut options = std::fs::OpenOptions::new();
-        Self::to(options.create(true).append(true).mode(0o600).open(path)?)
+        Self::to(LogFile::open(path)?)
     }
 
     fn to(mut out: impl Write + Send + 'static) -> std::io::Result<Self> {
-        let (lines, waiting) = mpsc::sync_channel::<String>(LINES_MAX);
+        let (lines, waiting) = mpsc::sync_channel::<(String, u64)>(LINES_MAX);
         let (finished, done) = mpsc::channel();
         std::thread::Builder::new()
             .name("ostrakon-print".to_owned())
@@ -51,7 +50,10 @@ impl Printer {
                 // A line is lost if the reader is gone or the disk is full. Later lines are still
                 // tried, because the disk may have room again.
                 let mut begins = "";
-                for line in waiting {
+                for (line, lost) in waiting {
+                    if lost > 0 {
+                        complain(format_args!("{lost} events were lost: nobody read them"));
+                    }
                     let written = write_all(&mut out, &format!("{begins}{line}\n"));
                     // A failed write may have left half a line.
                     begins = if written.is_ok() { "" } else { "\n" };
@@ -68,7 +70,11 @@ impl Printer {
     /// Queues a line. Once there is room again, returns how many lines were dropped before this
     /// one.
     pub(crate) fn line(&mut self, line: String) -> u64 {
-        match self.lines.as_ref().map(|lines| lines.try_send(line)) {
+        match self
+            .lines
+            .as_ref()
+            .map(|lines| lines.try_send((line, self.dropped)))
+        {
             Some(Err(TrySendError::Full(_))) => {
                 self.dropped += 1;
                 0

@@ -3,11 +3,17 @@
 use std::net::SocketAddr;
 
 use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::time::Duration;
 
+use super::names::Names;
 use super::{Metrics, Narrator, Notify, Printer};
 use crate::clock;
-use crate::complain::complain;
-use crate::host::{HostEvent, Order, Orders};
+use crate::host::{HostEvent, Notice, Order, Orders};
+use crate::program::ProgramOptions;
+
+/// The time to leave after the service has stopped: `TimeoutStopSec` of the packaged unit.
+const LEAVE_TIME: Duration = Duration::from_secs(65);
 
 /// Reports the events of one process, through all its mounts.
 pub(crate) struct Reporter {
@@ -16,6 +22,9 @@ pub(crate) struct Reporter {
     metrics: Option<Metrics>,
     orders: Orders,
     notify: Notify,
+    names: Names,
+    /// How long the service may take to stop.
+    stop_time: Option<Duration>,
     narrator: Option<Narrator>,
 }
 
@@ -28,7 +37,17 @@ impl Reporter {
             metrics,
             orders,
             notify: Notify::from_environment(),
+            names: Names::default(),
+            stop_time: None,
             narrator: None,
+        }
+    }
+
+    /// Says that this host runs a service.
+    pub(crate) fn watch(&mut self, program: &ProgramOptions) {
+        self.stop_time = Some(program.stop_time());
+        if let Some(metrics) = &mut self.metrics {
+            metrics.watch(&program.service);
         }
     }
 
@@ -51,21 +70,27 @@ impl Reporter {
             .narrator
             .as_mut()
             .expect("events come from a mount that has begun");
-        let description = narrator.describe(event);
+        let mut description = narrator.describe(event);
+        if let HostEvent::Notice(Notice::Host(rid, node)) = event {
+            self.names.learn(*rid, node);
+        }
+        self.names.add_to(&mut description);
         let is_ending = self.orders.standing() != Order::Stay;
-        self.notify.event(description.event, &description.text, is_ending);
+        self.notify.event(event, &description, is_ending);
+        if let (HostEvent::Mount(Event::Unmounting), true, Some(time)) = (event, is_ending, self.stop_time) {
+            // If the manager killed a leader during a slow stop, the next one would fence this host.
+            self.notify
+                .tell(&format!("EXTEND_TIMEOUT_USEC={}", (time + LEAVE_TIME).0));
+        }
         if let Some(metrics) = &mut self.metrics {
-            metrics.count(&description);
+            metrics.count(event, description.event);
         }
         let at_ms = clock::unix_ms();
         let line = if self.json {
             narrator.json_line(&description, at_ms)
         } else {
-            narrator.text_line(&description, at_ms)
+            narrator.dated_line(&description, at_ms)
         };
-        let lost = self.printer.line(line);
-        if lost > 0 {
-            complain(format_args!("{lost} events were lost: nobody read them"));
-        }
+        self.printer.line(line);
     }
 }

@@ -13,7 +13,7 @@ use crate::disk::Access;
 use crate::host::{Host, HostOptions, Orders};
 use crate::node;
 use crate::offline::Volume;
-use crate::placement::{Bulletin, Progress, Visitor};
+use crate::placement::{Edition, Progress, StandbyOrder, Visit};
 
 /// How long a command waits for a server, and how long it then tries to leave cleanly.
 const SERVER_TIME: Duration = Duration::from_secs(3);
@@ -46,6 +46,14 @@ impl Cluster {
         })
     }
 
+    /// The name of this host.
+    pub(super) fn own_node(&self) -> String {
+        self.file
+            .values("node")
+            .next()
+            .map_or_else(super::args::host_name, str::to_owned)
+    }
+
     pub(super) fn open(&self, access: Access) -> Result<Volume, Exit> {
         let volume = Volume::open(&self.device, access).map_err(|error| Exit::of(&error).because(error))?;
         self.quorum.set(volume.state().quorum_count.into());
@@ -57,18 +65,42 @@ impl Cluster {
     pub(super) fn visit<T>(
         &self,
         patience: Duration,
-        decide: impl FnMut(&Bulletin) -> Progress<T>,
+        decide: impl FnMut(&Edition) -> Progress<T>,
+    ) -> Result<Option<T>, Exit> {
+        self.visit_with(None, patience, decide)
+    }
+
+    /// The first edition for which the condition holds, or the last one within `patience`.
+    pub(super) fn await_edition(
+        &self,
+        patience: Duration,
+        holds: impl Fn(&Edition) -> bool,
+    ) -> Result<Option<Edition>, Exit> {
+        let mut last = None;
+        self.visit(patience, |edition| match holds(last.insert(edition.clone())) {
+            true => Progress::Done(()),
+            false => Progress::Wait,
+        })?;
+        Ok(last)
+    }
+
+    /// Like [`visit`](Self::visit), but sends an order first.
+    pub(super) fn visit_with<T>(
+        &self,
+        order: Option<StandbyOrder>,
+        patience: Duration,
+        decide: impl FnMut(&Edition) -> Progress<T>,
     ) -> Result<Option<T>, Exit> {
         let failed =
             |error: &dyn std::fmt::Display| Exit::Failed.because(format_args!("{}: {error}", self.name));
         let options = HostOptions::client(self.open(Access::ReadWrite)?, self.orders.clone());
         let mut options = options.map_err(|error| failed(&error))?;
         options.config.unmount_time_max = Some(LEAVE_TIME);
-        let mut visitor = Visitor::new(decide, clock::now() + SERVER_TIME, patience);
+        let mut visitor = Visit::new(order, decide, clock::now() + SERVER_TIME, patience);
         let mut host = Host::start(options, NoService).map_err(|error| failed(&error))?;
         host.run_steered(&mut visitor, drop)
             .map_err(|error| failed(&error))?;
-        Ok(visitor.result)
+        Ok(visitor.0.result)
     }
 
     pub(super) fn was_interrupted(&self) -> bool {

@@ -4,18 +4,18 @@ use std::path::PathBuf;
 
 use ostrakon_core::platform::time::Duration;
 
-use super::args::{host_name, parse_node};
+use super::args::parse_node;
 use super::cluster::Cluster;
-use super::status;
+use super::{standby, status};
 use crate::cli::{Exit, show};
-use crate::disk::Access;
 use crate::placement::{
-    Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, Saving, StateDir,
+    Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, Saving,
 };
 use crate::untrusted::printable;
 
-/// How long a command waits for a host that the server does not hear.
-const ARRIVAL_TIME: Duration = Duration::from_secs(1);
+/// How long a command waits for a host that the server does not hear. Right after an election,
+/// the server has not heard every host yet.
+pub(super) const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
 /// The commands that change where and whether a service runs.
 #[derive(clap::Subcommand, Debug)]
@@ -30,17 +30,18 @@ pub(in crate::cli) enum Command {
         /// The name of the host. The default is the best of the other hosts
         host: Option<String>,
     },
-    /// Keep a service away from this host, also after a reboot.
+    /// Keep a service away from a host, also after a reboot.
     ///
-    /// If the service runs here, it moves. If no other host may run it, it stops. This host still
-    /// votes. If ostrakon does not run here, the standby is noted, and the exit code is not 0.
+    /// If the service runs there, it moves. If no other host may run it, it stops. The host still
+    /// votes. If the leader does not hear that host, the standby is noted only on this one, and the
+    /// exit code is not 0.
     Standby {
         #[command(flatten)]
         common: Common,
         /// End the standby. The service does not move back
         #[arg(long)]
         off: bool,
-        /// The --node of this host, if it is not in the service file
+        /// The name of the host. The default is this host
         #[arg(long, value_name = "NAME", value_parser = parse_node)]
         node: Option<String>,
     },
@@ -82,33 +83,21 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     | Command::Cleanup { common }) = command;
     let cluster = Cluster::of(&common.service)?;
     let follow = |decide: &mut dyn FnMut(&Bulletin) -> Step| follow(&cluster, common, decide);
-    // Right after an election, the server has not heard every host yet.
-    let await_hosts = |are_there: &dyn Fn(&Bulletin) -> bool| {
-        cluster.visit(ARRIVAL_TIME, |bulletin| {
-            if are_there(bulletin) {
-                Progress::Done(())
-            } else {
-                Progress::Wait
-            }
-        })
-    };
     match command {
         Command::Move { host, .. } => {
-            await_hosts(&|bulletin| choose(bulletin, host.as_deref()).is_ok())?;
+            cluster.await_edition(ARRIVAL_TIME, |edition| {
+                choose(&edition.bulletin, host.as_deref()).is_ok()
+            })?;
             let mut order = None;
             follow(&mut |bulletin| move_service(bulletin, host.as_deref(), &mut order))
         }
         Command::Standby { off, node, .. } => {
-            let node = node
-                .as_deref()
-                .or(cluster.file.values("node").next())
-                .map_or_else(host_name, str::to_owned);
-            let state = StateDir::of(cluster.open(Access::Read)?.state().volume, &node);
-            state
-                .set_standby(!off)
-                .map_err(|error| Exit::Failed.because(error))?;
-            show::print_line(&format!("{node} is {}on standby", if *off { "not " } else { "" }));
-            let was_heard = await_hosts(&|bulletin| find(bulletin, &node).is_ok())?.is_some();
+            let (node, was_heard) = standby::order(
+                &cluster,
+                node.as_deref(),
+                !off,
+                Duration::from_millis(common.wait_ms),
+            )?;
             follow(&mut |bulletin| await_standby(bulletin, &node, !off, was_heard))
         }
         Command::Maintenance { off, .. } => follow(&mut direct(Message::Maintenance(!off), |now| {
@@ -130,8 +119,8 @@ fn follow(
     decide: &mut dyn FnMut(&Bulletin) -> Step,
 ) -> Result<Exit, Exit> {
     let mut last = None;
-    let result = cluster.visit(Duration::from_millis(common.wait_ms), |bulletin| {
-        decide(last.insert(bulletin.clone()))
+    let result = cluster.visit(Duration::from_millis(common.wait_ms), |edition| {
+        decide(&last.insert(edition.clone()).bulletin)
     })?;
     let Some(last) = last else {
         if cluster.was_interrupted() {
@@ -190,7 +179,11 @@ fn await_saving(bulletin: &Bulletin) -> Step {
 }
 
 /// `order` is the old leader and the target, once the order was sent.
-fn move_service(bulletin: &Bulletin, name: Option<&str>, order: &mut Option<(MountId, MountId)>) -> Step {
+pub(super) fn move_service(
+    bulletin: &Bulletin,
+    name: Option<&str>,
+    order: &mut Option<(MountId, MountId)>,
+) -> Step {
     let failed = |why: &str| Progress::Done(Err((Exit::Failed, why.to_owned())));
     match *order {
         None => match choose(bulletin, name) {
@@ -210,7 +203,7 @@ fn move_service(bulletin: &Bulletin, name: Option<&str>, order: &mut Option<(Mou
     }
 }
 
-fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<MountId, String> {
+pub(super) fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<MountId, String> {
     if bulletin.directives.maintenance {
         return Err(
             "the service is in maintenance. End that first, with `ostrakon maintenance SERVICE --off`"
@@ -230,7 +223,7 @@ fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<MountId, String> {
     host.obstacle.as_ref().map_or(Ok(id), refusal)
 }
 
-fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &'a HostReport), String> {
+pub(super) fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &'a HostReport), String> {
     match Vec::from_iter(bulletin.hosts.iter().filter(|(_, host)| host.node == name))[..] {
         [(&id, host)] => Ok((id, host)),
         [] => Err(format!(
@@ -251,7 +244,8 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_heard: bool) -> 
         Err(_) if was_heard => return Progress::Done(Ok(())),
         Err(why) => {
             let why = format!(
-                "this is noted, but not confirmed: {why}. If ostrakon runs here under another name, give --node"
+                "this is noted, but not confirmed: {why}. If {node} is another host, run the command there. If ostrakon \
+                 runs here under another name, give --node"
             );
             return Progress::Done(Err((Exit::Failed, why)));
         }

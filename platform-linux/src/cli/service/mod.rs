@@ -6,10 +6,12 @@
 //! - `cluster`: joins the cluster for one command.
 //! - `status`: the status of a service.
 //! - `commands`: move, standby, maintenance and cleanup.
+//! - `standby`: brings a standby to its host.
 
 pub(super) mod args;
 mod cluster;
 pub(super) mod commands;
 pub(super) mod file;
 pub(super) mod plan;
+mod standby;
 pub(super) mod status;

@@ -9,36 +9,142 @@ use ostrakon_core::platform::time;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::file::FOLDER;
 use crate::cli::{Exit, show};
 use crate::clock;
 use crate::disk::Access;
 use crate::offline::Region;
-use crate::placement::{Activity, Bulletin, HostReport, Progress};
+use crate::placement::{Activity, Bulletin, Edition, HostReport};
 use crate::runtime::RuntimeDir;
 use crate::untrusted::{printable, printable_json};
 
-/// Prints the status, and again after each pause if there is one.
-pub(in crate::cli) fn run(service: &Path, json: bool, pause: Option<Duration>) -> Result<Exit, Exit> {
+/// How long `--require-successor` waits for hosts that are examining themselves.
+const EXAMINATION_TIME: time::Duration = time::Duration::from_secs(10);
+
+/// The options of the command.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cli) struct View {
+    pub(in crate::cli) json: bool,
+    /// Repeats the status after this pause.
+    pub(in crate::cli) pause: Option<Duration>,
+    pub(in crate::cli) requires_successor: bool,
+}
+
+/// The status of one service, or of several.
+struct Status {
+    text: String,
+    document: Value,
+    exit: Exit,
+}
+
+/// Prints the status of one service.
+pub(in crate::cli) fn run(service: &Path, view: View) -> Result<Exit, Exit> {
     let cluster = Cluster::of(service)?;
-    loop {
-        let bulletin = cluster.visit(time::Duration::ZERO, |bulletin| Progress::Done(bulletin.clone()))?;
-        let summary = match &bulletin {
-            _ if cluster.was_interrupted() => return Ok(Exit::Done),
-            Some(bulletin) => summary(bulletin),
-            None => without_server(&cluster)?,
-        };
-        let text = || text(&cluster, &summary, bulletin.as_ref());
-        let printed = show::print_line(&match (json, pause) {
-            (true, _) => printable_json(&document(&summary, bulletin.as_ref()).to_string()),
-            (false, None) => text(),
-            (false, Some(_)) => show::whole_screen(&text()),
+    repeat(view, || ask(&cluster, view))
+}
+
+/// The names of the services in a folder.
+fn services_in(folder: &Path) -> std::io::Result<Vec<String>> {
+    let files = match std::fs::read_dir(folder) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        files => files?.collect::<Result<_, _>>()?,
+    };
+    let names = files
+        .iter()
+        .filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".toml")?.to_owned()));
+    let mut names = Vec::from_iter(names.filter(|name| !name.ends_with(".host") && !name.starts_with('.')));
+    names.sort();
+    Ok(names)
+}
+
+/// Prints the status of each service of this host. One that cannot be asked hides no other.
+pub(in crate::cli) fn list(view: View) -> Result<Exit, Exit> {
+    let names = services_in(Path::new(FOLDER));
+    let names =
+        names.map_err(|error| Exit::Failed.because(format_args!("{FOLDER} cannot be read: {error}")))?;
+    let clusters = Vec::from_iter(names.iter().map(|name| (name, Cluster::of(Path::new(name)))));
+    repeat(view, || {
+        let (mut texts, mut documents, mut exit) = (Vec::new(), serde_json::Map::new(), Exit::Done);
+        for (name, cluster) in &clusters {
+            let status = match cluster
+                .as_ref()
+                .map_err(|&exit| exit)
+                .and_then(|cluster| ask(cluster, view))
+            {
+                Ok(Some(status)) => status,
+                Ok(None) => return Ok(None),
+                Err(exit) => {
+                    let summary = "unknown: see the error message";
+                    Status {
+                        text: printable(format!("{name}: {summary}")),
+                        document: document(summary, None, &[]),
+                        exit,
+                    }
+                }
+            };
+            texts.push(status.text);
+            documents.insert((*name).clone(), status.document);
+            if exit == Exit::Done {
+                exit = status.exit;
+            }
+        }
+        texts.extend(
+            names
+                .is_empty()
+                .then(|| format!("This host has no service file in {FOLDER}")),
+        );
+        Ok(Some(Status {
+            text: texts.join("\n"),
+            document: json!({ "services": documents }),
+            exit,
+        }))
+    })
+}
+
+/// `look` returns `None` after a signal.
+fn repeat(view: View, look: impl Fn() -> Result<Option<Status>, Exit>) -> Result<Exit, Exit> {
+    while let Some(status) = look()? {
+        let printed = show::print_line(&match (view.json, view.pause) {
+            (true, _) => printable_json(&status.document.to_string()),
+            (false, None) => status.text,
+            (false, Some(_)) => show::whole_screen(&status.text),
         });
-        match pause {
-            Some(pause) if printed == Exit::Done && !show::reader_is_gone() => std::thread::sleep(pause),
-            _ if printed != Exit::Done || bulletin.as_ref().is_some_and(works) => return Ok(printed),
-            _ => return Ok(Exit::Down),
+        match view.pause {
+            _ if printed != Exit::Done => return Ok(printed),
+            Some(pause) if !show::reader_is_gone() => std::thread::sleep(pause),
+            _ => return Ok(status.exit),
         }
     }
+    // A monitor that ends this command at a time-out must not read success.
+    Ok(if view.requires_successor {
+        Exit::Failed
+    } else {
+        Exit::Done
+    })
+}
+
+fn ask(cluster: &Cluster, view: View) -> Result<Option<Status>, Exit> {
+    let edition = cluster.await_edition(EXAMINATION_TIME, |edition| {
+        !view.requires_successor || edition.annex.profiles.values().all(|host| !host.examines)
+    })?;
+    let edition = edition.as_ref();
+    let summary = match edition {
+        _ if cluster.was_interrupted() => return Ok(None),
+        Some(edition) => summary(edition),
+        None => without_server(cluster)?,
+    };
+    let successors = edition.map_or(Vec::new(), |edition| edition.successors(cluster.quorum.get()));
+    let mut text = text(cluster, &summary, edition);
+    let lacks_successor = view.requires_successor && successors.is_empty();
+    text.extend(lacks_successor.then_some("\nNo host is known to be able to take over"));
+    Ok(Some(Status {
+        text,
+        document: document(&summary, edition, &successors),
+        exit: match edition {
+            Some(edition) if works(&edition.bulletin) && !lacks_successor => Exit::Done,
+            _ => Exit::Down,
+        },
+    }))
 }
 
 pub(super) fn works(bulletin: &Bulletin) -> bool {
@@ -46,7 +152,8 @@ pub(super) fn works(bulletin: &Bulletin) -> bool {
 }
 
 /// Where the service runs, or why it does not.
-pub(super) fn summary(bulletin: &Bulletin) -> String {
+pub(super) fn summary(edition: &Edition) -> String {
+    let bulletin = &edition.bulletin;
     let host = bulletin.leading().cloned().unwrap_or_default();
     let heir = bulletin.heir().and_then(|heir| bulletin.hosts.get(&heir));
     let by_hand = bulletin.mounted_by_hand();
@@ -57,7 +164,9 @@ pub(super) fn summary(bulletin: &Bulletin) -> String {
         (Activity::Settling, _) => format!("about to start on {}, which {}", host.node, host.activity),
         (activity, _) => format!("on {} for {}: {activity}", host.node, age(host.since_ms)),
     };
-    let is_alone = host.activity != Activity::Idle && bulletin.best_other().is_none();
+    let mut others = bulletin.hosts.iter().filter(|&(&id, _)| id != bulletin.leader);
+    let is_alone = host.activity != Activity::Idle
+        && others.all(|(&id, other)| other.obstacle.is_some() || edition.unfit(id).is_some());
     text.extend(is_alone.then_some("; no other host can take over"));
     text.extend(heir.map(|heir| format!("; moves to {}", heir.node)));
     text.extend(bulletin.directives.maintenance.then_some("; in maintenance"));
@@ -113,11 +222,13 @@ fn age(since_ms: u64) -> humantime::FormattedDuration {
     ))
 }
 
-pub(super) fn text(cluster: &Cluster, summary: &str, bulletin: Option<&Bulletin>) -> String {
-    let mut hosts = Vec::from_iter(bulletin.into_iter().flat_map(|bulletin| bulletin.hosts.values()));
-    hosts.sort_by_key(|host| (host.rank, &host.node));
-    let namesakes = |node: &str| hosts.iter().filter(|host| host.node == node).count();
-    let present = hosts.iter().map(|host| {
+pub(super) fn text(cluster: &Cluster, summary: &str, edition: Option<&Edition>) -> String {
+    let head = format!("{}: {summary}", cluster.name);
+    let Some(edition) = edition else { return head };
+    let mut hosts = Vec::from_iter(&edition.bulletin.hosts);
+    hosts.sort_by_key(|&(_, host)| (host.rank, &host.node));
+    let namesakes = |node: &str| hosts.iter().filter(|(_, host)| host.node == node).count();
+    let present = hosts.iter().map(|&(&id, host)| {
         let differs = host
             .file_hash
             .zip(cluster.file.hash)
@@ -139,10 +250,13 @@ pub(super) fn text(cluster: &Cluster, summary: &str, bulletin: Option<&Bulletin>
         let warnings = warnings
             .into_iter()
             .filter_map(|(holds, text)| holds.then_some(text));
-        (&*host.node, host_line(host) + &String::from_iter(warnings))
+        (
+            &*host.node,
+            host_line(host, edition.unfit(id)) + &String::from_iter(warnings),
+        )
     });
     let preferred = cluster.file.values("preferred-nodes");
-    let absent = preferred.filter(|node| bulletin.is_some() && namesakes(node) == 0);
+    let absent = preferred.filter(|node| namesakes(node) == 0);
     let absent = absent.map(|node| {
         (
             node,
@@ -154,17 +268,32 @@ pub(super) fn text(cluster: &Cluster, summary: &str, bulletin: Option<&Bulletin>
     let lines = rows
         .iter()
         .map(|(node, state)| printable(format!("  {node:width$}  {state}")));
-    let (others, quorum) = (hosts.len().saturating_sub(1), cluster.quorum.get());
+    let (others, quorum) = (edition.other_votes(), cluster.quorum.get());
     let too_few = (1..quorum).contains(&others).then(|| {
         format!("If the leader dies or leaves, nobody can be elected: that needs {quorum} other hosts")
     });
-    let head = format!("{}: {summary}", cluster.name);
-    Vec::from_iter([head].into_iter().chain(lines).chain(too_few)).join("\n")
+    let disagreements = edition.disagreements().into_iter().map(|(key, hosts)| {
+        let values = Vec::from_iter(hosts.iter().map(|(node, value)| format!("{node} has {value}")));
+        printable(format!(
+            "The hosts need the same {key}, but {}",
+            values.join(", ")
+        ))
+    });
+    Vec::from_iter(
+        [head]
+            .into_iter()
+            .chain(lines)
+            .chain(too_few)
+            .chain(disagreements),
+    )
+    .join("\n")
 }
 
-fn host_line(host: &HostReport) -> String {
+fn host_line(host: &HostReport, unfit: Option<&str>) -> String {
     let mut text = match (&host.activity, &host.obstacle) {
-        (Activity::Idle, None) => "may take over".to_owned(),
+        (Activity::Idle, None) => unfit.map_or("may take over".to_owned(), |why| {
+            format!("cannot take over: {why}")
+        }),
         (Activity::Idle, Some(obstacle)) => obstacle.to_string(),
         (activity, None) => activity.to_string(),
         (activity, Some(obstacle)) => format!("{activity}; {obstacle}"),
@@ -178,7 +307,19 @@ fn host_line(host: &HostReport) -> String {
     text
 }
 
-fn document(summary: &str, bulletin: Option<&Bulletin>) -> Value {
+fn document(summary: &str, edition: Option<&Edition>, successors: &[String]) -> Value {
+    let bulletin = edition.map(|edition| &edition.bulletin);
+    let hosts = edition.into_iter().flat_map(|edition| {
+        edition.bulletin.hosts.iter().map(|(&id, host)| {
+            let mut host = json!(host);
+            host["unfit"] = json!(edition.unfit(id));
+            host["settings"] = json!(edition.annex.profiles.get(&id).map(|host| &host.settings));
+            host
+        })
+    });
+    let differing = edition
+        .into_iter()
+        .flat_map(|edition| edition.disagreements().into_keys());
     let running = bulletin
         .and_then(Bulletin::leading)
         .filter(|host| host.activity != Activity::Idle);
@@ -188,6 +329,32 @@ fn document(summary: &str, bulletin: Option<&Bulletin>) -> Value {
         "node": running.map(|host| &host.node),
         "since_ms": running.map(|host| host.since_ms),
         "maintenance": bulletin.map(|bulletin| bulletin.directives.maintenance),
-        "hosts": Vec::from_iter(bulletin.into_iter().flat_map(|bulletin| bulletin.hosts.values())),
+        "hosts": Vec::from_iter(hosts),
+        "successors": successors,
+        "differing_settings": Vec::from_iter(differing),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_service_files_are_listed() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in [
+            "web.toml",
+            "db.toml",
+            "db.host.toml",
+            "db.toml~",
+            ".#db.toml",
+            "fences",
+        ] {
+            std::fs::write(folder.path().join(name), "").unwrap();
+        }
+        assert_eq!(super::services_in(folder.path()).unwrap(), ["db", "web"]);
+        assert!(
+            super::services_in(&folder.path().join("none"))
+                .unwrap()
+                .is_empty()
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! Describes events: a stable name, fields for programs, and a sentence for people.
 
+mod placement;
 mod program;
 mod store;
 mod waiting;
@@ -91,6 +92,19 @@ impl Narrator {
         format!(
             "{hours:02}:{minutes:02}:{seconds:02}.{ms:03} {:<16} {}",
             description.event, description.text
+        )
+    }
+
+    /// Like [`text_line`](Self::text_line), with the date. The first word is a time of RFC 3339.
+    pub fn dated_line(&self, description: &Description, at_ms: u64) -> String {
+        /// The end of the year 9999.
+        const LAST_MS: u64 = 253_402_300_799_999;
+        let at = std::time::UNIX_EPOCH + std::time::Duration::from_millis(at_ms.min(LAST_MS));
+        format!(
+            "{} {:<16} {}",
+            humantime::format_rfc3339_millis(at),
+            description.event,
+            description.text
         )
     }
 
@@ -368,7 +382,7 @@ fn gave_up(why: GaveUp) -> (&'static str, Option<Ballot>, String) {
     }
 }
 
-fn fault_words(fault: &Fault) -> (&'static str, String) {
+pub(super) fn fault_words(fault: &Fault) -> (&'static str, String) {
     match fault {
         Fault::Super(error) => ("super", format!("the super block: {}", super_error_text(*error))),
         Fault::Disk { first, write, error } => {
@@ -535,23 +549,14 @@ fn describe_notice(notice: &Notice) -> Description {
                 time.as_millis_ceil()
             ),
         ),
-        Notice::ServiceFailed(why) => say("service_failed", json!({ "message": why }), why.clone()),
-        Notice::Eligibility(None) => say("eligible", json!({}), "this host may run the service again"),
-        Notice::Eligibility(Some(why)) => say(
-            "ineligible",
-            json!({ "message": why }),
-            format!("this host does not run the service: {why}"),
-        ),
-        Notice::Maintenance(on) => say(
-            "maintenance",
-            json!({ "on": on }),
-            if *on {
-                "the service is left alone until `ostrakon maintenance SERVICE --off`"
-            } else {
-                "has ended"
-            },
-        ),
-        Notice::HandOver(to) => say("handing_over", json!({ "to": to }), format!("to {to}")),
+        Notice::ServiceFailed(_)
+        | Notice::Eligibility(_)
+        | Notice::Maintenance(_)
+        | Notice::HandOver(_)
+        | Notice::WriteTime { .. }
+        | Notice::Host(..)
+        | Notice::Fitness(_)
+        | Notice::Successors(_) => placement::describe(notice),
         Notice::Waiting(waiting) => waiting::describe(waiting),
         Notice::Hook(report) => say(
             "hook",

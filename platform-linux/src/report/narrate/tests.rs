@@ -273,6 +273,10 @@ fn lines_for_people_begin_with_the_time_of_day() {
     let at_ms = ((23 * 60 + 59) * 60 + 58) * 1000 + 7 + 86_400_000 * 3;
     let line = narrator.text_line(&unmounting, at_ms);
     assert_eq!(line, "23:59:58.007 unmounting       leaving");
+    assert_eq!(
+        narrator.dated_line(&unmounting, at_ms),
+        "1970-01-04T23:59:58.007Z unmounting       leaving"
+    );
 }
 
 #[test]

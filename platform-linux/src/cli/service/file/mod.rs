@@ -14,7 +14,7 @@ use crate::sys::device_tag;
 use parser::parse;
 
 /// The folder of service files that are called by their name.
-const FOLDER: &str = "/etc/ostrakon";
+pub(super) const FOLDER: &str = "/etc/ostrakon";
 
 /// Longest service file.
 const FILE_BYTES_MAX: u64 = 1 << 20;

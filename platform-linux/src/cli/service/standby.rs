@@ -1,0 +1,91 @@
+//! Brings the order of `ostrakon standby` to its host, which keeps it in a file.
+
+use ostrakon_core::platform::time::Duration;
+
+use super::cluster::Cluster;
+use super::commands::{ARRIVAL_TIME, find};
+use crate::cli::{Exit, show};
+use crate::disk::Access;
+use crate::entropy;
+use crate::placement::{Edition, MountId, Obstacle, Progress, StandbyOrder, StateDir};
+use crate::untrusted::printable;
+
+/// A mount of this machine notices a change of its file within this time.
+const NOTICE_TIME: Duration = Duration::from_secs(3);
+
+/// Returns the name of the host, and whether the leader hears it.
+pub(super) fn order(
+    cluster: &Cluster,
+    node: Option<&str>,
+    on: bool,
+    patience: Duration,
+) -> Result<(String, bool), Exit> {
+    let own = cluster.own_node();
+    let node = node.unwrap_or(&own);
+    let state = StateDir::of(cluster.open(Access::Read)?.state().volume, node);
+    let note_here = || state.set_standby(on).map_err(|error| Exit::Failed.because(error));
+    if node == own {
+        note_here()?;
+    }
+    let edition = cluster.await_edition(ARRIVAL_TIME, |edition| find(&edition.bulletin, node).is_ok())?;
+    let edition = edition.unwrap_or_default();
+    let host = find(&edition.bulletin, node).ok().map(|(id, _)| id);
+    match host {
+        _ if node == own => {}
+        Some(host) if edition.annex.profiles.contains_key(&host) => {
+            send(cluster, (host, node), on, patience)?
+        }
+        // The name may be that of a mount of this machine, which got it from a flag.
+        Some(_) => note_here().and_then(|()| await_notice(cluster, node, on))?,
+        None => {
+            note_here()?;
+            show::print_line(&format!("noted on this host only, in case it is {node}"));
+            return Ok((node.to_owned(), false));
+        }
+    }
+    show::print_line(&format!("{node} is {}on standby", if on { "" } else { "not " }));
+    Ok((node.to_owned(), host.is_some()))
+}
+
+/// Sends the order through the server, and waits until the host has it on its disk.
+fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, patience: Duration) -> Result<(), Exit> {
+    let order = StandbyOrder {
+        number: entropy::rid().value(),
+        host,
+        on,
+    };
+    let result = cluster.visit_with(Some(order), patience, |edition| {
+        match edition
+            .annex
+            .profiles
+            .get(&host)
+            .and_then(|host| host.obeyed.clone())
+        {
+            Some((number, result)) if number == order.number => Progress::Done(result),
+            // The host may have handed over to a server that publishes no annex.
+            None if edition.annex.profiles.is_empty() && has_noticed(edition, node, on) => {
+                Progress::Done(Ok(()))
+            }
+            _ => Progress::Wait,
+        }
+    })?;
+    let why = match result {
+        Some(Ok(())) => return Ok(()),
+        Some(Err(why)) => format!("{node} cannot save the order: {why}"),
+        None => format!("{node} has not confirmed the order. Look at `ostrakon status`, and try again"),
+    };
+    Err(Exit::Failed.because(printable(why)))
+}
+
+fn has_noticed(edition: &Edition, node: &str, on: bool) -> bool {
+    find(&edition.bulletin, node).is_ok_and(|(_, host)| (host.obstacle == Some(Obstacle::Standby)) == on)
+}
+
+fn await_notice(cluster: &Cluster, node: &str, on: bool) -> Result<(), Exit> {
+    match cluster.await_edition(NOTICE_TIME, |edition| has_noticed(edition, node, on))? {
+        Some(edition) if has_noticed(&edition, node, on) => Ok(()),
+        _ => Err(Exit::Failed.because(format_args!(
+            "the order has not reached {node}, because that host or the leader runs release 0.1.0. Run the command on {node}"
+        ))),
+    }
+}

@@ -1,0 +1,50 @@
+//! What this host tells the others about its set-up.
+
+use std::sync::Arc;
+
+use super::reserve;
+use crate::clock;
+use crate::disk::Access;
+use crate::fence::published;
+use crate::offline::Volume;
+use crate::placement::{Examination, Profile, Scope};
+use crate::setup::{Options, Setup};
+
+pub(super) fn profile(options: &Options) -> Profile {
+    let io_timeout = humantime::format_duration(clock::std_duration(options.io_timeout));
+    let preferred = options.service.as_ref().map(|service| &service.policy.preferred);
+    let settings = [
+        ("io-timeout", Some(io_timeout.to_string())),
+        ("fence", options.silencing().map(|method| method.to_string())),
+        (
+            "preferred-nodes",
+            preferred.map(|nodes| format!("[{}]", nodes.join(" "))),
+        ),
+    ];
+    Profile {
+        settings: settings
+            .into_iter()
+            .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+            .collect(),
+        plug: String::from_utf8_lossy(published(&options.fence_param.unwrap_or_default())).into_owned(),
+        ..Profile::default()
+    }
+}
+
+pub(super) fn examination(setup: Setup) -> Examination {
+    Examination(Arc::new(move |scope| {
+        let volume =
+            (scope == Scope::HostAndFence).then(|| Volume::open(&setup.options.device, Access::Read));
+        let volume = match volume.transpose() {
+            Ok(volume) => volume,
+            Err(error) => return vec![error.to_string()],
+        };
+        let unfenceable = volume.and_then(|volume| {
+            let leader =
+                reserve::leader(&volume).filter(|leader| leader.quiet_ms == 0 && !setup.options.is_scsi())?;
+            let means = setup.means(volume.state().volume, crate::entropy::rid())?;
+            means.chain().can_fence(&means.own, &leader).err()
+        });
+        Vec::from_iter(unfenceable)
+    }))
+}

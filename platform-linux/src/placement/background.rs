@@ -1,0 +1,46 @@
+//! Work that may block, beside the loop of a host.
+
+use std::sync::mpsc::{self, Receiver, TryRecvError};
+
+use crate::host::Orders;
+
+/// Runs one job at a time, in a thread.
+#[derive(Debug)]
+pub(super) struct Background<T> {
+    orders: Orders,
+    result: Option<Receiver<T>>,
+}
+
+impl<T: Send + 'static> Background<T> {
+    /// `orders` wakes the loop when a job has ended.
+    pub(super) const fn new(orders: Orders) -> Self {
+        Self { orders, result: None }
+    }
+
+    pub(super) const fn is_busy(&self) -> bool {
+        self.result.is_some()
+    }
+
+    /// Does nothing while another job runs, or if the system grants no thread.
+    pub(super) fn begin(&mut self, job: impl FnOnce() -> T + Send + 'static) {
+        if self.is_busy() {
+            return;
+        }
+        let ((send, result), orders) = (mpsc::channel(), self.orders.clone());
+        let thread = std::thread::Builder::new().name("ostrakon-chore".to_owned());
+        let spawned = thread.spawn(move || {
+            if send.send(job()).is_ok() {
+                orders.wake_up();
+            }
+        });
+        self.result = spawned.ok().map(|_| result);
+    }
+
+    /// The result of a job that has ended.
+    pub(super) fn take(&mut self) -> Option<T> {
+        let result = self.result.as_ref()?.try_recv();
+        self.result
+            .take_if(|_| !matches!(result, Err(TryRecvError::Empty)));
+        result.ok()
+    }
+}

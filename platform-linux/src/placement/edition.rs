@@ -1,0 +1,187 @@
+//! The bulletin with its annex, and what follows from both: who could take over.
+//!
+//! The annex travels as further fields of the same JSON objects. A host or a server of release
+//! 0.1.0 ignores them, so any part may be missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Bulletin, HostReport, MountId};
+
+/// What a host says of itself, beside its [`HostReport`].
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Profile {
+    /// The settings that must agree on all hosts, by their keys.
+    pub(crate) settings: BTreeMap<String, String>,
+    /// The host's `fence-param`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) plug: String,
+    /// Whether the host has yet to find out if it could succeed the present leader.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) examines: bool,
+    /// The first reason why the host could not take over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unfit: Option<String>,
+    /// The number of the last order that the host has carried out, and the result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) obeyed: Option<(u64, Result<(), String>)>,
+}
+
+/// Begins or ends the standby of a host.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct StandbyOrder {
+    /// Random, so that a command knows the answer to its own order.
+    pub(crate) number: u64,
+    pub(crate) host: MountId,
+    pub(crate) on: bool,
+}
+
+/// A message that concerns the annex. A `Report` is also a valid [`Message`](super::Message).
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum AnnexMessage {
+    Report {
+        #[serde(flatten)]
+        report: Box<HostReport>,
+        profile: Profile,
+    },
+    Standby(StandbyOrder),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Annex {
+    pub(crate) profiles: BTreeMap<MountId, Profile>,
+    /// The orders that their hosts have not carried out yet.
+    pub(crate) orders: BTreeMap<MountId, StandbyOrder>,
+    /// The number of voters that run no service.
+    pub(crate) witnesses: usize,
+}
+
+/// Everything that a server publishes.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+pub(crate) struct Edition {
+    #[serde(flatten)]
+    pub(crate) bulletin: Bulletin,
+    #[serde(flatten)]
+    pub(crate) annex: Annex,
+}
+
+impl Edition {
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+        Some(Self {
+            bulletin: serde_json::from_slice(text).ok()?,
+            annex: serde_json::from_slice(text).unwrap_or_default(),
+        })
+    }
+
+    /// Why this host could not take over, by its own examination.
+    pub(crate) fn unfit(&self, host: MountId) -> Option<&str> {
+        self.annex.profiles.get(&host)?.unfit.as_deref()
+    }
+
+    /// The votes that are left if the leader dies.
+    pub(crate) fn other_votes(&self) -> usize {
+        self.bulletin
+            .hosts
+            .len()
+            .saturating_sub(1)
+            .saturating_add(self.annex.witnesses)
+    }
+
+    /// The names of the hosts that would run the service if the leader died now.
+    pub(crate) fn successors(&self, quorum: usize) -> Vec<String> {
+        let bulletin = &self.bulletin;
+        if self.other_votes() < quorum || bulletin.directives.maintenance || !bulletin.has_successor() {
+            return Vec::new();
+        }
+        let is_fit = |id| {
+            self.annex
+                .profiles
+                .get(id)
+                .is_none_or(|host| host.unfit.is_none() && !host.examines)
+        };
+        let hosts = bulletin.hosts.iter();
+        let hosts =
+            hosts.filter(|&(id, host)| *id != bulletin.leader && host.obstacle.is_none() && is_fit(id));
+        let mut names = Vec::from_iter(hosts.map(|(_, host)| host.node.clone()));
+        names.sort();
+        names
+    }
+
+    /// Each key on which the hosts disagree, with the value of each host by its name.
+    pub(crate) fn disagreements(&self) -> BTreeMap<&str, BTreeSet<(&str, &str)>> {
+        let mut keys = BTreeMap::<&str, BTreeSet<(&str, &str)>>::new();
+        for (id, host) in &self.bulletin.hosts {
+            for (key, value) in self
+                .annex
+                .profiles
+                .get(id)
+                .into_iter()
+                .flat_map(|host| &host.settings)
+            {
+                keys.entry(key).or_default().insert((&host.node, value));
+            }
+        }
+        keys.retain(|_, hosts| BTreeSet::from_iter(hosts.iter().map(|(_, value)| value)).len() > 1);
+        keys
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::{Message, Obstacle};
+
+    /// Host a leads.
+    fn pair() -> Edition {
+        let mut edition = Edition::default();
+        for (id, node) in (0..).zip(["a", "b"]) {
+            edition.bulletin.hosts.entry(id).or_default().node = node.to_owned();
+            edition.annex.profiles.insert(id, Profile::default());
+        }
+        edition
+    }
+
+    #[test]
+    fn a_release_without_the_annex_understands_and_is_understood() {
+        let edition = pair();
+        assert_eq!(
+            Edition::parse(&serde_json::to_vec(&edition).unwrap()).unwrap(),
+            edition
+        );
+        let old = Edition::parse(&serde_json::to_vec(&edition.bulletin).unwrap()).unwrap();
+        assert_eq!(old.successors(1), ["b"]);
+        let (report, profile) = Default::default();
+        let text = serde_json::to_vec(&AnnexMessage::Report { report, profile }).unwrap();
+        assert_eq!(
+            serde_json::from_slice::<Message>(&text).unwrap(),
+            Message::Report(HostReport::default())
+        );
+    }
+
+    #[test]
+    fn each_hindrance_leaves_no_successor() {
+        let hindrances: [fn(&mut Edition); 5] = [
+            |edition| edition.annex.profiles.entry(1).or_default().unfit = Some("no disk".to_owned()),
+            |edition| edition.annex.profiles.entry(1).or_default().examines = true,
+            |edition| edition.bulletin.hosts.entry(1).or_default().obstacle = Some(Obstacle::Standby),
+            |edition| edition.bulletin.hosts.entry(1).or_default().mounted_by_hand = true,
+            |edition| edition.bulletin.directives.maintenance = true,
+        ];
+        for hinder in hindrances {
+            let mut edition = pair();
+            hinder(&mut edition);
+            assert!(edition.successors(1).is_empty(), "{edition:?}");
+        }
+    }
+
+    #[test]
+    fn a_voter_without_the_service_counts_for_the_quorum() {
+        let mut edition = pair();
+        assert!(edition.successors(2).is_empty());
+        edition.annex.witnesses = 1;
+        assert_eq!(edition.successors(2), ["b"]);
+    }
+}

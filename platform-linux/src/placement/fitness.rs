@@ -1,0 +1,172 @@
+//! A host that does not lead examines from time to time whether it could take over.
+//!
+//! The result is only reported. An unfit host still tries, because the examination may be wrong
+//! or out of date.
+
+use std::fmt;
+use std::sync::Arc;
+
+use ostrakon_core::platform::time::{Duration, Instant};
+
+use super::MountId;
+use super::background::Background;
+use crate::host::Orders;
+
+/// An examination of the host that takes longer waits for a disk or a filesystem.
+const HANGS_AFTER: Duration = Duration::from_secs(30);
+
+/// How much an examination covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Scope {
+    /// The files, users and disks of this host.
+    Host,
+    /// Those, and the fence of the leader. Each time, an agent logs in at its device.
+    HostAndFence,
+}
+
+impl Scope {
+    const fn interval(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Host => 10,
+            Self::HostAndFence => 60,
+        })
+    }
+}
+
+/// Returns the reasons why this host could not take over. It may block.
+#[derive(Clone)]
+pub(crate) struct Examination(pub(crate) Arc<dyn Fn(Scope) -> Vec<String> + Send + Sync>);
+
+impl fmt::Debug for Examination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Examination")
+    }
+}
+
+/// The examinations of one scope.
+#[derive(Debug)]
+struct Series {
+    scope: Scope,
+    running: Background<(MountId, Vec<String>)>,
+    /// When the last examination began. `None` if the next one is due at once.
+    began: Option<Instant>,
+    found: Option<Vec<String>>,
+}
+
+impl Series {
+    /// Returns whether an earlier result has changed.
+    fn turn(&mut self, now: Instant, leader: MountId, examination: &Examination) -> bool {
+        let result = self.running.take().filter(|(of, _)| *of == leader);
+        let before = result.and_then(|(_, found)| self.found.replace(found));
+        if !self.running.is_busy() && self.began.is_none_or(|at| now.since(at) >= self.scope.interval()) {
+            let (scope, examine) = (self.scope, Arc::clone(&examination.0));
+            self.running.begin(move || (leader, examine(scope)));
+            self.began = Some(now);
+        }
+        before.is_some() && before != self.found
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Fitness {
+    examination: Examination,
+    leader: Option<MountId>,
+    host: Series,
+    fence: Series,
+    /// The last time at which no examination of the host was under way.
+    idle_at: Instant,
+}
+
+impl Fitness {
+    pub(super) fn new(examination: Examination, orders: &Orders) -> Self {
+        let series = |scope| Series {
+            scope,
+            running: Background::new(orders.clone()),
+            began: None,
+            found: None,
+        };
+        Self {
+            examination,
+            leader: None,
+            host: series(Scope::Host),
+            fence: series(Scope::HostAndFence),
+            idle_at: Instant(0),
+        }
+    }
+
+    /// Forgets all results, and examines again.
+    pub(super) fn forget(&mut self) {
+        self.leader = None;
+    }
+
+    /// The reasons why this host could not succeed that leader. `None` while they are not known.
+    pub(super) fn turn(&mut self, now: Instant, leader: MountId) -> Option<Vec<String>> {
+        if self.leader.replace(leader) != Some(leader) {
+            self.idle_at = now;
+            for series in [&mut self.host, &mut self.fence] {
+                (series.began, series.found) = (None, None);
+            }
+        }
+        let began = self.host.began;
+        if self.host.turn(now, leader, &self.examination) {
+            self.fence.began = None;
+        }
+        self.fence.turn(now, leader, &self.examination);
+        if !self.host.running.is_busy() || self.host.began != began {
+            self.idle_at = now;
+        }
+        match &self.host.found {
+            _ if now.since(self.idle_at) >= HANGS_AFTER => {
+                Some(vec!["a disk or a filesystem does not answer".to_owned()])
+            }
+            Some(found) if !found.is_empty() => Some(found.clone()),
+            _ => self.fence.found.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+
+    fn finding(reasons: &Arc<Mutex<Vec<String>>>) -> Fitness {
+        let reasons = Arc::clone(reasons);
+        Fitness::new(
+            Examination(Arc::new(move |_| reasons.lock().unwrap().clone())),
+            &Orders::default(),
+        )
+    }
+
+    fn reasons_at(fitness: &mut Fitness, seconds: u64) -> usize {
+        for _ in 0..20_000 {
+            let found = fitness.turn(Instant(seconds * 1_000_000), 1);
+            if !fitness.host.running.is_busy() && !fitness.fence.running.is_busy() {
+                return found.unwrap().len();
+            }
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
+        panic!("no result");
+    }
+
+    #[test]
+    fn a_reason_appears_and_disappears_and_a_new_leader_needs_a_new_result() {
+        let reasons = Arc::default();
+        let mut fitness = finding(&reasons);
+        assert_eq!(reasons_at(&mut fitness, 0), 0);
+        reasons.lock().unwrap().push("no mount point".to_owned());
+        assert_eq!([9, 10].map(|at| reasons_at(&mut fitness, at)), [0, 1]);
+        reasons.lock().unwrap().clear();
+        assert_eq!(reasons_at(&mut fitness, 20), 0);
+        assert_eq!(fitness.turn(Instant(20_000_000), 2), None);
+    }
+
+    #[test]
+    fn an_examination_that_hangs_is_a_reason() {
+        let reasons = Arc::default();
+        let (mut fitness, _hangs) = (finding(&reasons), reasons.lock().unwrap());
+        assert_eq!(fitness.turn(Instant(1), 1), None);
+        assert!(fitness.turn(Instant(1) + HANGS_AFTER, 1).unwrap()[0].contains("does not answer"));
+    }
+}

@@ -1,0 +1,209 @@
+//! Tells each voter the longest `io-timeout` of all voters. A successor waits that long after a
+//! fence, because the device does not show the time of its victim.
+//!
+//! A request of [`WRITE_TIME`] has a hash of the voter's address and its time. The answer has the
+//! longest time. All three have 8 bytes, little-endian, and times are in microseconds.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::format::wire::{Command, RequestId, Status};
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
+
+use super::background::Background;
+use super::{Board, MountId, StateDir};
+use crate::complain::complain;
+use crate::host::{HeapMemory, HostEvent, Notice, Orders, Steer, Steering, WithStore};
+use crate::machine;
+
+/// Far from the first commands, because the server may be a firmware with a service of its own.
+pub(super) const WRITE_TIME: Command = Command(0xf10e);
+
+/// A voter asks again after this time, to learn of voters that came later.
+const ASK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The most voters that a server remembers.
+const VOTERS_MAX: usize = 64;
+
+/// No `io-timeout` is longer.
+const TIME_MAX: Duration = Duration::from_secs(86_400);
+
+/// The server's side.
+#[derive(Debug, Default)]
+pub(super) struct Register {
+    /// The server's own time, or that of a predecessor for which it still waits.
+    own: Duration,
+    /// By address: the mount if it is a witness, and the time. The time of a voter that has gone
+    /// stays, because that voter may return unheard.
+    voters: BTreeMap<[u8; 8], (Option<MountId>, Duration)>,
+}
+
+impl Register {
+    pub(super) fn answer(&mut self, from: MountId, body: &[u8]) -> Option<Vec<u8>> {
+        let (&address, time) = body.split_first_chunk()?;
+        self.voters.insert(address, (Some(from), decode(time)?));
+        if self.voters.len() > VOTERS_MAX {
+            let (&least, _) = self.voters.iter().min_by_key(|(_, (_, time))| *time)?;
+            self.voters.remove(&least);
+        }
+        Some(self.longest().0.to_le_bytes().to_vec())
+    }
+
+    fn longest(&self) -> Duration {
+        self.voters
+            .values()
+            .map(|&(_, time)| time)
+            .fold(self.own, Ord::max)
+    }
+
+    /// The number of mounted voters that run no service.
+    pub(super) fn witnesses(&self) -> usize {
+        self.voters.values().filter(|(id, _)| id.is_some()).count()
+    }
+
+    /// This mount runs the service, or is gone.
+    pub(super) fn note_no_witness(&mut self, mount: MountId) {
+        for (id, _) in self.voters.values_mut() {
+            id.take_if(|id| *id == mount);
+        }
+    }
+}
+
+fn decode(bytes: &[u8]) -> Option<Duration> {
+    Some(Duration(u64::from_le_bytes(bytes.try_into().ok()?))).filter(|&time| time <= TIME_MAX)
+}
+
+/// A voter's side. It outlives the mounts of its host.
+#[derive(Debug)]
+pub(crate) struct WriteTimes {
+    address: u64,
+    own: Duration,
+    /// The longest time of all voters, if it is longer than the own one.
+    longer: Option<Duration>,
+    /// The values of `longer` that were last reported, and last given to the file.
+    told: Option<Duration>,
+    saved: Option<Duration>,
+    state: StateDir,
+    saving: Background<()>,
+    asked: Option<RequestId>,
+    answered: Option<RequestId>,
+    next_at: Instant,
+}
+
+impl WriteTimes {
+    /// Begins with the time that this voter knew before its restart.
+    pub(crate) fn new(volume: VolumeId, addr: SocketAddr, own: Duration, orders: Orders) -> Self {
+        let state = StateDir::of(volume, &addr.to_string());
+        let saved = state.longer_write_time();
+        Self {
+            address: machine::fnv1a(addr.to_string().as_bytes()),
+            own,
+            longer: saved.filter(|&time| own < time && time <= TIME_MAX),
+            told: None,
+            saved,
+            state,
+            saving: Background::new(orders),
+            asked: None,
+            answered: None,
+            next_at: Instant(0),
+        }
+    }
+
+    fn save(&mut self) {
+        self.saving.take();
+        if self.saved != self.longer && !self.saving.is_busy() {
+            let (state, longer) = (self.state.clone(), self.longer);
+            self.saved = longer;
+            self.saving.begin(move || {
+                if let Err(error) = state.keep_longer_write_time(longer) {
+                    complain(format_args!(
+                        "this host forgets the io-timeout of the others when it restarts: {error}"
+                    ));
+                }
+            });
+        }
+    }
+}
+
+impl Steer<WithStore<Board>> for WriteTimes {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        match *event {
+            HostEvent::Mount(Event::Started) => (self.asked, self.answered, self.told) = (None, None, None),
+            HostEvent::Mount(Event::Connected { .. }) => self.next_at = Instant(0),
+            HostEvent::Mount(Event::Answered { id, status, .. }) if self.asked == Some(id) => {
+                self.answered = self.asked.take().filter(|_| status == Status::Ok);
+                if status != Status::Ok {
+                    // This server does not know the command.
+                    self.next_at = Instant::NEVER;
+                }
+                return true;
+            }
+            _ => {}
+        }
+        false
+    }
+
+    fn turn(
+        &mut self,
+        now: Instant,
+        mount: &mut Mount<HeapMemory, WithStore<Board>>,
+        _acts: bool,
+    ) -> Steering {
+        let settles = mount.settling_time(now) > self.own;
+        let answer = self.answered.take().and_then(|id| decode(mount.answer(id)));
+        let serves = matches!(mount.connected_to(), Some((_, None)));
+        let register = mount.service().service.register();
+        // If this server dies in its wait for a predecessor, the next one must wait too.
+        register.own = self.longer.filter(|_| settles).unwrap_or(self.own);
+        if let Some(longest) = serves.then(|| register.longest()).or(answer) {
+            self.longer = Some(longest).filter(|&time| time > self.own);
+        }
+        self.save();
+        let mut steering = Steering::default();
+        let (own, longest) = (self.own, self.longer.unwrap_or(self.own));
+        if std::mem::replace(&mut self.told, self.longer) != self.longer {
+            steering.notices.push(Notice::WriteTime { own, longest });
+        }
+        if self.asked.is_none() && mount.connected_to().is_some() && !serves {
+            if now >= self.next_at {
+                self.asked = mount.submit(WRITE_TIME, &[self.address, own.0].map(u64::to_le_bytes).concat());
+                self.next_at = now + ASK_INTERVAL;
+            }
+            steering.next_turn = earliest(&[self.asked.map(|_| now), Some(self.next_at)]);
+        }
+        steering
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ask(register: &mut Register, address: u64, time: u64) -> Option<u64> {
+        let answer = register.answer(address, &[address, time].map(u64::to_le_bytes).concat())?;
+        Some(decode(&answer)?.0)
+    }
+
+    #[test]
+    fn a_time_counts_until_its_host_names_another() {
+        let mut register = Register::default();
+        assert_eq!(ask(&mut register, 1, 20), Some(20));
+        register.note_no_witness(1);
+        assert_eq!(ask(&mut register, 2, 5), Some(20));
+        assert_eq!(ask(&mut register, 1, 4), Some(5));
+    }
+
+    #[test]
+    fn nonsense_is_refused_and_a_crowd_does_not_push_the_longest_time_out() {
+        let mut register = Register::default();
+        assert_eq!(
+            (ask(&mut register, 1, u64::MAX), register.answer(1, &[0; 9])),
+            (None, None)
+        );
+        assert!((0..200).all(|address| ask(&mut register, address, 900 - address) == Some(900)));
+        assert_eq!(register.voters.len(), VOTERS_MAX);
+    }
+}

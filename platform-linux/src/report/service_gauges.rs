@@ -1,0 +1,111 @@
+//! The gauges that only a host with a service has.
+
+use ostrakon_core::platform::event::Event;
+
+use crate::host::{HostEvent, Notice};
+use crate::program::{Condition, RunnerEvent};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Health {
+    NotReady,
+    Good,
+    /// The service was ready, and its last check has failed.
+    Failing,
+}
+
+#[derive(Debug)]
+pub(super) struct ServiceGauges {
+    /// Nothing reports on a bare program, so it counts as ready while it runs.
+    is_ready_at_start: bool,
+    health: Health,
+    successors: usize,
+    maintenance: bool,
+}
+
+impl ServiceGauges {
+    pub(super) const fn new(is_ready_at_start: bool) -> Self {
+        Self {
+            is_ready_at_start,
+            health: Health::NotReady,
+            successors: 0,
+            maintenance: false,
+        }
+    }
+
+    pub(super) fn hear(&mut self, event: &HostEvent) {
+        match event {
+            HostEvent::Notice(Notice::Program(event)) => self.health = self.health_after(event),
+            HostEvent::Notice(Notice::Successors(nodes)) => self.successors = nodes.len(),
+            HostEvent::Notice(Notice::Maintenance(on)) => self.maintenance = *on,
+            HostEvent::Mount(Event::Unmounted(_)) => self.health = Health::NotReady,
+            _ => {}
+        }
+    }
+
+    fn health_after(&self, event: &RunnerEvent) -> Health {
+        match event {
+            RunnerEvent::Started(..) if self.is_ready_at_start => Health::Good,
+            RunnerEvent::Condition(Condition::Healthy) => Health::Good,
+            RunnerEvent::Condition(Condition::Failing(_) | Condition::Failed(_))
+                if self.health == Health::Good =>
+            {
+                Health::Failing
+            }
+            RunnerEvent::Condition(_) | RunnerEvent::Limited(_) => self.health,
+            RunnerEvent::Started(..)
+            | RunnerEvent::Stopping(_)
+            | RunnerEvent::Ended(_)
+            | RunnerEvent::Unmounting(_)
+            | RunnerEvent::Gone(_)
+            | RunnerEvent::Failed(_) => Health::NotReady,
+        }
+    }
+
+    /// The name, help and value of each gauge. A host without a server knows of no successor.
+    pub(super) fn gauges(&self, connected: bool) -> [(&'static str, &'static str, u64); 4] {
+        [
+            (
+                "service_ready",
+                "Whether the service runs here, and has become ready.",
+                (self.health != Health::NotReady).into(),
+            ),
+            (
+                "service_healthy",
+                "Whether the service is ready here, and its last check was good.",
+                (self.health == Health::Good).into(),
+            ),
+            (
+                "successors",
+                "Hosts that could take over if the leader died now.",
+                if connected { self.successors as u64 } else { 0 },
+            ),
+            (
+                "maintenance",
+                "Whether the service is in maintenance.",
+                self.maintenance.into(),
+            ),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::program::End;
+
+    #[test]
+    fn a_service_is_ready_from_its_first_good_check_and_healthy_while_checks_are_good() {
+        let mut service = ServiceGauges::new(false);
+        let failing = || RunnerEvent::Condition(Condition::Failing(String::new()));
+        for (event, expected) in [
+            (failing(), (0, 0)),
+            (RunnerEvent::Condition(Condition::Healthy), (1, 1)),
+            (failing(), (1, 0)),
+            (RunnerEvent::Gone(End::InTime), (0, 0)),
+        ] {
+            service.hear(&HostEvent::Notice(Notice::Program(event)));
+            let [ready, healthy, ..] = service.gauges(true);
+            assert_eq!((ready.2, healthy.2), expected);
+        }
+    }
+}
