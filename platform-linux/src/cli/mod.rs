@@ -73,6 +73,7 @@ enum Command {
     Status(status::Args),
     #[command(flatten)]
     Steer(service::commands::Command),
+    Drill(service::drill::Args),
     #[command(subcommand)]
     Kv(kv::Command),
     Lock(kv::lock::Args),
@@ -148,6 +149,7 @@ pub fn main() -> ExitCode {
         Command::Run(args) => return run::run(&args, &file.unwrap_or_default()),
         Command::Check(args) => run::check(&args, &file.unwrap_or_default()),
         Command::Steer(command) => service::commands::run(&command).unwrap_or_else(|exit| exit),
+        Command::Drill(args) => service::drill::run(&args).err().unwrap_or(Exit::Done),
         Command::Status(args) => status::run(&args),
         Command::Kv(command) => kv::run(&command),
         Command::Lock(args) => return kv::lock::run(&args),
@@ -180,6 +182,19 @@ fn expand_service_file(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Optio
         return Err(missing);
     }
     Ok((arguments, None))
+}
+
+/// The options with which `ostrakon run` would run this service.
+fn options_of(service: &std::ffi::OsStr) -> Result<crate::setup::Options, Exit> {
+    let expanded = expand_service_file(vec!["ostrakon".into(), "run".into(), service.into()]);
+    let (arguments, file) = expanded.map_err(|why| Exit::Usage.because(why))?;
+    match (Cli::try_parse_from(arguments).map(|cli| cli.command), file) {
+        (Ok(Command::Run(args)), Some(file)) => args.options(&file),
+        _ => Err(Exit::Usage.because(format_args!(
+            "{}: expected a service whose file `ostrakon check` accepts",
+            service.display()
+        ))),
+    }
 }
 
 /// Runs as supervisor, steward or reporter, if a mount started this process as one.

@@ -7,10 +7,12 @@
 //! - `status`: the status of a service.
 //! - `commands`: move, standby, maintenance and cleanup.
 //! - `standby`: brings a standby to its host.
+//! - `drill`: tries the moves and the fence.
 
 pub(super) mod args;
 mod cluster;
 pub(super) mod commands;
+pub(super) mod drill;
 pub(super) mod file;
 pub(super) mod plan;
 mod standby;

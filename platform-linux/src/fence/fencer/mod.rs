@@ -57,6 +57,13 @@ pub struct Means {
 }
 
 impl Means {
+    /// Asks the agents to fence a host, and leaves that host off.
+    pub(crate) fn fence_for_drill(&self, victim: &LogEntry, failures: &mut Vec<String>) -> Option<How> {
+        let tried = ask_agents(self, victim);
+        failures.extend(tried.failures);
+        tried.how
+    }
+
     /// The line that the map needs so that others can fence this host. All hosts have the same map.
     pub fn missing_line(&self) -> Option<String> {
         self.chain().missing_line(&self.own)

@@ -1,0 +1,215 @@
+//! `ostrakon drill --fence`: fences one host, and looks which host goes silent.
+
+use std::path::Path;
+use std::time::Instant;
+
+use ostrakon_core::format::LogEntry;
+use ostrakon_core::platform::time::Duration;
+
+use super::{Drill, RETURN_TIME, say, seconds};
+use crate::cli::service::commands::{choose, find};
+use crate::cli::{Exit, options_of};
+use crate::disk::Access;
+use crate::entropy;
+use crate::fence::{Means, Reach, fence_param, host_at};
+use crate::offline::{Table, Volume};
+use crate::placement::{Bulletin, Edition, MountId};
+use crate::setup::Setup;
+use crate::untrusted::printable;
+
+/// Within this time, the server leaves a silent host out of its bulletin.
+const SILENCE_TIME: Duration = Duration::from_secs(5);
+
+/// The host that the operator has agreed to fence.
+pub(super) struct Target<'a> {
+    node: &'a str,
+    setup: Setup,
+}
+
+fn refused(why: String) -> Exit {
+    Exit::Refused.because(printable(why + ". Nothing was fenced"))
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn confirmed(service: &Path, node: &'a str, yes: bool) -> Result<Self, Exit> {
+        // The findings do not matter here: a service that runs has its disks and addresses in use.
+        let (setup, _) = Setup::examine(options_of(service.as_os_str())?);
+        let options = &setup.options;
+        if options.fence_map.is_some() && setup.map.is_none() {
+            return Err(refused(
+                "the fence map cannot be used: run `ostrakon check`".to_owned(),
+            ));
+        }
+        if options
+            .service
+            .as_ref()
+            .is_some_and(|own| own.policy.node == node)
+        {
+            return Err(refused(format!(
+                "{node} is this host. Run the drill on another one"
+            )));
+        }
+        let reaches = Vec::from_iter(options.agents().iter().map(|agent| agent.reach()));
+        if reaches.is_empty() || reaches.contains(&Reach::Storage) {
+            return Err(refused(
+                "the fence of this service leaves its victim running; expected agents that switch a host off"
+                    .to_owned(),
+            ));
+        }
+        if !yes {
+            say(format!(
+                "This switches {node} off, with everything that runs there. If plugs are swapped, another machine goes \
+                 off, perhaps this one. Fence {node}? [y/N]"
+            ));
+            let answer = std::io::stdin()
+                .lines()
+                .next()
+                .and_then(Result::ok)
+                .unwrap_or_default();
+            if !["y", "yes"].contains(&&*answer.trim().to_lowercase()) {
+                return Err(refused("the answer was not yes".to_owned()));
+            }
+        }
+        Ok(Self { node, setup })
+    }
+
+    pub(super) fn fence(&self, drill: &Drill, edition: &Edition) -> Result<(), Exit> {
+        let (node, volume) = (self.node, drill.cluster.open(Access::Read)?);
+        let (id, _) = find(&edition.bulletin, node).map_err(refused)?;
+        let victim = entry(&volume, edition, id).ok_or_else(|| {
+            refused(format!(
+                "the plug of {node} is not known, because that host or the leader runs release 0.1.0"
+            ))
+        })?;
+        let means = self.setup.means(volume.state().volume, entropy::rid());
+        let means = means.ok_or_else(|| refused("this host has no server-addr".to_owned()))?;
+        if edition.bulletin.directives.maintenance {
+            return Err(refused("the service is in maintenance".to_owned()));
+        }
+        if id == edition.bulletin.leader {
+            let heir = choose(&edition.bulletin, None).map_err(refused)?;
+            drill
+                .move_to(&edition.bulletin.hosts[&heir].node)?
+                .map_err(refused)?;
+        }
+        let is_ready = |now: &Edition| {
+            now.bulletin.leader != id && now.bulletin.hosts.keys().eq(edition.bulletin.hosts.keys())
+        };
+        let before = drill
+            .cluster
+            .await_edition(RETURN_TIME, is_ready)?
+            .filter(is_ready);
+        drill.go_on()?;
+        let before = before.ok_or_else(|| refused("a host has come or gone during the drill".to_owned()))?;
+        let is_confirmed = switch_off(&means, victim, node);
+        let has_answered = drill.cluster.await_edition(SILENCE_TIME, |_| false)?.is_some();
+        // Asked anew, because a leader that has died meanwhile leaves its last edition behind.
+        let after = drill
+            .cluster
+            .await_edition(Duration::ZERO, |_| true)?
+            .filter(|_| has_answered);
+        drill.go_on()?;
+        let verdict = judge(
+            &before.bulletin,
+            after.as_ref().map(|after| &after.bulletin),
+            id,
+            is_confirmed,
+        );
+        verdict
+            .map(say)
+            .map_err(|why| Exit::Failed.because(printable(why)))
+    }
+}
+
+/// What the fence would know of this host if it had led.
+fn entry(volume: &Volume, edition: &Edition, id: MountId) -> Option<LogEntry> {
+    let table = Table::read(volume);
+    let record = table
+        .records(volume.state().unmount_barrier)
+        .find(|record| record.rid.value() == id)?;
+    let mut entry = host_at(
+        record.addr?,
+        fence_param(&edition.annex.profiles.get(&id)?.plug).ok()?,
+    );
+    entry.ballot.rid = record.rid;
+    Some(entry)
+}
+
+/// Fences as a successor would, and prints the result. Returns whether the fence was confirmed.
+fn switch_off(means: &Means, victim: LogEntry, node: &str) -> bool {
+    let begun = Instant::now();
+    let mut failures = Vec::new();
+    let agent = means.fence_for_drill(&victim, &mut failures);
+    failures
+        .iter()
+        .for_each(|why| say(format!("fence {node}: {why}")));
+    if let Some(agent) = &agent {
+        say(format!(
+            "fence {node}: {} ({agent})",
+            seconds(begun, Instant::now())
+        ));
+    }
+    agent.is_some()
+}
+
+/// Compares the hosts before and after the fence. `after` is `None` if no server answers.
+fn judge(
+    before: &Bulletin,
+    after: Option<&Bulletin>,
+    victim: MountId,
+    is_confirmed: bool,
+) -> Result<String, String> {
+    let is_silent = |id: MountId| after.map_or(id == before.leader, |after| !after.hosts.contains_key(&id));
+    let node = &before.hosts[&victim].node;
+    let others = before
+        .hosts
+        .iter()
+        .filter(|&(&id, _)| id != victim && is_silent(id));
+    let others = Vec::from_iter(others.map(|(_, host)| &*host.node)).join(", ");
+    match (is_confirmed, is_silent(victim)) {
+        _ if !others.is_empty() => Err(format!(
+            "the fence of {node} has silenced {others}. Two hosts could write at once: correct the fence map or the cables now"
+        )),
+        (true, true) => Ok(format!(
+            "{node} has gone silent, and no other host has. Switch {node} on again"
+        )),
+        (true, false) => Err(format!(
+            "the fence was confirmed, but {node} still answers. Another machine may be off. Two hosts could write at \
+             once: correct the fence map or the cables now"
+        )),
+        (false, true) => Err(format!(
+            "{node} has gone silent, but no agent has confirmed that. Repair the fence"
+        )),
+        (false, false) => Err(format!(
+            "{node} was not fenced, and still answers. Repair the fence"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_confirmed_fence_that_silences_its_victim_alone_passes() {
+        let of = |ids: &[MountId]| {
+            let mut bulletin = Bulletin::default();
+            ids.iter()
+                .for_each(|&id| bulletin.hosts.entry(id).or_default().node = format!("h{id}"));
+            bulletin
+        };
+        let verdict = |after: Option<&[MountId]>, confirmed| {
+            judge(&of(&[0, 1, 2]), after.map(of).as_ref(), 1, confirmed)
+        };
+        assert!(verdict(Some(&[0, 2]), true).is_ok());
+        for (after, confirmed, words) in [
+            (Some(&[0, 1][..]), true, "silenced h2"),
+            (Some(&[0]), true, "silenced h2"),
+            (None, true, "silenced h0"),
+            (Some(&[0, 1, 2]), true, "h1 still answers"),
+            (Some(&[0, 2]), false, "no agent has confirmed"),
+        ] {
+            assert!(verdict(after, confirmed).unwrap_err().contains(words), "{words}");
+        }
+    }
+}
