@@ -1,6 +1,7 @@
 //! A command that gives a directive succeeds only when the hosts have it on their disks.
 
 mod common;
+mod pair;
 
 use std::fs;
 use std::path::Path;

@@ -1,0 +1,69 @@
+# promtool test rules alerts.test.yml
+rule_files: [alerts.yml]
+tests:
+  - name: all is well
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_service_ready{volume="v",instance="a"}', values: 1+0x300}
+      - {series: 'ostrakon_service_ready{volume="v",instance="b"}', values: 0+0x300}
+      - {series: 'ostrakon_service_healthy{volume="v",instance="a"}', values: 1+0x300}
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1+0x300}
+      - {series: 'ostrakon_successors{volume="v",instance="a"}', values: 1+0x300}
+      - {series: 'ostrakon_maintenance{volume="v",instance="a"}', values: 0+0x300}
+      - {series: 'ostrakon_connected{volume="v",instance="a"}', values: 1+0x300}
+      - {series: 'ostrakon_fences_total{volume="v",result="failed"}', values: 3+0x300}
+      - {series: 'node_textfile_mtime_seconds{file="ostrakon.prom"}', values: 0+60x9}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+  - name: a short move
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_service_ready{volume="v",instance="a"}', values: 1+0x7 0 0}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+  - name: a fail-over that is blocked
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_service_ready{volume="v",instance="a"}', values: 0+0x300}
+      - {series: 'ostrakon_connected{volume="v",instance="a"}', values: 0+0x300}
+      - {series: 'ostrakon_fences_total{volume="v",result="failed"}', values: 0+1x9}
+      - {series: 'ostrakon_maintenance{volume="v",instance="a"}', values: 0+0x300}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="OstrakonServiceDown"}', value: 1}
+          - {labels: '{alertname="OstrakonDisconnected"}', value: 1}
+          - {labels: '{alertname="OstrakonFenceFails"}', value: 1}
+  - name: a sick service on the last host
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_service_ready{volume="v",instance="a"}', values: 1+0x300}
+      - {series: 'ostrakon_service_healthy{volume="v",instance="a"}', values: 0+0x300}
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1+0x300}
+      - {series: 'ostrakon_successors{volume="v",instance="a"}', values: 0+0x300}
+      - {series: 'ostrakon_successors{volume="v",instance="b"}', values: 1+0x300}
+      - {series: 'node_textfile_mtime_seconds{file="ostrakon.prom"}', values: 0+0x300}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="OstrakonServiceUnhealthy"}', value: 1}
+          - {labels: '{alertname="OstrakonNoSuccessor"}', value: 1}
+          - {labels: '{alertname="OstrakonMetricsStale"}', value: 1}
+  - name: maintenance
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_service_ready{volume="v",instance="a"}', values: 0+0x300}
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1+0x300}
+      - {series: 'ostrakon_successors{volume="v",instance="a"}', values: 0+0x300}
+      - {series: 'ostrakon_maintenance{volume="v",instance="a"}', values: 1+0x300}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5h
+        exp_samples:
+          - {labels: '{alertname="OstrakonLongMaintenance"}', value: 1}

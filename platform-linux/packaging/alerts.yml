@@ -1,0 +1,57 @@
+# Alert rules for Prometheus. Add this file to rule_files.
+# The last rule needs node_exporter, and "ostrakon" in the name of each metrics-file.
+groups:
+  - name: ostrakon
+    rules:
+      - alert: OstrakonServiceDown
+        expr: >
+          max by (volume) (ostrakon_service_ready) == 0
+          unless max by (volume) (ostrakon_maintenance) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The service is ready on no host. Run `ostrakon status`.
+      - alert: OstrakonServiceUnhealthy
+        expr: >
+          max by (volume) (ostrakon_service_ready - ostrakon_service_healthy) == 1
+          unless max by (volume) (ostrakon_maintenance) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The service fails its checks. Run `ostrakon status`.
+      - alert: OstrakonNoSuccessor
+        expr: >
+          min by (volume) (ostrakon_successors and ostrakon_leads == 1) == 0
+          unless max by (volume) (ostrakon_maintenance) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No host could take over. `ostrakon status` says why.
+      - alert: OstrakonLongMaintenance
+        expr: >
+          max by (volume) (ostrakon_maintenance) == 1
+        for: 4h
+        labels: {severity: warning}
+        annotations:
+          summary: The service is still in maintenance, so no host would take over.
+      - alert: OstrakonFenceFails
+        expr: >
+          sum by (volume) (increase(ostrakon_fences_total{result="failed"}[10m])) > 0
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: A fence has failed. Look for the event fence_report.
+      - alert: OstrakonDisconnected
+        expr: >
+          max by (volume, instance) (ostrakon_connected) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: This host reaches no server, or ostrakon was stopped there.
+      - alert: OstrakonMetricsStale
+        expr: >
+          time() - node_textfile_mtime_seconds{file=~".*ostrakon.*"} > 120
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: ostrakon was killed or hangs on this host, and its metrics are out of date.
