@@ -39,7 +39,7 @@ fn kernels_boot_id(path: &Path) -> BootId {
     }
 }
 
-fn host_id_from(path: &Path) -> HostId {
+pub(crate) fn host_id_from(path: &Path) -> HostId {
     let text = inspect::read_to_string(path).unwrap_or_default();
     let id = text.trim();
     let drawn = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());

@@ -5,7 +5,9 @@ mod common;
 
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 use common::{Bench, Mount, free_addr};
 use serde_json::json;
@@ -159,5 +161,92 @@ fn a_voter_is_refused_on_a_layer_that_may_hide_the_writes_of_other_hosts() {
             true => assert_eq!(host.end().code(), Some(3), "{text}"),
             false => drop(host.wait("serving")),
         }
+    }
+}
+
+#[test]
+fn check_and_mount_refuse_alike() {
+    let bench = Bench::formatted("1");
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (taken, free) = (taken.local_addr().unwrap().to_string(), free_addr());
+    for (code, addr, more) in [
+        (2, &free, "--fence lease --fence scsi"),
+        (1, &free, "--fence lease --watchdog /nonexistent"),
+        (1, &free, "--fence lease --metrics-file /nonexistent/a.prom"),
+        (3, &taken, "--fence lease --watchdog /nonexistent"),
+    ] {
+        let line = |command| format!("{command} IMAGE --json --server-addr {addr} {more}");
+        let run = |command| bench.expect(code, &Vec::from_iter(line(command).split(' '))).0;
+        assert_eq!(run("mount"), "");
+        let report: serde_json::Value = run("check").parse().unwrap();
+        assert_eq!(report["would_start"], false, "{report}");
+    }
+    assert_eq!(bench.json(&["check", "IMAGE", "--json"])["ok"], true);
+}
+
+#[test]
+fn check_beside_a_leader_objects_only_to_a_map_that_lacks_it() {
+    let bench = Bench::formatted("1");
+    let (addr, map) = (free_addr(), bench.image().with_file_name("map"));
+    let voter = [
+        "IMAGE",
+        "--json",
+        "--server-addr",
+        &addr,
+        "--fence",
+        "script:false",
+    ];
+    let mut leader = Mount::start(bench.command(&[&["mount"][..], &voter].concat()));
+    leader.wait("serving");
+    bench.expect(0, &[&["check"][..], &voter].concat());
+    let other = [
+        "check",
+        "IMAGE",
+        "--server-addr=127.0.0.77:20340",
+        "--fence=script:false",
+        "--fence-map",
+        map.to_str().unwrap(),
+    ];
+    for (code, line) in [(1, String::new()), (0, format!("{addr} plug=1"))] {
+        fs::write(&map, format!("127.0.0.77 plug=2\n{line}")).unwrap();
+        fs::set_permissions(&map, PermissionsExt::from_mode(0o600)).unwrap();
+        let (_, why) = bench.expect(code, &other);
+        assert_eq!(why.contains("cannot fence the leader"), code == 1, "{why}");
+    }
+}
+
+#[test]
+fn check_asks_a_resource_agent() {
+    let bench = Bench::formatted("1");
+    let (root, addr) = (bench.image().with_file_name("ocf"), free_addr());
+    let agent = root.join("resource.d/test/agent");
+    // A file that this process has written may be busy in the child of another test.
+    let make = r#"printf '#!/bin/sh\necho "$SAYS"; exit $CODE' | install -D /dev/stdin "$0""#;
+    assert!(
+        Command::new("sh")
+            .args(["-c", make])
+            .arg(agent)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let check = |says: &str, code: &str| {
+        let line = format!(
+            "check IMAGE --server-addr={addr} --fence=script:false --ocf=test:agent --stop-timeout-ms=9000"
+        );
+        let mut command = bench.command(&Vec::from_iter(line.split(' ')));
+        command.env("OCF_ROOT", &root).env("SAYS", says).env("CODE", code);
+        String::from_utf8(command.output().unwrap().stdout).unwrap()
+    };
+    let advice = |time| {
+        format!("<resource-agent><actions><action name='stop' timeout='{time}'/></actions></resource-agent>")
+    };
+    let good = check(&advice("9s"), "7");
+    for (words, found) in [
+        ("advises at least 10s", check(&advice("10s"), "7")),
+        ("advises no time-outs", check("<", "7")),
+        ("already runs", check(&advice("9s"), "0")),
+    ] {
+        assert!(found.contains(words) && !good.contains(words), "{words}: {found}");
     }
 }

@@ -1,5 +1,6 @@
 //! The `ostrakon` command, one file for each subcommand.
 
+mod check;
 mod dump;
 mod exit;
 mod fence;
@@ -66,9 +67,12 @@ enum Command {
     Format(format::Args),
     Mount(Box<mount_args::Args>),
     Run(Box<run::Args>),
-    /// Say what `ostrakon run` would do with the same arguments, or why it would refuse them.
+    /// Examine this host for the arguments of `run` or `mount`, and say how to mend each fault.
     ///
-    /// This command changes nothing. Run it on every host. It does not try the fence.
+    /// Each finding is good, a warning or a refusal. The fence agents are asked for the status of
+    /// every host, but nothing is switched or changed. Run this as root, on every host.
+    ///
+    /// After a refusal, the exit code is that of `run`. It is 1 if a fail-over would not work.
     Check(Box<run::Args>),
     Status(status::Args),
     #[command(flatten)]
@@ -147,7 +151,7 @@ pub fn main() -> ExitCode {
         Command::Format(args) => format::run(&args),
         Command::Mount(args) => return mount::run(args.options(), &ServiceFile::default()),
         Command::Run(args) => return run::run(&args, &file.unwrap_or_default()),
-        Command::Check(args) => run::check(&args, &file.unwrap_or_default()),
+        Command::Check(args) => check::run(&args, &file.unwrap_or_default()),
         Command::Steer(command) => service::commands::run(&command).unwrap_or_else(|exit| exit),
         Command::Drill(args) => service::drill::run(&args).err().unwrap_or(Exit::Done),
         Command::Status(args) => status::run(&args),
@@ -223,7 +227,11 @@ pub fn command() -> clap::Command {
     let for_service = |run: clap::Command| run.mut_args(explain_for_service);
     let cli = Cli::command()
         .mut_subcommand("run", for_service)
-        .mut_subcommand("check", for_service)
+        .mut_subcommand("check", |check| {
+            for_service(check).mut_arg("json", |json| {
+                json.help("Print the findings as JSON").long_help(None)
+            })
+        })
         .mut_subcommand("kv", explain_kv_exits);
     cli.mut_subcommands(|subcommand| match subcommand.get_after_help() {
         // An agent's exit codes are defined by its protocol.

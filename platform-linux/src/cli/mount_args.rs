@@ -9,6 +9,7 @@ use ostrakon_core::platform::time::Duration;
 use crate::cli::help;
 use crate::fence::{FenceAgent, Volatile, fence_param};
 use crate::setup::{Fence, Options, Pretence};
+use crate::sys::root::Root;
 
 /// Join the cluster of a volume, until a signal ends this command.
 ///
@@ -246,6 +247,7 @@ impl Args {
             events_file: None,
             json: self.json,
             service: None,
+            root: Root::default(),
             pretence: Pretence {
                 watchdog_timeout: self.watchdog_pretend_ms.map(ms),
                 io_delay: std::time::Duration::from_millis(self.io_delay_ms),

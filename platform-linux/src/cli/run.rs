@@ -4,10 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use super::service::file::ServiceFile;
-use super::{Exit, mount, mount_args, service, show};
+use super::{Exit, mount, mount_args, service};
 use crate::cli::help;
-use crate::disk::Access;
-use crate::setup::{Failure, Options, Setup, check_addr};
+use crate::setup::Options;
 
 /// Run a service on exactly one host: the host that leads, and only while it leads.
 ///
@@ -63,6 +62,14 @@ pub(super) struct Args {
 }
 
 impl Args {
+    /// Arguments that name no part of a service are those of `ostrakon mount`.
+    pub(super) fn options_of_run_or_mount(&self, file: &ServiceFile) -> Result<Options, Exit> {
+        match file.name().is_none() && self.service.is_empty() {
+            true => Ok(self.mount.options()),
+            false => self.options(file),
+        }
+    }
+
     /// Prints why, if the arguments describe no service.
     pub(super) fn options(&self, file: &ServiceFile) -> Result<Options, Exit> {
         let service = self.service.options(file);
@@ -77,33 +84,4 @@ impl Args {
 pub(super) fn run(args: &Args, file: &ServiceFile) -> ExitCode {
     args.options(file)
         .map_or_else(ExitCode::from, |options| mount::run(options, file))
-}
-
-/// `ostrakon check`.
-pub(super) fn check(args: &Args, file: &ServiceFile) -> Exit {
-    match args.options(file).map(describe) {
-        Ok(Ok(text)) => show::print_line(&text),
-        Ok(Err(refusal)) => Exit::from(refusal.cause).because(file.locate(&refusal.why)),
-        Err(exit) => exit,
-    }
-}
-
-fn describe(options: Options) -> Result<String, Failure> {
-    let (setup, findings) = Setup::examine(options);
-    findings.accept()?;
-    setup.options.server_addr.map_or(Ok(()), check_addr)?;
-    if let Some((_, stack)) = setup.open(Access::Read, || true)? {
-        setup.examine_device(&stack).accept()?;
-    }
-    Ok(plan(&setup).unwrap_or_default())
-}
-
-fn plan(setup: &Setup) -> Option<String> {
-    let (program, service) = (setup.program.as_ref()?, setup.options.service.as_ref()?);
-    Some(service::plan::describe(
-        program,
-        &service.policy,
-        setup.options.silencing()?,
-        &service.process,
-    ))
 }

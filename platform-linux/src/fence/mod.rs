@@ -30,5 +30,6 @@ pub(crate) use chain::{Chain, HostStatus, TIME_DEFAULT, host_at};
 pub use fencer::{FenceReport, Fencer, How, Means};
 pub use map::FenceMap;
 pub use params::{fence_param, published};
+pub(crate) use reservation::stall::check as check_stall;
 pub use reservation::{Covered, Reservation, Victims, Volatile};
 pub use trial::Trial;

@@ -40,6 +40,8 @@ pub enum Notice {
     DeviceInUse(String),
     /// In a power cut, a disk may lose data that other hosts have read (assumption A2).
     VolatileCache(String),
+    /// A warning of the examination of this host, with its remedy.
+    SetUp(String),
     /// The fence map does not say how to fence this host. The text names the line to add.
     NotInMap(String),
     /// A fence agent fails for this host or says that it is off, or the leader reserves other

@@ -19,6 +19,7 @@ use rustix::io::Errno;
 
 use super::keeper::Keeper;
 use crate::runtime::RuntimeDir;
+use crate::sys::root::Root;
 use crate::{kernel, machine};
 
 /// How often the watchdog is fed within its time-out, so that some feedings may be late.
@@ -162,14 +163,16 @@ impl Watchdog {
         lease: Duration,
         now: Instant,
     ) -> Result<Self, WatchdogError> {
-        let state = settings(path).map(|folder| folder.join("state"));
-        state.iter().try_for_each(|_| check_reboot(path))?;
+        let state = settings(&Root::default(), path).map(|folder| folder.join("state"));
+        state
+            .iter()
+            .try_for_each(|_| check_reboot(&Root::default(), path))?;
         // Before the device is opened, because the kernel feeds it then.
         let note = ResetNote::take(path, runtime, state)?;
         let device = open(path)?;
         let options = kernel::watchdog_options(&device)
             .map_err(|error| WatchdogError::NotAWatchdog(path.to_owned(), error))?;
-        if options & GOES_ON == 0 || options & ONLY_WARNS != 0 {
+        if is_harmless(options) {
             return Err(WatchdogError::Harmless(path.to_owned()));
         }
         // In whole seconds. 0 would mean "for ever", or be an error.
@@ -182,6 +185,43 @@ impl Watchdog {
         let seconds = seconds.map_err(|error| WatchdogError::NotAWatchdog(path.to_owned(), error))?;
         let timeout = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         Self::with(path, (device, note), timeout, lease, now)
+    }
+
+    /// What [`start`](Self::start) would refuse, as far as sysfs tells. Does not open the watchdog,
+    /// because that starts or feeds it. `runtime` is `None` if a mount is known to have it.
+    pub(crate) fn foresee(
+        path: &Path,
+        root: &Root,
+        runtime: Option<&RuntimeDir>,
+        lease: Duration,
+    ) -> Result<(), WatchdogError> {
+        let closed = |error| WatchdogError::Open(path.to_owned(), error);
+        rustix::fs::access(path, rustix::fs::Access::WRITE_OK).map_err(|errno| closed(errno.into()))?;
+        let Some((folder, number)) = settings(root, path).zip(number(&fs::metadata(path).map_err(closed)?))
+        else {
+            return Err(WatchdogError::NotAWatchdog(path.to_owned(), Errno::NOTTY.into()));
+        };
+        check_reboot(root, path)?;
+        if let Some(note) = runtime.map(|runtime| runtime.watchdog_note_path(number.into())) {
+            let is_held = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared).is_err();
+            if File::open(&note).is_ok_and(is_held) {
+                return Err(closed(Errno::BUSY.into()));
+            }
+            check_note(&note, &read_setting(&note), Some(&folder.join("state")))?;
+        }
+        // Older kernels lack these two files.
+        let setting = |name| read_setting(&folder.join(name));
+        if u32::from_str_radix(setting("options").trim_start_matches("0x"), 16).is_ok_and(is_harmless) {
+            return Err(WatchdogError::Harmless(path.to_owned()));
+        }
+        let (path, timeout) = (
+            path.to_owned(),
+            Duration::from_secs(setting("min_timeout").parse().unwrap_or(0).max(1)),
+        );
+        match timeout > lease {
+            true => Err(WatchdogError::TooSlow { path, timeout, lease }),
+            false => Ok(()),
+        }
     }
 
     /// Uses a file in place of a watchdog, for tests. A file beside it with the extension `state`
@@ -212,12 +252,14 @@ impl Watchdog {
             device: None,
             keeper: None,
             timeout,
-            reset_time: settings(path).map_or(timeout, |folder| reset_time(&folder, timeout)),
+            reset_time: settings(&Root::default(), path)
+                .map_or(timeout, |folder| reset_time(&folder, timeout)),
             fed_at: now,
             note,
         };
         let (note, linger) = (&watchdog.note, watchdog.linger());
-        let nowayout = settings(path).map_or("/dev/null".into(), |folder| folder.join("nowayout"));
+        let nowayout =
+            settings(&Root::default(), path).map_or("/dev/null".into(), |folder| folder.join("nowayout"));
         let keeper = Keeper::start(&device, (&note.path, DUE), &nowayout, linger);
         watchdog.device = Some(device);
         watchdog.keeper = Some(
@@ -302,13 +344,8 @@ impl ResetNote {
         let mut text = String::new();
         // An unreadable note is not from an earlier leader.
         let _ = file.read_to_string(&mut text);
-        let boot = machine::boot_id().to_string();
-        if text.strip_prefix(DUE) == Some(&boot) {
-            return Err(WatchdogError::ResetDue(path));
-        }
-        if text.strip_prefix(NOT_DUE) != Some(&boot) {
-            state.as_deref().map_or(Ok(()), check_stopped)?;
-        }
+        check_note(&path, &text, state.as_deref())?;
+        let boot = machine::boot_id();
         file.write_all_at(format!("{NOT_DUE}{boot}").as_bytes(), 0)
             .map_err(WatchdogError::Note)?;
         Ok(Self {
@@ -345,6 +382,19 @@ impl ResetNote {
 const DUE: &str = "reset due ";
 const NOT_DUE: &str = "quiet now ";
 
+/// Refuses a watchdog that may have to reset this host. `text` is that of its note.
+fn check_note(note: &Path, text: &str, state: Option<&Path>) -> Result<(), WatchdogError> {
+    match text.strip_suffix(&machine::boot_id().to_string()) {
+        Some(DUE) => Err(WatchdogError::ResetDue(note.to_owned())),
+        Some(NOT_DUE) => Ok(()),
+        _ => state.map_or(Ok(()), check_stopped),
+    }
+}
+
+const fn is_harmless(options: u32) -> bool {
+    options & GOES_ON == 0 || options & ONLY_WARNS != 0
+}
+
 /// The kernel's number of a watchdog. `None` for a file in place of a watchdog.
 fn number(found: &fs::Metadata) -> Option<u32> {
     found
@@ -357,12 +407,12 @@ fn number(found: &fs::Metadata) -> Option<u32> {
 }
 
 /// The folder of a watchdog in sysfs. `None` for a file or another kind of device.
-fn settings(watchdog: &Path) -> Option<PathBuf> {
+fn settings(root: &Root, watchdog: &Path) -> Option<PathBuf> {
     let found = fs::metadata(watchdog).ok()?;
     let (number, device) = (number(&found)?, found.rdev());
-    let known = fs::read_link(format!("/sys/dev/char/{}:{}", major(device), minor(device)));
+    let known = fs::read_link(root.path(format!("/sys/dev/char/{}:{}", major(device), minor(device))));
     let is_other = known.is_ok_and(|known| !known.to_string_lossy().contains("/watchdog"));
-    (!is_other).then(|| format!("/sys/class/watchdog/watchdog{number}").into())
+    (!is_other).then(|| root.path(format!("/sys/class/watchdog/watchdog{number}")))
 }
 
 /// Longest time from a feeding until the reset, for the watchdog with this folder in sysfs.
@@ -377,8 +427,8 @@ fn read_setting(path: &Path) -> String {
 }
 
 /// Refuses a watchdog that a reboot may stop. Does not open it, because some cannot be stopped.
-fn check_reboot(watchdog: &Path) -> Result<(), WatchdogError> {
-    match read_setting(STOP_ON_REBOOT.as_ref()) {
+fn check_reboot(root: &Root, watchdog: &Path) -> Result<(), WatchdogError> {
+    match read_setting(&root.path(STOP_ON_REBOOT)) {
         found if found == "0" => Ok(()),
         found => Err(WatchdogError::StopsOnReboot(watchdog.to_owned(), found)),
     }

@@ -80,7 +80,7 @@ pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure>
     // The examination refuses a missing disk.
     restore_link(&options.device);
     options.disks().restore_links();
-    let (setup, findings) = Setup::examine(options);
+    let (setup, findings) = Setup::examine_for_start(options);
     Ok((setup, findings.accept()?))
 }
 

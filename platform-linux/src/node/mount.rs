@@ -20,7 +20,7 @@ use crate::offline::Volume;
 use crate::placement::{Board, Member, StateDir, WriteTimes};
 use crate::report::{Notify, notify};
 use crate::runtime::{MountLock, RuntimeDir};
-use crate::setup::{Cause, Failure};
+use crate::setup::{Cause, Failure, leader};
 
 impl Node {
     pub(super) fn mount_once(&mut self) -> Result<Unmounted, Failure> {
@@ -41,7 +41,7 @@ impl Node {
         notices.extend(claim.as_ref().err().cloned());
         let barrier = volume.state().unmount_barrier;
         self.reporter.begin(rid, id, options.server_addr);
-        let leader = options.is_scsi().then(|| reserve::leader(&volume)).flatten();
+        let leader = options.is_scsi().then(|| leader(&volume)).flatten();
         let mut host = HostOptions {
             claim: claim.ok().flatten(),
             ..self.host_options(volume, rid)?

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use super::reserve;
 use crate::clock;
 use crate::disk::Access;
 use crate::fence::published;
 use crate::offline::Volume;
 use crate::placement::{Examination, Profile, Scope};
-use crate::setup::{Options, Setup};
+use crate::setup::{Options, Setup, leader};
 
 pub(super) fn profile(options: &Options) -> Profile {
     let io_timeout = humantime::format_duration(clock::std_duration(options.io_timeout));
@@ -39,12 +38,15 @@ pub(super) fn examination(setup: Setup) -> Examination {
             Ok(volume) => volume,
             Err(error) => return vec![error.to_string()],
         };
-        let unfenceable = volume.and_then(|volume| {
-            let leader =
-                reserve::leader(&volume).filter(|leader| leader.quiet_ms == 0 && !setup.options.is_scsi())?;
-            let means = setup.means(volume.state().volume, crate::entropy::rid())?;
-            means.chain().can_fence(&means.own, &leader).err()
-        });
-        Vec::from_iter(unfenceable)
+        // A leader with a lease needs no fence.
+        let leader = volume
+            .as_ref()
+            .and_then(leader)
+            .filter(|leader| leader.quiet_ms == 0);
+        setup
+            .obstacles(leader.as_ref())
+            .into_iter()
+            .map(|finding| finding.text)
+            .collect()
     }))
 }

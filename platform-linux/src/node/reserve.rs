@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::platform::event::Unmounted;
 
@@ -12,7 +11,7 @@ use crate::complain::complain;
 use crate::disk::Access;
 use crate::fence::{Covered, Means, Reservation};
 use crate::host::Order;
-use crate::offline::{Region, Volume};
+use crate::offline::Volume;
 use crate::remains::notes;
 use crate::runtime::RuntimeDir;
 use crate::setup::{Cause, Failure};
@@ -37,12 +36,6 @@ pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
     // The io_uring of a killed mount holds its lock for some more milliseconds.
     std::thread::sleep(LOOK_INTERVAL);
     look()
-}
-
-/// The newest leader that has not stopped.
-pub(super) fn leader(volume: &Volume) -> Option<LogEntry> {
-    let log = Region::read(volume).live_entries(volume.view().silent_up_to());
-    log.into_values().next_back()
 }
 
 /// Registers a voter, which must not write before that. It must have taken its lock, so that of two

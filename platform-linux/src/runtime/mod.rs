@@ -126,6 +126,10 @@ impl RuntimeDir {
         Self(path.to_owned())
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
     /// The reason if files in this folder cannot be trusted.
     pub fn distrust(&self) -> Option<String> {
         check(&self.0.join("ostrakon")).err()
@@ -174,7 +178,12 @@ impl RuntimeDir {
     /// # Errors
     /// An error of the system, with the path, or a folder that others can write to.
     pub fn watchdog_note(&self, number: u64) -> io::Result<PathBuf> {
-        Ok(make_own(self.0.join("ostrakon"))?.join(format!("watchdog{number}")))
+        make_own(self.0.join("ostrakon")).map(|_| self.watchdog_note_path(number))
+    }
+
+    /// The same, without making anything.
+    pub(crate) fn watchdog_note_path(&self, number: u64) -> PathBuf {
+        self.0.join(format!("ostrakon/watchdog{number}"))
     }
 
     /// A note of this kind about a disk, by a hash of the disk's name. Its folder is made if it

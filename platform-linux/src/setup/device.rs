@@ -1,18 +1,18 @@
 //! Opens the volume, and examines its device and the data disks.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Instant;
 
+use ostrakon_core::format::LogEntry;
 use ostrakon_core::platform::time::Duration;
 
 use super::{Cause, Failure, Findings, Options, Pretence, Setup, Topic};
 use crate::clock;
-use crate::disk::{Access, DeviceFile, Disk, Hold, Stack, is_block_device};
+use crate::disk::{Access, DeviceFile, Disk, Hold, Stack};
 use crate::host::Notice;
-use crate::offline::{OfflineError, Volume};
+use crate::offline::{OfflineError, Region, Volume};
 use crate::program::Disks;
 
 /// Longest time to open the volume, in I/O time-outs. It reads a few blocks, some of them twice.
@@ -120,11 +120,17 @@ fn open_now(path: &Path, access: Access, pretence: Pretence) -> Result<(Volume, 
     Ok((volume, stack))
 }
 
+/// The newest leader that has not stopped.
+pub(crate) fn leader(volume: &Volume) -> Option<LogEntry> {
+    let log = Region::read(volume).live_entries(volume.view().silent_up_to());
+    log.into_values().next_back()
+}
+
 pub(super) fn examine_data_disks(options: &Options, findings: &mut Findings) {
     let mut about = findings.about(Topic::Disk);
     for disk in options.named_disks.iter().flatten() {
         let option = format!("--disk {}", disk.display());
-        match is_block_device(disk) {
+        match options.root.disk(disk).is_some() {
             true => about.good(format!("{option}: the device is there")),
             false => about.refuse(
                 Cause::Host,
@@ -139,7 +145,7 @@ pub(super) fn examine_data_disks(options: &Options, findings: &mut Findings) {
 /// of its disk from a mount of another service. With a lease alone, a program has no disks.
 fn disks_are_named(options: &Options, findings: &mut Findings) {
     let writes = (options.service.is_some() || options.on_elected.is_some()) && !options.is_lease_alone();
-    if writes && options.disks() == Disks::All && is_block_device(&options.device) {
+    if writes && options.disks() == Disks::All && !options.is_on_image() {
         findings.about(Topic::Disk).refuse(
             Cause::Options,
             "the service names no disk, and ostrakon checks only named disks for a filesystem that is still \
@@ -152,16 +158,16 @@ fn disks_are_named(options: &Options, findings: &mut Findings) {
 /// Refuses a voter that needs the kernel's facts about block devices, if they are hidden. Every check
 /// of a disk would then find nothing.
 fn sysfs(options: &Options, findings: &mut Findings) {
-    let has_any = |folder| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
-    // This file begins with a heading and an empty line.
-    let has_disks = || !fs::read_to_string("/proc/partitions").is_ok_and(|list| list.lines().count() <= 2);
+    // This file begins with a heading. If it is hidden too, there may be disks.
+    let has_disks =
+        || !options.root.has("/proc/partitions") || options.root.text("/proc/partitions").lines().count() > 1;
     let is_needed = match options.disks() {
-        _ if is_block_device(&options.device) => true,
+        _ if !options.is_on_image() => true,
         _ if !options.has_duties() => false,
         Disks::Named(named) => !named.is_empty(),
         Disks::All => has_disks(),
     };
-    if is_needed && !has_any("/sys/dev/block") {
+    if is_needed && options.root.entries("/sys/dev/block").is_empty() {
         findings.about(Topic::Sysfs).refuse(
             Cause::Unusable,
             "/sys/dev/block is missing or empty; expected the kernel's list of block devices. Without it, \

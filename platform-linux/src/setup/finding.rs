@@ -24,6 +24,21 @@ pub(crate) enum Topic {
     Volume,
     WriteTime,
     WriteCache,
+    FenceStatus,
+    BootMount,
+    Port,
+    Watchdog,
+    Files,
+    DiskName,
+    Paths,
+    Content,
+    Activation,
+    Machine,
+    VirtualMachine,
+    Clock,
+    Rights,
+    Shares,
+    StopTime,
 }
 
 /// Why a mount cannot start or go on. Each cause has its exit code.
@@ -58,13 +73,21 @@ pub(crate) struct Failure {
 pub(crate) enum Level {
     Good,
     Warning,
+    /// A warning with which a fail-over would not work. A mount still starts, because its vote
+    /// counts, and the fault may pass while it runs.
+    NoFailOver,
     Refusal(Cause),
+}
+
+impl Level {
+    pub(crate) const fn blocks_fail_over(self) -> bool {
+        matches!(self, Self::NoFailOver | Self::Refusal(_))
+    }
 }
 
 /// One verdict.
 #[derive(Clone, Debug)]
 pub(crate) struct Finding {
-    #[expect(dead_code, reason = "nothing prints it yet")]
     pub(crate) topic: Topic,
     pub(crate) level: Level,
     /// What was found. It begins with the option, if it is about one.
@@ -97,16 +120,24 @@ impl Findings {
     pub(crate) fn accept(&self) -> Result<Vec<Notice>, Failure> {
         let notices = self.iter().filter_map(|finding| match finding.level {
             Level::Good => None,
-            Level::Warning => finding.notice.clone().map(Ok),
+            Level::Warning | Level::NoFailOver => {
+                let general = || Notice::SetUp(finding.to_string());
+                Some(Ok(finding.notice.clone().unwrap_or_else(general)))
+            }
             Level::Refusal(cause) => Some(Err(cause.because(finding))),
         });
         notices.collect()
+    }
+
+    pub(super) fn append(&mut self, more: Self) {
+        self.0.extend(more.0);
     }
 
     /// Adds findings about one topic.
     pub(super) const fn about(&mut self, topic: Topic) -> About<'_> {
         About {
             findings: self,
+            is_empty: true,
             topic,
         }
     }
@@ -116,11 +147,23 @@ impl Findings {
 pub(super) struct About<'a> {
     findings: &'a mut Findings,
     topic: Topic,
+    is_empty: bool,
 }
 
 impl About<'_> {
     pub(super) fn good(&mut self, text: impl Display) {
         self.add(Level::Good, text, None);
+    }
+
+    /// Adds a good finding, unless something else was found.
+    pub(super) fn otherwise(mut self, text: impl Display) {
+        if self.is_empty {
+            self.good(text);
+        }
+    }
+
+    pub(super) fn no_fail_over(&mut self, text: impl Display, remedy: impl Display) {
+        self.add(Level::NoFailOver, text, Some(remedy.to_string()));
     }
 
     pub(super) fn warn(&mut self, text: impl Display, remedy: impl Display) {
@@ -131,14 +174,19 @@ impl About<'_> {
         self.add(Level::Refusal(cause), text, Some(remedy.to_string()));
     }
 
-    /// Refuses with the error of another module. An error says what to do from its second sentence
-    /// on. `remedy` is for one that has no such sentence.
     pub(super) fn refuse_error(&mut self, cause: Cause, error: impl Display, remedy: impl Display) {
-        let error = error.to_string();
-        match error.split_once(". ") {
-            Some((text, remedy)) => self.refuse(cause, text, remedy),
-            None => self.refuse(cause, error, remedy),
-        }
+        self.add_error(Level::Refusal(cause), &error.to_string(), &remedy.to_string());
+    }
+
+    pub(super) fn warn_error(&mut self, error: impl Display, remedy: &str) {
+        self.add_error(Level::Warning, &error.to_string(), remedy);
+    }
+
+    /// The error of another module says what to do from its second sentence on. `remedy` is for one
+    /// that has no such sentence.
+    fn add_error(&mut self, level: Level, error: &str, remedy: &str) {
+        let (text, remedy) = error.split_once(". ").unwrap_or((error, remedy));
+        self.add(level, text, Some(remedy.to_owned()));
     }
 
     /// Gives the last finding its own event.
@@ -149,6 +197,7 @@ impl About<'_> {
     }
 
     fn add(&mut self, level: Level, text: impl Display, remedy: Option<String>) {
+        self.is_empty = false;
         self.findings.0.push(Finding {
             topic: self.topic,
             level,

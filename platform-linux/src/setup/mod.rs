@@ -3,23 +3,39 @@
 //! `cli` turns flags and files into [`Options`]. The examination looks at them and at this host,
 //! changes nothing, and returns [`Findings`]. A start ends at the first refusal.
 //!
+//! - `examine`: which parts run at a start, for `check`, and on a standby.
 //! - `rules`: options that cannot work together. No system call.
-//! - `service`, `unit`: what a service needs of this host.
+//! - `service`, `unit`, `boot_mounts`: what a service needs of this host.
 //! - `fence`: agents, their map, and reservations.
 //! - `device`: the volume, which is examined again for each mount.
+//! - `power`, `head`: questions to the fence agents, and to the disks.
+//! - `rehearsal`: the port, the watchdog and the files that a start takes.
+//! - `advice`: warnings about settings of this host.
+//! - `confirm`: what is left to the operator.
 
+mod advice;
+mod boot_mounts;
+mod confirm;
 mod device;
+mod examine;
 mod fence;
 mod finding;
+mod head;
 mod options;
 mod port;
+mod power;
+mod rehearsal;
 mod rules;
 mod service;
 mod unit;
 
-pub(crate) use finding::{Cause, Failure, Findings, Topic};
+pub(crate) use confirm::left_to_operator;
+pub(crate) use device::leader;
+pub(crate) use finding::{Cause, Failure, Finding, Findings, Level, Topic};
 pub(crate) use options::{Fence, Options, Pretence, ServiceOptions};
-pub(crate) use port::{check_addr, hold_port};
+pub(crate) use port::hold_port;
+#[cfg(test)]
+pub(crate) use service::judge_namespaces;
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Ballot, Rid, Term, VolumeId};
@@ -43,29 +59,6 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// Examines all but the volume. The set-up may be used only if no finding is a refusal.
-    pub(crate) fn examine(mut options: Options) -> (Self, Findings) {
-        let mut findings = Findings::default();
-        rules::apply(&options, &mut findings);
-        let service = options.service.as_ref();
-        let mut program = service.map(|service| service::examine(&options, service, &mut findings));
-        fence::examine_agents(&options, &mut findings);
-        device::examine_data_disks(&options, &mut findings);
-        let map = fence::open_map(&options, &mut findings);
-        options.fence_timeout = Some(fence::examine_chain(&options, map.as_ref(), &mut findings));
-        fence::examine_reservations(&options, &mut findings);
-        if let Some(program) = &mut program {
-            program.namespaces = service::has_namespaces(&options, &program.service, &mut findings);
-        }
-        let setup = Self {
-            hooks: options.hooks(),
-            options,
-            map,
-            program,
-        };
-        (setup, findings)
-    }
-
     /// What a mount with this rid fences with, if it is a voter. It has no reservation yet.
     pub(crate) fn means(&self, volume: VolumeId, rid: Rid) -> Option<Means> {
         let (options, config) = (&self.options, self.options.config(rid));

@@ -17,6 +17,8 @@ use crate::host::HookCommands;
 use crate::placement::Policy;
 use crate::program::service::{Filesystem, Launch, Service};
 use crate::program::{Disks, OnExit, ProcessSettings};
+use crate::runtime::RuntimeDir;
+use crate::sys::root::Root;
 use crate::{machine, offline};
 
 /// The options of a mount. `ostrakon mount --help` explains them.
@@ -44,12 +46,16 @@ pub(crate) struct Options {
     pub(crate) events_file: Option<PathBuf>,
     pub(crate) json: bool,
     pub(crate) service: Option<ServiceOptions>,
+    /// Where the examination finds this host.
+    pub(crate) root: Root,
     pub(crate) pretence: Pretence,
 }
 
 /// The options that only `ostrakon run` has.
 #[derive(Clone, Debug)]
 pub(crate) struct ServiceOptions {
+    /// The name of the service file, if there is one.
+    pub(crate) name: Option<String>,
     /// Without its user, whom the examination looks up.
     pub(crate) parts: Service,
     pub(crate) user: Option<String>,
@@ -86,6 +92,16 @@ impl Options {
 
     pub(crate) const fn is_voter(&self) -> bool {
         self.server_addr.is_some()
+    }
+
+    /// Whether the volume is no block device, as in a trial.
+    pub(crate) fn is_on_image(&self) -> bool {
+        self.root.disk(&self.device).is_none()
+    }
+
+    /// The folder of locks and notes, for the examination.
+    pub(crate) fn runtime(&self) -> RuntimeDir {
+        RuntimeDir::at(&self.root.path(RuntimeDir::default_dir().path()))
     }
 
     /// Whether a stop must prove that nothing is left of a program or hook.

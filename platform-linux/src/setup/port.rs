@@ -7,14 +7,6 @@ use std::os::fd::OwnedFd;
 use super::{Cause, Failure};
 use crate::net::port;
 
-/// Checks that this host has the address. The port is left alone, because a mount may have it.
-pub(crate) fn check_addr(addr: SocketAddr) -> Result<(), Failure> {
-    match std::net::UdpSocket::bind((addr.ip(), 0)) {
-        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => hold_port(addr).map(drop),
-        _ => Ok(()),
-    }
-}
-
 /// Takes the port before this host is elected. Nobody else can then take it, and a wrong address is
 /// noticed at the start.
 pub(crate) fn hold_port(addr: SocketAddr) -> Result<OwnedFd, Failure> {

@@ -3,10 +3,8 @@
 use std::path::Path;
 
 use super::{Cause, Findings, Options, ServiceOptions, Topic, unit};
-use crate::disk::is_block_device;
 use crate::program::service::{Launch, Service, User};
 use crate::program::{ProgramOptions, find_program, namespace};
-use crate::runtime::RuntimeDir;
 use crate::untrusted::shell_line;
 
 /// Returns how to run the service, but not whether it [has namespaces](has_namespaces).
@@ -16,7 +14,7 @@ pub(super) fn examine(
     findings: &mut Findings,
 ) -> ProgramOptions {
     // After a kill, a unit and its filesystems stay until the next leadership of this host.
-    let is_left = options.unit().is_some() && RuntimeDir::default_dir().has_hooked();
+    let is_left = options.unit().is_some() && options.runtime().has_hooked();
     filesystems(options, is_left, findings);
     addresses(&service.parts, findings);
     let user = service.user.as_deref().and_then(|name| user(name, findings));
@@ -24,7 +22,7 @@ pub(super) fn examine(
         Some(name) => group(user, name, findings),
         None => user,
     };
-    program(service, is_left, findings);
+    program(options, service, is_left, findings);
     ProgramOptions {
         command: service.command.clone(),
         on_exit: service.on_exit,
@@ -117,7 +115,7 @@ fn group(user: Option<User>, name: &str, findings: &mut Findings) -> Option<User
     found.ok()
 }
 
-fn program(service: &ServiceOptions, is_left: bool, findings: &mut Findings) {
+fn program(options: &Options, service: &ServiceOptions, is_left: bool, findings: &mut Findings) {
     let (mut about, filesystems) = (findings.about(Topic::Program), &service.parts.filesystems);
     match &service.parts.launch {
         Launch::Exec => {
@@ -149,7 +147,7 @@ fn program(service: &ServiceOptions, is_left: bool, findings: &mut Findings) {
                 "The package resource-agents has the usual ones",
             ),
         },
-        Launch::Unit(name) => unit::examine(name, !filesystems.is_empty(), is_left, findings),
+        Launch::Unit(name) => unit::examine(options, name, is_left, findings),
     }
 }
 
@@ -164,7 +162,7 @@ pub(super) fn has_namespaces(options: &Options, service: &Service, findings: &mu
     granted.unwrap_or(false)
 }
 
-pub(super) fn judge_namespaces(options: &Options, granted: &std::io::Result<bool>, findings: &mut Findings) {
+pub(crate) fn judge_namespaces(options: &Options, granted: &std::io::Result<bool>, findings: &mut Findings) {
     const LACK: &str = "this user may not make namespaces";
     const AS_ROOT: &str = "Run ostrakon as root, and PROGRAM with --user";
     let mut about = findings.about(Topic::Namespaces);
@@ -185,14 +183,11 @@ pub(super) fn judge_namespaces(options: &Options, granted: &std::io::Result<bool
             format!("--fence scsi: {LACK}, so processes of PROGRAM could outlive a barred mount"),
             AS_ROOT,
         ),
-        Ok(false) if options.is_lease_alone() && is_block_device(&options.device) => about.refuse(
+        Ok(false) if options.is_lease_alone() && !options.is_on_image() => about.refuse(
             Cause::Host,
             format!("--fence lease: {LACK}, so processes of PROGRAM could outlive the lease"),
             format!("{AS_ROOT}, or give a fence agent without a lease"),
         ),
-        Ok(false) => about.warn(
-            format!("{LACK}, so processes of PROGRAM could outlive it"),
-            AS_ROOT,
-        ),
+        Ok(false) => {}
     }
 }

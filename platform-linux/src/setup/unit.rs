@@ -1,14 +1,18 @@
 //! A systemd unit as the program of a service.
 
-use std::process::Command;
-
-use super::{Cause, Findings, Topic};
+use super::{Cause, Findings, Options, Topic};
 use crate::program::service::{Filesystem, STOP_UNIT, Service};
+use crate::sys::root::{Answer, Root};
 use crate::untrusted::shell_line;
 
-pub(super) fn examine(unit: &str, has_filesystems: bool, is_left: bool, findings: &mut Findings) {
+const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,\
+                          Type,ExecStop,ExecStopPost,ActiveState,TriggeredBy,WantedBy,RequiredBy,UpheldBy";
+
+/// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
+/// `is_left` says that another mount of this host may have started it.
+pub(super) fn examine(options: &Options, unit: &str, is_left: bool, findings: &mut Findings) {
     let mut about = findings.about(Topic::Unit);
-    if has_filesystems && has_own_mounts() {
+    if !options.filesystems().is_empty() && has_own_mounts(&options.root) {
         about.refuse(
             Cause::Host,
             "--unit with --filesystem: ostrakon has a mount namespace of its own, so the unit would not see \
@@ -16,74 +20,90 @@ pub(super) fn examine(unit: &str, has_filesystems: bool, is_left: bool, findings
             "Remove PrivateTmp=, TemporaryFileSystem= and the like from ostrakon's unit",
         );
     }
-    match check_unit(unit, is_left) {
-        Ok(()) => about.good(format!("{unit} is disabled, and its stop ends its processes")),
-        Err(why) => about.refuse_error(
-            Cause::Host,
-            format!("--unit {unit}: {why}"),
-            "See docs/services.md",
-        ),
+
+    let mut refuse =
+        |why: &str, remedy: &str| about.refuse(Cause::Host, format!("--unit {unit}: {why}"), remedy);
+    let shown = match options.root.ask("systemctl", &["show", PROPERTIES, "--", unit]) {
+        Ok(shown) if shown.value("LoadState") == "loaded" => shown,
+        Ok(_) => {
+            return refuse(
+                "systemd has no such unit, or has masked it",
+                "Install or unmask it on every host",
+            );
+        }
+        Err(why) => return refuse(&why, "On a host without systemd, give PROGRAM instead"),
+    };
+    let (is_enabled, quoted) = (
+        shown.value("UnitFileState").starts_with("enabled"),
+        shell_line(&[unit]),
+    );
+    if is_enabled {
+        refuse(
+            "systemd starts this unit on every host",
+            &format!("Run `systemctl disable --now {quoted}`, and remove whatever else enables it"),
+        );
     }
+    examine_stop(&shown, &mut refuse);
+    if !is_left && !["inactive", "failed"].contains(&shown.value("ActiveState")) {
+        refuse(
+            "it already runs on this host, so it could run on two hosts",
+            &format!("Unless ostrakon has started it, run `systemctl stop {quoted}`"),
+        );
+    }
+    let starters = units(&shown, &["TriggeredBy", "WantedBy", "RequiredBy", "UpheldBy"]);
+    if !is_enabled && !starters.is_empty() {
+        about.warn(
+            format!("--unit {unit}: {starters} can start it on a host that does not lead"),
+            "Disable that socket, timer or unit, or remove its dependency",
+        );
+    }
+    about.otherwise(format!("{unit} is disabled, and its stop ends its processes"));
+}
+
+fn examine_stop(shown: &Answer, mut refuse: impl FnMut(&str, &str)) {
+    let of = |key| shown.value(key);
+    if !of("Id").ends_with(".service") {
+        refuse(
+            "expected a service. The stop of another kind of unit does not wait for the processes",
+            "Name the service that writes",
+        );
+    }
+    let parts = units(shown, &["ConsistsOf", "PropagatesStopTo"]);
+    if !parts.is_empty() {
+        refuse(
+            &format!("its stop does not wait for its parts ({parts}), so they could run on two hosts"),
+            "Name the part that writes",
+        );
+    }
+    if let mode @ ("process" | "none") = of("KillMode") {
+        refuse(
+            &format!("with KillMode={mode}, processes outlive the stop, and could run on two hosts"),
+            "Set KillMode=mixed with `systemctl edit`",
+        );
+    }
+    if of("Type") == "oneshot" && !of("ExecStop").is_empty() && of("ExecStopPost").is_empty() {
+        refuse(
+            "systemd skips its ExecStop if the start fails or is interrupted, so its work could run on two hosts",
+            "Make that command an ExecStopPost",
+        );
+    }
+    if of("CollectMode") == "inactive-or-failed" {
+        refuse(
+            "with CollectMode=inactive-or-failed, systemd forgets that a stop has failed",
+            "Remove it",
+        );
+    }
+}
+
+/// The units that these properties list.
+fn units(shown: &Answer, keys: &[&'static str]) -> String {
+    Vec::from_iter(keys.iter().flat_map(|key| shown.value(key).split_whitespace())).join(" ")
 }
 
 /// Whether this process is known to have another mount namespace than systemd.
-fn has_own_mounts() -> bool {
-    let of = |process| std::fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
+fn has_own_mounts(root: &Root) -> bool {
+    let of = |process| root.path(format!("/proc/{process}/ns/mnt")).read_link().ok();
     of("self").zip(of("1")).is_some_and(|(own, first)| own != first)
-}
-
-/// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
-/// `is_left` says that another mount of this host may have started it.
-fn check_unit(unit: &str, is_left: bool) -> Result<(), String> {
-    let properties = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,\
-                      Type,ExecStop,ExecStopPost,ActiveState";
-    let shown = Command::new("systemctl")
-        .args(["show", properties, "--", unit])
-        .output();
-    let shown = shown.map_err(|error| format!("systemctl cannot be run: {error}"))?;
-    if !shown.status.success() {
-        return Err(String::from_utf8_lossy(&shown.stderr).trim().to_owned());
-    }
-    let shown = String::from_utf8_lossy(&shown.stdout);
-    let of = |name: &str| {
-        let value = shown
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-        value.unwrap_or_default()
-    };
-    let parts = [of("ConsistsOf"), of("PropagatesStopTo")].join(" ");
-    Err(if of("LoadState") != "loaded" {
-        "systemd has no such unit, or has masked it".to_owned()
-    } else if of("UnitFileState").starts_with("enabled") {
-        format!(
-            "systemd starts this unit on every host. Run `systemctl disable --now {unit}`, and remove whatever else enables it"
-        )
-    } else if !of("Id").ends_with(".service") {
-        "expected a service. The stop of another kind of unit does not wait for the processes".to_owned()
-    } else if !parts.trim().is_empty() {
-        format!(
-            "its stop does not wait for its parts ({}), so they could run on two hosts. Name the part that writes",
-            parts.trim()
-        )
-    } else if ["process", "none"].contains(&of("KillMode")) {
-        format!(
-            "with KillMode={}, processes outlive the stop, and could run on two hosts. Expected control-group or mixed",
-            of("KillMode")
-        )
-    } else if of("Type") == "oneshot" && !of("ExecStop").is_empty() && of("ExecStopPost").is_empty() {
-        "systemd skips its ExecStop if the start fails or is interrupted, so its work could run on two hosts. Make that \
-         command an ExecStopPost"
-            .to_owned()
-    } else if of("CollectMode") == "inactive-or-failed" {
-        "with CollectMode=inactive-or-failed, systemd forgets that a stop has failed. Remove it".to_owned()
-    } else if !is_left && !["inactive", "failed"].contains(&of("ActiveState")) {
-        format!(
-            "it already runs on this host, so it could run on two hosts. Unless ostrakon has started it, run \
-             `systemctl stop {unit}`"
-        )
-    } else {
-        return Ok(());
-    })
 }
 
 /// The commands for --on-elected and --on-deposed that a unit needs. As hooks, they also run after

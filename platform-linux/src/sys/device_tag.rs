@@ -11,7 +11,7 @@ use super::mount_table::unescape;
 const TAGS: [&str; 5] = ["ID", "LABEL", "PARTLABEL", "PARTUUID", "UUID"];
 
 /// Exists if udev runs.
-const UDEV: &str = "/run/udev/control";
+pub(crate) const UDEV: &str = "/run/udev/control";
 
 /// How long a search of all disks may take.
 const SEARCH_TIME: Duration = Duration::from_secs(10);
@@ -52,7 +52,7 @@ pub(crate) fn resolve(name: &str) -> Result<String, String> {
     }
 }
 
-fn split(name: &str) -> Option<(&str, String)> {
+pub(crate) fn split(name: &str) -> Option<(&str, String)> {
     let (tag, value) = name.split_once('=').filter(|(tag, _)| TAGS.contains(tag))?;
     let unquoted = ['"', '\'']
         .into_iter()
@@ -62,7 +62,7 @@ fn split(name: &str) -> Option<(&str, String)> {
 }
 
 /// The link that udev makes.
-fn link(tag: &str, value: &str) -> String {
+pub(crate) fn link(tag: &str, value: &str) -> String {
     let mut link = format!("/dev/disk/by-{}/", tag.to_lowercase());
     for letter in value.chars() {
         if !letter.is_ascii() || letter.is_ascii_alphanumeric() || "#+-.:=@_".contains(letter) {

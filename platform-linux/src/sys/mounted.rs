@@ -40,7 +40,7 @@ pub(crate) fn shares() -> BTreeSet<PathBuf> {
     shares_in(&MountTable::of_this_process().unwrap_or_default())
 }
 
-fn shares_in(table: &MountTable) -> BTreeSet<PathBuf> {
+pub(crate) fn shares_in(table: &MountTable) -> BTreeSet<PathBuf> {
     let counts = |mount: &&Mount| SHARED.contains(&&*mount.kind) && mount.filesystem_has("rw");
     table
         .iter()

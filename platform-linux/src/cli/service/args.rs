@@ -170,9 +170,15 @@ pub(super) fn host_name() -> String {
 }
 
 impl Args {
+    pub(in crate::cli) const fn is_empty(&self) -> bool {
+        let has_program = !self.command.is_empty() || self.ocf.is_some() || self.unit.is_some();
+        !has_program && self.filesystem.is_empty() && self.address.is_empty()
+    }
+
     /// The error says why the arguments describe no service.
     pub(in crate::cli) fn options(&self, file: &ServiceFile) -> Result<ServiceOptions, String> {
         Ok(ServiceOptions {
+            name: file.name(),
             parts: self.service()?,
             user: self.user.clone(),
             group: self.group.clone(),

@@ -192,7 +192,7 @@ impl FenceAgent {
     }
 
     /// The name of the program. For a line such as `sudo fence_apc`, that of the agent.
-    fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         let wrapped = self.arguments.last().map(|word| file_name(word));
         wrapped
             .filter(|name| name.starts_with(PREFIX))

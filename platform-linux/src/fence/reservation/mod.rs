@@ -38,7 +38,7 @@ mod key;
 mod layout;
 mod nvme;
 mod path;
-mod stall;
+pub(super) mod stall;
 mod unanswered;
 mod unit;
 mod victims;

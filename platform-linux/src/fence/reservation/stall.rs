@@ -15,7 +15,7 @@ const TIMER_ERROR_PARTS: u32 = 8;
 const WRITE_TIME: Duration = Duration::from_secs(2);
 
 /// Refuses a disk on which a write may stall for longer than `limit`. `disk` is a folder in sysfs.
-pub(super) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
+pub(crate) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
     let mut longest = Duration::ZERO;
     for path in nvme_paths(disk).into_iter().chain([disk.to_owned()]) {
         // The transport is read last, because the path may just be vanishing.

@@ -502,6 +502,7 @@ fn describe_notice(notice: &Notice) -> Description {
                  the disk (`sdparm --clear=WCE`, `nvme set-feature -f 6 -v 0`), not in /sys"
             ),
         ),
+        Notice::SetUp(warning) => say("set_up_warning", json!({ "message": warning }), warning.clone()),
         Notice::NotInMap(remedy) => say(
             "not_in_map",
             json!({ "message": remedy }),

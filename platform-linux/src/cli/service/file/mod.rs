@@ -132,6 +132,16 @@ impl ServiceFile {
             .extend(settings.into_iter().filter(|setting| !setting.is_off));
     }
 
+    /// The name of the service. `None` without a file.
+    pub(in crate::cli) fn name(&self) -> Option<String> {
+        Some(self.path.file_stem()?.to_string_lossy().into_owned())
+    }
+
+    /// Whether this option comes from the file, and not from the command line.
+    pub(in crate::cli) fn has(&self, option: &str) -> bool {
+        self.settings.iter().any(|setting| setting.option == option)
+    }
+
     pub(in crate::cli) fn values(&self, option: &'static str) -> impl Iterator<Item = &str> {
         let settings = self
             .settings

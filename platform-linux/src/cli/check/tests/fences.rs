@@ -1,0 +1,151 @@
+//! Agents, their map, and the watchdog.
+
+use ostrakon_core::format::FenceParam;
+
+use super::*;
+use crate::fence::host_at;
+use crate::setup::Topic;
+
+const MAPPED: &str = "--fence agent:@/sbin/fence_mock --fence-map @/map";
+const GOOD_MAP: &str = r#"map "$OWN plug=0a\n192.0.2.2 plug=0b\n192.0.2.3 plug=0c""#;
+const WATCHED: &str = "--fence lease --watchdog @/dev/watchdog3";
+
+#[test]
+fn each_host_of_the_map_is_asked_for() {
+    let host = Host::new();
+    host.changes(
+        "refusal fence_agent: no such program",
+        MAPPED,
+        GOOD_MAP,
+        "agent fence_mock",
+    );
+    host.expect(true, "good fence_status: 192.0.2.3 is on", MAPPED);
+    for (finding, spoil) in [
+        ("refusal fence_map: --fence-map", "chmod 644 map"),
+        ("blocks fence_status: lacks this host", "map ''"),
+        ("warning fence_status: no other host", "sed -i /^192/d map"),
+        ("blocks fence_status: no status of 127", "sed -i s/0a/1a/ map"),
+        ("blocks fence_status: is off, but it runs", "sed -i s/0a/2a/ map"),
+        (
+            "blocks fence_status: no status of 192.0.2.3",
+            "sed -i s/0c/1c/ map",
+        ),
+        ("warning fence_status: 192.0.2.2 is off", "sed -i s/0b/2b/ map"),
+    ] {
+        host.changes(finding, MAPPED, spoil, GOOD_MAP);
+    }
+    host.sh("sed -i s/0c/1c/ map");
+    for second in ["lease", "script:true"] {
+        host.differs(
+            "blocks fence_status: no status",
+            &format!("{MAPPED} [|--fence {second}]"),
+        );
+    }
+}
+
+#[test]
+fn a_standby_finds_what_would_keep_it_from_taking_over() {
+    let host = Host::new();
+    let all = format!("agent fence_mock; program served :; rm -f dev/sdb; disk sdb; {GOOD_MAP}");
+    let (setup, _) = Setup::examine(
+        host.sh(&all)
+            .options(&format!("{MAPPED} --disk @/dev/sdb -- @/sbin/served")),
+    );
+    let leader = host_at("192.0.2.2:340".parse().unwrap(), FenceParam::default());
+    let topics = || Vec::from_iter(setup.obstacles(Some(&leader)).iter().map(|finding| finding.topic));
+    for (topic, spoil) in [
+        (Topic::Program, "rm sbin/served"),
+        (Topic::Disk, "rm dev/sdb"),
+        (Topic::Disk, ": >dev/sdb"),
+        (Topic::FenceStatus, "sed -i /0b/d map"),
+        (Topic::FenceStatus, "sed -i s/0b/1b/ map"),
+        (Topic::FenceStatus, "sed -i s/0b/2b/ map"),
+    ] {
+        host.sh(spoil);
+        assert_eq!(topics(), [topic], "{spoil}");
+        host.sh(&all);
+        assert_eq!(topics(), [], "{spoil}");
+    }
+}
+
+#[test]
+fn agents_that_do_not_suit() {
+    let host = Host::new();
+    host.sh("agent fence_ipmilan; agent fence_brocade; agent fence_dummy");
+    host.differs(
+        "warning fence_agent: cannot fence another",
+        "--fence ['agent:ostrakon fence-kill'|script:true]",
+    );
+    host.differs(
+        "warning fence_agent: switches nothing",
+        "--fence agent:@/sbin/fence_[dummy|ipmilan]",
+    );
+    host.differs(
+        "warning fence_agent: goes on after",
+        "--fence agent:@/sbin/fence_brocade [--unit a|-- true]",
+    );
+    host.changes(
+        "warning fence_agent: shows its password",
+        "--fence agent:@/sbin/fence_ipmilan",
+        "mounted /proc proc rw",
+        "mounted /proc proc rw,hidepid=invisible",
+    );
+    host.differs("refusal reservations: --fence scsi", "--fence [scsi|lease]");
+}
+
+#[test]
+fn a_watchdog_is_examined_without_opening_it() {
+    let host = Host::new();
+    for (finding, spoil) in [
+        ("refusal watchdog: cannot be opened", ":"),
+        (
+            "refusal watchdog: not a watchdog",
+            "rm dev/watchdog3; touch dev/watchdog3",
+        ),
+        (
+            "refusal watchdog: stop_on_reboot=0",
+            "put sys/module/watchdog/parameters/stop_on_reboot -1",
+        ),
+        ("refusal watchdog: expected inactive", "watchdog state active"),
+        ("refusal watchdog: resets no host", "watchdog options 0x8080"),
+        ("refusal watchdog: --lease-ms 30000", "watchdog min_timeout 30"),
+        (
+            "warning watchdog: softdog",
+            "watchdog identity 'Software Watchdog'",
+        ),
+    ] {
+        host.changes(finding, WATCHED, spoil, "watchdog options 0x8180");
+    }
+    host.expect(true, "good watchdog: ", WATCHED);
+    let note = format!(
+        ".{}",
+        crate::runtime::RuntimeDir::default_dir()
+            .watchdog_note_path(3)
+            .display()
+    );
+    let write = |words| {
+        format!(
+            "put {note} ''; printf '{words} {}' >{note}",
+            crate::machine::boot_id()
+        )
+    };
+    host.changes(
+        "refusal watchdog: has to reset",
+        WATCHED,
+        &write("reset due"),
+        &write("quiet now"),
+    );
+    let systemd =
+        |time| format!(r"says systemctl 'WatchdogDevice=/dev/watchdog3\nRebootWatchdogUSec={time}'");
+    host.changes(
+        "warning watchdog: systemd may feed",
+        WATCHED,
+        &systemd("10min"),
+        &systemd("0"),
+    );
+    host.sh("mkdir sys/module/ipmi_watchdog");
+    host.differs(
+        "warning watchdog: ipmi_watchdog",
+        "--fence lease --watchdog @/dev/watchdog[|3]",
+    );
+}

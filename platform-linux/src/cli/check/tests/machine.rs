@@ -1,0 +1,101 @@
+//! The machine, its port and its files.
+
+use super::*;
+use crate::disk::Access;
+use crate::offline::Volume;
+use crate::runtime::RuntimeDir;
+
+const LEASE: &str = "--fence lease";
+
+#[test]
+fn settings_of_the_machine() {
+    let host = Host::new();
+    let shared = format!(
+        "mounted {}/ostrakon tmpfs rw",
+        RuntimeDir::default_dir().path().display()
+    );
+    for (finding, spoil, mend) in [
+        (
+            "warning machine: machine-id",
+            "put etc/machine-id uninitialized",
+            "printf %032d 1 >etc/machine-id",
+        ),
+        ("warning machine: container", "touch .dockerenv", &shared),
+        (
+            "warning machine: sleep.target",
+            "mkdir -p run/systemd/system etc/systemd/system; put sys/power/state mem",
+            "ln -s /dev/null etc/systemd/system/sleep.target",
+        ),
+        (
+            "warning clock: maxslewrate 500",
+            "program chronyd :; put etc/chrony/chrony.conf '# maxslewrate 500'",
+            r"put etc/chrony/conf.d/a.conf 'MaxSlewRate\t500'",
+        ),
+        (
+            "warning clock: maxslewrate 500",
+            "put etc/chrony/chrony.conf 'maxslewrate 501'",
+            "rm sbin/chronyd",
+        ),
+        (
+            "warning virtual_machine: a pause",
+            "put proc/cpuinfo 'flags : hypervisor'",
+            "rm proc/cpuinfo",
+        ),
+        ("refusal sysfs: /sys/dev/block", "rm -r sys/dev", "disk sda"),
+    ] {
+        host.changes(finding, LEASE, spoil, mend);
+    }
+}
+
+#[test]
+fn a_virtual_machine_needs_the_agent_of_its_hypervisor() {
+    let host = Host::new();
+    host.sh("says systemd-detect-virt vmware; agent fence_redfish");
+    for fence in ["lease", "scsi", "agent:@/sbin/fence_redfish"] {
+        host.differs(
+            "warning virtual_machine: fence_vmware_rest",
+            &format!("--fence [{fence}|script:true]"),
+        );
+    }
+}
+
+#[test]
+fn address_and_port() {
+    let host = Host::new();
+    host.differs(
+        "refusal port: no such address",
+        "[--server-addr 192.0.2.1:20340|]",
+    );
+    host.differs("warning port: no other host", "[|--server-addr 192.0.2.1:340]");
+    host.differs("warning port: below 512", "--server-addr 192.0.2.1:[512|511]");
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let line = format!("--server-addr {}", taken.local_addr().unwrap());
+    host.expect(true, "refusal port: has this port", &line);
+    let volume = Volume::open(&host.path("dev/sda"), Access::Read)
+        .unwrap()
+        .state()
+        .volume;
+    let runtime = host.options("").runtime();
+    let _own_mount = runtime.lock(volume, crate::entropy::rid()).unwrap();
+    host.expect(false, "refusal port: has this port", &line);
+}
+
+#[test]
+fn files_that_a_mount_writes() {
+    let host = Host::new();
+    host.changes(
+        "refusal files: mkdir -p",
+        "--metrics-file @/a/m.prom",
+        ":",
+        "mkdir a",
+    );
+    host.changes(
+        "refusal files: --events",
+        "--events @/b/log -- true",
+        ":",
+        "mkdir b",
+    );
+    host.differs("refusal files: is a folder", "--events @/b[|/log] -- true");
+    host.differs("warning files: node_exporter", "--metrics-file @/m.[txt|prom]");
+    host.changes("refusal files: its lock", LEASE, "chmod 777 .", "chmod 700 .");
+}

@@ -1,0 +1,223 @@
+//! Makes each finding appear and disappear, with a folder in place of `/`.
+
+mod fences;
+mod machine;
+mod service;
+mod storage;
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use clap::Parser;
+
+use super::*;
+use crate::offline::format::{FormatOptions, format};
+use crate::setup::Options;
+use crate::sys::root::Root;
+
+/// A voter with a service and a data disk. `@` stands for the folder.
+const SERVICE: &str = "--fence script:true --disk @/dev/sdb -- true";
+
+#[derive(Parser)]
+#[command(args_override_self = true)]
+struct Line {
+    #[command(flatten)]
+    args: run::Args,
+}
+
+/// A host with a volume on sda, and an empty disk sdb.
+struct Host {
+    folder: tempfile::TempDir,
+    addr: String,
+}
+
+impl Host {
+    fn new() -> Self {
+        use std::os::unix::fs::PermissionsExt;
+        let folder = tempfile::Builder::new()
+            .permissions(PermissionsExt::from_mode(0o700))
+            .tempdir()
+            .unwrap();
+        // A child of another test may inherit a socket for a moment, so each host has its own address.
+        let addr = format!("127.{}.{}.1:20340", fastrand::u8(1..), fastrand::u8(..));
+        let host = Self { folder, addr };
+        host.sh("disk sda; disk sdb").format(8);
+        host
+    }
+
+    fn format(&self, clients_max: u32) {
+        let options = FormatOptions {
+            quorum_count: 1,
+            clients_max,
+            size: Some(2 << 20),
+            force: false,
+        };
+        // The copy has no lock that such a child could hold.
+        format(&self.path("new"), &options).unwrap();
+        self.sh("cp new dev/sda; rm new");
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().canonicalize().unwrap().join(name)
+    }
+
+    #[track_caller]
+    fn sh(&self, script: &str) -> &Self {
+        let all = format!("{}\nOWN={}\n{script}", include_str!("host.sh"), self.addr);
+        let status = Command::new("sh")
+            .args(["-c", &all])
+            .current_dir(self.path(""))
+            .status();
+        assert!(status.unwrap().success(), "{script}");
+        self
+    }
+
+    fn options(&self, line: &str) -> Options {
+        let line = format!(
+            "check @/dev/sda --pretend-sysfs @/sys/class/block/sda --server-addr {} {line}",
+            self.addr
+        );
+        let words = shlex::split(&line.replace("@/", self.path("").to_str().unwrap())).unwrap();
+        let args = Line::try_parse_from(words).unwrap().args;
+        let mut options = args.options_of_run_or_mount(&ServiceFile::default()).unwrap();
+        options.root = Root::at(&self.path(""));
+        options
+            .service
+            .iter_mut()
+            .for_each(|service| service.name = Some("pg".to_owned()));
+        options
+    }
+
+    /// `finding` is a level, a topic, and words of the text or remedy.
+    #[track_caller]
+    fn expect(&self, is_there: bool, finding: &str, line: &str) {
+        let (head, words) = finding.split_once(": ").unwrap();
+        let (_, findings) = Setup::examine_all(self.options(line));
+        let label = |each: &Finding| {
+            let level = if each.level == Level::NoFailOver {
+                "blocks"
+            } else {
+                word(each.level)
+            };
+            format!("{level} {}", json!(each.topic).as_str().unwrap())
+        };
+        let found = findings
+            .iter()
+            .any(|each| label(each) == head && each.to_string().contains(words));
+        let all = Vec::from_iter(findings.iter().map(|each| format!("{}: {each}", label(each))));
+        assert_eq!(found, is_there, "{finding}\n{line}\n{all:#?}");
+    }
+
+    /// The finding comes and goes with these changes of the host.
+    #[track_caller]
+    fn changes(&self, finding: &str, line: &str, spoil: &str, mend: &str) {
+        self.sh(spoil).expect(true, finding, line);
+        self.sh(mend).expect(false, finding, line);
+    }
+
+    /// The finding comes and goes with the options. `line` has `[bad|good]` where they differ.
+    #[track_caller]
+    fn differs(&self, finding: &str, line: &str) {
+        let [before, bad, good, after] = Vec::from_iter(line.split(['[', '|', ']']))[..] else {
+            panic!("{line}")
+        };
+        self.expect(true, finding, &[before, bad, after].concat());
+        self.expect(false, finding, &[before, good, after].concat());
+    }
+}
+
+#[test]
+fn each_rule_about_options() {
+    let host = Host::new();
+    for (words, line) in [
+        ("--ready notify", "--unit a [--ready notify|]"),
+        ("its own user", "--unit a [--user root|]"),
+        (
+            "contained = true",
+            "--filesystem /a=/b --ocf none:such [|--ocf-contained]",
+        ),
+        ("with docker", "--filesystem /a=/b -- [docker|true]"),
+        ("could outlive ostrakon", "--fence scsi [--unit a|-- true]"),
+        ("without data disks", "--fence scsi [|--disk none] -- true"),
+        (
+            "after the lease",
+            "--fence lease --filesystem /a=/b [|--watchdog @/w] -- true",
+        ),
+        ("nothing stops", "--fence lease --unit a [|--watchdog @/w]"),
+        ("stands alone", "--fence scsi [--fence lease|]"),
+        ("ends nothing", "--fence scsi [--on-elected a|]"),
+        ("outlive a barred", "--fence scsi --on-deposed a [--disk none|]"),
+        ("has none", "--fence scsi [--fence-param a|]"),
+        (
+            "nothing ends in time",
+            "--fence lease --on-elected a [|--watchdog @/w]",
+        ),
+        ("would go on", "--on-elected a [|--on-deposed b]"),
+        ("needs --fence", "[|--fence lease]"),
+        ("other hosts reach", "[--server-addr 127.0.0.1:0|]"),
+        (
+            "so many agents",
+            "--fence script:true --fence script:false --fence-timeout-ms [100|200]",
+        ),
+        (
+            "is for fence agents",
+            "--fence-map @/map --fence [lease|script:true]",
+        ),
+        ("guards a lease", "--watchdog @/w [|--fence lease]"),
+        (
+            "at once",
+            "--fence lease --address 192.0.2.9/24@none [--io-timeout-ms 50|] -- true",
+        ),
+    ] {
+        host.differs(&format!("refusal options: {words}"), line);
+    }
+}
+
+#[test]
+fn the_report_has_all_findings_and_the_verdict_of_a_start() {
+    let (host, file) = (Host::new(), &ServiceFile::default());
+    let options = host.options("--fence script:true --watchdog @/none --disk @/gone -- '/no\x1b[2J'");
+    let refusal = Setup::examine_for_start(options.clone()).1.accept().unwrap_err();
+    let (setup, findings) = Setup::examine_all(options);
+    let report = Report {
+        setup,
+        findings,
+        file,
+    };
+    assert_eq!(report.verdict(), Some((Exit::Usage, refusal.why)));
+    let (json, text) = (report.json(), report.text());
+    let findings = json["findings"].as_array().unwrap().iter();
+    assert!(
+        findings
+            .clone()
+            .all(|each| each["remedy"].is_null() == (each["level"] == "good"))
+    );
+    let refused = findings.filter(|each| each["level"] == "refusal" && each["topic"] != "port");
+    assert_eq!(
+        Vec::from_iter(refused.map(|each| &each["topic"])),
+        ["options", "program", "disk", "watchdog"]
+    );
+    assert!(!text.contains('\x1b'));
+    let (_, end) = text.split_once("Only you can confirm:").unwrap();
+    assert!(
+        end.contains("drill") && !end.contains("initiator") && !end.contains("refusal"),
+        "{end}"
+    );
+}
+
+#[test]
+fn a_start_tells_warnings_and_goes_on() {
+    let host = Host::new();
+    let told = || {
+        format!(
+            "{:?}",
+            Setup::examine_for_start(host.options(SERVICE))
+                .1
+                .accept()
+                .unwrap()
+        )
+    };
+    assert!(told().contains("machine-id"));
+    host.sh("rm sys/class/block/sda");
+    assert_eq!(told(), "[]", "a trial on an image file");
+}

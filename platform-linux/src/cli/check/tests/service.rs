@@ -1,0 +1,155 @@
+//! What a service needs.
+
+use super::*;
+
+#[test]
+fn the_parts_that_the_options_name() {
+    let host = Host::new();
+    for (finding, line) in [
+        ("refusal program: no such program", "-- [@/none|true]"),
+        (
+            "refusal program: no such program",
+            "[|--filesystem /a=@/srv] -- @/srv/program",
+        ),
+        ("refusal program: no agent", "[--ocf none:such|-- true]"),
+        (
+            "refusal user: no such user",
+            "--user [nobody-at-all|root] -- true",
+        ),
+        ("refusal user: --group", "--group [nobody-at-all|root] -- true"),
+        (
+            "refusal mount_point: mkdir -p",
+            "--filesystem /a=@/[none|dev] -- true",
+        ),
+        (
+            "refusal filesystem: own device",
+            "--filesystem @/dev/[sda|sdb]=/b -- true",
+        ),
+        (
+            "refusal filesystem: no such block",
+            "--filesystem @/none=/b [|--on-elected a] -- true",
+        ),
+        (
+            "refusal address: no network interface",
+            "--address 127.0.0.9/8@[none|lo] -- true",
+        ),
+        ("refusal disk: no such block", "--disk @/dev/[none|sdb]"),
+        ("refusal disk: names no disk", "[|--disk none] -- true"),
+        ("warning program: is empty", "--check '[ |true]' -- true"),
+        ("warning program: has a daemon", "-- [virsh|true]"),
+        (
+            "warning program: --check",
+            "--check '[@/none|/bin/sh] -q' -- true",
+        ),
+        ("warning program: --on-deposed", "--on-deposed [@/none|cd]"),
+    ] {
+        host.differs(finding, line);
+    }
+    for tool in ["mount", "setpriv", "findmnt", "fuser"] {
+        let finding = format!("warning program: {tool} is missing");
+        host.changes(
+            &finding,
+            "--filesystem /a=/b --user root --unit a",
+            ":",
+            &format!("program {tool} :"),
+        );
+    }
+}
+
+#[test]
+fn units() {
+    let host = Host::new();
+    host.changes("refusal unit: systemctl is not", "--unit a", ":", "unit ''");
+    for (finding, shown) in [
+        ("refusal unit: no such unit", "LoadState=masked"),
+        ("refusal unit: systemctl disable --now a", "UnitFileState=enabled"),
+        ("refusal unit: expected a service", "Id=a.target"),
+        ("refusal unit: b.service", "ConsistsOf=b.service"),
+        ("refusal unit: KillMode=none", "KillMode=none"),
+        ("refusal unit: ExecStopPost", r"Type=oneshot\nExecStop=b"),
+        ("refusal unit: CollectMode", "CollectMode=inactive-or-failed"),
+        ("refusal unit: systemctl stop a", "ActiveState=active"),
+        ("warning unit: a.socket", "TriggeredBy=a.socket"),
+    ] {
+        host.changes(finding, "--unit a", &format!("unit '{shown}'"), "unit ''");
+    }
+    host.changes(
+        "refusal unit: PrivateTmp",
+        "--unit a --filesystem /a=/b",
+        "link proc/1/ns/mnt a; link proc/self/ns/mnt b",
+        "link proc/self/ns/mnt a",
+    );
+    host.sh("unit 'TimeoutStopUSec=1min 5s'");
+    host.differs(
+        "warning stop_time: TimeoutStopSec",
+        "--stop-timeout-ms [16001|16000] -- true",
+    );
+}
+
+#[test]
+fn shares() {
+    let host = Host::new();
+    for (words, line, options) in [
+        ("after the lease", "--fence lease -- true", "hard"),
+        ("is soft", SERVICE, "soft"),
+        ("server is down", SERVICE, "hard"),
+    ] {
+        host.changes(
+            &format!("warning shares: {words}"),
+            line,
+            &format!("mounted /home nfs4 rw,{options}"),
+            "mounted /home nfs4 ro",
+        );
+    }
+}
+
+#[test]
+fn a_data_disk_that_the_host_mounts_by_itself() {
+    let host = Host::new();
+    host.sh("disk sdb1 sdb; disk sdc; multipath; link dev/disk/by-uuid/1f dev/sdb; says blkid 'a b'");
+    for (bad, good) in [
+        (
+            "/dev/sdb /srv xfs defaults 0 0",
+            " #/dev/sdb /srv xfs defaults 0 0",
+        ),
+        (r"UUID=1f\t/srv xfs nofail", "UUID=1f /srv xfs nofail,noauto"),
+        (r"LABEL=a\\040b /srv xfs", "LABEL=a /srv xfs"),
+        (
+            "/dev/sdb1 /srv xfs noauto,x-systemd.automount",
+            "/dev/sdc /srv xfs defaults",
+        ),
+        ("/dev/dm-0 /srv xfs ro", "tmpfs /srv tmpfs"),
+    ] {
+        let [bad, good] = [bad, good].map(|line| format!(r"put etc/fstab '# \0374\n{line}'"));
+        host.changes("refusal boot_mount: /etc/fstab:2", SERVICE, &bad, &good);
+    }
+    host.differs(
+        "warning boot_mount: at /srv",
+        "--filesystem @/dev/sdb=[/srv|/data] -- true",
+    );
+    let enable = "put srv.mount What=/dev/sdb; link etc/systemd/system/a.target.wants/srv.mount srv.mount";
+    host.changes(
+        "refusal boot_mount: disable --now srv.mount",
+        SERVICE,
+        enable,
+        "rm -r etc/systemd",
+    );
+}
+
+#[test]
+fn a_program_that_needs_namespaces() {
+    let host = Host::new();
+    let is_refused = |line, granted| {
+        let mut findings = Findings::default();
+        crate::setup::judge_namespaces(&host.options(line), &Ok(granted), &mut findings);
+        findings.accept().is_err()
+    };
+    for line in [
+        "--filesystem /a=/b -- true",
+        "--fence scsi -- true",
+        "--fence lease -- true",
+    ] {
+        assert!(is_refused(line, false) && !is_refused(line, true), "{line}");
+    }
+    assert!(!is_refused(SERVICE, false));
+}

@@ -1,0 +1,186 @@
+//! The volume, the data disks, and the paths to them.
+
+use super::*;
+
+#[test]
+fn the_volume_and_its_device() {
+    let host = Host::new();
+    host.sh("cp dev/sda good").format(0);
+    for (finding, spoil) in [
+        ("refusal volume: for firmware", ":"),
+        ("refusal volume: ", "cp dev/sdb dev/sda"),
+        ("refusal volume: No such file", "rm dev/sda"),
+        ("refusal volume: --setrw", "fact sda/ro 1"),
+        ("refusal volume: a RAID", "fact sda/md/level raid1"),
+        (
+            "warning write_cache: --clear=WCE",
+            "fact sda/queue/write_cache 'write back'",
+        ),
+        ("warning write_time: wait for only", "fact sda/device/timeout 30"),
+    ] {
+        host.changes(
+            finding,
+            SERVICE,
+            spoil,
+            "cp good dev/sda; rm -rf sys/devices/sda/*",
+        );
+    }
+    host.differs(
+        "warning write_time: may not hold",
+        "--fence lease [|--watchdog @/w]",
+    );
+    host.sh("fact sda/device/timeout 30");
+    host.differs(
+        "refusal write_time: device/timeout",
+        "--fence lease [|--io-timeout-ms 180000]",
+    );
+}
+
+#[test]
+fn paths_and_their_time_outs() {
+    let host = Host::new();
+    host.sh("session targetname iqn.a; multipath");
+    let wait = |time| format!("says iscsiadm 'node.session.iscsi.DefaultTime2Wait = {time}'");
+    for (words, spoil, mend) in [
+        ("does not tell", ":", &*wait(2)),
+        ("DefaultTime2Wait --value 8", &*wait(7), &wait(8)),
+        (
+            "fast_io_fail_tmo 8",
+            "session recovery_tmo 5",
+            "session recovery_tmo 8",
+        ),
+        (
+            "no retries",
+            "fact sdb/device/scsi_disk/0/max_retries 0",
+            "fact sdb/device/scsi_disk/0/max_retries 5",
+        ),
+        (
+            "is blocked",
+            "fact sdb/device/state blocked",
+            "fact sdb/device/state running",
+        ),
+        ("iostats", "fact sdb/queue/iostats 0", "fact sdb/queue/iostats 1"),
+        (
+            "SCST",
+            "fact sdb/device/vendor SCST_BIO",
+            "fact sdb/device/vendor 'LIO-ORG '",
+        ),
+    ] {
+        host.changes(
+            &format!("warning paths: {words}"),
+            "--io-timeout-ms 8000 --disk @/dev/dm-0 -- true",
+            spoil,
+            mend,
+        );
+    }
+    host.differs(
+        "warning paths: silent connection",
+        "--disk @/dev/dm-0 --io-timeout-ms [7000|8000]",
+    );
+    host.differs(
+        "warning paths: can reset",
+        "--disk @/dev/dm-0 --watchdog @/w --io-timeout-ms [8000|20000]",
+    );
+    host.changes(
+        "warning reservations: reservation_key",
+        "--fence scsi --disk @/dev/dm-0",
+        r"put etc/multipath.conf 'defaults {\n\treservation_key file\n}'",
+        "sed -i 's/res/#res/' etc/multipath.conf",
+    );
+    host.sh("disk nvme0n1; cd sys/devices/nvme0n1; put device/transport tcp; put device/kato 5; put queue/io_timeout 30000");
+    host.differs(
+        "warning paths: 47000",
+        "--disk @/dev/nvme0n1 [|--io-timeout-ms 47000]",
+    );
+    host.differs("warning disk_name: only one path", "--disk @/dev/[sdb|dm-0]");
+    host.sh("link dev/disk/by-id/eui dev/nvme0n1");
+    host.differs(
+        "warning disk_name: by-id/eui",
+        "--disk @/dev/[nvme0n1|disk/by-id/eui]",
+    );
+}
+
+#[test]
+fn features_of_a_real_ext4() {
+    if Root::default().program("mkfs.ext4").is_none() {
+        return ostrakon_harness::skipped::note("the features of an ext4", "mkfs.ext4 is not there");
+    }
+    let host = Host::new();
+    let make =
+        |features| format!("rm dev/sdb; disk sdb; PATH=$PATH:/sbin mkfs.ext4 -qF -O {features} dev/sdb");
+    for feature in ["fast_commit", "mmp"] {
+        host.changes(
+            &format!("warning content: ^{feature}"),
+            SERVICE,
+            &make(feature),
+            &make("extent"),
+        );
+    }
+    host.changes("warning content: e2fsprogs", SERVICE, ":", "program debugfs :");
+    let queue = r#"put etc/multipath.conf 'no_path_retry "queue"\nqueue_without_daemon yes'"#;
+    host.changes("warning content: fsync", SERVICE, ":", queue);
+    host.differs(
+        "warning content: fsync",
+        "--disk @/dev/sdb --fence [scsi|script:true]",
+    );
+    host.changes(
+        "warning content: 2 devices",
+        SERVICE,
+        r"bytes 1248 '\0'",
+        r"bytes 1248 '\010'",
+    );
+}
+
+#[test]
+fn what_else_a_data_disk_holds() {
+    let host = Host::new();
+    host.changes(
+        "blocks disk: cannot be read",
+        SERVICE,
+        ": >dev/sdb",
+        "truncate -s 4K dev/sdb",
+    );
+    host.sh("truncate -s 1M dev/sdb");
+    host.changes(
+        "warning content: no filesystem",
+        "--filesystem @/dev/sdb=/b -- true",
+        ":",
+        "bytes 65600 _BHRfS_M",
+    );
+    let lvm = |list| format!("program lvm 'case $1 in config) {list};; *) echo \"  data 1\";; esac'");
+    for (finding, spoil, mend) in [
+        (
+            "warning content: 3 devices",
+            r"bytes 65672 '\03'",
+            r"bytes 65672 '\01'",
+        ),
+        ("warning content: 2 devices", "bytes 0 XFSB", r"bytes 55 '\04'"),
+        (
+            "warning activation: lvm does not tell",
+            "fact sdb/dm/uuid LVM-1",
+            "rm -r sys/devices/sdb/dm",
+        ),
+        (
+            "warning activation: lvm does not tell",
+            "bytes 512 LABELONE",
+            "says lvm 'data 0'",
+        ),
+        (
+            "warning activation: --setautoactivation n data",
+            &lvm("exit 5"),
+            "says lvm 'data 0'",
+        ),
+        (
+            "warning activation: activates itself",
+            &lvm("echo data/a"),
+            &lvm("echo system"),
+        ),
+        (
+            "warning activation: AUTO -all",
+            r"bytes 4096 '\0374N+\0251'",
+            "put etc/mdadm.conf 'AUTO -all'",
+        ),
+    ] {
+        host.changes(finding, SERVICE, spoil, mend);
+    }
+}

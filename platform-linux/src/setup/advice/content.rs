@@ -1,0 +1,152 @@
+//! What the data disks hold. docs/filesystems.md has the reasons.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crate::setup::finding::About;
+use crate::setup::{Findings, Options, Topic, head};
+use crate::sys::root::Root;
+use crate::sys::signature::{Ext4, Signature};
+use crate::untrusted::shell_line;
+
+const MDADM_SETTINGS: [&str; 4] = [
+    "/etc/mdadm/mdadm.conf",
+    "/etc/mdadm/mdadm.conf.d",
+    "/etc/mdadm.conf",
+    "/etc/mdadm.conf.d",
+];
+
+pub(super) fn examine(options: &Options, findings: &mut Findings) {
+    let (root, disks) = (&options.root, BTreeSet::from_iter(options.data_disks()));
+    for disk in &disks {
+        let Some(folder) = root.disk(disk) else { continue };
+        let Some(head) = head::read(options, disk, findings) else {
+            continue;
+        };
+        let (node, signature) = (disk.to_string_lossy(), Signature::of(&head));
+        let mut about = findings.about(Topic::Activation);
+        if root.text(folder.join("dm/uuid")).starts_with("LVM-") {
+            volume_group(root, "lvs", &node, &mut about);
+        }
+        match signature {
+            Signature::Lvm => volume_group(root, "pvs", &node, &mut about),
+            Signature::Raid => raid(root, &node, &mut about),
+            _ if root.has(folder.join("md")) => raid(root, &node, &mut about),
+            _ => {}
+        }
+        let mut about = findings.about(Topic::Content);
+        let is_mounted = options
+            .filesystems()
+            .iter()
+            .any(|each| Path::new(&each.device) == disk);
+        match &signature {
+            Signature::Ext4(features) => ext4(options, &node, features, &mut about),
+            Signature::Zeros | Signature::Lvm if is_mounted => about.warn(
+                format!("--filesystem {node}: the device holds no filesystem"),
+                "Correct the name. If the disk is new, make the filesystem on one host, with mkfs.xfs",
+            ),
+            _ => {}
+        }
+        if signature.devices() > disks.len() as u64 {
+            about.warn(
+                format!(
+                    "the filesystem of {node} has {} devices, but only {} are named",
+                    signature.devices(),
+                    disks.len()
+                ),
+                "Name each of them with --disk, also that of its journal",
+            );
+        }
+        about.otherwise(format!(
+            "{node} answers a read, and holds nothing that is known to lose data"
+        ));
+    }
+}
+
+fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut About<'_>) {
+    let remedy = match options.is_scsi() || options.lease().is_some() {
+        true => "Use XFS, or a fence agent that switches the host off, without a lease",
+        false => {
+            "Use XFS, or write `no_path_retry queue` and `queue_without_daemon yes` in /etc/multipath.conf"
+        }
+    };
+    let is_set = |key, value: &str| {
+        options
+            .root
+            .settings(&["/etc/multipath.conf", "/etc/multipath/conf.d"], key)
+            .contains(&value.to_owned())
+    };
+    let queues = is_set("no_path_retry", "queue") && is_set("queue_without_daemon", "yes");
+    if options.is_scsi() || options.lease().is_some() || !queues {
+        about.warn(
+            format!("{node} holds an ext4, whose fsync can succeed after the disk has refused the write"),
+            remedy,
+        );
+    }
+    for (is_on, feature) in [(features.fast_commit, "fast_commit"), (features.mmp, "mmp")] {
+        if is_on {
+            about.warn(
+                format!("{node} has the feature {feature}, which can keep the service down after a crash"),
+                format!(
+                    "While no host has it mounted, run `{}`",
+                    shell_line(&["tune2fs", "-O", &format!("^{feature}"), node])
+                ),
+            );
+        }
+    }
+    if options.root.program("debugfs").is_none() {
+        about.warn(
+            format!("debugfs is missing, so the journal of {node} cannot be rescued"),
+            "Install the package e2fsprogs",
+        );
+    }
+}
+
+/// `report` is the command of LVM that knows this kind of device.
+fn volume_group(root: &Root, report: &str, node: &str, about: &mut About<'_>) {
+    let arguments = [
+        report,
+        "--readonly",
+        "--noheadings",
+        "--binary",
+        "-o",
+        "vg_name,vg_autoactivation",
+        node,
+    ];
+    let answer = root.ask("lvm", &arguments).unwrap_or_default();
+    let remedy = |group| {
+        let command = shell_line(&["vgchange", "--setautoactivation", "n", group]);
+        format!("Run `{command}`, and let the service activate the group: see docs/filesystems.md")
+    };
+    match Vec::from_iter(answer.0.split_whitespace())[..] {
+        [group, "1"] if is_allowed(root, group) => about.warn(
+            format!("the volume group {group} activates itself, so a standby misses changes, and could mount old data"),
+            remedy(group),
+        ),
+        [group, _] => about.good(format!("the volume group {group} does not activate itself")),
+        _ => about.warn(format!("lvm does not tell whether the volume group of {node} activates itself"), remedy("GROUP")),
+    }
+}
+
+/// Whether lvm.conf lets this group activate itself. A tag may stand for any group.
+fn is_allowed(root: &Root, group: &str) -> bool {
+    let list = root
+        .ask("lvm", &["config", "activation/auto_activation_volume_list"])
+        .ok();
+    list.is_none_or(|list| {
+        list.0
+            .split(['"', '/'])
+            .any(|word| word == group || word.starts_with('@'))
+    })
+}
+
+fn raid(root: &Root, node: &str, about: &mut About<'_>) {
+    // mdadm reads only the first such line.
+    match root.settings(&MDADM_SETTINGS, "AUTO").first() {
+        Some(line) if line.starts_with("-all") => about.good("mdadm assembles only the RAIDs that mdadm.conf lists"),
+        _ => about.warn(
+            format!("{node} belongs to a RAID that each host may assemble at its boot"),
+            "Write `AUTO -all` in mdadm.conf, with an ARRAY line for each local RAID only, and rebuild the initramfs",
+        ),
+    }
+}

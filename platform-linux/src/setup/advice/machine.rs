@@ -1,0 +1,233 @@
+//! The machine as a whole: its address, identity and clock, and whether it can stand still.
+
+use std::path::Path;
+
+use ostrakon_core::format::ids::HostId;
+
+use crate::disk::stack::name;
+use crate::fence::FenceAgent;
+use crate::machine::host_id_from;
+use crate::runtime::RuntimeDir;
+use crate::setup::{Findings, Options, Topic};
+use crate::sys::mount_table::MountTable;
+use crate::sys::root::Root;
+
+/// The kernel's NFS client takes no port below this one.
+const SAFE_PORTS_END: u16 = 512;
+
+/// How much the speeds of two clocks may differ under a lease, in parts per million.
+const SLEW_RATE_MAX: f64 = 500.0;
+
+/// Agents that give ipmitool the password as an argument.
+const IPMI_AGENTS: [&str; 7] = [
+    "fence_ipmilan",
+    "fence_ipmilanplus",
+    "fence_idrac",
+    "fence_ilo3",
+    "fence_ilo4",
+    "fence_ilo5",
+    "fence_imm",
+];
+
+/// The names of other agents for real machines begin so.
+const HARDWARE_AGENTS: [&str; 6] = [
+    "fence_redfish",
+    "fence_ilo",
+    "fence_drac",
+    "fence_apc",
+    "fence_eaton",
+    "fence_wti",
+];
+
+pub(super) fn mounts(root: &Root) -> MountTable {
+    MountTable::of(&root.path("/proc/self")).unwrap_or_default()
+}
+
+pub(super) fn network(options: &Options, findings: &mut Findings) {
+    let Some(addr) = options.server_addr else { return };
+    let mut about = findings.about(Topic::Port);
+    if addr.ip().is_loopback() && options.is_on_image() {
+        return;
+    }
+    if addr.ip().is_loopback() {
+        about.warn(
+            format!("--server-addr {addr}: no other host can reach this address"),
+            "Choose another one from `ip address`",
+        );
+    }
+    if addr.port() >= SAFE_PORTS_END {
+        about.warn(
+            format!("--server-addr {addr}: another user or the NFS client could take this port first"),
+            format!("Choose a port below {SAFE_PORTS_END}, such as 340"),
+        );
+    }
+}
+
+pub(super) fn identity(options: &Options, findings: &mut Findings) {
+    let (root, mut about) = (&options.root, findings.about(Topic::Machine));
+    if host_id_from(&root.path("/etc/machine-id")) == HostId(0) {
+        about.warn("/etc/machine-id has no id, so this host cannot tell that an earlier leader ran before its reboot", "Run `systemd-machine-id-setup`");
+    }
+    let is_container = ["/run/.containerenv", "/.dockerenv", "/run/systemd/container"]
+        .iter()
+        .any(|sign| root.has(sign));
+    let locks = RuntimeDir::default_dir().path().join("ostrakon");
+    if is_container && !mounts(root).iter().any(|mount| mount.path == locks) {
+        about.warn(
+            "this container has its own folder for locks, so each restart of a leader needs a fence",
+            format!(
+                "Start it with `--init --volume /run/ostrakon:{}`",
+                locks.display()
+            ),
+        );
+    }
+}
+
+pub(super) fn clock(options: &Options, findings: &mut Findings) {
+    let root = &options.root;
+    let file = ["/etc/chrony/chrony.conf", "/etc/chrony.conf"]
+        .into_iter()
+        .find(|file| root.has(file));
+    let Some(file) = file.filter(|_| options.lease().is_some() && root.program("chronyd").is_some()) else {
+        return;
+    };
+    let rates = root.settings(&["/etc/chrony/conf.d", "/etc/chrony.d", file], "maxslewrate");
+    let mut about = findings.about(Topic::Clock);
+    match rates.last().and_then(|rate| rate.parse::<f64>().ok()) {
+        Some(rate) if rate <= SLEW_RATE_MAX => about.good("chrony keeps the speed of the clock"),
+        _ => about.warn(
+            "chrony may slow the clock down so much that a lease lasts too long",
+            format!("Add `maxslewrate {SLEW_RATE_MAX}` to {file}, and restart chrony"),
+        ),
+    }
+}
+
+/// The kind of this virtual machine, by the names of systemd-detect-virt(1).
+fn hypervisor(root: &Root) -> Option<String> {
+    if root.program("systemd-detect-virt").is_some() {
+        return root
+            .ask("systemd-detect-virt", &["--vm"])
+            .ok()
+            .map(|answer| answer.0);
+    }
+    let has_flag = root
+        .text("/proc/cpuinfo")
+        .split_whitespace()
+        .any(|flag| flag == "hypervisor");
+    has_flag.then(|| "unknown kind".to_owned())
+}
+
+pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
+    let mut about = findings.about(Topic::VirtualMachine);
+    let Some(kind) = hypervisor(&options.root) else {
+        return about.good("this host shows no sign of a hypervisor");
+    };
+    let examples = match &*kind {
+        "kvm" | "qemu" => ", such as fence_virsh or fence_pve",
+        "vmware" => ", such as fence_vmware_rest",
+        "amazon" => ", fence_aws",
+        "google" => ", fence_gce",
+        "oracle" => ", fence_vbox",
+        _ => "",
+    };
+    let (this, agent) = (
+        format!("this host is a virtual machine ({kind})"),
+        format!("the hypervisor's fence agent{examples}"),
+    );
+    if options.lease().is_some() {
+        about.warn(format!("--fence lease: {this}, and a pause stops its clock and its watchdog. Two hosts could then write"), format!("Replace the lease by {agent}"));
+    }
+    if options.is_scsi() && !super::has_iscsi(options) {
+        about.warn(
+            format!("--fence scsi: {this}, and may share its initiator with others, or be paused in a write"),
+            format!("Log in with iSCSI from inside the machine, or use {agent}"),
+        );
+    }
+    let is_for_hardware = |each: &&FenceAgent| {
+        IPMI_AGENTS
+            .iter()
+            .chain(&HARDWARE_AGENTS)
+            .any(|known| each.name().starts_with(known))
+    };
+    for each in options.agents().iter().filter(is_for_hardware) {
+        about.warn(
+            format!("{each} switches real machines, but {this}, and may move to another one"),
+            format!("Unless the BMC is virtual too, use {agent}"),
+        );
+    }
+    about.otherwise(format!("{this}, and its fence does not rely on its clock"));
+}
+
+pub(super) fn sleep(options: &Options, findings: &mut Findings) {
+    let root = &options.root;
+    let is_masked = root
+        .path("/etc/systemd/system/sleep.target")
+        .read_link()
+        .is_ok_and(|to| to == Path::new("/dev/null"));
+    let can_sleep = root.has("/run/systemd/system") && !root.text("/sys/power/state").is_empty();
+    if can_sleep && !is_masked && !options.is_scsi() {
+        findings.about(Topic::Machine).warn(
+            "this host may be suspended, and would wake up as a second leader",
+            "Run `systemctl mask sleep.target`",
+        );
+    }
+}
+
+pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
+    let Some(path) = &options.watchdog else { return };
+    let (root, mut about) = (&options.root, findings.about(Topic::Watchdog));
+    let device = |path: &Path| match name(path) {
+        name if name.is_empty() || name == "watchdog" => "watchdog0".to_owned(),
+        name => name,
+    };
+    let shown = root
+        .ask(
+            "systemctl",
+            &[
+                "show",
+                "--property=WatchdogDevice,RuntimeWatchdogUSec,RebootWatchdogUSec",
+            ],
+        )
+        .unwrap_or_default();
+    let is_on = |key| !["", "0"].contains(&shown.value(key));
+    if device(shown.value("WatchdogDevice").as_ref()) == device(path)
+        && (is_on("RuntimeWatchdogUSec") || is_on("RebootWatchdogUSec"))
+    {
+        about.warn(
+            format!("systemd may feed {}, and so prevent a reset", path.display()),
+            "Write RuntimeWatchdogSec=off and RebootWatchdogSec=off in /etc/systemd/system.conf, and run `systemctl daemon-reexec`",
+        );
+    }
+    if name(path) == "watchdog" && root.has("/sys/module/ipmi_watchdog") {
+        about.warn(
+            format!(
+                "{} may belong to ipmi_watchdog, which a reboot stops",
+                path.display()
+            ),
+            "Name another one, such as /dev/watchdog0",
+        );
+    }
+    if root.text(format!("/sys/class/watchdog/{}/identity", device(path))) == "Software Watchdog" {
+        about.warn(
+            "softdog does not reset a host whose kernel is frozen",
+            "Use a hardware watchdog, or a fence agent without a lease",
+        );
+    }
+}
+
+pub(super) fn passwords(options: &Options, findings: &mut Findings) {
+    let agents = options.agents();
+    let Some(agent) = agents.iter().find(|agent| IPMI_AGENTS.contains(&agent.name())) else {
+        return;
+    };
+    let hiding = ["1", "2", "noaccess", "invisible", "ptraceable"].map(|how| format!("hidepid={how}"));
+    if !mounts(&options.root)
+        .iter()
+        .any(|mount| mount.path == Path::new("/proc") && hiding.iter().any(|how| mount.filesystem_has(how)))
+    {
+        findings.about(Topic::FenceAgent).warn(
+            format!("{agent} shows its password to all users of this host"),
+            "If other people use this host, mount /proc with hidepid=invisible, or use fence_redfish",
+        );
+    }
+}

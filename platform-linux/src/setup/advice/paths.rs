@@ -1,0 +1,218 @@
+//! The way to the volume and the data disks. docs/storage.md has the reasons.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::clock;
+use crate::disk::Stack;
+use crate::disk::stack::{is_under_multipath, name};
+use crate::fence::check_stall;
+use crate::setup::finding::About;
+use crate::setup::{Findings, Options, Topic};
+use crate::untrusted::shell_line;
+
+/// Seconds in which tgt can drop a silent connection. No target is known to be faster.
+const DROP_TIME_OF_TGT: u64 = 4;
+
+/// The same for LIO and SCST.
+const DROP_TIME_OF_LIO: u64 = 7;
+
+const TIME_TO_WAIT: &str = "node.session.iscsi.DefaultTime2Wait";
+
+fn devices(options: &Options) -> BTreeSet<PathBuf> {
+    options
+        .data_disks()
+        .into_iter()
+        .chain([options.device.clone()])
+        .collect()
+}
+
+/// The folders in sysfs of the lowest disks.
+fn lowest(options: &Options) -> BTreeSet<PathBuf> {
+    let folders = devices(options)
+        .into_iter()
+        .filter_map(|node| options.root.disk(node));
+    let disks = folders.flat_map(|folder| Stack::read(&folder).disks);
+    disks
+        .filter_map(|disk| options.root.disk_named(disk.name))
+        .collect()
+}
+
+/// The folder with the settings of a disk's iSCSI session.
+fn session(disk: &Path) -> Option<PathBuf> {
+    let mut folders = disk
+        .ancestors()
+        .map(|above| above.join("iscsi_session").join(name(above)));
+    folders.find(|folder| folder.exists())
+}
+
+pub(in crate::setup) fn has_iscsi(options: &Options) -> bool {
+    lowest(options).iter().any(|disk| session(disk).is_some())
+}
+
+/// The time that the operator allows a write, in whole seconds.
+fn seconds(options: &Options) -> u64 {
+    options.io_timeout.as_millis_ceil().div_ceil(1000)
+}
+
+pub(super) fn names(options: &Options, findings: &mut Findings) {
+    let (root, mut about) = (&options.root, findings.about(Topic::DiskName));
+    for node in devices(options) {
+        let Some(folder) = root.disk(&node) else { continue };
+        let shown = node.display();
+        if is_under_multipath(&folder) {
+            about.warn(
+                format!("{shown} is only one path of a multipath device"),
+                "Name the device in /dev/mapper that `multipath -l` shows for it",
+            );
+        } else if name(&node) == name(&folder)
+            && let Some(link) = root
+                .entries("/dev/disk/by-id")
+                .iter()
+                .find(|link| root.disk(link).as_ref() == Some(&folder))
+        {
+            about.warn(
+                format!("{shown} may be another disk after a reboot"),
+                format!("Name it {}", link.display()),
+            );
+        }
+    }
+}
+
+pub(super) fn connections(options: &Options, findings: &mut Findings) {
+    let (root, disks, mut about) = (&options.root, lowest(options), findings.about(Topic::Paths));
+    for disk in &disks {
+        let (name, state) = (name(disk), root.text(disk.join("device/state")));
+        if !["", "running", "live"].contains(&&*state) {
+            about.warn(
+                format!("the path {name} is {state}, so a stop of the service may have this host fenced"),
+                "Repair the path before you move or stop the service",
+            );
+        }
+        if options.has_duties() && root.text(disk.join("queue/iostats")) == "0" {
+            about.warn(
+                format!(
+                    "the kernel counts no requests of {name}, so nobody can tell whether a write is under way"
+                ),
+                format!("Run `echo 1 >/sys/block/{name}/queue/iostats`"),
+            );
+        }
+        // With reservations this is a refusal.
+        if !options.is_scsi()
+            && let Err(why) = check_stall(disk, clock::std_duration(options.io_timeout))
+        {
+            about.warn_error(why, "See docs/storage.md");
+        }
+        if let Some(session) = session(disk) {
+            iscsi(options, disk, &session, &mut about);
+        }
+    }
+    if !disks.is_empty() {
+        about.otherwise("no path is down, and none shows a time-out that lets a write arrive late");
+    }
+}
+
+fn iscsi(options: &Options, disk: &Path, session: &Path, about: &mut About<'_>) {
+    let (root, name, limit) = (&options.root, name(disk), seconds(options));
+    let vendor = root.text(disk.join("device/vendor"));
+    let is_scst = vendor.starts_with("SCST");
+    let drop_time = if is_scst || vendor == "LIO-ORG" {
+        DROP_TIME_OF_LIO
+    } else {
+        DROP_TIME_OF_TGT
+    };
+    if limit <= drop_time {
+        about.warn(
+            format!("--io-timeout-ms: the target of {name} may take writes from a silent connection for {drop_time} s or more"),
+            format!("Give all hosts an io-timeout of at least {} s", drop_time + 1),
+        );
+    }
+    if is_scst {
+        about.warn(
+            format!("{name} is on SCST, which may accept a new login while an old write is under way"),
+            "Use another target: see docs/storage.md#lost-paths",
+        );
+    }
+    if !is_under_multipath(disk) {
+        return;
+    }
+    // With a watchdog, io-timeout must also outlast a change of paths.
+    let least = if options.watchdog.is_some() {
+        drop_time + 1
+    } else {
+        limit.max(drop_time + 1)
+    };
+    let recovery = root.text(session.join("recovery_tmo")).parse::<u64>().ok();
+    if let Some(time) = recovery.filter(|&time| time < least) {
+        about.warn(
+            format!(
+                "multipath repeats a write of {name} after {time} s, when its first copy may still arrive"
+            ),
+            format!(
+                "Write `fast_io_fail_tmo {least}` in /etc/multipath.conf, and run `multipathd reconfigure`"
+            ),
+        );
+    }
+    if let Some(time) = recovery.filter(|&time| options.watchdog.is_some() && time >= limit) {
+        about.warn(
+            format!("a change of paths takes more than {time} s, so the loss of {name} can reset this host"),
+            "Make io-timeout longer than that change, and the lease three times as long: see docs/storage.md#lost-paths",
+        );
+    }
+    let retries = root
+        .entries(disk.join("device/scsi_disk"))
+        .into_iter()
+        .map(|each| each.join("max_retries"));
+    for file in retries.filter(|file| root.text(file) == "0") {
+        about.warn(
+            format!("{name} has no retries, so multipath repeats a failed write at once"),
+            format!(
+                "Run `echo 5 >{}`, and remove the udev rule that sets it",
+                file.display()
+            ),
+        );
+    }
+}
+
+/// A new login must wait for the writes of the old one. Only iscsid knows that time.
+pub(super) fn logins(options: &Options, findings: &mut Findings) {
+    let (root, limit, mut about) = (&options.root, seconds(options), findings.about(Topic::Paths));
+    let sessions = lowest(options).into_iter().filter_map(|disk| session(&disk));
+    for target in BTreeSet::from_iter(sessions.map(|session| root.text(session.join("targetname")))) {
+        let node = ["--mode", "node", "--targetname", &target];
+        let records = root.ask("iscsiadm", &node).unwrap_or_default();
+        let remedy = format!(
+            "Run `iscsiadm {} --op update --name {TIME_TO_WAIT} --value {limit}`, and log in again",
+            shell_line(&node)
+        );
+        match records.values(TIME_TO_WAIT).flat_map(str::parse::<u64>).min() {
+            Some(time) if time >= limit => about.good(format!("a new login at {target} waits for {time} s")),
+            Some(time) => about.warn(
+                format!(
+                    "a new login at {target} waits for only {time} s, but an old write may take {limit} s"
+                ),
+                remedy,
+            ),
+            None => about.warn(
+                format!("iscsiadm does not tell how long a new login at {target} waits"),
+                remedy,
+            ),
+        }
+    }
+}
+
+pub(super) fn foreign_keys(options: &Options, findings: &mut Findings) {
+    let keys = || {
+        options.root.settings(
+            &["/etc/multipath.conf", "/etc/multipath/conf.d"],
+            "reservation_key",
+        )
+    };
+    if options.is_scsi() && !keys().is_empty() && lowest(options).iter().any(|disk| is_under_multipath(disk))
+    {
+        findings.about(Topic::Reservations).warn(
+            "multipathd has a reservation_key, so it could register a barred host again",
+            "Remove that line for these disks from /etc/multipath.conf or /etc/multipath/conf.d",
+        );
+    }
+}

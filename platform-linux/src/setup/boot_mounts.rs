@@ -1,0 +1,81 @@
+//! Refuses a shared filesystem that this host would mount by itself, beside the leader.
+
+use std::path::{Path, PathBuf};
+
+use super::{Cause, Findings, Options, Topic};
+use crate::sys::boot_mounts::{self, Origin};
+use crate::sys::device_tag;
+use crate::sys::root::Root;
+use crate::untrusted::shell_line;
+
+pub(super) fn examine(options: &Options, findings: &mut Findings) {
+    let (root, disks) = (&options.root, options.data_disks());
+    if disks.is_empty() || !options.has_duties() {
+        return;
+    }
+    let mut about = findings.about(Topic::BootMount);
+    for mount in boot_mounts::all(root) {
+        let (origin, remedy) = match &mount.origin {
+            Origin::Line(line) => (
+                format!("/etc/fstab:{line}"),
+                "Remove that line, and run `systemctl daemon-reload`".to_owned(),
+            ),
+            Origin::Unit(unit) => (
+                unit.clone(),
+                format!("Run `{}`", shell_line(&["systemctl", "disable", "--now", unit])),
+            ),
+        };
+        let is_taken = options
+            .filesystems()
+            .iter()
+            .any(|each| mount.directory == Path::new(&each.directory));
+        if let Some(disk) = disks.iter().find(|disk| is_on(root, &mount.source, disk)) {
+            let text = format!(
+                "{origin} mounts {} without ostrakon, so two hosts could write to it",
+                disk.display()
+            );
+            about.refuse(Cause::Host, text, remedy);
+        } else if is_taken {
+            let (source, directory) = (mount.source, mount.directory.display());
+            about.warn(
+                format!("{origin} mounts {source} at {directory}, the place of a shared filesystem"),
+                remedy,
+            );
+        }
+    }
+    about.otherwise("neither /etc/fstab nor a mount unit mounts a data disk");
+}
+
+/// Whether `source` is this disk, a partition of it, or a layer above it.
+fn is_on(root: &Root, source: &str, disk: &Path) -> bool {
+    let tag = device_tag::split(source);
+    let node = PathBuf::from(
+        tag.as_ref()
+            .map_or(source.to_owned(), |(tag, value)| device_tag::link(tag, value)),
+    );
+    match (root.disk(&node), root.disk(disk), tag) {
+        (Some(upper), Some(lower), _) => lies_on(root, &upper, &lower),
+        // Without udev, only the disk knows its tags.
+        (None, Some(_), Some((tag, value))) if !root.has(device_tag::UDEV) => {
+            let arguments = [
+                "-c",
+                "/dev/null",
+                "-o",
+                "value",
+                "-s",
+                tag,
+                &disk.to_string_lossy(),
+            ];
+            root.ask("blkid", &arguments).is_ok_and(|found| found.0 == value)
+        }
+        _ => node == disk,
+    }
+}
+
+fn lies_on(root: &Root, upper: &Path, lower: &Path) -> bool {
+    let mut below = root
+        .entries(upper.join("slaves"))
+        .into_iter()
+        .flat_map(|link| link.canonicalize());
+    upper.starts_with(lower) || below.any(|next| lies_on(root, &next, lower))
+}

@@ -1,0 +1,125 @@
+//! Asks the fence agents for the status of hosts. That tests addresses, passwords and plugs.
+
+use std::collections::BTreeMap;
+
+use ostrakon_core::format::LogEntry;
+
+use super::finding::About;
+use super::{Findings, Options, Topic};
+use crate::fence::{HostStatus, Means, Power};
+
+const CORRECT_MAP: &str = "Correct the address, password or plug in the fence map, on all hosts";
+
+/// Asks for this host, and for each host of the map.
+pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) {
+    let (chain, mut about) = (means.chain(), findings.about(Topic::FenceStatus));
+    // With a lease, another host takes over without an agent.
+    let needs_agent = options.lease().is_none();
+    let own = chain.status_of(means.volume, &means.own, means.time_max);
+    if let Some(line) = means.missing_line() {
+        let text = "--fence-map lacks this host, so other hosts cannot fence it";
+        tell(
+            &mut about,
+            needs_agent && own.is_empty(),
+            text,
+            &format!("On all hosts, {line}"),
+        );
+    }
+    judge(&mut about, &own, Known::Runs, needs_agent);
+    // A map that cannot be read was refused when it was opened.
+    let all = chain
+        .status_of_all(means.volume, means.time_max)
+        .unwrap_or_default();
+    let own_names = [means.own.addr.to_string(), means.own.addr.ip().to_string()];
+    let mut others = BTreeMap::<_, Vec<_>>::new();
+    for status in all.into_iter().filter(|status| !own_names.contains(&status.host)) {
+        others.entry(status.host.clone()).or_default().push(status);
+    }
+    // A plug that another host publishes is known only when that host leads.
+    let map_has_plugs = options.fence_param.is_none();
+    if others.is_empty() && means.map.is_some() && map_has_plugs {
+        about.warn(
+            "--fence-map names no other host",
+            "Give each host a line: its address, and then its plug= or ip=",
+        );
+    }
+    for answers in others.values() {
+        judge(&mut about, answers, Known::Nothing, needs_agent && map_has_plugs);
+    }
+}
+
+/// Whether the agents could fence a leader that runs now.
+pub(super) fn of_leader(options: &Options, means: &Means, leader: &LogEntry, findings: &mut Findings) {
+    if is_in_map(options, means, leader, findings) {
+        let answers = means.chain().status_of(means.volume, leader, means.time_max);
+        judge(
+            &mut findings.about(Topic::FenceStatus),
+            &answers,
+            Known::Runs,
+            true,
+        );
+    }
+}
+
+/// True if a take-over from this leader needs an agent, and one has parameters for it.
+pub(super) fn is_in_map(
+    options: &Options,
+    means: &Means,
+    leader: &LogEntry,
+    findings: &mut Findings,
+) -> bool {
+    if means.agents.is_empty() || options.lease().is_some() || leader.addr.ip() == means.own.addr.ip() {
+        return false;
+    }
+    let tell = |why| {
+        let text = format!("this host cannot fence the leader at {}: {why}", leader.addr);
+        findings.about(Topic::FenceStatus).no_fail_over(text, CORRECT_MAP);
+    };
+    means.chain().can_fence(&means.own, leader).map_err(tell).is_ok()
+}
+
+/// What is known of a host without its agents.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Known {
+    Runs,
+    Nothing,
+}
+
+/// Judges what all agents say about one host. One agent that works is enough for a fail-over.
+fn judge(about: &mut About<'_>, answers: &[HostStatus], known: Known, needs_agent: bool) {
+    let all_fail = answers
+        .iter()
+        .all(|answer| matches!(answer.power, Power::Failed(_)));
+    for HostStatus { host, agent, power } in answers {
+        match power {
+            Power::On => about.good(format!("{agent} says that {host} is on")),
+            Power::NoStatus => about.good(format!(
+                "{agent} has no status for {host}, so only a drill tests it"
+            )),
+            // This agent would confirm a fence at once, whatever the others say.
+            Power::Off if known == Known::Runs => {
+                about.no_fail_over(
+                    format!("{agent} says that {host} is off, but it runs"),
+                    CORRECT_MAP,
+                );
+            }
+            Power::Off => about.warn(
+                format!("{agent} says that {host} is off"),
+                "If that host runs, correct its plug in the fence map, on all hosts",
+            ),
+            Power::Failed(why) => tell(
+                about,
+                needs_agent && all_fail,
+                &format!("no status of {host}: {why}"),
+                CORRECT_MAP,
+            ),
+        }
+    }
+}
+
+fn tell(about: &mut About<'_>, blocks: bool, text: &str, remedy: &str) {
+    match blocks {
+        true => about.no_fail_over(text, remedy),
+        false => about.warn(text, remedy),
+    }
+}

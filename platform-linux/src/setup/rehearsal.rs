@@ -1,0 +1,141 @@
+//! Foresees what a start learns when it takes its port, its watchdog and its files.
+
+use std::path::Path;
+
+use ostrakon_core::format::ids::VolumeId;
+use rustix::fs::Access;
+
+use super::{Cause, Findings, Options, Setup, Topic, hold_port};
+use crate::entropy;
+use crate::host::Watchdog;
+use crate::untrusted::shell_line;
+
+/// Whether ostrakon has mounted this volume here. That mount has the port and the watchdog.
+pub(super) fn runs_here(options: &Options, volume: VolumeId) -> bool {
+    options.runtime().neighbour(volume, entropy::rid()).is_some()
+}
+
+/// The steps before the volume is opened.
+pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut Findings) {
+    if let Some(path) = &options.events_file {
+        file(
+            "--events",
+            path,
+            if path.exists() { path } else { folder_of(path) },
+            findings,
+        );
+    }
+    if let Some(addr) = options.server_addr {
+        let mut about = findings.about(Topic::Port);
+        match hold_port(addr) {
+            Ok(_) => about.good(format!("this host can listen at {addr}")),
+            Err(failure) if failure.cause == Cause::Unusable && runs_here => {
+                about.good(format!("{addr} is taken, and ostrakon runs on this host"));
+            }
+            Err(failure) => about.refuse_error(
+                failure.cause,
+                failure.why,
+                "Compare it with `ip address`, and run ostrakon as root",
+            ),
+        }
+    }
+    if let Some(path) = options
+        .watchdog
+        .as_ref()
+        .filter(|_| options.pretence.watchdog_timeout.is_none())
+    {
+        let (mut about, runtime) = (findings.about(Topic::Watchdog), options.runtime());
+        match Watchdog::foresee(
+            path,
+            &options.root,
+            (!runs_here).then_some(&runtime),
+            options.lease_time,
+        ) {
+            Ok(()) => about.good(format!(
+                "{} is a watchdog, and a reboot does not stop it",
+                path.display()
+            )),
+            Err(error) => about.refuse_error(
+                Cause::Host,
+                error,
+                "Choose a free one from /sys/class/watchdog, or run `modprobe softdog`",
+            ),
+        }
+    }
+    if let Some(path) = &options.metrics_file {
+        file("--metrics-file", path, folder_of(path), findings);
+    }
+}
+
+/// The steps after it.
+pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, findings: &mut Findings) {
+    let (options, runtime) = (&setup.options, setup.options.runtime());
+    if let Err(error) = may_write(&options.device) {
+        let text = format!(
+            "{}: this user cannot write to it: {error}",
+            options.device.display()
+        );
+        findings
+            .about(Topic::Volume)
+            .refuse(Cause::Host, text, "Run ostrakon as root");
+    }
+    if let Some(program) = setup.program.as_ref().filter(|_| !runs_here)
+        && let Err(why) = program.service.probe(volume)
+    {
+        findings
+            .about(Topic::Program)
+            .refuse_error(Cause::Host, why, "See docs/services.md");
+    }
+    let nearest = runtime.path().ancestors().find(|folder| folder.exists());
+    let closed =
+        || nearest.and_then(|folder| Some(format!("{}: {}", folder.display(), may_write(folder).err()?)));
+    if let Some(why) = runtime
+        .distrust()
+        .or_else(|| closed().filter(|_| !runtime.path().join("ostrakon").exists()))
+    {
+        findings.about(Topic::Files).refuse(
+            Cause::Host,
+            format!("a mount cannot take its lock: {why}"),
+            "Set OSTRAKON_RUNTIME_DIR to a folder that only this user can write to",
+        );
+    }
+}
+
+/// `written` is the file itself, or the folder in which it is made.
+fn file(option: &str, path: &Path, written: &Path, findings: &mut Findings) {
+    let (mut about, option) = (
+        findings.about(Topic::Files),
+        format!("{option} {}", path.display()),
+    );
+    match may_write(written) {
+        _ if path.is_dir() => about.refuse(
+            Cause::Host,
+            format!("{option}: this is a folder"),
+            "Name a file in it",
+        ),
+        Ok(()) => about.good(format!("{option} can be written")),
+        Err(error) => {
+            let make = shell_line(&["mkdir", "-p", &folder_of(path).to_string_lossy()]);
+            about.refuse(
+                Cause::Host,
+                format!("{option} cannot be written: {error}"),
+                format!("Run `{make}`, and let this user write there"),
+            );
+        }
+    }
+}
+
+fn folder_of(file: &Path) -> &Path {
+    file.parent()
+        .filter(|folder| !folder.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
+}
+
+fn may_write(path: &Path) -> rustix::io::Result<()> {
+    rustix::fs::accessat(
+        rustix::fs::CWD,
+        path,
+        Access::WRITE_OK,
+        rustix::fs::AtFlags::EACCESS,
+    )
+}

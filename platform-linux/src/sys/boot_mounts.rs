@@ -1,0 +1,70 @@
+//! The filesystems that a host mounts by itself: those of fstab(5), and of enabled mount units.
+
+use std::path::PathBuf;
+
+use super::mount_table::unescape;
+use super::root::{Answer, Root};
+
+/// A filesystem that is mounted at the boot, or at its first use.
+pub(crate) struct BootMount {
+    /// A path, or a tag such as `UUID=`.
+    pub(crate) source: String,
+    pub(crate) directory: PathBuf,
+    pub(crate) origin: Origin,
+}
+
+pub(crate) enum Origin {
+    /// This line of `/etc/fstab`.
+    Line(usize),
+    Unit(String),
+}
+
+pub(crate) fn all(root: &Root) -> Vec<BootMount> {
+    let table = root.text("/etc/fstab");
+    let lines = table.lines().zip(1..).filter_map(of_line);
+    let is_list = |folder: &PathBuf| {
+        folder
+            .extension()
+            .is_some_and(|end| end == "wants" || end == "requires")
+    };
+    let lists = root.entries("/etc/systemd/system").into_iter().filter(is_list);
+    let units = lists.flat_map(|list| root.entries(list));
+    lines
+        .chain(units.filter_map(|link| of_unit(root, link)))
+        .collect()
+}
+
+fn of_line((line, number): (&str, usize)) -> Option<BootMount> {
+    let mut fields = line.split_whitespace();
+    let (source, directory) = (
+        fields.next().filter(|first| !first.starts_with('#'))?,
+        fields.next()?,
+    );
+    let mut options = fields.nth(1).unwrap_or_default().split(',');
+    // With these options, systemd ignores `noauto`.
+    let pulls = [
+        "x-systemd.automount",
+        "x-systemd.wanted-by",
+        "x-systemd.required-by",
+    ];
+    let is_pulled = options
+        .clone()
+        .any(|option| pulls.iter().any(|name| option.starts_with(name)));
+    let is_auto = options.rfind(|option| ["auto", "noauto"].contains(option)) != Some("noauto");
+    (is_auto || is_pulled).then(|| BootMount {
+        source: unescape(source.as_bytes()).to_string_lossy().into_owned(),
+        directory: unescape(directory.as_bytes()),
+        origin: Origin::Line(number),
+    })
+}
+
+fn of_unit(root: &Root, link: PathBuf) -> Option<BootMount> {
+    link.extension()
+        .filter(|&end| end == "mount" || end == "automount")?;
+    let unit = Answer(root.text(link.canonicalize().ok()?.with_extension("mount")));
+    Some(BootMount {
+        source: unit.values("What").last()?.to_owned(),
+        directory: unit.value("Where").into(),
+        origin: Origin::Unit(link.file_name()?.to_string_lossy().into_owned()),
+    })
+}

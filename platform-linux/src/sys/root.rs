@@ -1,0 +1,144 @@
+//! The files and programs of a host. A test gives a folder in place of `/`.
+
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::fs::{Access, major, minor};
+
+use super::child;
+use crate::inspect;
+
+/// How long a program may take to tell a fact. systemd gives up a request after 25 s.
+const ANSWER_TIME: Duration = Duration::from_secs(30);
+
+/// The PATH of a service has these folders, but that of a user may not.
+const SYSTEM_PROGRAMS: [&str; 2] = ["/usr/sbin", "/sbin"];
+
+/// The top folder of a host.
+#[derive(Clone, Debug)]
+pub(crate) struct Root(PathBuf);
+
+impl Default for Root {
+    fn default() -> Self {
+        Self("/".into())
+    }
+}
+
+impl Root {
+    #[cfg(test)]
+    pub(crate) fn at(folder: &Path) -> Self {
+        Self(folder.to_owned())
+    }
+
+    /// Where this process finds a path of the host.
+    pub(crate) fn path(&self, path: impl AsRef<Path>) -> PathBuf {
+        let path = path.as_ref();
+        match path.strip_prefix("/") {
+            Ok(below) if !path.starts_with(&self.0) => self.0.join(below),
+            _ => path.to_owned(),
+        }
+    }
+
+    pub(crate) fn has(&self, path: impl AsRef<Path>) -> bool {
+        inspect::exists(&self.path(path))
+    }
+
+    /// The text of a file, without blanks at its end. Empty if it cannot be read.
+    pub(crate) fn text(&self, file: impl AsRef<Path>) -> String {
+        let bytes = inspect::read(self.path(file)).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).trim_end().to_owned()
+    }
+
+    /// The paths in a folder, by name.
+    pub(crate) fn entries(&self, folder: impl AsRef<Path>) -> Vec<PathBuf> {
+        let mut all = Vec::from_iter(inspect::entries(&self.path(folder)));
+        all.sort();
+        all
+    }
+
+    /// The words after `key` in each line that begins with it. A folder among the `places` stands
+    /// for its files `*.conf`.
+    pub(crate) fn settings(&self, places: &[&str], key: &str) -> Vec<String> {
+        let is_read = |file: &PathBuf| file.extension().is_some_and(|end| end == "conf");
+        let files = |place: &&str| {
+            self.entries(place)
+                .into_iter()
+                .filter(is_read)
+                .chain([place.into()])
+        };
+        let value = |line: &str| {
+            let (name, value) = line.split('#').next()?.trim().split_once(char::is_whitespace)?;
+            name.eq_ignore_ascii_case(key)
+                .then(|| value.trim().trim_matches('"').to_owned())
+        };
+        let values = |file| Vec::from_iter(self.text(file).lines().filter_map(value));
+        places.iter().flat_map(files).flat_map(values).collect()
+    }
+
+    /// The folder in sysfs of a block device. It is missing if sysfs is hidden.
+    pub(crate) fn disk(&self, node: impl AsRef<Path>) -> Option<PathBuf> {
+        let node = inspect::canonicalize(self.path(node)).ok()?;
+        let found = inspect::metadata(&node).ok()?;
+        if found.file_type().is_block_device() {
+            let link = self.path(format!(
+                "/sys/dev/block/{}:{}",
+                major(found.rdev()),
+                minor(found.rdev())
+            ));
+            return Some(inspect::canonicalize(&link).unwrap_or(link));
+        }
+        // Only root can make a node, so a test has a plain file with the kernel's name.
+        self.disk_named(node.file_name().filter(|_| self.0.parent().is_some())?)
+    }
+
+    /// The folder in sysfs of the block device that the kernel calls so.
+    pub(crate) fn disk_named(&self, name: impl AsRef<Path>) -> Option<PathBuf> {
+        inspect::canonicalize(self.path("/sys/class/block").join(name)).ok()
+    }
+
+    pub(crate) fn program(&self, name: &str) -> Option<PathBuf> {
+        let searched = std::env::var_os("PATH").unwrap_or_default();
+        let folders = std::env::split_paths(&searched).chain(SYSTEM_PROGRAMS.map(PathBuf::from));
+        let mut paths = folders.map(|folder| self.path(folder).join(name));
+        paths.find(|path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok())
+    }
+
+    /// Runs a program that changes nothing.
+    ///
+    /// # Errors
+    /// Why it has not succeeded.
+    pub(crate) fn ask(&self, name: &str, arguments: &[&str]) -> Result<Answer, String> {
+        let mut command = Command::new(self.program(name).ok_or(format!("{name} is not installed"))?);
+        command.args(arguments).env("LC_ALL", "C");
+        let output =
+            child::run(command, "", ANSWER_TIME).map_err(|error| format!("{name} cannot be run: {error}"))?;
+        match output.status {
+            Some(status) if status.success() => {
+                Ok(Answer(String::from_utf8_lossy(&output.stdout).trim().to_owned()))
+            }
+            Some(_) => Err(format!("{name} fails: {}", output.message())),
+            None => Err(format!("{name} does not answer within {ANSWER_TIME:?}")),
+        }
+    }
+}
+
+/// What a program has printed.
+#[derive(Default)]
+pub(crate) struct Answer(pub(crate) String);
+
+impl Answer {
+    /// The value of each line `key=value`.
+    pub(crate) fn values(&self, key: &'static str) -> impl Iterator<Item = &str> {
+        let pairs = self.0.lines().filter_map(|line| line.split_once('='));
+        pairs
+            .filter(move |pair| pair.0.trim() == key)
+            .map(|pair| pair.1.trim())
+    }
+
+    /// The first of them. Empty if there is none.
+    pub(crate) fn value(&self, key: &'static str) -> &str {
+        self.values(key).next().unwrap_or_default()
+    }
+}

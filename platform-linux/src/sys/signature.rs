@@ -1,0 +1,87 @@
+//! Tells from the first blocks of a disk what it holds.
+
+/// Offsets of super blocks.
+const EXT4: usize = 1024;
+const BTRFS: usize = 64 << 10;
+const RAID_1_2: usize = 4096;
+
+const RAID_MAGIC: [u8; 4] = 0xa92b_4efc_u32.to_le_bytes();
+
+// Bits of `s_feature_compat`, and of `s_feature_incompat`.
+const HAS_JOURNAL: u64 = 0x4;
+const FAST_COMMIT: u64 = 0x400;
+const MMP: u64 = 0x100;
+
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Signature {
+    Ext4(Ext4),
+    Xfs {
+        external_log: bool,
+    },
+    Btrfs {
+        devices: u64,
+    },
+    /// A physical volume.
+    Lvm,
+    /// A member of an md RAID with metadata 1.1 or 1.2.
+    Raid,
+    Zeros,
+    Unknown,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Ext4 {
+    pub(crate) fast_commit: bool,
+    pub(crate) mmp: bool,
+    external_journal: bool,
+}
+
+impl Signature {
+    pub(crate) fn of(head: &[u8]) -> Self {
+        let from = |offset| head.get(offset..).unwrap_or_default();
+        let has = |offset: usize, bytes: &[u8]| from(offset).starts_with(bytes);
+        let number = |offset| {
+            from(offset)
+                .first_chunk()
+                .map_or(0, |&bytes| u64::from(u32::from_le_bytes(bytes)))
+        };
+        if has(0, &RAID_MAGIC) || has(RAID_1_2, &RAID_MAGIC) {
+            Self::Raid
+        } else if has(512, b"LABELONE") {
+            Self::Lvm
+        } else if has(0, b"XFSB") {
+            // `sb_logstart`
+            Self::Xfs {
+                external_log: has(48, &[0; 8]),
+            }
+        } else if has(BTRFS + 0x40, b"_BHRfS_M") {
+            Self::Btrfs {
+                devices: number(BTRFS + 0x88),
+            }
+        } else if has(EXT4 + 0x38, &[0x53, 0xef]) {
+            let [compatible, incompatible, journal_inode] = [0x5c, 0x60, 0xe0].map(|at| number(EXT4 + at));
+            Self::Ext4(Ext4 {
+                fast_commit: compatible & FAST_COMMIT != 0,
+                mmp: incompatible & MMP != 0,
+                external_journal: compatible & HAS_JOURNAL != 0 && journal_inode == 0,
+            })
+        } else if head.iter().all(|&byte| byte == 0) {
+            Self::Zeros
+        } else {
+            Self::Unknown
+        }
+    }
+
+    /// The number of devices that a filesystem writes to.
+    pub(crate) const fn devices(&self) -> u64 {
+        match self {
+            Self::Btrfs { devices } => *devices,
+            Self::Xfs { external_log: true }
+            | Self::Ext4(Ext4 {
+                external_journal: true,
+                ..
+            }) => 2,
+            _ => 1,
+        }
+    }
+}
