@@ -24,13 +24,14 @@ mkdir -p "$root/usr/bin" "$root/etc/ostrakon" "$root/usr/share/doc/ostrakon" "$r
 chmod 700 "$root/etc/ostrakon" # Fence maps and unit files may hold passwords.
 install -s -m 755 "$program" "$root/usr/bin/ostrakon" # Nine tenths of it are for debuggers.
 "$program" generate "$root"
-install -D -m 644 -t "$root/usr/share/doc/ostrakon/examples" platform-linux/examples/*.toml platform-linux/examples/smb.conf
+install -D -m 644 -t "$root/usr/share/doc/ostrakon/examples" platform-linux/examples/*.toml platform-linux/examples/smb.conf \
+    platform-linux/packaging/alerts.yml
 install -m 644 README.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT "$root/usr/share/doc/ostrakon/"
 # The manual keeps its paths, because links and messages name them.
 find docs -type f \( -name '*.md' -o -name '*.svg' \) | while read -r page; do
     install -D -m 644 "$page" "$root/usr/share/doc/ostrakon/$page"
 done
-find "$root/usr/share/doc/ostrakon" -name '*.md' -exec sed -i 's|\(]([./]*\)platform-linux/examples|\1examples|g' {} +
+find "$root/usr/share/doc/ostrakon" -name '*.md' -exec sed -i 's#\(]([./]*\)platform-linux/\(examples\|packaging\)#\1examples#g' {} +
 # The dependencies of the program, with the notices that their licences demand.
 crates=$out/crates
 notices=$root/usr/share/doc/ostrakon/THIRD-PARTY

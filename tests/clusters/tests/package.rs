@@ -13,12 +13,13 @@ use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 
 /// All files with their modes, except the man pages and the manual.
-const FILES: [&str; 19] = [
+const FILES: [&str; 20] = [
     "drwx------ ./etc/ostrakon/",
     "-rw-r--r-- ./etc/needrestart/conf.d/ostrakon.conf",
     "-rwxr-xr-x ./usr/bin/ostrakon",
     "-rw-r--r-- ./usr/share/doc/ostrakon/README.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/CHANGELOG.md",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/examples/alerts.yml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/etcd.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/pg.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/samba.toml",
