@@ -161,14 +161,19 @@ pub(super) fn plug(victim: &LogEntry) -> Pairs {
     PLUG_KEYS.map(|key| pair_of(key, &address)).into()
 }
 
+/// Adds the victim's plug, unless the operator has named it. An agent could prefer a second name.
+pub(super) fn add_plug(pairs: &mut Pairs, victim: &LogEntry) {
+    if !pairs.iter().any(|(key, _)| is_plug(key)) {
+        let mut more = plug(victim);
+        more.retain(|(key, _)| keys::value(pairs, key).is_none());
+        pairs.extend(more);
+    }
+}
+
 /// The lines for an agent's stdin that make it switch `victim` off.
 pub(super) fn agent_input(volume: VolumeId, victim: &LogEntry, operator: &Pairs) -> String {
     let mut pairs = operator.clone();
-    // If the operator has named the plug, no other name is added, because an agent could prefer it.
-    if !operator.iter().any(|(key, _)| is_plug(key)) {
-        let is_open = |(key, _): &(String, String)| keys::value(operator, key).is_none();
-        pairs.extend(plug(victim).into_iter().filter(is_open));
-    }
+    add_plug(&mut pairs, victim);
     if !pairs.iter().any(|(key, _)| key == "action") {
         pairs.insert(0, pair_of("action", OFF));
     }

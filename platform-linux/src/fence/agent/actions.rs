@@ -8,7 +8,7 @@ use ostrakon_core::format::ids::VolumeId;
 use super::kind::Kind;
 use super::{AgentError, FenceAgent, Input};
 use crate::fence::keys;
-use crate::fence::params::{Pairs, agent_input, pair_of, script_environment};
+use crate::fence::params::{Pairs, add_plug, agent_input, pair_of, script_environment};
 use crate::sys::child::Output;
 
 /// Exit code of the action `status` for a host that is off.
@@ -118,6 +118,15 @@ impl Call {
             pairs.push(pair_of("nodename", &self.host.addr.ip().to_string()));
         }
         self.agent.spell(&mut pairs);
+        add_plug(&mut pairs, &self.host);
+        // fence_virt refuses a plug that it gets under two names.
+        let has_both = self
+            .agent
+            .metadata()
+            .is_some_and(|it| it.successor("port") == Some("plug"));
+        if has_both && pairs.iter().any(|(key, _)| key == "plug") {
+            pairs.retain(|(key, _)| key != "port");
+        }
         let input = agent_input(self.volume, &self.host, &pairs);
         self.agent.run_command(self.agent.command(), &input, limit)
     }

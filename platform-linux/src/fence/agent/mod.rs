@@ -338,7 +338,11 @@ fn without_values(mut said: String, input: &str) -> String {
             said = said.replace(&printable(line.as_bytes()), &format!("{key}=..."));
         }
     }
-    said
+    // The agents of ClusterLabs warn of each parameter that ostrakon adds.
+    let lines = said
+        .split(" / ")
+        .filter(|line| !line.contains("unknown option 'ostrakon_"));
+    Vec::from_iter(lines).join(" / ")
 }
 
 fn file_name(path: &str) -> &str {

@@ -113,6 +113,19 @@ fn the_line_of_a_host_wins_under_every_alias() {
 }
 
 #[test]
+fn an_agent_gets_the_plug_under_one_of_its_names() {
+    let metadata = with_parameters(&["use_uuid"]) + r#"<parameter name="plug" obsoletes="port"/>"#;
+    for (map, told) in [
+        ("*", "plug=10.0.0.2 nodename=10.0.0.2"),
+        ("10.0.0.2 domain=b", "plug=b"),
+    ] {
+        let rack = Rack::new(map).agent("fence_x", &metadata, "");
+        assert!(rack.fences());
+        assert_eq!(rack.log(), [format!("action=off {told}")]);
+    }
+}
+
+#[test]
 fn each_agent_gets_only_its_section() {
     let map = "* password=1\n10.0.0.2 ip=bmc plug=0\n[pdu]\n* ip=a\n10.0.0.2 plug=2\n[b]\n10.0.0.2 plug=3";
     let rack = Rack::new(map).agent("bmc", "", "false").agent("pdu", "", "");

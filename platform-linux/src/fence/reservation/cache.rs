@@ -151,6 +151,7 @@ fn reload(name: &str) -> io::Result<()> {
     resumed.map(drop).inspect_err(|_| drop(run("clear")))
 }
 
+/// Has no time limit, because a kill could leave the device suspended.
 fn dmsetup(command: &str, device: &str, input: Stdio) -> io::Result<String> {
     let failed = |why: &str| io::Error::other(format!("dmsetup {command}: {}", why.trim()));
     let output = Command::new("dmsetup")
