@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use rustix::net::SendFlags;
 use rustix::process::{DumpableBehavior, Pid, Signal, getpid, kill_process_group, set_dumpable_behavior};
 
-use crate::kernel;
+use crate::sys::kernel;
 
 /// A pipe that polls as writable takes this many bytes without blocking (`PIPE_BUF`).
 const LINE_BYTES_MAX: usize = 4096;

@@ -17,7 +17,7 @@
 //!
 //! `examples/follow_leader.rs` mounts a volume from a program of your own.
 
-// Denied and not forbidden, because kernel.rs needs it.
+// Denied and not forbidden, because sys/kernel.rs needs it.
 #![deny(unsafe_code)]
 
 #[cfg(test)]
@@ -29,16 +29,12 @@ pub mod disk;
 pub mod entropy;
 pub mod fence;
 pub mod host;
-mod inspect;
-mod kernel;
 pub mod kv;
 pub mod machine;
 pub mod net;
-mod netlink;
 mod node;
 pub mod offline;
 pub mod placement;
-mod processes;
 pub mod program;
 mod remains;
 mod report;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ostrakon_core::format::ids::{BootId, HostId};
 
-use crate::inspect;
+use crate::sys::inspect;
 
 /// Identity of this machine, the same after each boot. 0 if `/etc/machine-id` has none.
 ///

@@ -32,7 +32,8 @@ use rustix::process::DumpableBehavior;
 
 use crate::fence::coverage;
 use crate::net::reporter;
-use crate::{kernel, program};
+use crate::program;
+use crate::sys::kernel;
 use service::file::ServiceFile;
 
 pub use crate::report::{Description, Narrator};

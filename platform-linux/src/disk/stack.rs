@@ -11,8 +11,8 @@ use std::process::Command;
 use ostrakon_core::platform::time::Duration;
 
 use super::driver::Driver;
-use crate::inspect::{self, entries};
 use crate::sys::child::{self, Output};
+use crate::sys::inspect::{self, entries};
 
 /// Largest number of layers above a disk. A deeper tree contains a loop.
 const DEPTH_MAX: usize = 16;

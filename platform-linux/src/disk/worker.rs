@@ -8,7 +8,8 @@ use ostrakon_core::platform::disk::DiskRequest;
 use ostrakon_core::platform::time::Instant;
 
 use super::{AlignedBuffer, BlockIo, IoError, Writing};
-use crate::{clock, kernel};
+use crate::clock;
+use crate::sys::kernel;
 
 /// A request on its way to the device.
 pub(super) struct Job {

@@ -15,10 +15,10 @@ use ostrakon_core::format::ids::{HostId, Rid, WriteNr};
 use super::{FenceAgent, Means};
 use crate::clock;
 use crate::disk::Access;
-use crate::inspect;
 use crate::offline::{Damage, Region, RegionState, Volume};
 use crate::remains::{self, DueHook, Footprint, HookOf, Occasion};
 use crate::runtime::Found;
+use crate::sys::inspect;
 
 /// How often the device is checked for writes of the victim.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);

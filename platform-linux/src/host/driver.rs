@@ -30,7 +30,8 @@ use crate::net::Net;
 use crate::offline::Volume;
 use crate::program::{Ending, ProcessSettings, ProgramOptions, Runner};
 use crate::runtime::{MountLock, Note};
-use crate::{clock, entropy, kernel, machine};
+use crate::sys::kernel;
+use crate::{clock, entropy, machine};
 
 /// A wait of this length or longer counts as rest. Nothing urgent is going on then, and spare
 /// buffers are freed.

@@ -18,8 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::watchdog::Watchdog;
+use crate::clock;
 use crate::complain;
-use crate::{clock, kernel};
+use crate::sys::kernel;
 
 /// Extra time for a round, because it may have begun just before the end of the lease.
 const STALL: Duration = Duration::from_millis(20);

@@ -18,9 +18,10 @@ use rustix::fs::{FlockOperation, major, minor};
 use rustix::io::Errno;
 
 use super::keeper::Keeper;
+use crate::machine;
 use crate::runtime::RuntimeDir;
+use crate::sys::kernel;
 use crate::sys::root::Root;
-use crate::{kernel, machine};
 
 /// How often the watchdog is fed within its time-out, so that some feedings may be late.
 const MEALS: u64 = 4;

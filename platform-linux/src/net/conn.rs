@@ -8,7 +8,7 @@ use mio::net::TcpStream;
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::platform::net::{Closed, ConnId};
 
-use crate::kernel;
+use crate::sys::kernel;
 
 /// Size of one read, and the most unconsumed input of a connection. Core consumes whole messages,
 /// so one message is enough. More saves system calls.

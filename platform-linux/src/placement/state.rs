@@ -8,7 +8,7 @@ use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::platform::time::Duration;
 
 use super::Directives;
-use crate::inspect;
+use crate::sys::inspect;
 
 /// The folder of one service on one host.
 #[derive(Clone, Debug)]

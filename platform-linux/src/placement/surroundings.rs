@@ -13,9 +13,9 @@ use super::carrier::Carrier;
 use super::{Directives, Obstacle, Saving, StateDir};
 use crate::complain::complain;
 use crate::host::Orders;
-use crate::netlink::Link;
 use crate::program::service::{Filesystem, Service};
 use crate::sys::mount_table::MountWatch;
+use crate::sys::netlink::Link;
 
 /// How often the files are looked at. A change of a link or a mount is noticed at once.
 const LOOK_INTERVAL: Timespec = Timespec {

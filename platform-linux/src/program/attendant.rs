@@ -20,6 +20,7 @@ use super::runner::{Tell, order};
 use super::service::{Address, Renewal, User};
 use super::wire::{Condition, Ending, Order, Report};
 use super::{End, NoStart, ProgramOptions, RunnerEvent, supervisor};
+use crate::clock;
 use crate::complain::complain;
 use crate::remains::{
     self, AGENT_NOT_STOPPED, Addresses, AddressesBefore, DiskErrors, Footprint, Occasion, OpenDevice, Watch,
@@ -27,7 +28,7 @@ use crate::remains::{
 };
 use crate::runtime::MountLock;
 use crate::sys::devices::{self, Device};
-use crate::{clock, kernel};
+use crate::sys::kernel;
 
 /// How long SIGSTOP can halt a supervisor.
 const THAW_INTERVAL: Timespec = Timespec {

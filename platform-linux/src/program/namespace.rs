@@ -12,11 +12,10 @@ use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
 use rustix::thread::{CapabilitySet, CapabilitySets, UnshareFlags};
 
-use crate::inspect;
-use crate::kernel;
 use crate::sys::devices::Device;
 use crate::sys::mount_table::{MountTable, MountWatch};
 use crate::sys::mounted::{Mounted, mounted_anywhere, on_disk, shares};
+use crate::sys::{inspect, kernel};
 
 /// Devices in `/dev` that a program without block devices can still open. `/dev/pts` is also
 /// allowed.

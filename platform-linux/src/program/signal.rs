@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use super::StopSignal;
-use crate::kernel;
+use crate::sys::kernel;
 
 /// Names that signal-hook lacks.
 const RARE: [(&str, i32); 4] = [

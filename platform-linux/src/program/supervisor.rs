@@ -32,7 +32,8 @@ use super::{ProcessSettings, service};
 use crate::complain::complain;
 use crate::remains;
 use crate::remains::claims::{BUSY_INTERVAL, BUSY_TIME};
-use crate::{clock, kernel, runtime};
+use crate::sys::kernel;
+use crate::{clock, runtime};
 
 /// Exit codes of the supervisor: the program ended in time, or was killed, or may have mounted what
 /// the supervisor has not seen, or a device that it opened is still open.

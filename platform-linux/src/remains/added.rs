@@ -6,10 +6,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use super::addresses::Addresses;
-use crate::inspect;
 use crate::runtime::write_note;
 use crate::sys::devices::{self, Device};
-use crate::sys::mounted;
+use crate::sys::{inspect, mounted};
 
 /// What appeared while an --on-elected command ran. The kernel does not tell who added it.
 #[derive(Debug, Default)]

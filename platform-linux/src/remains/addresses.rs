@@ -5,9 +5,9 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use crate::inspect;
-use crate::netlink::Link;
 use crate::sys::address::HostAddress;
+use crate::sys::inspect;
+use crate::sys::netlink::Link;
 
 /// Interfaces and addresses of this host, to compare two moments.
 #[derive(Debug)]

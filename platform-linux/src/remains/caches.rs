@@ -14,10 +14,9 @@ use rustix::io::Errno;
 use super::claims::{held, is_busy, open};
 use super::under_way::{self, Disk};
 use super::{names, writers};
-use crate::inspect::{self, entries};
-use crate::kernel;
 use crate::sys::devices::{self, Device, name, numbers};
-use crate::sys::mounted;
+use crate::sys::inspect::{self, entries};
+use crate::sys::{kernel, mounted};
 
 /// How long writes may take after the program has ended. Less than the mount waits for its platform
 /// to step down, so that an event gives the reason.

@@ -9,8 +9,8 @@ use rustix::fd::OwnedFd;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::inspect;
 use crate::sys::devices::{Device, name};
+use crate::sys::inspect;
 
 /// How long a device may stay busy after the last process of the program and its mount table are
 /// gone.

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::disk_sockets::DiskSockets;
-use crate::inspect::{self, entries};
+use crate::sys::inspect::{self, entries};
 
 /// How often the counters are read. They also grow on healthy hosts, for example by SMART queries,
 /// so the time of the last error matters.

@@ -12,7 +12,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use crate::inspect::{self, entries};
+use crate::sys::inspect::{self, entries};
 
 /// The usual port of a target. It also counts if no session has named it.
 const USUAL_PORT: u16 = 3260;

@@ -11,8 +11,7 @@ use super::probes::{Probes, ThisHost};
 use super::{Added, Left, device_note};
 use crate::runtime::{self, Note, write_note};
 use crate::sys::environment::inherited_environment;
-use crate::sys::mounted;
-use crate::{inspect, processes};
+use crate::sys::{inspect, mounted, processes};
 
 /// How often the hook of a dead mount is checked for its end.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);

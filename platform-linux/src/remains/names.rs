@@ -12,10 +12,10 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::inspect;
 use crate::machine;
 use crate::runtime::RuntimeDir;
 use crate::sys::devices::{self, Device};
+use crate::sys::inspect;
 
 /// How long udev may take to make a link, and how often that is checked.
 const LINK_TIME: Duration = Duration::from_secs(2);

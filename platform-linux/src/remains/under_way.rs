@@ -26,8 +26,8 @@ use rustix::io::Errno;
 
 use super::claims::open;
 use crate::disk::{AlignedBuffer, stack};
-use crate::inspect::{self, entries};
 use crate::sys::devices::{self, Device, numbers};
+use crate::sys::inspect::{self, entries};
 
 /// Shortest pause between two looks at the counters. The pause grows while a disk hangs.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);

@@ -15,8 +15,8 @@ use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 use rustix::thread::CapabilitySet;
 
 use super::claims::BUSY_TIME;
-use crate::inspect::{self, entries};
 use crate::sys::devices::Device;
+use crate::sys::inspect::{self, entries};
 
 /// Pause between two looks at all processes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

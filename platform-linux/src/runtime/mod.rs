@@ -38,9 +38,9 @@ use rustix::process::{Pid, PidfdFlags};
 pub(crate) use note::{Note, write_note};
 
 use crate::complain::complain;
-use crate::inspect::{self, entries};
 use crate::machine;
-use crate::processes::{group_lives, start_of};
+use crate::sys::inspect::{self, entries};
+use crate::sys::processes::{group_lives, start_of};
 
 /// Longest valid lock file, in bytes.
 const LOCK_FILE_BYTES_MAX: u64 = 256;

@@ -72,7 +72,7 @@ ctypes.CDLL(None).syscall({'x86_64': 60, 'aarch64': 93}[platform.machine()], 0)
         return ostrakon_harness::skipped::note("a supervisor with two threads", "no python3");
     };
     let pid = supervisor.id() as i32;
-    while !crate::processes::stat_of(pid)
+    while !crate::sys::processes::stat_of(pid)
         .unwrap()
         .trim_start()
         .starts_with('Z')

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::net::AddressFamily;
 
-use crate::netlink::{self, Link, attribute, number};
+use super::netlink::{self, Link, attribute, number};
 
 /// Size of an address message before its attributes: family, prefix length, flags, scope and
 /// interface.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxFlags, openat2, statx};
 
-use crate::inspect;
+use super::inspect;
 
 /// A mount or a rename at the same time makes a look-up fail.
 const TRIES: usize = 8;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{major, minor};
 
-use crate::inspect::{self, entries};
+use super::inspect::{self, entries};
 
 /// A block device, by its major and minor number.
 pub(crate) type Device = (u32, u32);

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::event::{PollFd, PollFlags};
 
-use crate::inspect;
+use super::inspect;
 
 const THIS_PROCESS: &str = "/proc/self";
 const TABLE: &str = "mountinfo";

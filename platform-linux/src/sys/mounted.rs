@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::devices::{Device, block_device};
+use super::inspect::{self, entries};
 use super::mount_table::{Mount, MountTable};
-use crate::inspect::{self, entries};
 
 /// Filesystems whose device number is not that of their disk, so the source in the mount table
 /// names the disk. The source of other types is not trusted: any user can mount a tmpfs with any

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use rustix::fs::{Access, major, minor};
 
-use super::child;
-use crate::inspect;
+use super::{child, inspect};
 
 /// How long a program may take to tell a fact. systemd gives up a request after 25 s.
 const ANSWER_TIME: Duration = Duration::from_secs(30);

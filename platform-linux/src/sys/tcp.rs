@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, ipproto};
 
 use super::address::{family, from_octets, octets};
-use crate::netlink;
+use super::netlink;
 
 /// The states in which the peer may still wait: established, and each in which it has not confirmed
 /// this side's end.

@@ -8,7 +8,8 @@ use ostrakon_core::platform::time::Instant;
 use rustix::process::{Pid, Signal};
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 
-use crate::{clock, kernel, processes};
+use crate::clock;
+use crate::sys::{kernel, processes};
 
 /// The keeper kills the program's session if ostrakon dies, or is stopped beyond the deadline. It
 /// is a shell, so that a kill of all processes named ostrakon misses it. Its input has the group,

@@ -16,10 +16,11 @@ use super::holder::Holder;
 use super::session::{Session, Stop, Volume};
 use crate::cli::Exit;
 use crate::cli::mount_args::milliseconds;
+use crate::clock;
 use crate::complain::complain;
 use crate::kv::{Connection, Error, LeaseId, Lock, Tenure};
+use crate::sys::kernel;
 use crate::untrusted::printable;
-use crate::{clock, kernel};
 
 /// The lock is confirmed this often within its safe time, but at least once a second.
 const CONFIRMATIONS: u64 = 9;

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::disk::stack::{is_multipath, is_private, name, text};
-use crate::inspect::{self, entries};
 use crate::sys::cached_path;
 use crate::sys::devices::{self, Device};
+use crate::sys::inspect::{self, entries};
 
 /// The commands that a unit understands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

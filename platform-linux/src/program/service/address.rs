@@ -11,9 +11,10 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::announce::announce;
-use crate::netlink::Link;
+use crate::clock;
 use crate::sys::address::{self, HostAddress};
-use crate::{clock, kernel};
+use crate::sys::kernel;
+use crate::sys::netlink::Link;
 
 /// How long an address lasts without a renewal. The kernel counts whole seconds.
 const LIFETIME: Duration = Duration::from_secs(2);

@@ -15,8 +15,8 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::process::Pid;
 use tempfile::TempDir;
 
-use crate::kernel::{self, Sender};
-use crate::processes;
+use crate::sys::kernel::{self, Sender};
+use crate::sys::processes;
 use crate::untrusted::printable;
 
 /// Longest message, as in systemd.

@@ -13,8 +13,8 @@ use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use super::Address;
 use super::announce::{ADVERTISEMENT, ARP_REQUEST, TARGET_OPTION, send_to_neighbours};
 use crate::complain::complain;
-use crate::kernel;
-use crate::netlink::Link;
+use crate::sys::kernel;
+use crate::sys::netlink::Link;
 
 /// How long an answer is waited for.
 const ANSWER_TIME: Duration = Duration::from_millis(300);

@@ -9,9 +9,8 @@ use rustix::process::{Gid, Uid};
 use serde::{Deserialize, Serialize};
 
 use super::launch::quiet;
-use crate::kernel;
 use crate::program::ProcessSettings;
-use crate::sys::child;
+use crate::sys::{child, kernel};
 
 /// How long a directory service may take to answer.
 const LOOKUP_TIME: Duration = Duration::from_secs(60);

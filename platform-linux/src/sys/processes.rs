@@ -2,7 +2,7 @@
 
 use rustix::process::{Pid, Signal};
 
-use crate::inspect::{self, entries};
+use super::inspect::{self, entries};
 
 /// The group and the session of each process that has not ended. Zombies count as ended.
 pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
