@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use super::stack::{name, text};
-use crate::sys::inspect::{self, entries};
+use crate::sys::inspect::{self, entries, name, text};
 
 /// These drivers start the timer of a command again and again, or have none.
 const ENDLESS: [&str; 4] = ["virtio_scsi", "storvsc_host", "storvsc", "rbd"];

@@ -12,6 +12,8 @@ use rustix::fs::{Advice, FileType, FlockOperation, Mode, OFlags, SeekFrom};
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::{AlignedBuffer, IoError, Stack};
+use crate::sys::block_device::BlockDevice;
+use crate::sys::devices::numbers;
 
 /// How the device is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -215,9 +217,7 @@ impl DeviceFile {
     /// file.
     pub fn stack(&self) -> Option<Stack> {
         let device = rustix::fs::fstat(&self.file).ok()?.st_rdev;
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-        let folder = format!("/sys/dev/block/{major}:{minor}");
-        (self.kind == DeviceKind::Block).then(|| Stack::read(Path::new(&folder)))
+        (self.kind == DeviceKind::Block).then(|| Stack::read(BlockDevice::of(numbers(device)).folder()))
     }
 
     /// Whether users other than the owner can open this image file.

@@ -4,15 +4,15 @@
 //! Assumption A3 needs every write to end within `--io-timeout-ms`. By default, SCSI, iSCSI and
 //! multipath try for minutes, or for ever.
 
-use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ostrakon_core::platform::time::Duration;
 
 use super::driver::Driver;
+use crate::sys::block_device::{BlockDevice, Sysfs};
 use crate::sys::child::{self, Output};
-use crate::sys::inspect::{self, entries};
+use crate::sys::inspect::{self, entries, name, text};
 
 /// Largest number of layers above a disk. A deeper tree contains a loop.
 const DEPTH_MAX: usize = 16;
@@ -23,9 +23,6 @@ const DMSETUP_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(30)
 
 /// How often the kernel repeats a SCSI or NVMe command, if it does not tell.
 const RETRIES: u64 = 5;
-
-/// Names that LVM reserves for the parts of RAIDs, mirrors, thin pools, VDO pools and caches.
-const LVM_PARTS: [&str; 6] = ["_rimage", "_mimage", "_tdata", "_vdata", "_corig", "_wcorig"];
 
 /// A block device, and the disks that it consists of.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -86,8 +83,8 @@ impl Stack {
     }
 
     /// The name of a disk with a volatile cache, at or below the device with these numbers.
-    pub fn volatile_below((major, minor): (u32, u32)) -> Option<String> {
-        Self::read_with(format!("/sys/dev/block/{major}:{minor}").as_ref(), &|_| None).volatile()
+    pub fn volatile_below(device: (u32, u32)) -> Option<String> {
+        Self::read_with(BlockDevice::of(device).folder(), &|_| None).volatile()
     }
 
     /// The name of a disk with a volatile cache.
@@ -101,7 +98,7 @@ impl Stack {
             read_only: number(&folder.join("ro")) == Some(1),
             ..Self::default()
         };
-        descend(folder, &[], table, DEPTH_MAX, &mut stack);
+        descend(&BlockDevice::at(folder), &[], table, DEPTH_MAX, &mut stack);
         stack
     }
 
@@ -198,46 +195,28 @@ impl Wait {
 }
 
 /// Adds the disks below a device to `stack`, each with the waits of the layers above it.
-fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stack: &mut Stack) {
-    let folder = inspect::canonicalize(folder).unwrap_or_else(|_| folder.to_owned());
+fn descend(device: &BlockDevice, above: &[Wait], table: TableOf<'_>, depth: usize, stack: &mut Stack) {
     // A partition uses the queue of its disk.
-    let folder = match (inspect::exists(&folder.join("partition")), folder.parent()) {
-        (true, Some(disk)) => disk,
-        _ => &folder,
-    };
-    if is_private(folder) {
-        stack.private_layer = Some(name(folder));
+    let device = device.whole();
+    if device.is_private() {
+        stack.private_layer = Some(device.name());
     }
     let mut waits = above.to_vec();
-    waits.extend(multipath(folder, table));
-    let mut below = nvme_paths(folder);
-    let are_paths = !below.is_empty() || is_multipath(folder);
-    below.extend(entries(&folder.join("slaves")));
+    waits.extend(multipath(&device, table));
+    let paths = device.paths();
+    let are_paths = !paths.is_empty();
+    let below = if are_paths { paths } else { device.below() };
     if depth == 0 || below.is_empty() {
-        // The path that people know.
-        let known = Path::new("/sys/block").join(name(folder));
-        let known = match inspect::canonicalize(&known) {
-            Ok(found) if found == *folder => known,
-            _ => folder.to_owned(),
-        };
+        let known = Sysfs::default().usual_folder(&device);
         // A new login replaces the disk, so the settings of the disk come later.
-        waits.extend(
-            transport(folder)
-                .into_iter()
-                .chain(scsi(&known))
-                .chain(nvme(&known)),
-        );
+        waits.extend([transport(&device), scsi(&known), nvme(&known)].concat());
         stack.disks.push(Disk {
-            name: name(folder),
-            volatile_cache: text(&folder.join("queue/write_cache"))
-                .is_some_and(|cache| cache == "write back"),
+            name: device.name(),
+            volatile_cache: device.says("queue/write_cache", "write back"),
             waits,
-            driver: Driver::of(folder),
+            driver: Driver::of(device.folder()),
             paths: 1,
-            needs_long_waits: folder
-                .ancestors()
-                .any(|above| inspect::exists(&above.join("iscsi_session")))
-                && is_under_multipath(folder),
+            needs_long_waits: device.iscsi_session().is_some() && device.multipath_above().is_some(),
         });
         return;
     }
@@ -252,57 +231,9 @@ fn descend(folder: &Path, above: &[Wait], table: TableOf<'_>, depth: usize, stac
     }
 }
 
-/// Whether each host has its own state for this layer: a cache, a map of blocks, or a list of the
-/// mirrors that work.
-pub(crate) fn is_private(folder: &Path) -> bool {
-    let has = |file, test: fn(&str) -> bool| text(&folder.join(file)).is_some_and(|text| test(&text));
-    let is_disk = |path: &str| inspect::metadata(path).is_ok_and(|found| found.file_type().is_block_device());
-    has("md/level", |level| !["raid0", "linear"].contains(&level))
-        || has("dm/name", |name| LVM_PARTS.iter().any(|part| name.contains(part)))
-        || has("loop/backing_file", is_disk)
-        || inspect::exists(&folder.join("bcache/cache_mode"))
-}
-
-/// Whether this layer may write although nobody uses it. Besides the private layers, these are a
-/// `pvmove` of LVM, and a snapshot, which may be merging.
-pub(crate) fn writes_by_itself(folder: &Path) -> bool {
-    // LVM joins group, volume and layer with dashes, and doubles each dash within them.
-    let name = text(&folder.join("dm/name"))
-        .unwrap_or_default()
-        .replace("--", "_");
-    is_private(folder) || name.contains("-pvmove") || name.split('-').nth(2) == Some("cow")
-}
-
-/// The paths of a disk with NVMe's own multipath. Only they have time-outs. The path to `nvme0n1`
-/// through controller 2 is `nvme0c2n1`.
-pub(crate) fn nvme_paths(folder: &Path) -> Vec<PathBuf> {
-    let disk = name(folder);
-    let Some((subsystem, number)) = disk.strip_prefix("nvme").and_then(|rest| rest.split_once('n')) else {
-        return Vec::new();
-    };
-    let (start, end) = (format!("nvme{subsystem}c"), format!("n{number}"));
-    entries(&folder.join("device"))
-        .flat_map(|controller| entries(&controller))
-        .filter(|path| name(path).starts_with(&start) && name(path).ends_with(&end))
-        .collect()
-}
-
-/// Whether this is a path of NVMe over Fabrics.
-pub(crate) fn is_on_fabric(folder: &Path) -> bool {
-    text(&folder.join("device/transport")).is_some_and(|transport| transport != "pcie")
-}
-
-pub(crate) fn is_multipath(folder: &Path) -> bool {
-    text(&folder.join("dm/uuid")).is_some_and(|uuid| uuid.starts_with("mpath-"))
-}
-
-pub(crate) fn is_under_multipath(folder: &Path) -> bool {
-    entries(&folder.join("holders")).any(|above| is_multipath(&above))
-}
-
 /// A multipath device that has lost its last path may keep writes until a path returns.
-fn multipath(folder: &Path, table: TableOf<'_>) -> Option<Wait> {
-    let name = text(&folder.join("dm/name")).filter(|_| is_multipath(folder))?;
+fn multipath(device: &BlockDevice, table: TableOf<'_>) -> Option<Wait> {
+    let name = device.text("dm/name").filter(|_| device.is_multipath())?;
     let words = match table(&name) {
         Some(table) if !table.contains("queue_if_no_path") => return None,
         Some(_) => format!(
@@ -349,27 +280,23 @@ fn scsi(folder: &Path) -> Vec<Wait> {
 
 /// Commands wait until a lost session (iSCSI) or port (Fibre Channel) returns, and until their
 /// abort is answered.
-fn transport(folder: &Path) -> Vec<Wait> {
+fn transport(disk: &BlockDevice) -> Vec<Wait> {
     let mut waits = Vec::new();
-    for above in folder.ancestors() {
-        let part = name(above);
-        if part.starts_with("session") {
-            let session = above.join("iscsi_session").join(&part);
-            waits.extend(iscsi_resets(&session));
-            waits.extend(timer(session.join("recovery_tmo")));
-        } else if part.starts_with("rport-") {
-            let port = above.join("fc_remote_ports").join(&part);
-            let fast = port.join("fast_io_fail_tmo");
-            // With "off", the wait lasts until the port is given up for good.
-            let wait = timer(fast.clone())
-                .filter(|wait| wait.time.is_some())
-                .or_else(|| {
-                    let time = timer(port.join("dev_loss_tmo"))?.time;
-                    let settings = vec![Setting::Time(fast, SECOND)];
-                    Some(Wait { time, settings })
-                });
-            waits.extend(wait);
-        }
+    if let Some(session) = disk.iscsi_session() {
+        waits.extend(iscsi_resets(&session));
+        waits.extend(timer(session.join("recovery_tmo")));
+    }
+    if let Some(port) = disk.remote_port() {
+        let fast = port.join("fast_io_fail_tmo");
+        // With "off", the wait lasts until the port is given up for good.
+        let wait = timer(fast.clone())
+            .filter(|wait| wait.time.is_some())
+            .or_else(|| {
+                let time = timer(port.join("dev_loss_tmo"))?.time;
+                let settings = vec![Setting::Time(fast, SECOND)];
+                Some(Wait { time, settings })
+            });
+        waits.extend(wait);
     }
     waits
 }
@@ -432,7 +359,7 @@ fn nvme(folder: &Path) -> Vec<Wait> {
 /// the connection up. That lasts up to two keep-alive periods. A third is for late timers, and for
 /// the write itself.
 fn keep_alive(folder: &Path) -> Vec<Wait> {
-    if !is_on_fabric(folder) {
+    if !BlockDevice::at(folder).is_on_fabric() {
         return Vec::new();
     }
     let seconds = number(&folder.join("device/kato")).filter(|&seconds| seconds > 0);
@@ -452,18 +379,6 @@ fn timer(file: PathBuf) -> Option<Wait> {
         time: seconds.parse().ok().map(Duration::from_secs),
         settings: vec![Setting::Time(file, SECOND)],
     })
-}
-
-pub(crate) fn name(folder: &Path) -> String {
-    folder
-        .file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into_owned()
-}
-
-pub(crate) fn text(file: &Path) -> Option<String> {
-    Some(inspect::read_to_string(file).ok()?.trim().to_owned())
 }
 
 fn number(file: &Path) -> Option<i64> {

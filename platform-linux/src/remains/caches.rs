@@ -12,10 +12,11 @@ use rustix::fs::{Advice, OFlags};
 use rustix::io::Errno;
 
 use super::claims::{held, is_busy, open};
-use super::under_way::{self, Disk};
+use super::under_way::{self, Requests};
 use super::{names, writers};
+use crate::sys::block_device::{BlockDevice, Sysfs};
 use crate::sys::devices::{self, Device, name, numbers};
-use crate::sys::inspect::{self, entries};
+use crate::sys::inspect;
 use crate::sys::{kernel, mounted};
 
 /// How long writes may take after the program has ended. Less than the mount waits for its platform
@@ -147,10 +148,10 @@ impl Disks {
     /// As for `refresh`, or if a part other than the `volume` is in use.
     pub fn purge(&self, volume: &Path) -> Result<(), NoStart> {
         self.refresh()?;
-        let uppermost = self.parts(volume, Disk::uppermost);
+        let uppermost = self.parts(volume, BlockDevice::uppermost);
         check_free(&uppermost)?;
-        let named = self.resolve().into_iter().map(Disk::of);
-        let parts = BTreeSet::from_iter(named.flat_map(|disk| disk.with_all_above()));
+        let named = self.resolve().into_iter().map(BlockDevice::of);
+        let parts = BTreeSet::from_iter(named.flat_map(|disk| disk.numbers_upward()));
         let deadline = Instant::now() + REFRESH_TIME;
         for (parts, step) in [(&parts - &uppermost, PURGE), (&parts & &uppermost, PURGE_FREE)] {
             let late = run_all(&parts.into_iter().filter_map(name).collect(), step, deadline);
@@ -187,14 +188,16 @@ impl Disks {
     pub(super) fn lost_connection(&self) -> Option<String> {
         let counts = |device| {
             is_related(device, &self.resolve())
-                || (self.devices().is_none() && !Disk::of(device).carries(&in_use()))
+                || (self.devices().is_none() && !BlockDevice::of(device).carries(&in_use()))
         };
-        all_devices().find_map(|device| Disk::of(device).lost_connection().filter(|_| counts(device)))
+        Sysfs::default()
+            .numbers()
+            .find_map(|device| Requests::of(device).lost_connection().filter(|_| counts(device)))
     }
 
     /// Whether a named disk has a partition, or another device is made from it.
     pub fn carries_other_devices(&self) -> bool {
-        let carries = |disk| Disk::of(disk).with_all_above().len() > 1;
+        let carries = |disk| BlockDevice::of(disk).numbers_upward().len() > 1;
         self.resolve().into_iter().any(carries)
     }
 
@@ -206,7 +209,7 @@ impl Disks {
     /// Describes a part of a named disk that is in use, has a writer, or cannot be opened. This also
     /// finds a filesystem that `umount --lazy` has removed from all mount tables.
     pub fn busy(&self, volume: &Path) -> Option<String> {
-        held(&self.parts(volume, Disk::uppermost)).or_else(|| self.writer(volume))
+        held(&self.parts(volume, BlockDevice::uppermost)).or_else(|| self.writer(volume))
     }
 
     /// Describes another process of this host that has a named disk open for writing, or a layer on
@@ -215,8 +218,8 @@ impl Disks {
         let layer = self
             .resolve()
             .into_iter()
-            .find_map(|disk| Disk::of(disk).writing_layer());
-        layer.or_else(|| writers::of(&self.parts(volume, Disk::with_all_above)))
+            .find_map(|disk| Requests::of(disk).writing_layer());
+        layer.or_else(|| writers::of(&self.parts(volume, BlockDevice::numbers_upward)))
     }
 
     /// A warning if this process cannot find each writer.
@@ -230,9 +233,9 @@ impl Disks {
 
     /// The chosen parts of each named disk, and of each loop device on one. The `volume` may be
     /// among them, and is left out.
-    fn parts(&self, volume: &Path, choose: fn(&Disk) -> Vec<Device>) -> BTreeSet<Device> {
-        let named = Vec::from_iter(self.resolve().into_iter().map(Disk::of));
-        let loops = Vec::from_iter(named.iter().flat_map(Disk::loops));
+    fn parts(&self, volume: &Path, choose: fn(&BlockDevice) -> BTreeSet<Device>) -> BTreeSet<Device> {
+        let named = Vec::from_iter(self.resolve().into_iter().map(BlockDevice::of));
+        let loops = Vec::from_iter(named.iter().flat_map(|disk| Sysfs::default().loops_on(disk)));
         let parts = named.iter().chain(&loops).flat_map(choose);
         &parts.collect() - &names::devices_of(volume)
     }
@@ -332,15 +335,13 @@ fn is_over(disk: &Path, step: Step, begun: &mut Begun) -> bool {
     false
 }
 
-fn all_devices() -> impl Iterator<Item = Device> {
-    entries("/sys/dev/block".as_ref()).filter_map(|disk| devices::number(disk.file_name()?.to_str()?))
-}
-
 /// Devices that are mounted, or that the kernel swaps to. It may write to these all the time.
 fn in_use() -> BTreeSet<Device> {
     let mut devices = mounted::mounted_anywhere();
     // The mount table names only one disk of a btrfs.
-    let members = under_way::disks_of_each_btrfs().filter(|disks| !disks.is_disjoint(&devices));
+    let members = Sysfs::default()
+        .disks_of_each_btrfs()
+        .filter(|disks| !disks.is_disjoint(&devices));
     devices.extend(BTreeSet::from_iter(members.flatten()));
     let swaps = inspect::read_to_string("/proc/swaps").unwrap_or_default();
     let swaps = swaps
@@ -366,12 +367,13 @@ impl FreeDisks {
         }
         let mounted = in_use();
         let counts = |device: &Device| named.as_ref().is_none_or(|named| is_related(*device, named));
-        for device in all_devices()
+        for device in Sysfs::default()
+            .numbers()
             .filter(|device| !mounted.contains(device))
             .filter(counts)
         {
             let Some(node) = name(device) else { continue };
-            if !Disk::of(device).carries(&mounted) {
+            if !BlockDevice::of(device).carries(&mounted) {
                 free.unshared.insert(node.clone());
             }
             free.all.insert(node);
@@ -387,7 +389,8 @@ impl FreeDisks {
 /// Whether a device is one of the `named`, is made from one, or is a part of what one is made from.
 fn is_related(device: Device, named: &BTreeSet<Device>) -> bool {
     let itself = BTreeSet::from([device]);
-    Disk::of(device).carries(named) || named.iter().any(|&named| Disk::of(named).carries(&itself))
+    BlockDevice::of(device).carries(named)
+        || named.iter().any(|&named| BlockDevice::of(named).carries(&itself))
 }
 
 /// Writes the cache of a disk, and then drops it.

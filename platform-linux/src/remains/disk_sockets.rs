@@ -83,8 +83,7 @@ impl DiskSockets {
     fn look_at_disks(&mut self) -> Option<Vec<Connection>> {
         self.has_nbd |= entries(&self.root.join("sys/class/block")).any(|disk| {
             let stat = || inspect::read_to_string(disk.join("stat")).unwrap_or_default();
-            crate::disk::stack::name(&disk).starts_with("nbd")
-                && stat().split_whitespace().any(|count| count != "0")
+            inspect::name(&disk).starts_with("nbd") && stat().split_whitespace().any(|count| count != "0")
         });
         let connections = self.connections()?;
         self.ports

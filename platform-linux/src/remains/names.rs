@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::machine;
 use crate::runtime::RuntimeDir;
+use crate::sys::block_device::BlockDevice;
 use crate::sys::devices::{self, Device};
 use crate::sys::inspect;
 
@@ -49,8 +50,8 @@ pub fn restore_link(name: &Path) {
 fn ask_udev(name: &Path) -> Option<()> {
     let noted = inspect::read_to_string(note_of(name)?).ok()?;
     let (number, _) = noted.split_once(' ')?;
-    devices::number(number).filter(|&device| describe(device) == noted)?;
-    fs::write(format!("/sys/dev/block/{number}/uevent"), "change").ok()?;
+    let device = devices::number(number).filter(|&device| describe(device) == noted)?;
+    fs::write(BlockDevice::of(device).folder().join("uevent"), "change").ok()?;
     let deadline = Instant::now() + LINK_TIME;
     while !inspect::exists(name) && Instant::now() < deadline {
         thread::sleep(LINK_INTERVAL);
@@ -68,7 +69,7 @@ fn describe(device @ (major, minor): Device) -> String {
 }
 
 /// The inode of a device in sysfs. A later device with the same number has another inode.
-fn identity((major, minor): Device) -> Option<u64> {
-    let folder = inspect::metadata(format!("/sys/dev/block/{major}:{minor}"));
+fn identity(device: Device) -> Option<u64> {
+    let folder = inspect::metadata(BlockDevice::of(device).folder());
     folder.ok().map(|folder| folder.ino())
 }

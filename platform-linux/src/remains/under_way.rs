@@ -14,9 +14,9 @@
 //! A write that fails on its path goes back into the queue of its multipath device. So if anything
 //! has happened there since the read began, the device must answer another read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,9 +25,10 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::claims::open;
-use crate::disk::{AlignedBuffer, stack};
-use crate::sys::devices::{self, Device, numbers};
-use crate::sys::inspect::{self, entries};
+use crate::disk::AlignedBuffer;
+use crate::sys::block_device::{BlockDevice, Sysfs};
+use crate::sys::devices::{Device, numbers};
+use crate::sys::inspect;
 
 /// Shortest pause between two looks at the counters. The pause grows while a disk hangs.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);
@@ -42,31 +43,31 @@ const STEADY_TIME: Duration = Duration::from_secs(1);
 const RETRY_TIME: Duration = Duration::from_millis(1200);
 
 /// The number of errors of each SCSI disk, and when this process first saw that number.
-static ERRORS: Mutex<BTreeMap<PathBuf, (String, Instant)>> = Mutex::new(BTreeMap::new());
+static ERRORS: Mutex<BTreeMap<BlockDevice, (String, Instant)>> = Mutex::new(BTreeMap::new());
 
 /// Positions of numbers in the files `inflight` and `stat`.
 const READS: usize = 0;
 const WRITES: usize = 1;
 const ENDED_WRITES: usize = 4;
 
-/// The folder of a block device in sysfs.
-pub(super) struct Disk(PathBuf);
+/// The requests of a block device.
+pub(super) struct Requests(BlockDevice);
 
 /// Returns when the disk has no write that began before this call.
 pub(super) fn await_writes(node: &Path) {
     if let Ok(found) = inspect::metadata(node) {
-        Disk::of(numbers(found.rdev())).await_writes(|| Disk::ask(node).is_some());
+        Requests::of(numbers(found.rdev())).await_writes(|| Requests::ask(node).is_some());
     }
 }
 
 /// Returns when the disk has no read that began before this call, or has a steady reader.
 pub(super) fn await_reads(node: &Path) {
-    let Some(disk) = Disk::ask(node) else { return };
+    let Some(disk) = Requests::ask(node) else { return };
     // Without an error from now on, the wait for writes needs no pause.
     disk.may_retry(Instant::now());
-    let before = disk.number("stat", READS);
-    let is_steady = |waited| waited >= STEADY_TIME && disk.number("stat", READS) >= before + STEADY_READS;
-    wait_while(|waited| disk.number("inflight", READS) > 0 && !is_steady(waited));
+    let before = disk.0.counter("stat", READS);
+    let is_steady = |waited| waited >= STEADY_TIME && disk.0.counter("stat", READS) >= before + STEADY_READS;
+    wait_while(|waited| disk.0.counter("inflight", READS) > 0 && !is_steady(waited));
 }
 
 /// Whether a read of this disk fails. A disk that is hidden from this process does not count.
@@ -83,22 +84,14 @@ fn read_first_block(node: &Path) -> Result<usize, Errno> {
 
 /// Describes a disk whose requests the kernel does not count. Nobody can wait for these requests.
 pub(super) fn uncounted(node: &Path) -> Option<String> {
-    let disk = Disk::of(numbers(inspect::metadata(node).ok()?.rdev()));
+    let disk = Requests::of(numbers(inspect::metadata(node).ok()?.rdev()));
     let is_hidden = || matches!(open(node, OFlags::empty()), Err(Errno::ACCESS | Errno::PERM));
     (disk.is_uncounted() && !is_hidden()).then(|| {
         format!(
             "{} counts no requests, so a write could be under way unnoticed. Write 1 to {}/queue/iostats",
             node.display(),
-            disk.0.display()
+            Sysfs::default().usual_folder(&disk.0).display()
         )
-    })
-}
-
-/// The disks of each btrfs that the kernel has mounted.
-pub(super) fn disks_of_each_btrfs() -> impl Iterator<Item = BTreeSet<Device>> {
-    entries("/sys/fs/btrfs".as_ref()).map(|filesystem| {
-        let disks = Disk::all_in(&filesystem.join("devices"));
-        disks.filter_map(|disk| disk.device()).collect()
     })
 }
 
@@ -109,9 +102,9 @@ fn wait_while(goes_on: impl Fn(Duration) -> bool) {
     }
 }
 
-impl Disk {
-    pub(super) fn of((major, minor): Device) -> Self {
-        Self(format!("/sys/dev/block/{major}:{minor}").into())
+impl Requests {
+    pub(super) fn of(device: Device) -> Self {
+        Self(BlockDevice::of(device))
     }
 
     /// Reads the first block past the cache. An error is an answer too: the kernel has then given
@@ -129,15 +122,13 @@ impl Disk {
     /// A drive for removable media may need long for a read. A read of one path of a multipath
     /// device may make the storage change its controller.
     fn takes_reads(&self) -> bool {
-        !stack::is_under_multipath(&self.0) && self.number("removable", 0) == 0
+        self.0.multipath_above().is_none() && self.0.counter("removable", 0) == 0
     }
 
     /// Whether the kernel leaves the requests of this disk out of `inflight`. A device without its
     /// own queue passes them on to a disk, or keeps them in memory.
     fn is_uncounted(&self) -> bool {
-        inspect::exists(&self.0.join("mq"))
-            && self.text("queue/iostats").trim() == "0"
-            && self.number("size", 0) > 0
+        self.0.has("mq") && self.0.says("queue/iostats", "0") && self.0.counter("size", 0) > 0
     }
 
     /// Describes a connection of this disk that has carried writes, and is down.
@@ -145,43 +136,40 @@ impl Disk {
     /// A closed socket withdraws nothing from the queues of the network card. The target takes such
     /// a write until it learns that the connection has ended.
     pub(super) fn lost_connection(&self) -> Option<String> {
-        let disk = inspect::canonicalize(&self.0).ok()?;
-        let paths = stack::nvme_paths(&disk).into_iter().chain([disk]).map(Self);
+        let paths = self.0.nvme_paths().into_iter().chain([self.0.clone()]).map(Self);
         paths
-            .filter(|path| path.number("stat", ENDED_WRITES) > 0)
+            .filter(|path| path.0.counter("stat", ENDED_WRITES) > 0)
             .find_map(|path| {
                 Some(format!(
                     "the {} of {} is down, and may still deliver a write (see docs/storage.md#lost-paths)",
                     path.lost_session().or_else(|| path.lost_controller())?,
-                    stack::name(&path.0)
+                    path.0.name()
                 ))
             })
     }
 
     fn lost_session(&self) -> Option<String> {
-        self.0.ancestors().find_map(|folder| {
-            let session = stack::name(folder);
-            let state = stack::text(&folder.join("iscsi_session").join(&session).join("state"))?;
-            (state != "LOGGED_IN").then(|| format!("iSCSI {session}"))
-        })
+        let session = self.0.iscsi_session()?;
+        let state = inspect::text(&session.join("state"))?;
+        (state != "LOGGED_IN").then(|| format!("iSCSI {}", inspect::name(&session)))
     }
 
     fn lost_controller(&self) -> Option<String> {
-        let is_lost = stack::is_on_fabric(&self.0) && self.text("device/state").trim() != "live";
+        let is_lost = self.0.is_on_fabric() && !self.0.says("device/state", "live");
         is_lost.then(|| "NVMe connection".to_owned())
     }
 
     /// `inflight` leaves out raw SCSI commands, and `device_busy` those of a blocked disk.
     fn may_write(&self) -> bool {
-        self.number("inflight", WRITES) > 0
-            || self.number("device/device_busy", 0) > 0
-            || self.text("device/state").trim() == "blocked"
+        self.0.counter("inflight", WRITES) > 0
+            || self.0.counter("device/device_busy", 0) > 0
+            || self.0.says("device/state", "blocked")
     }
 
     /// `ask` reads the disk, and returns `false` if it is hidden.
     fn await_writes(&self, ask: impl Fn() -> bool) {
         let path_errors = || {
-            let paths = Self::all_in(&self.0.join("slaves"));
+            let paths = self.0.below().into_iter();
             Vec::from_iter(paths.map(|path| path.text("device/ioerr_cnt")))
         };
         wait_while(|_| {
@@ -198,7 +186,7 @@ impl Disk {
 
     /// Whether a command may have failed within [`RETRY_TIME`].
     fn may_retry(&self, now: Instant) -> bool {
-        let count = self.text("device/ioerr_cnt");
+        let count = self.0.text("device/ioerr_cnt").unwrap_or_default();
         let mut errors = ERRORS.lock().expect("no holder panics");
         let (known, since) = errors.entry(self.0.clone()).or_insert((String::new(), now));
         if *known != count {
@@ -207,76 +195,17 @@ impl Disk {
         !known.is_empty() && now < *since + RETRY_TIME
     }
 
-    /// Whether one of these devices is this disk, or is made from it.
-    pub(super) fn carries(&self, devices: &BTreeSet<Device>) -> bool {
-        self.device().is_some_and(|own| devices.contains(&own))
-            || self.above().any(|above| above.carries(devices))
-    }
-
-    /// The devices that are made from this disk, and carry no other. That may be the disk itself.
-    pub(super) fn uppermost(&self) -> Vec<Device> {
-        let above = Vec::from_iter(self.above().flat_map(|above| above.uppermost()));
-        if above.is_empty() {
-            Vec::from_iter(self.device())
-        } else {
-            above
-        }
-    }
-
-    /// This disk, and the devices that are made from it.
-    pub(super) fn with_all_above(&self) -> Vec<Device> {
-        let above = self.above().flat_map(|above| above.with_all_above());
-        above.chain(self.device()).collect()
-    }
-
     /// Describes a device that is made from this disk, and may write although nobody uses it.
     pub(super) fn writing_layer(&self) -> Option<String> {
-        self.above()
-            .find_map(|above| match stack::writes_by_itself(&above.0) {
-                true => Some(format!(
-                    "{} is an active RAID, cache, thin pool, snapshot or pvmove, which writes by itself",
-                    stack::name(&above.0)
-                )),
-                false => above.writing_layer(),
-            })
-    }
-
-    /// The loop devices on this disk, or on what is made from it. sysfs lists none as a holder.
-    pub(super) fn loops(&self) -> Vec<Self> {
-        let own = self.with_all_above();
-        let is_on_own = |disk: &Self| {
-            let backing = disk.text("loop/backing_file");
-            devices::backing_device(backing.trim_end()).is_some_and(|device| own.contains(&device))
-        };
-        Self::all_in(Path::new("/sys/block")).filter(is_on_own).collect()
-    }
-
-    fn above(&self) -> impl Iterator<Item = Self> + use<> {
-        let partitions = Self::all_in(&self.0).filter(|part| inspect::exists(&part.0.join("partition")));
-        self.holders().chain(partitions)
-    }
-
-    fn device(&self) -> Option<Device> {
-        devices::number(self.text("dev").trim())
-    }
-
-    fn holders(&self) -> impl Iterator<Item = Self> + use<> {
-        Self::all_in(&self.0.join("holders"))
-    }
-
-    fn all_in(folder: &Path) -> impl Iterator<Item = Self> + use<> {
-        entries(folder).map(Self)
-    }
-
-    /// 0 if this kind of disk has no such number.
-    fn number(&self, file: &str, position: usize) -> u64 {
-        let text = self.text(file);
-        let word = text.split_whitespace().nth(position);
-        word.and_then(|word| word.parse().ok()).unwrap_or(0)
-    }
-
-    fn text(&self, file: &str) -> String {
-        inspect::read_to_string(self.0.join(file)).unwrap_or_default()
+        let layer = self
+            .0
+            .with_all_above()
+            .into_iter()
+            .rfind(|layer| *layer != self.0 && layer.writes_by_itself())?;
+        Some(format!(
+            "{} is an active RAID, cache, thin pool, snapshot or pvmove, which writes by itself",
+            layer.name()
+        ))
     }
 }
 
@@ -286,13 +215,13 @@ mod tests {
 
     use super::*;
 
-    fn disk(folder: &Path, files: &[(&str, &str)]) -> Disk {
+    fn disk(folder: &Path, files: &[(&str, &str)]) -> Requests {
         for (name, text) in files {
             let path = folder.join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{text}\n")).unwrap();
         }
-        Disk(folder.to_owned())
+        Requests(BlockDevice::at(folder))
     }
 
     #[test]
@@ -350,21 +279,6 @@ mod tests {
             });
         });
         assert_eq!(reads.get(), 3);
-    }
-
-    #[test]
-    fn a_disk_carries_what_is_made_from_its_partitions() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = [
-            ("dev", "8:0"),
-            ("sda1/partition", "1"),
-            ("sda1/dev", "8:1"),
-            ("sda1/holders/dm-0/dev", "254:0"),
-        ];
-        let disk = disk(folder.path(), &files);
-        for (mounted, carries) in [((8, 0), true), ((8, 1), true), ((254, 0), true), ((8, 16), false)] {
-            assert_eq!(disk.carries(&[mounted].into()), carries, "{mounted:?}");
-        }
     }
 
     #[test]
@@ -426,7 +340,11 @@ mod tests {
                     ("device/state", state),
                 ];
                 disk(&top.join(path), &files);
-                assert_eq!(Disk(top).lost_connection().is_some(), counts, "{path}, {state}");
+                assert_eq!(
+                    disk(&top, &[]).lost_connection().is_some(),
+                    counts,
+                    "{path}, {state}"
+                );
             }
         }
     }

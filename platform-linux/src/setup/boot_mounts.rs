@@ -54,7 +54,7 @@ fn is_on(root: &Root, source: &str, disk: &Path) -> bool {
             .map_or(source.to_owned(), |(tag, value)| device_tag::link(tag, value)),
     );
     match (root.disk(&node), root.disk(disk), tag) {
-        (Some(upper), Some(lower), _) => lies_on(root, &upper, &lower),
+        (Some(upper), Some(lower), _) => upper.lies_on(&lower),
         // Without udev, only the disk knows its tags.
         (None, Some(_), Some((tag, value))) if !root.has(device_tag::UDEV) => {
             let arguments = [
@@ -70,12 +70,4 @@ fn is_on(root: &Root, source: &str, disk: &Path) -> bool {
         }
         _ => node == disk,
     }
-}
-
-fn lies_on(root: &Root, upper: &Path, lower: &Path) -> bool {
-    let mut below = root
-        .entries(upper.join("slaves"))
-        .into_iter()
-        .flat_map(|link| link.canonicalize());
-    upper.starts_with(lower) || below.any(|next| lies_on(root, &next, lower))
 }

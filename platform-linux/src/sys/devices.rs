@@ -25,13 +25,6 @@ pub(crate) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
         .then(|| (major(device), minor(device)))
 }
 
-/// The device behind a loop device, from the name of its backing file. That name loses its `/dev`
-/// when the namespace of a program ends. Looks only in `/dev`, because a share may hang.
-pub(crate) fn backing_device(file: &str) -> Option<Device> {
-    let name = file.strip_prefix("/dev/").or_else(|| file.strip_prefix('/'))?;
-    block_device(format!("/dev/{name}"))
-}
-
 /// Path of a device. `None` if the device is gone. In a container, the device may have another name
 /// than the kernel's, also in a subfolder.
 pub(crate) fn name(device: Device) -> Option<PathBuf> {
@@ -48,10 +41,7 @@ pub(crate) fn name(device: Device) -> Option<PathBuf> {
 }
 
 fn is_node(path: &Path, device: Device) -> bool {
-    let found = inspect::metadata(path)
-        .ok()
-        .filter(|node| node.file_type().is_block_device());
-    found.is_some_and(|node| numbers(node.rdev()) == device)
+    block_device(path) == Some(device)
 }
 
 /// Looks for the device in a folder and below. Skips world-writable folders and links to folders.

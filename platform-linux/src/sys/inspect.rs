@@ -32,6 +32,19 @@ pub(crate) fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     outwait_shortage(path.as_ref(), fs::read_to_string)
 }
 
+/// The text of a file without blanks at its ends.
+pub(crate) fn text(file: &Path) -> Option<String> {
+    Some(read_to_string(file).ok()?.trim().to_owned())
+}
+
+/// The last part of a path.
+pub(crate) fn name(path: &Path) -> String {
+    path.file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
+}
+
 pub(crate) fn read_link(path: impl AsRef<Path>) -> io::Result<PathBuf> {
     outwait_shortage(path.as_ref(), fs::read_link)
 }

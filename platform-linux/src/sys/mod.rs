@@ -1,6 +1,14 @@
 //! Facts of the kernel, and no decisions.
+//!
+//! - Disks: `block_device` walks their stacks. `devices`, `device_tag` and `cached_path` find them by a
+//!   name, and `signature` tells what they hold.
+//! - Mounts: `mount_table` parses, `mounted` sums up, and `boot_mounts` lists those of a boot.
+//! - Network: `address` and `tcp`, on top of `netlink`.
+//! - Processes: `processes` lists them, and `child` runs one with a time limit.
+//! - `inspect` reads files despite a shortage of descriptors. `kernel` has the unsafe system calls.
 
 pub(crate) mod address;
+pub(crate) mod block_device;
 pub(crate) mod boot_mounts;
 pub(crate) mod cached_path;
 pub(crate) mod child;

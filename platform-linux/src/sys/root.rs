@@ -1,13 +1,13 @@
 //! The files and programs of a host. A test gives a folder in place of `/`.
 
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use rustix::fs::{Access, major, minor};
+use rustix::fs::Access;
 
-use super::{child, inspect};
+use super::block_device::{BlockDevice, Sysfs};
+use super::{child, devices, inspect};
 
 /// How long a program may take to tell a fact. systemd gives up a request after 25 s.
 const ANSWER_TIME: Duration = Duration::from_secs(30);
@@ -76,25 +76,21 @@ impl Root {
         places.iter().flat_map(files).flat_map(values).collect()
     }
 
-    /// The folder in sysfs of a block device. It is missing if sysfs is hidden.
-    pub(crate) fn disk(&self, node: impl AsRef<Path>) -> Option<PathBuf> {
+    /// The block device with this node. It has no attributes if sysfs is hidden.
+    pub(crate) fn disk(&self, node: impl AsRef<Path>) -> Option<BlockDevice> {
         let node = inspect::canonicalize(self.path(node)).ok()?;
-        let found = inspect::metadata(&node).ok()?;
-        if found.file_type().is_block_device() {
-            let link = self.path(format!(
-                "/sys/dev/block/{}:{}",
-                major(found.rdev()),
-                minor(found.rdev())
-            ));
-            return Some(inspect::canonicalize(&link).unwrap_or(link));
+        if let Some(number) = devices::block_device(&node) {
+            return Some(Sysfs::at(self.path("/sys")).device(number));
         }
         // Only root can make a node, so a test has a plain file with the kernel's name.
         self.disk_named(node.file_name().filter(|_| self.0.parent().is_some())?)
     }
 
-    /// The folder in sysfs of the block device that the kernel calls so.
-    pub(crate) fn disk_named(&self, name: impl AsRef<Path>) -> Option<PathBuf> {
-        inspect::canonicalize(self.path("/sys/class/block").join(name)).ok()
+    /// The block device that the kernel calls so.
+    pub(crate) fn disk_named(&self, name: impl AsRef<Path>) -> Option<BlockDevice> {
+        inspect::canonicalize(self.path("/sys/class/block").join(name))
+            .ok()
+            .map(BlockDevice::at)
     }
 
     pub(crate) fn program(&self, name: &str) -> Option<PathBuf> {

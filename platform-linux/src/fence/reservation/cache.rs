@@ -6,7 +6,6 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,10 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::command::ModeSense;
-use super::layout::stacked;
 use super::path::Refusal;
 use crate::complain::complain;
-use crate::disk::stack::{name, text};
+use crate::sys::block_device::BlockDevice;
 
 /// Whether a disk has a volatile write cache now. `None` if its answer does not say.
 pub(super) type Answer = Result<Option<bool>, Refusal>;
@@ -35,10 +33,10 @@ impl Cache {
     /// Makes the kernel flush a path, and each device on top of it. The path must be registered.
     pub(super) fn enable_flushes(
         &self,
-        path: &Path,
+        path: &BlockDevice,
         ask: impl Fn(ModeSense) -> Answer,
     ) -> Result<(), String> {
-        let failed = |error| format!("asking {} for its write cache: {error}", name(path));
+        let failed = |error| format!("asking {} for its write cache: {error}", path.name());
         let is_on = refresh_layers(path, self.is_on(ask).map_err(failed)?)?;
         self.was_on.store(is_on, Ordering::Relaxed);
         Ok(())
@@ -46,10 +44,10 @@ impl Cache {
 
     /// Also works for a path that this mount has not registered. A path that the kernel removes and
     /// finds again may keep its key.
-    pub(super) fn is_unflushed(&self, path: &Path, ask: impl Fn(ModeSense) -> Answer) -> bool {
+    pub(super) fn is_unflushed(&self, path: &BlockDevice, ask: impl Fn(ModeSense) -> Answer) -> bool {
         let is_on = |answer: Option<bool>| answer.unwrap_or_else(|| !skips_flushes(path));
         // A scan tells the path of a cache, but not the devices on top.
-        stacked(path)
+        path.with_all_above()
             .iter()
             .any(|layer| skips_flushes(layer) && takes_writes(layer))
             && (self.was_on.load(Ordering::Relaxed) || self.is_on(ask).is_ok_and(is_on))
@@ -79,14 +77,14 @@ fn first_answer(ask: impl Fn(ModeSense) -> Answer) -> Result<Option<(ModeSense, 
 }
 
 /// `has_cache` is the answer of the disk, if it has given one. Returns whether there is a cache.
-fn refresh_layers(path: &Path, has_cache: Option<bool>) -> Result<bool, String> {
+fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, String> {
     if has_cache.is_none() && skips_flushes(path) {
         // The kernel has other ways to ask. If it finds no cache either, nothing shows one.
         refresh(path).map_err(|error| {
             format!(
                 "{} does not describe its write cache, and a scan failed ({error}); expected a writable /sys. See \
                  docs/storage.md#write-caches",
-                name(path)
+                path.name()
             )
         })?;
     }
@@ -94,9 +92,14 @@ fn refresh_layers(path: &Path, has_cache: Option<bool>) -> Result<bool, String> 
         return Ok(false);
     }
     // Each layer takes its setting from the layers below it.
-    for layer in stacked(path).iter().rev().filter(|layer| skips_flushes(layer)) {
+    for layer in path
+        .with_all_above()
+        .iter()
+        .rev()
+        .filter(|layer| skips_flushes(layer))
+    {
         let refreshed = refresh(layer);
-        let (disk, device) = (name(path), name(layer));
+        let (disk, device) = (path.name(), layer.name());
         if skips_flushes(layer) {
             let why = refreshed.map_or_else(|error| error.to_string(), |()| "no change".to_owned());
             return Err(format!(
@@ -112,20 +115,19 @@ fn refresh_layers(path: &Path, has_cache: Option<bool>) -> Result<bool, String> 
     Ok(true)
 }
 
-fn skips_flushes(layer: &Path) -> bool {
-    text(&layer.join("queue/write_cache")).is_some_and(|cache| cache == "write through")
+fn skips_flushes(layer: &BlockDevice) -> bool {
+    layer.says("queue/write_cache", "write through")
 }
 
 /// A new device-mapper device has no blocks and no flushes until its first table is active.
-fn takes_writes(layer: &Path) -> bool {
-    let is = |file, value| text(&layer.join(file)).as_deref() == Some(value);
-    !is("size", "0") && !is("ro", "1")
+fn takes_writes(layer: &BlockDevice) -> bool {
+    !layer.says("size", "0") && !layer.says("ro", "1")
 }
 
-fn refresh(layer: &Path) -> io::Result<()> {
-    match text(&layer.join("dm/name")) {
+fn refresh(layer: &BlockDevice) -> io::Result<()> {
+    match layer.text("dm/name") {
         Some(name) => reload(&name),
-        None => std::fs::write(layer.join("device/rescan"), "1"),
+        None => std::fs::write(layer.folder().join("device/rescan"), "1"),
     }
 }
 
@@ -181,16 +183,19 @@ mod tests {
         sys
     }
 
+    fn disk(sys: &tempfile::TempDir) -> BlockDevice {
+        BlockDevice::at(sys.path().join("sda"))
+    }
+
     #[test]
     fn each_layer_that_takes_writes_is_checked_on_old_and_new_paths() {
         let (old, new, ask) = (Cache::default(), Cache::default(), |_| Ok(Some(true)));
-        old.enable_flushes(&sysfs("back", "back").path().join("sda"), ask)
-            .unwrap();
+        old.enable_flushes(&disk(&sysfs("back", "back")), ask).unwrap();
         for (file, value, is_unflushed) in [("size", "0", false), ("ro", "1", false), ("size", "8", true)] {
             let sys = sysfs("back", "through");
             std::fs::write(sys.path().join("sda/holders/dm-0").join(file), value).unwrap();
             for cache in [&old, &new] {
-                assert_eq!(cache.is_unflushed(&sys.path().join("sda"), ask), is_unflushed);
+                assert_eq!(cache.is_unflushed(&disk(&sys), ask), is_unflushed);
             }
         }
     }
@@ -206,7 +211,7 @@ mod tests {
                     .ok_or(Refusal::Unknown)
             };
             let cache = Cache::default();
-            cache.enable_flushes(&sys.path().join("sda"), ask).unwrap();
+            cache.enable_flushes(&disk(&sys), ask).unwrap();
             for (is_on, lower, upper, is_unflushed) in [
                 (false, "through", "through", false),
                 (true, "through", "through", known.is_some()),
@@ -218,7 +223,7 @@ mod tests {
                     Ok(Some(is_on))
                 };
                 let sys = sysfs(lower, upper);
-                assert_eq!(cache.is_unflushed(&sys.path().join("sda"), ask), is_unflushed);
+                assert_eq!(cache.is_unflushed(&disk(&sys), ask), is_unflushed);
             }
         }
     }
@@ -234,7 +239,7 @@ mod tests {
             (None, "back", "through", Some("not flush dm-0")),
         ] {
             let sys = sysfs(lower, upper);
-            let result = refresh_layers(&sys.path().join("sda"), has_cache);
+            let result = refresh_layers(&disk(&sys), has_cache);
             match refusal {
                 None => assert_eq!(result.ok(), has_cache),
                 Some(words) => assert!(result.unwrap_err().contains(words)),

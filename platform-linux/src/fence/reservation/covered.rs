@@ -11,7 +11,6 @@ use super::key;
 use super::layout::{self, Layout};
 use super::unit::{Unit, not_reservable};
 use super::{paths_of, stall};
-use crate::disk::stack::name;
 use crate::remains::{self, Disks, Footprint, Left, Occasion, OpenDevice, Units};
 use crate::runtime::RuntimeDir;
 use crate::sys::devices::{self, Device};
@@ -48,7 +47,7 @@ impl Covered {
     /// If a unit does not answer, or has no suitable reservations.
     pub fn volatile_unit(&self, limit: Duration) -> Result<Option<String>, String> {
         for unit in &self.units {
-            let (name, found) = (name(&unit.top), Unit::why_volatile(&paths_of(unit, limit), limit));
+            let (name, found) = (unit.top.name(), Unit::why_volatile(&paths_of(unit, limit), limit));
             if let Some(why) = found.map_err(|why| not_reservable(&name, &why))? {
                 return Ok(Some(format!(
                     "{name} may forget a fence when the storage restarts ({why})"
@@ -86,7 +85,7 @@ impl Covered {
                     "the volume {} has used {} on this host; expected disks that belong to one volume. Use another \
                      disk. If nothing of that volume runs any more, remove {}",
                     owner.display(),
-                    name(&unit.top),
+                    unit.top.name(),
                     note.display()
                 ));
             }

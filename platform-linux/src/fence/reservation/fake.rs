@@ -12,6 +12,7 @@ use super::layout::{Layout, Protocol};
 use super::path::{Refusal, UnitPath};
 use super::{Covered, Reservation, Victims};
 use crate::runtime::RuntimeDir;
+use crate::sys::block_device::BlockDevice;
 
 /// A logical unit. Paths have numbers.
 #[derive(Clone, Debug, Default)]
@@ -194,7 +195,7 @@ impl Disk {
 
     pub(super) fn layout(&self) -> Layout {
         Layout {
-            top: self.0.into(),
+            top: BlockDevice::at(self.0),
             id: self.0.to_owned(),
             protocol: Protocol::Scsi,
             paths: Vec::new(),

@@ -6,10 +6,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::disk::stack::{is_multipath, is_private, name, text};
-use crate::sys::cached_path;
+use crate::sys::block_device::{BlockDevice, Sysfs};
 use crate::sys::devices::{self, Device};
-use crate::sys::inspect::{self, entries};
+use crate::sys::inspect;
 
 /// The commands that a unit understands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -21,13 +20,12 @@ pub(super) enum Protocol {
 /// A logical unit, as this host reaches it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Layout {
-    /// The folder in sysfs of the disk, or of its multipath device.
-    pub(super) top: PathBuf,
+    /// The disk, or its multipath device.
+    pub(super) top: BlockDevice,
     /// The world-wide name, which is the same on all hosts.
     pub(super) id: String,
     pub(super) protocol: Protocol,
-    /// The folders in sysfs of its paths.
-    pub(super) paths: Vec<PathBuf>,
+    pub(super) paths: Vec<BlockDevice>,
 }
 
 /// The units below these devices, in the order of the devices.
@@ -37,34 +35,27 @@ pub(super) struct Layout {
 pub(super) fn below(devices: &[PathBuf]) -> Result<Vec<Layout>, String> {
     let mut units = Vec::new();
     for path in devices {
-        let found = folder_of(path).and_then(|folder| descend(&folder, &mut units));
+        let found = device_at(path).and_then(|device| descend(&device, &mut units));
         found.map_err(|why| format!("{}: {why}", path.display()))?;
     }
     Ok(units)
 }
 
-fn folder_of(path: &Path) -> Result<PathBuf, String> {
+fn device_at(path: &Path) -> Result<BlockDevice, String> {
     inspect::metadata(path).map_err(|error| error.to_string())?;
-    let (major, minor) =
-        devices::block_device(path).ok_or("expected a block device: a file has no reservations")?;
-    Ok(format!("/sys/dev/block/{major}:{minor}").into())
+    let number = devices::block_device(path).ok_or("expected a block device: a file has no reservations")?;
+    Ok(BlockDevice::of(number))
 }
 
-fn descend(folder: &Path, units: &mut Vec<Layout>) -> Result<(), String> {
-    let folder = real(folder);
-    if let Some(disk) = folder
-        .parent()
-        .filter(|_| inspect::exists(&folder.join("partition")))
-    {
-        return descend(disk, units);
-    }
-    let lower = Vec::from_iter(linked(&folder.join("slaves")));
-    let paths = match (is_multipath(&folder), lower.is_empty()) {
+fn descend(device: &BlockDevice, units: &mut Vec<Layout>) -> Result<(), String> {
+    let device = device.whole();
+    let lower = device.below();
+    let paths = match (device.is_multipath(), lower.is_empty()) {
         (true, _) => lower,
-        (false, true) => vec![folder.clone()],
+        (false, true) => vec![device.clone()],
         (false, false) => return lower.iter().try_for_each(|lower| descend(lower, units)),
     };
-    let unit = Layout::of(folder, paths)?;
+    let unit = Layout::of(device, paths)?;
     if !units.contains(&unit) {
         units.push(unit);
     }
@@ -72,26 +63,26 @@ fn descend(folder: &Path, units: &mut Vec<Layout>) -> Result<(), String> {
 }
 
 impl Layout {
-    fn of(top: PathBuf, paths: Vec<PathBuf>) -> Result<Self, String> {
-        let disk = name(&top);
-        if let Some(above) = linked(&top.join("holders")).find(|above| is_multipath(above)) {
+    fn of(top: BlockDevice, paths: Vec<BlockDevice>) -> Result<Self, String> {
+        let disk = top.name();
+        if let Some(above) = top.multipath_above() {
             return Err(format!(
                 "{disk} is one path of the multipath device {}; expected that device itself",
-                name(&above)
+                above.name()
             ));
         }
-        let known = paths.iter().find_map(|path| identify(path));
+        let known = paths.iter().find_map(identify);
         let (protocol, id) = known.ok_or_else(|| {
             format!(
                 "{disk} leads to no disk with reservations; expected a SCSI or NVMe disk with a world-wide name. Check its \
                  paths, or choose another fence"
             )
         })?;
-        if let Some(layer) = stacked(&top).iter().find(|layer| is_private(layer)) {
+        if let Some(layer) = top.with_all_above().iter().find(|layer| layer.is_private()) {
             return Err(format!(
                 "{disk} carries {}, a RAID, cache or thin pool that writes even when this host does not lead; expected \
                  only partitions and plain volumes. Use other disks, or a fence agent",
-                name(layer)
+                layer.name()
             ));
         }
         Ok(Self {
@@ -105,19 +96,15 @@ impl Layout {
     /// The devices of this unit on which nothing else is stacked. A filesystem anywhere on the unit
     /// prevents the exclusive open of one of them.
     pub(super) fn uppermost(&self) -> BTreeSet<Device> {
-        let all = stacked(&self.top);
-        let uppermost = all.iter().filter(|layer| above(layer).next().is_none());
-        uppermost.filter_map(|layer| number(layer)).collect()
+        self.top.uppermost()
     }
 
     /// Refuses a unit on which a barred host could still erase blocks. The target tgt (vendor IET)
     /// checks no reservation for WRITE SAME and UNMAP, so the kernel must not send them.
     pub(super) fn check_erasing(&self) -> Result<(), String> {
-        let is_tgt =
-            |path: &&PathBuf| text(&path.join("device/vendor")).is_some_and(|vendor| vendor == "IET");
-        for path in self.paths.iter().filter(is_tgt) {
-            let allows = |limit| text(&path.join("queue").join(limit)).is_none_or(|bytes| bytes != "0");
-            let disk = name(path);
+        for path in self.paths.iter().filter(|path| path.says("device/vendor", "IET")) {
+            let allows = |limit| !path.says(&format!("queue/{limit}"), "0");
+            let disk = path.name();
             let remedy = if allows("discard_max_hw_bytes") {
                 "no thin_provisioning at the target".to_owned()
             } else if allows("write_zeroes_max_bytes") {
@@ -135,51 +122,20 @@ impl Layout {
 
     /// A loop device that uses this unit. It does not prevent an exclusive open.
     pub(super) fn loop_device(&self) -> Option<String> {
-        let all = BTreeSet::from_iter(stacked(&self.top).iter().filter_map(|layer| number(layer)));
-        let backing = |disk: &Path| {
-            let file = text(&disk.join("loop/backing_file"))?;
-            cached_path::block_device(file.as_ref()).or_else(|| devices::backing_device(&file))
-        };
-        let mut disks = entries(Path::new("/sys/block"));
-        let found = disks.find(|disk| backing(disk).is_some_and(|device| all.contains(&device)));
-        found.map(|disk| name(&disk))
+        Sysfs::default()
+            .loops_on(&self.top)
+            .first()
+            .map(BlockDevice::name)
     }
 }
 
-fn identify(path: &Path) -> Option<(Protocol, String)> {
+fn identify(path: &BlockDevice) -> Option<(Protocol, String)> {
     let kinds = [
         (Protocol::Scsi, "device/scsi_disk", "device/wwid"),
         (Protocol::Nvme, "nsid", "wwid"),
     ];
-    let (protocol, _, id) = kinds
-        .into_iter()
-        .find(|(_, sign, _)| inspect::exists(&path.join(sign)))?;
-    Some((protocol, text(&path.join(id)).filter(|id| !id.is_empty())?))
-}
-
-/// The number of a device.
-pub(super) fn number(folder: &Path) -> Option<Device> {
-    devices::number(&text(&folder.join("dev"))?)
-}
-
-/// A device, and all that is made from it. Higher layers come first.
-pub(super) fn stacked(folder: &Path) -> Vec<PathBuf> {
-    let higher = above(folder).flat_map(|above| stacked(&above));
-    higher.chain([folder.to_owned()]).collect()
-}
-
-fn above(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let partitions = entries(folder).filter(|part| inspect::exists(&part.join("partition")));
-    linked(&folder.join("holders")).chain(partitions)
-}
-
-/// The targets of the links in a folder, sorted.
-fn linked(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    BTreeSet::from_iter(entries(folder).map(|link| real(&link))).into_iter()
-}
-
-fn real(folder: &Path) -> PathBuf {
-    inspect::canonicalize(folder).unwrap_or_else(|_| folder.to_owned())
+    let (protocol, _, id) = kinds.into_iter().find(|(_, sign, _)| path.has(sign))?;
+    Some((protocol, path.text(id).filter(|id| !id.is_empty())?))
 }
 
 #[cfg(test)]
@@ -220,7 +176,7 @@ mod tests {
                 for (from, kind, to) in [(upper, "slaves", lower), (lower, "holders", upper)] {
                     let (folder, to) = (self.0.path().join(from).join(kind), self.0.path().join(to));
                     fs::create_dir_all(&folder).unwrap();
-                    std::os::unix::fs::symlink(&to, folder.join(name(&to))).unwrap();
+                    std::os::unix::fs::symlink(&to, folder.join(inspect::name(&to))).unwrap();
                 }
             }
         }
@@ -228,7 +184,7 @@ mod tests {
         fn units(&self, devices: &[&str]) -> Result<Vec<Layout>, String> {
             let mut units = Vec::new();
             for device in devices {
-                descend(&self.0.path().join(device), &mut units)?;
+                descend(&BlockDevice::at(self.0.path().join(device)), &mut units)?;
             }
             Ok(units)
         }

@@ -141,7 +141,7 @@ impl Reservation {
     ) -> Result<Self, String> {
         let (key, mut units) = (Key::of(own), Vec::new());
         for (layout, paths) in covered.units.iter().zip(paths) {
-            let name = crate::disk::stack::name(&layout.top);
+            let name = layout.top.name();
             let taken = Unanswered::of(runtime, &layout.id)
                 .and_then(|note| Unit::take(name, paths, key, note, volatile, limit));
             units.push(taken.inspect_err(|_| units.iter().for_each(Unit::leave))?);
@@ -276,8 +276,8 @@ impl Reservation {
 }
 
 fn paths_of(unit: &Layout, limit: Duration) -> Vec<Arc<dyn UnitPath>> {
-    let path = |folder| path::at(folder, unit.protocol, limit);
-    unit.paths.iter().map(AsRef::as_ref).map(path).collect()
+    let path = |device| path::at(device, unit.protocol, limit);
+    unit.paths.iter().map(path).collect()
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 use super::command::{Capabilities, Held, NO_SINGLE_HOLDER, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
 use super::generic::{self, NvmeCommand};
 use super::path::{Node, Refusal, UnitPath};
-use crate::disk::stack::{name, text};
 
 const ALL_REGISTRANTS: u8 = 5;
 
@@ -68,7 +67,7 @@ pub(super) struct Nvme(pub(super) Node);
 
 impl Nvme {
     fn carry_out(&self, opcode: u8, words: [u32; 2], data: &mut [u8]) -> Result<(), Refusal> {
-        let namespace = text(&self.0.folder.join("nsid")).and_then(|number| number.parse().ok());
+        let namespace = self.0.device.text("nsid").and_then(|number| number.parse().ok());
         let command = NvmeCommand {
             is_admin: opcode == IDENTIFY,
             opcode,
@@ -98,7 +97,7 @@ impl Nvme {
 
 impl UnitPath for Nvme {
     fn name(&self) -> String {
-        name(&self.0.folder)
+        self.0.device.name()
     }
 
     fn keys(&self) -> Result<Vec<u64>, Refusal> {

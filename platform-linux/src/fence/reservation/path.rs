@@ -3,7 +3,6 @@
 use std::fmt;
 use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,9 +11,9 @@ use rustix::fs::{Mode, OFlags};
 use super::cache::{self, Cache};
 use super::command::{self, Ask, Capabilities, Held, ModeSense, Tell};
 use super::generic;
-use super::layout::{self, Protocol};
+use super::layout::Protocol;
 use super::nvme::Nvme;
-use crate::disk::stack::{name, text};
+use crate::sys::block_device::BlockDevice;
 use crate::sys::devices;
 
 /// Size of the buffer for answers. It holds the keys of a thousand paths.
@@ -80,10 +79,10 @@ pub(super) trait UnitPath: fmt::Debug + Send + Sync {
     }
 }
 
-/// The path with this folder in sysfs. `limit` is the time-out of each command.
-pub(super) fn at(folder: &Path, protocol: Protocol, limit: Duration) -> Arc<dyn UnitPath> {
+/// The path through this device. `limit` is the time-out of each command.
+pub(super) fn at(device: &BlockDevice, protocol: Protocol, limit: Duration) -> Arc<dyn UnitPath> {
     let node = Node {
-        folder: folder.to_owned(),
+        device: device.clone(),
         file: OnceLock::new(),
         limit,
     };
@@ -99,7 +98,7 @@ pub(super) fn at(folder: &Path, protocol: Protocol, limit: Duration) -> Arc<dyn 
 /// The block device of a path.
 #[derive(Debug)]
 pub(super) struct Node {
-    pub(super) folder: PathBuf,
+    pub(super) device: BlockDevice,
     /// Stays open, so that the kernel does not give its number to another disk.
     file: OnceLock<File>,
     pub(super) limit: Duration,
@@ -111,7 +110,7 @@ impl Node {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
-        let path = layout::number(&self.folder).and_then(devices::name);
+        let path = self.device.number().and_then(devices::name);
         let path = path.ok_or_else(|| Refusal::Other("the path is gone".to_owned()))?;
         let opened = rustix::fs::open(&path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
         let opened = opened.map_err(|errno| Refusal::System(errno.into()))?;
@@ -128,7 +127,7 @@ struct Scsi {
 impl Scsi {
     /// A blocked path would keep a command until its session returns.
     fn running(&self) -> Result<&File, Refusal> {
-        match text(&self.node.folder.join("device/state")) {
+        match self.node.device.text("device/state") {
             Some(state) if state != "running" => Err(Refusal::Other(format!("the path is {state}"))),
             _ => self.node.file(),
         }
@@ -150,7 +149,7 @@ impl Scsi {
 
 impl UnitPath for Scsi {
     fn name(&self) -> String {
-        name(&self.node.folder)
+        self.node.device.name()
     }
 
     fn keys(&self) -> Result<Vec<u64>, Refusal> {
@@ -172,16 +171,16 @@ impl UnitPath for Scsi {
 
     fn enable_flushes(&self) -> Result<(), String> {
         self.cache
-            .enable_flushes(&self.node.folder, |form| self.ask_for_cache(form))
+            .enable_flushes(&self.node.device, |form| self.ask_for_cache(form))
     }
 
     fn has_unflushed_cache(&self) -> bool {
         self.cache
-            .is_unflushed(&self.node.folder, |form| self.ask_for_cache(form))
+            .is_unflushed(&self.node.device, |form| self.ask_for_cache(form))
     }
 
     fn is_lio(&self) -> bool {
-        let read = |name| text(&self.node.folder.join(name)).unwrap_or_default();
+        let read = |name| self.node.device.text(name).unwrap_or_default();
         read("device/vendor") == "LIO-ORG" || read("device/wwid").starts_with(LIO_WWID_PREFIX)
     }
 }
@@ -211,7 +210,10 @@ mod tests {
         ] {
             std::fs::write(folder.path().join("device/wwid"), wwid).unwrap();
             std::fs::write(folder.path().join("device/vendor"), vendor).unwrap();
-            assert_eq!(at(folder.path(), Protocol::Scsi, Duration::ZERO).is_lio(), is_lio);
+            assert_eq!(
+                at(&BlockDevice::at(&folder), Protocol::Scsi, Duration::ZERO).is_lio(),
+                is_lio
+            );
         }
     }
 

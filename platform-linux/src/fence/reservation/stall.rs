@@ -3,10 +3,9 @@
 //! A target may check the reservation when a command arrives, and take its data much later. A
 //! preempt need not abort that write. So only the end of the connection limits its time.
 
-use std::path::Path;
 use std::time::Duration;
 
-use crate::disk::stack::{is_on_fabric, name, nvme_paths, text};
+use crate::sys::block_device::BlockDevice;
 
 /// A timer of Linux may be late by one part in this many.
 const TIMER_ERROR_PARTS: u32 = 8;
@@ -14,27 +13,27 @@ const TIMER_ERROR_PARTS: u32 = 8;
 /// Time for the target to carry out the write once it has the data.
 const WRITE_TIME: Duration = Duration::from_secs(2);
 
-/// Refuses a disk on which a write may stall for longer than `limit`. `disk` is a folder in sysfs.
-pub(crate) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
+/// Refuses a disk on which a write may stall for longer than `limit`.
+pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), String> {
     let mut longest = Duration::ZERO;
-    for path in nvme_paths(disk).into_iter().chain([disk.to_owned()]) {
+    for path in disk.nvme_paths().into_iter().chain([disk.to_owned()]) {
         // The transport is read last, because the path may just be vanishing.
         let time = stall_time(&path);
-        if !is_on_fabric(&path) {
+        if !path.is_on_fabric() {
             continue;
         }
         longest = longest.max(time.ok_or_else(|| {
             format!(
                 "{} shows no keep-alive time-out, so a write of a barred host may land at any time. Connect with \
                  --keep-alive-tmo, on Linux 5.13 or later",
-                name(&path)
+                path.name()
             )
         })?);
     }
     if longest.as_millis() <= limit.as_millis() {
         return Ok(());
     }
-    let (disk, found, limit) = (name(disk), longest.as_millis(), limit.as_millis());
+    let (disk, found, limit) = (disk.name(), longest.as_millis(), limit.as_millis());
     Err(format!(
         "{disk} may carry out a write {found} ms after its host was barred; expected at most {limit} ms. Give \
          --io-timeout-ms {found} on all hosts, or see docs/reservations.md#nvme-over-fabrics"
@@ -43,8 +42,8 @@ pub(crate) fn check(disk: &Path, limit: Duration) -> Result<(), String> {
 
 /// The host gives a connection up when a command times out. The target then needs up to two
 /// keep-alive periods to notice the silence.
-fn stall_time(path: &Path) -> Option<Duration> {
-    let read = |file| text(&path.join(file))?.parse::<u32>().ok().map(u64::from);
+fn stall_time(path: &BlockDevice) -> Option<Duration> {
+    let read = |file| path.text(file)?.parse::<u32>().ok().map(u64::from);
     let keep_alive = Duration::from_secs(read("device/kato").filter(|&seconds| seconds > 0)?);
     let timers = Duration::from_millis(read("queue/io_timeout")?) + 2 * keep_alive;
     Some(timers + timers / TIMER_ERROR_PARTS + WRITE_TIME)
@@ -75,7 +74,7 @@ mod tests {
                     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
                     std::fs::write(file, value).unwrap();
                 }
-                let result = check(&disk, Duration::from_secs(limit));
+                let result = check(&BlockDevice::at(&disk), Duration::from_secs(limit));
                 match refusal {
                     None => result.unwrap(),
                     Some(words) => assert!(result.unwrap_err().contains(words)),

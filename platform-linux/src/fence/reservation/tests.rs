@@ -9,11 +9,12 @@ use ostrakon_harness::skipped;
 
 use super::fake::{Disk, register, register_after};
 use super::*;
-use crate::disk::stack::name;
 use crate::disk::{Access, DeviceFile};
 use crate::fence::bench::victim;
 use crate::remains::Disks;
 use crate::runtime::RuntimeDir;
+use crate::sys::block_device::BlockDevice;
+use crate::sys::inspect::name;
 
 /// The paths of the first and of the second host.
 const PATHS: [[u8; 2]; 2] = [[10, 11], [20, 21]];
@@ -488,7 +489,7 @@ fn a_host_does_not_register_while_a_process_can_write_to_a_data_disk() {
 /// A real block device in place of a logical unit.
 fn unit_of(device: &Path) -> Layout {
     Layout {
-        top: Path::new("/sys/class/block").join(name(device)),
+        top: BlockDevice::at(Path::new("/sys/class/block").join(name(device))),
         ..Disk::new("unit").layout()
     }
 }

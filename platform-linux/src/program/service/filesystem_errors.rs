@@ -11,6 +11,7 @@ use rustix::fs::StatVfsMountFlags;
 use rustix::io::Errno;
 
 use super::Filesystem;
+use crate::sys::block_device::Sysfs;
 use crate::sys::mount_table::{Mount, MountTable};
 
 /// A failure counts if it lasts this long. A `remount,ro` looks like a failure until it has ended.
@@ -82,7 +83,7 @@ fn has_failed(directory: &str) -> Option<bool> {
         "ext2" | "ext3" | "ext4" => {
             is_forced_read_only(mount)
                 || has_shut_down(&directory)
-                || (ext4_errors(mount)? > 0 && refuses_changes(&directory))
+                || (Sysfs::default().ext4_errors(mount.device)? > 0 && refuses_changes(&directory))
         }
         "btrfs" => is_forced_read_only(mount),
         _ => false,
@@ -100,16 +101,6 @@ fn has_shut_down(directory: &Path) -> bool {
 fn refuses_changes(directory: &Path) -> bool {
     rustix::fs::removexattr(directory, ABSENT_ATTRIBUTE) == Err(Errno::ROFS)
         && rustix::fs::statvfs(directory).is_ok_and(|found| !found.f_flag.contains(StatVfsMountFlags::RDONLY))
-}
-
-/// Number of errors since the last `e2fsck`.
-fn ext4_errors(mount: &Mount) -> Option<u64> {
-    let (major, minor) = mount.device;
-    let disk = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
-    let count = Path::new("/sys/fs/ext4")
-        .join(disk.file_name()?)
-        .join("errors_count");
-    fs::read_to_string(count).ok()?.trim().parse().ok()
 }
 
 /// An error changes only the filesystem. An operator's `remount,ro` of this mount changes both.

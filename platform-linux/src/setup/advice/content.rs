@@ -19,19 +19,22 @@ const MDADM_SETTINGS: [&str; 4] = [
 pub(super) fn examine(options: &Options, findings: &mut Findings) {
     let (root, disks) = (&options.root, BTreeSet::from_iter(options.data_disks()));
     for disk in &disks {
-        let Some(folder) = root.disk(disk) else { continue };
+        let Some(device) = root.disk(disk) else { continue };
         let Some(head) = head::read(options, disk, findings) else {
             continue;
         };
         let (node, signature) = (disk.to_string_lossy(), Signature::of(&head));
         let mut about = findings.about(Topic::Activation);
-        if root.text(folder.join("dm/uuid")).starts_with("LVM-") {
+        if device
+            .text("dm/uuid")
+            .is_some_and(|uuid| uuid.starts_with("LVM-"))
+        {
             volume_group(root, "lvs", &node, &mut about);
         }
         match signature {
             Signature::Lvm => volume_group(root, "pvs", &node, &mut about),
             Signature::Raid => raid(root, &node, &mut about),
-            _ if root.has(folder.join("md")) => raid(root, &node, &mut about),
+            _ if device.has("md") => raid(root, &node, &mut about),
             _ => {}
         }
         let mut about = findings.about(Topic::Content);

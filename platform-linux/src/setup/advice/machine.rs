@@ -4,11 +4,11 @@ use std::path::Path;
 
 use ostrakon_core::format::ids::HostId;
 
-use crate::disk::stack::name;
 use crate::fence::FenceAgent;
 use crate::machine::host_id_from;
 use crate::runtime::RuntimeDir;
 use crate::setup::{Findings, Options, Topic};
+use crate::sys::inspect::name;
 use crate::sys::mount_table::MountTable;
 use crate::sys::root::Root;
 

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use crate::clock;
 use crate::disk::Stack;
-use crate::disk::stack::{is_under_multipath, name};
 use crate::fence::check_stall;
 use crate::setup::finding::About;
 use crate::setup::{Findings, Options, Topic};
+use crate::sys::block_device::BlockDevice;
+use crate::sys::inspect;
 use crate::untrusted::shell_line;
 
 /// Seconds in which tgt can drop a silent connection. No target is known to be faster.
@@ -27,27 +28,19 @@ fn devices(options: &Options) -> BTreeSet<PathBuf> {
         .collect()
 }
 
-/// The folders in sysfs of the lowest disks.
-fn lowest(options: &Options) -> BTreeSet<PathBuf> {
-    let folders = devices(options)
+/// The disks below all layers.
+fn lowest(options: &Options) -> BTreeSet<BlockDevice> {
+    let named = devices(options)
         .into_iter()
         .filter_map(|node| options.root.disk(node));
-    let disks = folders.flat_map(|folder| Stack::read(&folder).disks);
+    let disks = named.flat_map(|disk| Stack::read(disk.folder()).disks);
     disks
         .filter_map(|disk| options.root.disk_named(disk.name))
         .collect()
 }
 
-/// The folder with the settings of a disk's iSCSI session.
-fn session(disk: &Path) -> Option<PathBuf> {
-    let mut folders = disk
-        .ancestors()
-        .map(|above| above.join("iscsi_session").join(name(above)));
-    folders.find(|folder| folder.exists())
-}
-
 pub(in crate::setup) fn has_iscsi(options: &Options) -> bool {
-    lowest(options).iter().any(|disk| session(disk).is_some())
+    lowest(options).iter().any(|disk| disk.iscsi_session().is_some())
 }
 
 /// The time that the operator allows a write, in whole seconds.
@@ -58,18 +51,18 @@ fn seconds(options: &Options) -> u64 {
 pub(super) fn names(options: &Options, findings: &mut Findings) {
     let (root, mut about) = (&options.root, findings.about(Topic::DiskName));
     for node in devices(options) {
-        let Some(folder) = root.disk(&node) else { continue };
+        let Some(disk) = root.disk(&node) else { continue };
         let shown = node.display();
-        if is_under_multipath(&folder) {
+        if disk.multipath_above().is_some() {
             about.warn(
                 format!("{shown} is only one path of a multipath device"),
                 "Name the device in /dev/mapper that `multipath -l` shows for it",
             );
-        } else if name(&node) == name(&folder)
+        } else if inspect::name(&node) == disk.name()
             && let Some(link) = root
                 .entries("/dev/disk/by-id")
                 .iter()
-                .find(|link| root.disk(link).as_ref() == Some(&folder))
+                .find(|link| root.disk(link).as_ref() == Some(&disk))
         {
             about.warn(
                 format!("{shown} may be another disk after a reboot"),
@@ -80,16 +73,16 @@ pub(super) fn names(options: &Options, findings: &mut Findings) {
 }
 
 pub(super) fn connections(options: &Options, findings: &mut Findings) {
-    let (root, disks, mut about) = (&options.root, lowest(options), findings.about(Topic::Paths));
+    let (disks, mut about) = (lowest(options), findings.about(Topic::Paths));
     for disk in &disks {
-        let (name, state) = (name(disk), root.text(disk.join("device/state")));
+        let (name, state) = (disk.name(), disk.text("device/state").unwrap_or_default());
         if !["", "running", "live"].contains(&&*state) {
             about.warn(
                 format!("the path {name} is {state}, so a stop of the service may have this host fenced"),
                 "Repair the path before you move or stop the service",
             );
         }
-        if options.has_duties() && root.text(disk.join("queue/iostats")) == "0" {
+        if options.has_duties() && disk.says("queue/iostats", "0") {
             about.warn(
                 format!(
                     "the kernel counts no requests of {name}, so nobody can tell whether a write is under way"
@@ -103,7 +96,7 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
         {
             about.warn_error(why, "See docs/storage.md");
         }
-        if let Some(session) = session(disk) {
+        if let Some(session) = disk.iscsi_session() {
             iscsi(options, disk, &session, &mut about);
         }
     }
@@ -112,9 +105,9 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
     }
 }
 
-fn iscsi(options: &Options, disk: &Path, session: &Path, about: &mut About<'_>) {
-    let (root, name, limit) = (&options.root, name(disk), seconds(options));
-    let vendor = root.text(disk.join("device/vendor"));
+fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut About<'_>) {
+    let (root, name, limit) = (&options.root, disk.name(), seconds(options));
+    let vendor = disk.text("device/vendor").unwrap_or_default();
     let is_scst = vendor.starts_with("SCST");
     let drop_time = if is_scst || vendor == "LIO-ORG" {
         DROP_TIME_OF_LIO
@@ -133,7 +126,7 @@ fn iscsi(options: &Options, disk: &Path, session: &Path, about: &mut About<'_>) 
             "Use another target: see docs/storage.md#lost-paths",
         );
     }
-    if !is_under_multipath(disk) {
+    if disk.multipath_above().is_none() {
         return;
     }
     // With a watchdog, io-timeout must also outlast a change of paths.
@@ -160,7 +153,7 @@ fn iscsi(options: &Options, disk: &Path, session: &Path, about: &mut About<'_>) 
         );
     }
     let retries = root
-        .entries(disk.join("device/scsi_disk"))
+        .entries(disk.folder().join("device/scsi_disk"))
         .into_iter()
         .map(|each| each.join("max_retries"));
     for file in retries.filter(|file| root.text(file) == "0") {
@@ -177,7 +170,9 @@ fn iscsi(options: &Options, disk: &Path, session: &Path, about: &mut About<'_>) 
 /// A new login must wait for the writes of the old one. Only iscsid knows that time.
 pub(super) fn logins(options: &Options, findings: &mut Findings) {
     let (root, limit, mut about) = (&options.root, seconds(options), findings.about(Topic::Paths));
-    let sessions = lowest(options).into_iter().filter_map(|disk| session(&disk));
+    let sessions = lowest(options)
+        .into_iter()
+        .filter_map(|disk| disk.iscsi_session());
     for target in BTreeSet::from_iter(sessions.map(|session| root.text(session.join("targetname")))) {
         let node = ["--mode", "node", "--targetname", &target];
         let records = root.ask("iscsiadm", &node).unwrap_or_default();
@@ -208,7 +203,11 @@ pub(super) fn foreign_keys(options: &Options, findings: &mut Findings) {
             "reservation_key",
         )
     };
-    if options.is_scsi() && !keys().is_empty() && lowest(options).iter().any(|disk| is_under_multipath(disk))
+    if options.is_scsi()
+        && !keys().is_empty()
+        && lowest(options)
+            .iter()
+            .any(|disk| disk.multipath_above().is_some())
     {
         findings.about(Topic::Reservations).warn(
             "multipathd has a reservation_key, so it could register a barred host again",

@@ -106,7 +106,8 @@ fn shares() {
 #[test]
 fn a_data_disk_that_the_host_mounts_by_itself() {
     let host = Host::new();
-    host.sh("disk sdb1 sdb; disk sdc; multipath; link dev/disk/by-uuid/1f dev/sdb; says blkid 'a b'");
+    host.sh("disk sdb1 sdb; put sys/class/block/sdb1/partition 1");
+    host.sh("disk sdc; multipath; link dev/disk/by-uuid/1f dev/sdb; says blkid 'a b'");
     for (bad, good) in [
         (
             "/dev/sdb /srv xfs defaults 0 0",

@@ -1,0 +1,64 @@
+//! What kind of layer or disk a block device is.
+
+use std::path::PathBuf;
+
+use super::BlockDevice;
+use crate::sys::inspect;
+
+/// Names that LVM reserves for the parts of RAIDs, mirrors, thin pools, VDO pools and caches.
+const LVM_PARTS: [&str; 6] = ["_rimage", "_mimage", "_tdata", "_vdata", "_corig", "_wcorig"];
+
+impl BlockDevice {
+    /// Whether this is a multipath device of the device mapper.
+    pub(crate) fn is_multipath(&self) -> bool {
+        self.text("dm/uuid")
+            .is_some_and(|uuid| uuid.starts_with("mpath-"))
+    }
+
+    /// The multipath device of which this disk is one path.
+    pub(crate) fn multipath_above(&self) -> Option<Self> {
+        self.holders().find(Self::is_multipath)
+    }
+
+    /// Whether this is a path of NVMe over Fabrics.
+    pub(crate) fn is_on_fabric(&self) -> bool {
+        self.text("device/transport")
+            .is_some_and(|transport| transport != "pcie")
+    }
+
+    /// The folder with the state and the settings of this disk's iSCSI session.
+    pub(crate) fn iscsi_session(&self) -> Option<PathBuf> {
+        self.connection("iscsi_session")
+    }
+
+    /// The same for its remote port of Fibre Channel.
+    pub(crate) fn remote_port(&self) -> Option<PathBuf> {
+        self.connection("fc_remote_ports")
+    }
+
+    fn connection(&self, class: &str) -> Option<PathBuf> {
+        let mut folders = self
+            .0
+            .ancestors()
+            .map(|above| above.join(class).join(inspect::name(above)));
+        folders.find(|folder| inspect::exists(folder))
+    }
+
+    /// Whether each host has its own state for this layer: a cache, a map of blocks, or a list of the
+    /// mirrors that work.
+    pub(crate) fn is_private(&self) -> bool {
+        let has = |attribute, test: fn(&str) -> bool| self.text(attribute).is_some_and(|text| test(&text));
+        has("md/level", |level| !["raid0", "linear"].contains(&level))
+            || has("dm/name", |name| LVM_PARTS.iter().any(|part| name.contains(part)))
+            || self.backing_device().is_some()
+            || self.has("bcache/cache_mode")
+    }
+
+    /// Whether this layer may write although nobody uses it. Besides the private layers, these are a
+    /// `pvmove` of LVM, and a snapshot, which may be merging.
+    pub(crate) fn writes_by_itself(&self) -> bool {
+        // LVM joins group, volume and layer with dashes, and doubles each dash within them.
+        let name = self.text("dm/name").unwrap_or_default().replace("--", "_");
+        self.is_private() || name.contains("-pvmove") || name.split('-').nth(2) == Some("cow")
+    }
+}

@@ -1,0 +1,95 @@
+//! Tests with a folder in place of sysfs.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
+
+use super::*;
+
+impl BlockDevice {
+    fn write(&self, attribute: &str, value: impl AsRef<[u8]>) {
+        let file = self.0.join(attribute);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, [value.as_ref(), b"\n"].concat()).unwrap();
+    }
+
+    fn link_from(&self, folder: PathBuf, name: String) {
+        fs::create_dir_all(&folder).unwrap();
+        symlink(&self.0, folder.join(name)).unwrap();
+    }
+}
+
+impl Sysfs {
+    fn add(&self, name: &str, minor: u32, below: &[&BlockDevice]) -> BlockDevice {
+        let new = BlockDevice(self.0.join("devices").join(name));
+        new.write("dev", format!("8:{minor}"));
+        new.link_from(self.0.join("dev/block"), format!("8:{minor}"));
+        match name.contains('/') {
+            true => new.write("partition", "1"),
+            false => new.link_from(self.0.join("block"), new.name()),
+        }
+        for lower in below {
+            new.link_from(lower.0.join("holders"), new.name());
+            lower.link_from(new.0.join("slaves"), lower.name());
+        }
+        self.device((8, minor))
+    }
+}
+
+#[test]
+fn a_volume_on_a_partition_and_on_two_paths_is_walked_in_both_directions() {
+    let folder = tempfile::tempdir().unwrap();
+    let sys = Sysfs::at(folder.path());
+    let [a, b, disk, used, free] = [
+        ("sda", 0),
+        ("sdb", 1),
+        ("sdc", 2),
+        ("sdc/sdc1", 3),
+        ("sdc/sdc2", 4),
+    ]
+    .map(|(name, minor)| sys.add(name, minor, &[]));
+    let multipath = sys.add("dm-0", 5, &[&b, &a]);
+    multipath.write("dm/uuid", "mpath-1");
+    let volume = sys.add("dm-1", 6, &[&multipath, &used]);
+    let names = |all: Vec<BlockDevice>| Vec::from_iter(all.iter().map(BlockDevice::name)).join(" ");
+
+    assert_eq!(names(a.with_all_above()), "dm-1 dm-0 sda");
+    assert_eq!(disk.uppermost(), [(8, 4), (8, 6)].into());
+    assert!(volume.lies_on(&a) && volume.lies_on(&disk) && !volume.lies_on(&free) && !disk.lies_on(&used));
+    let carried = sys.numbers().filter(|&number| disk.carries(&[number].into()));
+    assert_eq!(
+        BTreeSet::from_iter(carried.map(|number| number.1)),
+        [2, 3, 4, 6].into()
+    );
+    assert_eq!(
+        [volume.below(), volume.paths(), multipath.paths()].map(names),
+        ["dm-0 sdc1", "", "sda sdb"]
+    );
+    assert_eq!(
+        (b.multipath_above(), used.multipath_above()),
+        (Some(multipath), None)
+    );
+    assert_eq!(sys.usual_folder(&used.whole()), folder.path().join("block/sdc"));
+
+    // A layer that is just vanishing must not hide the device below it.
+    fs::remove_dir_all(volume.folder()).unwrap();
+    assert_eq!(disk.uppermost(), [(8, 3), (8, 4)].into());
+}
+
+#[test]
+fn a_loop_device_is_found_whatever_the_name_of_its_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let (sys, node) = (
+        Sysfs::at(folder.path()),
+        folder.path().join(OsStr::from_bytes(b"M\xfcller ")),
+    );
+    if let Err(why) = mknodat(CWD, &node, FileType::BlockDevice, Mode::empty(), makedev(8, 1)) {
+        return ostrakon_harness::skipped::note("a loop device on a node", &why.to_string());
+    }
+    let [disk, _part, other, upper] = [("sda", 0), ("sda/sda1", 1), ("sdb", 2), ("loop0", 3)]
+        .map(|(name, minor)| sys.add(name, minor, &[]));
+    upper.write("loop/backing_file", node.as_os_str().as_bytes());
+    assert!(upper.is_private());
+    assert_eq!((sys.loops_on(&disk), sys.loops_on(&other)), (vec![upper], vec![]));
+}
