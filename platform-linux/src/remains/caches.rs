@@ -1,7 +1,6 @@
 //! Writes and drops the kernel's caches of disks and network filesystems, within a time limit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -15,8 +14,7 @@ use super::claims::{held, is_busy, open};
 use super::under_way::{self, Requests};
 use super::{names, writers};
 use crate::sys::block_device::{BlockDevice, Sysfs};
-use crate::sys::devices::{self, Device, name, numbers};
-use crate::sys::inspect;
+use crate::sys::devices::{self, Device, name};
 use crate::sys::{kernel, mounted};
 
 /// How long writes may take after the program has ended. Less than the mount waits for its platform
@@ -343,11 +341,7 @@ fn in_use() -> BTreeSet<Device> {
         .disks_of_each_btrfs()
         .filter(|disks| !disks.is_disjoint(&devices));
     devices.extend(BTreeSet::from_iter(members.flatten()));
-    let swaps = inspect::read_to_string("/proc/swaps").unwrap_or_default();
-    let swaps = swaps
-        .lines()
-        .filter_map(|line| inspect::metadata(line.split_whitespace().next()?).ok());
-    devices.extend(swaps.map(|swap| numbers(swap.rdev())));
+    devices.extend(mounted::swaps());
     devices
 }
 

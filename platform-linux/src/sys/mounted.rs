@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::devices::{Device, block_device};
 use super::inspect::{self, entries};
-use super::mount_table::{Mount, MountTable};
+use super::mount_table::{Mount, MountTable, unescape};
 
 /// Filesystems whose device number is not that of their disk, so the source in the mount table
 /// names the disk. The source of other types is not trusted: any user can mount a tmpfs with any
@@ -47,6 +47,22 @@ pub(crate) fn shares_in(table: &MountTable) -> BTreeSet<PathBuf> {
         .filter(counts)
         .map(|mount| mount.path.clone())
         .collect()
+}
+
+/// The devices that the kernel swaps to.
+pub(crate) fn swaps() -> BTreeSet<Device> {
+    swaps_in(&inspect::read("/proc/swaps").unwrap_or_default())
+        .filter_map(block_device)
+        .collect()
+}
+
+fn swaps_in(table: &[u8]) -> impl Iterator<Item = PathBuf> {
+    let lines = table
+        .split(|&byte| byte == b'\n')
+        .filter(|line| line.starts_with(b"/"));
+    lines
+        .filter_map(|line| line.split(|&byte| byte == b' ').next())
+        .map(unescape)
 }
 
 fn mounted_in(process: &Path, left_out: &[&str]) -> BTreeSet<Device> {
@@ -143,5 +159,11 @@ mod tests {
             .into_iter()
             .map(|path| path.into_os_string().into_encoded_bytes());
         assert_eq!(Vec::from_iter(paths), [b"/\xfc"]);
+    }
+
+    #[test]
+    fn a_swap_file_whose_path_is_not_utf8_hides_no_device() {
+        let table = b"Filename\tType\n/\xfc  file\t1\n/dev/a\\040b  partition\t1\n";
+        assert_eq!(swaps_in(table).nth(1), Some("/dev/a b".into()));
     }
 }
