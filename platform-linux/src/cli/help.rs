@@ -28,7 +28,7 @@ const RUN: &str = "\
 Run a service on exactly one host: the host that leads, and only while it leads.
 
 A service is a program, with its filesystems, addresses and checks. Describe it with these options, or with \
-the same words as keys in /etc/ostrakon/NAME.toml.
+the same words as keys in /etc/ostrakon/NAME.toml. With --on-exit leave, the exit code is that of PROGRAM.
 
 Try the same arguments with `ostrakon check` first. Details: `man ostrakon-run`, docs/services.md.";
 

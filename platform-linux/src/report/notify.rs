@@ -51,7 +51,9 @@ impl Notify {
         };
         let status = format!("STATUS={} {text}", description.event.replace('_', " "));
         let (text, tries) = match event {
-            Host(Notice::Silencing(_) | Notice::Host(..) | Notice::Successors(_)) => return,
+            Host(Notice::Silencing(_) | Notice::SetUp(_) | Notice::Host(..) | Notice::Successors(_)) => {
+                return;
+            }
             // Ready as soon as the volume was found. A server needs a quorum of hosts, and these
             // may boot only after this host is ready.
             Mount(Event::Started) => (format!("READY=1\n{status}"), READY_TRIES),

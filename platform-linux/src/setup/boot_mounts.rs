@@ -47,12 +47,16 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
 }
 
 /// Whether `source` is this disk, a partition of it, or a layer above it.
-fn is_on(root: &Root, source: &str, disk: &Path) -> bool {
+pub(super) fn is_on(root: &Root, source: &str, disk: &Path) -> bool {
     let tag = device_tag::split(source);
     let node = PathBuf::from(
         tag.as_ref()
             .map_or(source.to_owned(), |(tag, value)| device_tag::link(tag, value)),
     );
+    // The source of a bind mount may be on a share that hangs.
+    if !node.starts_with("/dev") {
+        return node == disk;
+    }
     match (root.disk(&node), root.disk(disk), tag) {
         (Some(upper), Some(lower), _) => upper.lies_on(&lower),
         // Without udev, only the disk knows its tags.

@@ -1,13 +1,14 @@
 //! Foresees what a start learns when it takes its port, its watchdog and its files.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ostrakon_core::format::ids::VolumeId;
 use rustix::fs::Access;
 
-use super::{Cause, Findings, Options, Setup, Topic, hold_port};
+use super::{Cause, Findings, Options, Setup, Topic, boot_mounts, hold_port};
 use crate::entropy;
 use crate::host::Watchdog;
+use crate::remains::{Left, OpenDevice};
 use crate::untrusted::shell_line;
 
 /// Whether ostrakon has mounted this volume here. That mount has the port and the watchdog.
@@ -86,6 +87,9 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
             .about(Topic::Program)
             .refuse_error(Cause::Host, why, "See docs/services.md");
     }
+    if !runs_here {
+        leftovers(options, volume, findings);
+    }
     let nearest = runtime.path().ancestors().find(|folder| folder.exists());
     let closed =
         || nearest.and_then(|folder| Some(format!("{}: {}", folder.display(), may_write(folder).err()?)));
@@ -98,6 +102,41 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
             format!("a mount cannot take its lock: {why}"),
             "Set OSTRAKON_RUNTIME_DIR to a folder that only this user can write to",
         );
+    }
+}
+
+/// A leadership needs free data disks, and so does a registration. A start also looks into other
+/// mount namespaces, and at the rest of a reserved disk.
+fn leftovers(options: &Options, volume: VolumeId, findings: &mut Findings) {
+    let (root, runtime, mut about) = (&options.root, options.runtime(), findings.about(Topic::Disk));
+    if let Some(note) = runtime.open_device(volume).filter(|_| options.is_scsi()) {
+        let why = Left::OpenDevice(OpenDevice::Noted(note)).before_registering();
+        about.refuse_error(
+            Cause::Unusable,
+            format!("--fence scsi: {why}"),
+            "Reboot this host",
+        );
+    }
+    for mount in root
+        .mounts()
+        .iter()
+        .filter(|mount| mount.source.starts_with("/dev"))
+    {
+        let is_mounted = |disk: &&PathBuf| boot_mounts::is_on(root, &mount.source.to_string_lossy(), disk);
+        let Some(disk) = options.named_disks.iter().flatten().find(is_mounted) else {
+            continue;
+        };
+        let text = format!(
+            "--disk {}: this host has mounted it at {}",
+            disk.display(),
+            mount.path.display()
+        );
+        let remedy = "Unmount it. If another host has served meanwhile, switch this host off instead";
+        if options.is_scsi() {
+            about.refuse(Cause::Unusable, text, remedy);
+        } else if options.has_duties() && !runtime.has_hooked() {
+            about.no_fail_over(text, remedy);
+        }
     }
 }
 

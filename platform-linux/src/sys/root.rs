@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustix::fs::Access;
 
 use super::block_device::{BlockDevice, Sysfs};
+use super::mount_table::MountTable;
 use super::{child, devices, inspect};
 
 /// How long a program may take to tell a fact. systemd gives up a request after 25 s.
@@ -91,6 +92,10 @@ impl Root {
         inspect::canonicalize(self.path("/sys/class/block").join(name))
             .ok()
             .map(BlockDevice::at)
+    }
+
+    pub(crate) fn mounts(&self) -> MountTable {
+        MountTable::of(&self.path("/proc/self")).unwrap_or_default()
     }
 
     pub(crate) fn program(&self, name: &str) -> Option<PathBuf> {

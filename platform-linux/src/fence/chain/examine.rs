@@ -76,6 +76,19 @@ impl Chain<'_> {
         TIME_DEFAULT.max(Duration::from_secs(sum.as_secs()))
     }
 
+    /// The addresses or names of the fence devices.
+    pub(crate) fn devices(&self) -> BTreeSet<String> {
+        let sections = self.sections().unwrap_or_else(|_| Sections::without_map());
+        let all = self.agents.iter().flat_map(|agent| {
+            sections
+                .of(agent)
+                .every_told()
+                .flat_map(|(_, told)| agent.pairs(&told))
+        });
+        all.filter_map(|pairs| keys::value(&pairs, "ip").map(str::to_owned))
+            .collect()
+    }
+
     /// What may keep a fence from working within `time_max`.
     pub(crate) fn doubts(&self, time_max: Duration) -> Vec<Doubt> {
         let mut doubts = Vec::new();

@@ -97,12 +97,46 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut About<'_>) {
             );
         }
     }
+    let is_rescued =
+        options.filesystems().iter().any(|each| each.device == node) || calls(options, "rescue-journal");
+    if calls(options, "mount") && !is_rescued {
+        about.warn(
+            format!("a command of the service mounts {node}, which can discard its journal"),
+            format!(
+                "Use --filesystem, or run `{}` before the mount",
+                shell_line(&["ostrakon", "rescue-journal", node])
+            ),
+        );
+    }
+    if let Some(tool) = ["e2fsck", "fsck.ext4", "fsck"]
+        .into_iter()
+        .find(|tool| calls(options, tool))
+    {
+        about.warn(
+            format!("the service runs {tool}, which empties the journal of {node} even if its replay fails"),
+            "Remove that command, and let the kernel replay the journal",
+        );
+    }
     if options.root.program("debugfs").is_none() {
         about.warn(
             format!("debugfs is missing, so the journal of {node} cannot be rescued"),
             "Install the package e2fsprogs",
         );
     }
+}
+
+/// Whether the command line of the program or of a hook has this word. Scripts are not read.
+fn calls(options: &Options, command: &str) -> bool {
+    let program = options
+        .service
+        .iter()
+        .flat_map(|service| &service.command)
+        .filter_map(|word| word.to_str());
+    let lines = program
+        .chain(options.on_elected.as_deref())
+        .chain(options.on_deposed.as_deref());
+    let mut words = lines.flat_map(|line| line.split([' ', '\t', '\n', ';', '&', '|', '(']));
+    words.any(|word| word.rsplit('/').next() == Some(command))
 }
 
 /// `report` is the command of LVM that knows this kind of device.

@@ -1,15 +1,15 @@
 //! The machine as a whole: its address, identity and clock, and whether it can stand still.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use ostrakon_core::format::ids::HostId;
 
-use crate::fence::FenceAgent;
+use crate::fence::{Chain, FenceAgent};
 use crate::machine::host_id_from;
 use crate::runtime::RuntimeDir;
-use crate::setup::{Findings, Options, Topic};
+use crate::setup::{Findings, Options, Setup, Topic};
 use crate::sys::inspect::name;
-use crate::sys::mount_table::MountTable;
 use crate::sys::root::Root;
 
 /// The kernel's NFS client takes no port below this one.
@@ -39,10 +39,6 @@ const HARDWARE_AGENTS: [&str; 6] = [
     "fence_wti",
 ];
 
-pub(super) fn mounts(root: &Root) -> MountTable {
-    MountTable::of(&root.path("/proc/self")).unwrap_or_default()
-}
-
 pub(super) fn network(options: &Options, findings: &mut Findings) {
     let Some(addr) = options.server_addr else { return };
     let mut about = findings.about(Topic::Port);
@@ -68,11 +64,23 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
     if host_id_from(&root.path("/etc/machine-id")) == HostId(0) {
         about.warn("/etc/machine-id has no id, so this host cannot tell that an earlier leader ran before its reboot", "Run `systemd-machine-id-setup`");
     }
+    // The host of such containers has both folders.
+    if root.has("/proc/vz") && !root.has("/proc/bc") {
+        about.warn(
+            "OpenVZ makes up boot ids, so a restart of this container looks like a reboot",
+            "Run the voter outside the container",
+        );
+    }
     let is_container = ["/run/.containerenv", "/.dockerenv", "/run/systemd/container"]
         .iter()
         .any(|sign| root.has(sign));
     let locks = RuntimeDir::default_dir().path().join("ostrakon");
-    if is_container && !mounts(root).iter().any(|mount| mount.path == locks) {
+    if is_container
+        && !root
+            .mounts()
+            .iter()
+            .any(|mount| mount.path == locks && mount.kind == "tmpfs")
+    {
         about.warn(
             "this container has its own folder for locks, so each restart of a leader needs a fence",
             format!(
@@ -215,13 +223,32 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
     }
 }
 
+pub(super) fn name_service(setup: &Setup, findings: &mut Findings) {
+    let (agents, hosts) = (setup.options.agents(), setup.options.root.text("/etc/hosts"));
+    let known = hosts
+        .lines()
+        .flat_map(|line| line.split('#').take(1))
+        .flat_map(str::split_whitespace);
+    for device in Chain::new(&agents, setup.map.as_ref()).devices() {
+        let is_address = device.contains(':') || device.parse::<Ipv4Addr>().is_ok();
+        if !is_address && !known.clone().any(|name| name.eq_ignore_ascii_case(&device)) {
+            findings.about(Topic::FenceMap).warn(
+                format!("a fence through {device} fails while DNS does"),
+                "Write its IP address after ip=, or add the name to /etc/hosts on all hosts",
+            );
+        }
+    }
+}
+
 pub(super) fn passwords(options: &Options, findings: &mut Findings) {
     let agents = options.agents();
     let Some(agent) = agents.iter().find(|agent| IPMI_AGENTS.contains(&agent.name())) else {
         return;
     };
     let hiding = ["1", "2", "noaccess", "invisible", "ptraceable"].map(|how| format!("hidepid={how}"));
-    if !mounts(&options.root)
+    if !options
+        .root
+        .mounts()
         .iter()
         .any(|mount| mount.path == Path::new("/proc") && hiding.iter().any(|how| mount.filesystem_has(how)))
     {

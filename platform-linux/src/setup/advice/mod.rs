@@ -38,6 +38,7 @@ pub(super) fn from_inquiries(setup: &Setup, findings: &mut Findings) {
         machine::virtualization(options, findings);
         machine::sleep(options, findings);
         machine::watchdog(options, findings);
+        machine::name_service(setup, findings);
         machine::passwords(options, findings);
         surroundings::rights(setup, findings);
         surroundings::tools(options, findings);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::machine::mounts;
 use crate::clock::std_duration;
 use crate::fence::Reach;
 use crate::program::service::Launch;
@@ -165,7 +164,7 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
     if !options.has_duties() {
         return;
     }
-    let (table, mut about) = (mounts(&options.root), findings.about(Topic::Shares));
+    let (table, mut about) = (options.root.mounts(), findings.about(Topic::Shares));
     let shares = mounted::shares_in(&table);
     for share in table.iter().filter(|mount| shares.contains(&mount.path)) {
         let path = share.path.display();

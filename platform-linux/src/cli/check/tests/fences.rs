@@ -22,6 +22,7 @@ fn each_host_of_the_map_is_asked_for() {
     host.expect(true, "good fence_status: 192.0.2.3 is on", MAPPED);
     for (finding, spoil) in [
         ("refusal fence_map: --fence-map", "chmod 644 map"),
+        ("warning fence_map: DNS", "echo '* ip=pdu.invalid' >>map"),
         ("blocks fence_status: lacks this host", "map ''"),
         ("warning fence_status: no other host", "sed -i /^192/d map"),
         ("blocks fence_status: no status of 127", "sed -i s/0a/1a/ map"),

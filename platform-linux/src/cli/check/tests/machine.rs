@@ -1,8 +1,6 @@
 //! The machine, its port and its files.
 
 use super::*;
-use crate::disk::Access;
-use crate::offline::Volume;
 use crate::runtime::RuntimeDir;
 
 const LEASE: &str = "--fence lease";
@@ -20,7 +18,8 @@ fn settings_of_the_machine() {
             "put etc/machine-id uninitialized",
             "printf %032d 1 >etc/machine-id",
         ),
-        ("warning machine: container", "touch .dockerenv", &shared),
+        ("warning machine: OpenVZ", "mkdir -p proc/vz", "mkdir proc/bc"),
+        ("warning machine: folder for locks", "touch .dockerenv", &shared),
         (
             "warning machine: sleep.target",
             "mkdir -p run/systemd/system etc/systemd/system; put sys/power/state mem",
@@ -71,12 +70,7 @@ fn address_and_port() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let line = format!("--server-addr {}", taken.local_addr().unwrap());
     host.expect(true, "refusal port: has this port", &line);
-    let volume = Volume::open(&host.path("dev/sda"), Access::Read)
-        .unwrap()
-        .state()
-        .volume;
-    let runtime = host.options("").runtime();
-    let _own_mount = runtime.lock(volume, crate::entropy::rid()).unwrap();
+    let _own_mount = host.lock();
     host.expect(false, "refusal port: has this port", &line);
 }
 

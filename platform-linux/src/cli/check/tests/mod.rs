@@ -11,7 +11,10 @@ use std::process::Command;
 use clap::Parser;
 
 use super::*;
+use crate::disk::Access;
+use crate::offline::Volume;
 use crate::offline::format::{FormatOptions, format};
+use crate::runtime::MountLock;
 use crate::setup::Options;
 use crate::sys::root::Root;
 
@@ -86,6 +89,15 @@ impl Host {
             .iter_mut()
             .for_each(|service| service.name = Some("pg".to_owned()));
         options
+    }
+
+    /// The lock of a mount that runs on this host.
+    fn lock(&self) -> MountLock {
+        let volume = Volume::open(&self.path("dev/sda"), Access::Read).unwrap();
+        self.options("")
+            .runtime()
+            .lock(volume.state().volume, crate::entropy::rid())
+            .unwrap()
     }
 
     /// `finding` is a level, a topic, and words of the text or remedy.

@@ -154,3 +154,26 @@ fn a_program_that_needs_namespaces() {
     }
     assert!(!is_refused(SERVICE, false));
 }
+
+/// Capabilities belong to a thread, so other tests keep theirs.
+#[test]
+fn a_user_without_the_rights_of_root() {
+    let host = Host::new();
+    let without_rights = move || {
+        let mut rights = rustix::thread::capabilities(None).unwrap();
+        rights.effective = rustix::thread::CapabilitySet::empty();
+        rustix::thread::set_capabilities(None, rights).unwrap();
+        host.differs("warning rights: no namespaces", "[-- true|--unit a]");
+        host.differs(
+            "warning rights: CAP_SYS_PTRACE",
+            "--disk [@/dev/sdb|none] -- true",
+        );
+        host.changes(
+            "refusal volume: cannot write",
+            SERVICE,
+            "chmod 400 dev/sda",
+            "chmod 600 dev/sda",
+        );
+    };
+    std::thread::spawn(without_rights).join().unwrap();
+}

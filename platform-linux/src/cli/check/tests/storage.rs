@@ -117,6 +117,14 @@ fn features_of_a_real_ext4() {
         );
     }
     host.changes("warning content: e2fsprogs", SERVICE, ":", "program debugfs :");
+    host.differs(
+        "warning content: discard its journal",
+        "--disk @/dev/sdb --on-elected '[|ostrakon rescue-journal a &&] mount a b'",
+    );
+    host.differs(
+        "warning content: runs e2fsck",
+        "--disk @/dev/sdb -- sh -c '[/sbin/e2fsck -p a;|] b'",
+    );
     let queue = r#"put etc/multipath.conf 'no_path_retry "queue"\nqueue_without_daemon yes'"#;
     host.changes("warning content: fsync", SERVICE, ":", queue);
     host.differs(
@@ -183,4 +191,26 @@ fn what_else_a_data_disk_holds() {
     ] {
         host.changes(finding, SERVICE, spoil, mend);
     }
+}
+
+#[test]
+fn a_data_disk_that_is_not_free() {
+    let (host, scsi) = (Host::new(), "--fence scsi --disk @/dev/sdb");
+    let mount = |disk| format!("put proc/self/mountinfo '2 1 8:0 / /srv rw - xfs /dev/{disk} rw'");
+    host.changes(
+        "blocks disk: mounted it at /srv",
+        SERVICE,
+        &mount("sdb"),
+        &mount("sdc"),
+    );
+    host.changes(
+        "refusal disk: mounted it at /srv",
+        scsi,
+        &mount("sdb"),
+        &mount("sdc"),
+    );
+    let lock = host.lock();
+    lock.note_open_device();
+    lock.remove();
+    host.differs("refusal disk: left a device open", "--fence [scsi|lease]");
 }
