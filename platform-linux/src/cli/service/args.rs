@@ -1,8 +1,10 @@
 //! The options of `ostrakon run` that describe a service.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
+use clap::ValueEnum;
+use clap::builder::{PossibleValue, TypedValueParser};
 use ostrakon_core::platform::time;
 
 use super::file::ServiceFile;
@@ -120,12 +122,37 @@ pub(in crate::cli) struct Args {
     /// new leader then fences this host.
     #[arg(long, value_name = "MS", value_parser = milliseconds(0))]
     stop_timeout_ms: Option<u64>,
-    /// The signal that asks PROGRAM to end
-    #[arg(long, value_name = "SIGNAL", default_value = "TERM")]
+    /// Any signal that asks PROGRAM to end, usually one of these
+    #[arg(long, value_name = "SIGNAL", default_value = "TERM", value_parser = SignalParser)]
     stop_signal: AnySignal,
     /// The program and its arguments
     #[arg(last = true, num_args = 1.., value_name = "PROGRAM")]
     pub(in crate::cli) command: Vec<OsString>,
+}
+
+/// Takes any signal, and offers the usual ones to the help and to completions.
+#[derive(Clone)]
+struct SignalParser;
+
+impl TypedValueParser for SignalParser {
+    type Value = AnySignal;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        option: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<AnySignal, clap::Error> {
+        str::parse::<AnySignal>.parse_ref(command, option, value)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(
+            StopSignal::value_variants()
+                .iter()
+                .filter_map(ValueEnum::to_possible_value),
+        ))
+    }
 }
 
 const fn ms(time: Duration) -> u64 {
