@@ -35,24 +35,38 @@ pub(in crate::fence) struct Call {
 
 impl Call {
     /// Switches the host off. `Ok` means that the agent confirmed it.
-    pub(in crate::fence) fn fence(&self, limit: Duration) -> Result<(), AgentError> {
+    pub(in crate::fence) fn fence(&self, limit: Duration) -> Result<(), String> {
+        let (agent, begun) = (&self.agent, Instant::now());
+        let result = self.switch_off(limit);
+        let (victim, need) = (self.host.addr.ip(), agent.time_needed(&self.pairs));
+        if let Some(left) = agent.learned.interrupted.judge(victim, begun, need, &result) {
+            return Err(format!(
+                "{agent} says \"already off\" after a try that was interrupted, and the victim may still run. That \
+                 answer counts in {} s. Give the agent more time, with --fence-timeout-ms or its own parameters",
+                left.as_secs() + 1
+            ));
+        }
+        result.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn switch_off(&self, limit: Duration) -> Result<Output, AgentError> {
         let agent = &self.agent;
         if agent.input == Input::Environment {
             let mut command = agent.command();
             command.envs(script_environment(self.volume, &self.host, &self.pairs));
-            return agent.run_command(command, "", limit).map(drop);
+            return agent.run_command(command, "", limit);
         }
         match (agent.kind(), agent.metadata()) {
             (Kind::Sbd, _) => self.fence_by_sbd(limit),
-            (_, Some(_)) => self.run(&[("action", "off")], limit).map(drop),
+            (_, Some(_)) => self.run(&[("action", "off")], limit),
             // This agent may know no other action than the one that the operator has chosen.
-            (_, None) => self.run(&[], limit).map(drop),
+            (_, None) => self.run(&[], limit),
         }
     }
 
     /// `fence_sbd` calls a host off as soon as its slot has a message, also one of an interrupted or
     /// failed try. Only a message of this try counts, and a cycle always sends one.
-    fn fence_by_sbd(&self, limit: Duration) -> Result<(), AgentError> {
+    fn fence_by_sbd(&self, limit: Duration) -> Result<Output, AgentError> {
         let begun = Instant::now();
         // With its default, the agent would interrupt itself after 30 s.
         let seconds = (limit.as_secs() + 1).to_string();
@@ -64,11 +78,11 @@ impl Call {
             let output = self.run(&[patience], limit)?;
             let says = |bytes, words| String::from_utf8_lossy(bytes).contains(words);
             if says(&output.stdout, "Powered OFF") && !says(&output.stderr, "ERROR") {
-                return Ok(());
+                return Ok(output);
             }
         }
         let cycle = [("action", "reboot"), ("method", "cycle"), patience];
-        self.run(&cycle, limit.saturating_sub(begun.elapsed())).map(drop)
+        self.run(&cycle, limit.saturating_sub(begun.elapsed()))
     }
 
     fn reboots(&self) -> bool {

@@ -2,6 +2,7 @@
 //! from stdin, a script reads its environment. Exit code 0 means that the victim is off.
 
 mod actions;
+mod interrupted;
 mod kind;
 mod metadata;
 mod parameters;
@@ -21,6 +22,7 @@ use super::keys::is_secret;
 use super::params::{Pairs, pair_for_all};
 use crate::sys::child::{self, Output};
 use crate::untrusted::printable;
+use interrupted::Interrupted;
 use kind::Kind;
 use metadata::Metadata;
 
@@ -36,6 +38,9 @@ const METADATA_TIME_MAX: Duration = Duration::from_secs(15);
 /// An agent imports the library of ClusterLabs within this many bytes.
 const HEAD_BYTES: u64 = 8192;
 
+/// Programs that run the rest of their command line as it is.
+const LAUNCHERS: [&str; 7] = ["doas", "env", "ip", "nice", "python3", "sudo", "timeout"];
+
 /// The key by which an agent names its section of the map.
 const SECTION: &str = "section";
 
@@ -46,7 +51,7 @@ pub struct FenceAgent {
     arguments: Vec<String>,
     parameters: Pairs,
     input: Input,
-    described: Described,
+    learned: Arc<Learned>,
 }
 
 /// Where a program reads its parameters.
@@ -56,17 +61,20 @@ enum Input {
     Environment,
 }
 
-/// The agent's metadata, once it was asked. That does not make it another agent.
-#[derive(Clone, Default, Debug)]
-struct Described(Arc<OnceLock<Option<Metadata>>>);
+/// What the runs of an agent have shown. That does not make it another agent.
+#[derive(Default, Debug)]
+struct Learned {
+    metadata: OnceLock<Option<Metadata>>,
+    interrupted: Interrupted,
+}
 
-impl PartialEq for Described {
+impl PartialEq for Learned {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Described {}
+impl Eq for Learned {}
 
 /// What a confirmation of an agent says about the victim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -175,7 +183,7 @@ impl FenceAgent {
             parameters,
             arguments,
             input: Input::Lines,
-            described: Described::default(),
+            learned: Arc::default(),
         })
     }
 
@@ -187,16 +195,26 @@ impl FenceAgent {
             parameters: Pairs::new(),
             arguments: words.collect(),
             input: Input::Environment,
-            described: Described::default(),
+            learned: Arc::default(),
         })
     }
 
     /// The name of the program. For a line such as `sudo fence_apc`, that of the agent.
     pub(crate) fn name(&self) -> &str {
-        let wrapped = self.arguments.last().map(|word| file_name(word));
+        let wrapped = self.launched().first().or(self.arguments.last());
         wrapped
+            .map(|word| file_name(word))
             .filter(|name| name.starts_with(PREFIX))
             .unwrap_or(file_name(&self.program))
+    }
+
+    /// The agent and its options, if the program only launches it.
+    fn launched(&self) -> &[String] {
+        let is_agent = |word: &String| file_name(word).starts_with(PREFIX) && !word.contains('=');
+        match self.arguments.iter().position(is_agent) {
+            Some(at) if LAUNCHERS.contains(&file_name(&self.program)) => &self.arguments[at..],
+            _ => &[],
+        }
     }
 
     /// The name of this agent's section in the map.
@@ -217,13 +235,18 @@ impl FenceAgent {
             String::from_utf8_lossy(&head).contains("\nfrom fencing import")
         };
         self.input == Input::Lines
-            && self.arguments.is_empty()
-            && (self.name().starts_with(PREFIX) || self.find().is_some_and(uses_library))
+            && match self.launched() {
+                [agent] => find(agent).is_some_and(uses_library),
+                _ => {
+                    self.arguments.is_empty()
+                        && (self.name().starts_with(PREFIX) || find(&self.program).is_some_and(uses_library))
+                }
+            }
     }
 
     /// Asks the agent at the first call.
     fn metadata(&self) -> Option<&Metadata> {
-        let cell = &self.described.0;
+        let cell = &self.learned.metadata;
         if cell.get().is_none() && self.is_standard() {
             let output = child::run(self.command(), "action=metadata\n", METADATA_TIME_MAX).ok()?;
             let _ = cell.set(Metadata::parse(&String::from_utf8_lossy(&output.stdout)));
@@ -259,7 +282,7 @@ impl FenceAgent {
     /// Checks that the program exists, and that its success means that a victim is silent. Asks a
     /// ClusterLabs agent for its metadata.
     pub fn check(&self) -> Result<(), String> {
-        if self.is_own() || self.find().is_some() {
+        if self.is_own() || find(&self.program).is_some() {
             return self.check_kind();
         }
         Err(format!(
@@ -280,17 +303,6 @@ impl FenceAgent {
 
     fn is_own(&self) -> bool {
         self.program == "ostrakon"
-    }
-
-    fn find(&self) -> Option<PathBuf> {
-        let executable = |path: &Path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok();
-        if self.program.contains('/') {
-            return Some(PathBuf::from(&self.program)).filter(|path| executable(path));
-        }
-        let folders = std::env::var_os("PATH")?;
-        std::env::split_paths(&folders)
-            .map(|folder| folder.join(&self.program))
-            .find(|path| executable(path))
     }
 
     fn command(&self) -> Command {
@@ -343,6 +355,17 @@ fn without_values(mut said: String, input: &str) -> String {
         .split(" / ")
         .filter(|line| !line.contains("unknown option 'ostrakon_"));
     Vec::from_iter(lines).join(" / ")
+}
+
+fn find(program: &str) -> Option<PathBuf> {
+    let executable = |path: &Path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok();
+    if program.contains('/') {
+        return Some(PathBuf::from(program)).filter(|path| executable(path));
+    }
+    let folders = std::env::var_os("PATH")?;
+    std::env::split_paths(&folders)
+        .map(|folder| folder.join(program))
+        .find(|path| executable(path))
 }
 
 fn file_name(path: &str) -> &str {

@@ -17,6 +17,9 @@ const OVH_SECONDS: u64 = 150;
 /// Longest time in a parameter that is believed, in seconds.
 const SECONDS_MAX: u64 = 3600;
 
+/// With each of these values, an agent takes a flag for given.
+const FLAG_VALUES: [&str; 8] = ["1", "yes", "on", "true", "0", "no", "off", "false"];
+
 impl FenceAgent {
     /// The operator's parameters. The victim's line wins against `*`, and `*` against the command
     /// line, under every alias.
@@ -44,6 +47,16 @@ impl FenceAgent {
         if self.kind() == Kind::Switch && keys::value(&pairs, "action") == Some("reboot") {
             return Err(format!(
                 "action=reboot: {self} would connect a victim again that still runs. Leave it out for this agent"
+            ));
+        }
+        let only_prints = |key: &&str| {
+            keys::value(&pairs, key).is_some_and(|value| FLAG_VALUES.contains(&&*value.to_lowercase()))
+                && self.metadata().is_some_and(|metadata| metadata.has(key))
+        };
+        if let Some(key) = ["help", "version"].into_iter().find(only_prints) {
+            return Err(format!(
+                "{key}=: {self} would only print its {key}, and confirm without a fence. Remove it, or write the \
+                 parameter's full name, such as snmp_version="
             ));
         }
         Ok(pairs)

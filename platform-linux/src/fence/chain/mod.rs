@@ -114,7 +114,7 @@ impl<'a> Chain<'a> {
             let left = time_max.saturating_sub(begun.elapsed());
             match call.fence(left.mul_f64(need(&call).div_duration_f64(needs))) {
                 Ok(()) => return Some(call),
-                Err(error) => failures.push(error.to_string()),
+                Err(why) => failures.push(why),
             }
             needs -= need(&call);
             let section = sections.of(&call.agent);

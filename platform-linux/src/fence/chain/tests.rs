@@ -265,3 +265,56 @@ fn every_host_of_the_map_is_tried_with_every_agent() {
     assert!(can_fence("10.0.0.1:8").unwrap_err().contains("plug of this host"));
     assert_eq!(rack.log().len(), 2);
 }
+
+#[test]
+fn no_agent_or_script_confirms_the_order_of_an_interrupted_try() {
+    for (first, second, confirms) in [
+        ("kill -9 $$", "Already OFF", false),
+        ("exit 124", "Already OFF", false),
+        ("echo Connection timed out >&2; exit 1", "Already OFF", false),
+        ("kill -9 $$", "Powered OFF", true),
+        ("exit 1", "Already OFF", true),
+    ] {
+        for name in ["fence_x", "wrapper", "script"] {
+            let body = format!("[ -e sent ] && exec echo Success: {second}; touch sent; {first}");
+            let mut rack = Rack::new("*").agent(name, POWER, &body);
+            if name == "script" {
+                rack.means.agents[0] = FenceAgent::parse_script(&rack.means.agents[0].to_string()).unwrap();
+            }
+            assert_eq!(
+                [rack.fences(), rack.fences()],
+                [false, confirms],
+                "{name}: {first}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_parameter_with_which_an_agent_only_prints_is_refused() {
+    for pair in ["version=1", "Help=No"] {
+        let rack = || Rack::new(&format!("* {pair}"));
+        assert!(rack().agent("home_made", "", "").fences());
+        let rack = rack().agent("fence_x", &with_parameters(&["help", "version"]), "");
+        rack.expect_refusal("would only print");
+        assert!(!rack.fences());
+    }
+}
+
+#[test]
+fn an_agent_behind_a_launcher_is_the_same_agent() {
+    for (body, calls) in [
+        (
+            "exit\nfrom fencing import *",
+            &["action=off plug=2", "action=on plug=2"][..],
+        ),
+        ("", &["plug=2 action=reboot method=onoff"]),
+    ] {
+        let mut rack = Rack::new("10.0.0.2 plug=2 action=reboot").agent("fence_x", POWER, body);
+        rack.means.agents[0] = FenceAgent::parse(&format!("env A=1 {}", rack.means.agents[0])).unwrap();
+        assert!(rack.fences());
+        assert_eq!(rack.log(), calls);
+    }
+    let with_options = FenceAgent::parse("env fence_scsi -o off").unwrap();
+    assert!(with_options.check().unwrap_err().contains("is no fence"));
+}

@@ -1,0 +1,94 @@
+//! Remembers the tries that an agent has not finished. An agent may give its order first, and then
+//! wait for the effect. The next try finds the order, and says "already off" while the victim runs.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::AgentError;
+use crate::sys::child::Output;
+
+/// The time of an agent that does not tell its own. It may call `fence_sbd`.
+const UNKNOWN_NEED: Duration = Duration::from_secs(180);
+
+/// Exit codes of `timeout`, and of a shell whose command got SIGKILL or SIGTERM.
+const CUT_SHORT: [i32; 3] = [124, 128 + 9, 128 + 15];
+
+/// For each victim, when its last interrupted try would have ended.
+#[derive(Default, Debug)]
+pub(super) struct Interrupted(Mutex<BTreeMap<IpAddr, Instant>>);
+
+impl Interrupted {
+    /// Takes note of the result of a try. For a confirmation that comes too early, returns the time
+    /// until it counts.
+    pub(super) fn judge(
+        &self,
+        victim: IpAddr,
+        begun: Instant,
+        need: Option<Duration>,
+        result: &Result<Output, AgentError>,
+    ) -> Option<Duration> {
+        let mut ends = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        ends.retain(|_, end| *end > begun);
+        match result {
+            Ok(output) if says_already_off(output) => return ends.get(&victim).map(|&end| end - begun),
+            Ok(_) => ends.remove(&victim),
+            Err(error) if is_interruption(error) => ends.insert(victim, begun + need.unwrap_or(UNKNOWN_NEED)),
+            Err(_) => None,
+        };
+        None
+    }
+}
+
+fn says_already_off(output: &Output) -> bool {
+    let says = |bytes| {
+        String::from_utf8_lossy(bytes)
+            .to_lowercase()
+            .contains("already off")
+    };
+    says(&output.stdout) || says(&output.stderr)
+}
+
+fn is_interruption(error: &AgentError) -> bool {
+    match error {
+        AgentError::TimedOut { .. } => true,
+        // The library of ClusterLabs has a time limit of its own for the commands that it runs.
+        AgentError::Refused { status, stderr, .. } => {
+            status.code().is_none_or(|code| CUT_SHORT.contains(&code)) || stderr.contains("timed out")
+        }
+        AgentError::Start { .. } => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_doubt_is_about_one_victim_and_ends_with_the_time_of_the_agent() {
+        let (tries, start, need) = (Interrupted::default(), Instant::now(), Duration::from_secs(90));
+        let judge = |host, second, result| {
+            let begun = start + Duration::from_secs(second);
+            tries
+                .judge([10, 0, 0, host].into(), begun, Some(need), result)
+                .map(|left| left.as_secs())
+        };
+        let killed = Err(AgentError::TimedOut {
+            agent: String::new(),
+            limit: need / 3,
+            stderr: String::new(),
+        });
+        let already = Ok(Output {
+            status: None,
+            stdout: b"Success: Already OFF\n".to_vec(),
+            stderr: Vec::new(),
+        });
+        judge(1, 0, &killed);
+        assert_eq!(judge(2, 31, &already), None);
+        assert_eq!(
+            [31, 89, 90].map(|second| judge(1, second, &already)),
+            [Some(59), Some(1), None]
+        );
+    }
+}
