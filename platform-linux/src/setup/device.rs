@@ -25,6 +25,9 @@ const ASK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 pub(super) const FIND_DISK: &str =
     "If `lsblk` shows the disk, and only its name is missing, run `udevadm trigger --subsystem-match=block`";
 
+/// The remedy for a lease on a driver that never gives up.
+const NO_SETTING: &str = "No setting changes that. Give --watchdog too, or use a fence agent without a lease";
+
 impl Setup {
     /// Opens the volume in its own thread, so that a device that hangs is reported. `None` if the
     /// caller no longer `waits`.
@@ -70,6 +73,7 @@ impl Setup {
             sysfs(options, &mut findings);
             layers(&options.device, stack, &mut findings);
             write_time(options, stack, &mut findings);
+            data_disks_under_lease(options, &mut findings);
             write_caches(options, stack, &mut findings);
         }
         findings
@@ -236,10 +240,38 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     });
 }
 
+/// A write to a data disk can outlive a lease too, and that disk may have another driver.
+fn data_disks_under_lease(options: &Options, findings: &mut Findings) {
+    if !options.is_lease_alone() {
+        return;
+    }
+    let mut about = findings.about(Topic::WriteTime);
+    for device in options
+        .named_disks
+        .iter()
+        .flatten()
+        .filter_map(|node| options.root.disk(node))
+    {
+        let stack = Stack::read(device.folder());
+        let on = |disk: &Disk| format!("the data disk {}: {}", disk.name, disk.patience());
+        if let Some(disk) = stack.disks.iter().find(|disk| disk.never_gives_up()) {
+            about.refuse(
+                Cause::Host,
+                format!("--fence lease cannot hold on {}", on(disk)),
+                NO_SETTING,
+            );
+        } else if let Some(disk) = stack.slower_than(options.io_timeout).or(stack.unknown_driver()) {
+            about.warn(
+                format!("--fence lease may not hold on {}", on(disk)),
+                "Limit the time of a write to --io-timeout-ms, or give --watchdog too",
+            );
+        }
+    }
+}
+
 fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
     if stack.disks.iter().any(Disk::never_gives_up) {
-        return "No setting changes that. Give --watchdog too, or use a fence agent without a lease"
-            .to_owned();
+        return NO_SETTING.to_owned();
     }
     if stack.disks.iter().any(|disk| disk.needs_long_waits) {
         return "Do not shorten the time-outs of iSCSI with multipath: see docs/storage.md#lost-paths. Give --watchdog \

@@ -214,3 +214,16 @@ fn a_data_disk_that_is_not_free() {
     lock.remove();
     host.differs("refusal disk: left a device open", "--fence [scsi|lease]");
 }
+
+#[test]
+fn a_lease_examines_the_drivers_of_data_disks() {
+    let host = Host::new();
+    host.sh("disk rbd0; disk vdb; disk nvme0n1");
+    for (finding, disks) in [
+        ("refusal write_time: data disk", "[rbd0|nvme0n1]"),
+        ("refusal write_time: data disk", "rbd0 [|--watchdog @/w]"),
+        ("warning write_time: data disk", "[vdb|nvme0n1]"),
+    ] {
+        host.differs(finding, &format!("--fence lease --disk @/dev/{disks} -- true"));
+    }
+}
