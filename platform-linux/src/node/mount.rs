@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::format::{FenceParam, LogEntry};
 use ostrakon_core::platform::event::{Event, Unmounted};
 
 use super::claim::claim;
@@ -52,7 +52,8 @@ impl Node {
         self.lasting.has_mounted = true;
         let means = host.means.as_ref();
         notices.extend(means.and_then(Means::missing_line).map(Notice::NotInMap));
-        self.join_placement(id, &notices)?;
+        let param = host.config.voter.map(|voter| voter.fence_param);
+        self.join_placement(id, param.unwrap_or_default(), &notices)?;
         self.drive(host, &notices, barrier)
     }
 
@@ -122,7 +123,12 @@ impl Node {
 
     /// Lets this host take part in the placement of its service, if it has one. Every voter
     /// compares its write time with those of the others.
-    fn join_placement(&mut self, volume: VolumeId, notices: &[Notice]) -> Result<(), Failure> {
+    fn join_placement(
+        &mut self,
+        volume: VolumeId,
+        param: FenceParam,
+        notices: &[Notice],
+    ) -> Result<(), Failure> {
         let options = &self.setup.options;
         if let (Some(addr), None) = (options.server_addr, &self.lasting.write_times) {
             self.lasting.write_times = Some(WriteTimes::new(
@@ -139,7 +145,7 @@ impl Node {
                 .lasting
                 .member
                 .insert(member.map_err(failed("cannot watch the links"))?);
-            member.introduce(profile(options), examination(self.setup.clone()));
+            member.introduce(profile(options), examination(self.setup.clone(), param));
         }
         if let Some(member) = &mut self.lasting.member {
             for notice in notices {

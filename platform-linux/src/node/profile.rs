@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ostrakon_core::format::{FenceParam, LogEntry};
+
 use crate::clock;
 use crate::disk::Access;
 use crate::fence::published;
@@ -30,7 +32,8 @@ pub(super) fn profile(options: &Options) -> Profile {
     }
 }
 
-pub(super) fn examination(setup: Setup) -> Examination {
+/// `param` is what this host publishes for its fence.
+pub(super) fn examination(setup: Setup, param: FenceParam) -> Examination {
     Examination(Arc::new(move |scope| {
         let volume =
             (scope == Scope::HostAndFence).then(|| Volume::open(&setup.options.device, Access::Read));
@@ -47,6 +50,21 @@ pub(super) fn examination(setup: Setup) -> Examination {
             .obstacles(leader.as_ref())
             .into_iter()
             .map(|finding| finding.text)
+            .chain(leader.and_then(|leader| lacks_means(&setup.options, param, &leader)))
             .collect()
     }))
+}
+
+/// Why a host without agents cannot silence this leader, which has no lease.
+fn lacks_means(options: &Options, param: FenceParam, leader: &LogEntry) -> Option<String> {
+    let why = match options.is_scsi() {
+        _ if !options.agents().is_empty() => return None,
+        true if leader.fence_param == param => return None,
+        true => "it has not reserved the same disks",
+        false => "it has no lease, and this host has no agent",
+    };
+    Some(format!(
+        "this host cannot fence the leader at {}: {why}",
+        leader.addr
+    ))
 }

@@ -176,6 +176,14 @@ fn all_hosts_learn_that_a_standby_cannot_fence_the_leader() {
 }
 
 #[test]
+fn a_host_with_a_lease_alone_is_no_successor_of_a_leader_without_one() {
+    let pair = Pair::new(["", "fence = 'lease'\nfence-map = []"]);
+    let [_a, mut b] = pair.start();
+    b.wait("unfit");
+    pair.expect("a", &["status", "--require-successor"], 6, "it has no lease");
+}
+
+#[test]
 fn a_drill_visits_each_host_and_fences_only_with_consent() {
     let pair = Pair::new(["", ""]);
     let [mut a, mut b] = pair.start();

@@ -9,6 +9,7 @@ use ostrakon_core::platform::time;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::commands::ARRIVAL_TIME;
 use super::file::FOLDER;
 use crate::cli::{Exit, show};
 use crate::clock;
@@ -124,6 +125,11 @@ fn repeat(view: View, look: impl Fn() -> Result<Option<Status>, Exit>) -> Result
 }
 
 fn ask(cluster: &Cluster, view: View) -> Result<Option<Status>, Exit> {
+    if view.requires_successor {
+        cluster.await_edition(ARRIVAL_TIME, |edition| {
+            !edition.successors(cluster.quorum.get()).is_empty()
+        })?;
+    }
     let edition = cluster.await_edition(EXAMINATION_TIME, |edition| {
         !view.requires_successor || edition.annex.profiles.values().all(|host| !host.examines)
     })?;
