@@ -6,7 +6,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::wire::{RequestId, Status};
 use ostrakon_core::mount::{Leadership, Mount, Platform, Remains};
 use ostrakon_core::platform::disk::DiskRequest;
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
 use ostrakon_core::platform::time::Instant;
@@ -95,6 +95,10 @@ impl Platform for Port<'_> {
 
     fn tell(&mut self, event: Event) {
         self.refuse_to_spin();
+        assert!(
+            !matches!(event, Event::Fault(Fault::ClockWentBack | Fault::RidInUse)),
+            "{event:?}, but all clocks go forward and all rids differ"
+        );
         if let Event::Answered { id, status, .. } = event {
             self.end.answers.push((id, status));
         }
