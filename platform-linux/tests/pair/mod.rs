@@ -208,6 +208,9 @@ fn a_drill_finds_a_plug_that_is_not_the_hosts() {
         1,
         "confirmed, but b still answers",
     );
+    pair.write("map", pair.read("map").lines().nth(1).unwrap());
+    pair.expect("b", &["drill", "--fence", "a", "--yes"], 3, "no line for");
+    pair.expect("b", &["status"], 0, "on a for");
 }
 
 #[test]

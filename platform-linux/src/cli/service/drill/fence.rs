@@ -8,6 +8,7 @@ use ostrakon_core::platform::time::Duration;
 
 use super::{Drill, RETURN_TIME, say, seconds};
 use crate::cli::service::commands::{choose, find};
+use crate::cli::service::status;
 use crate::cli::{Exit, options_of};
 use crate::disk::Access;
 use crate::entropy;
@@ -83,11 +84,11 @@ impl<'a> Target<'a> {
         })?;
         let means = self.setup.means(volume.state().volume, entropy::rid());
         let means = means.ok_or_else(|| refused("this host has no server-addr".to_owned()))?;
-        if edition.bulletin.directives.maintenance {
-            return Err(refused("the service is in maintenance".to_owned()));
-        }
+        // A move interrupts the service, so all that can be known is checked before it.
+        means.chain().can_fence(&means.own, &victim).map_err(refused)?;
+        check_calm(&edition.bulletin).map_err(refused)?;
         if id == edition.bulletin.leader {
-            let heir = choose(&edition.bulletin, None).map_err(refused)?;
+            let heir = fit_heir(edition).map_err(refused)?;
             drill
                 .move_to(&edition.bulletin.hosts[&heir].node)?
                 .map_err(refused)?;
@@ -101,6 +102,7 @@ impl<'a> Target<'a> {
             .filter(is_ready);
         drill.go_on()?;
         let before = before.ok_or_else(|| refused("a host has come or gone during the drill".to_owned()))?;
+        check_calm(&before.bulletin).map_err(refused)?;
         let is_confirmed = switch_off(&means, victim, node);
         let has_answered = drill.cluster.await_edition(SILENCE_TIME, |_| false)?.is_some();
         // Asked anew, because a leader that has died meanwhile leaves its last edition behind.
@@ -119,6 +121,28 @@ impl<'a> Target<'a> {
             .map(say)
             .map_err(|why| Exit::Failed.because(printable(why)))
     }
+}
+
+/// Refuses while somebody works on the service, or while it may go to the victim.
+fn check_calm(bulletin: &Bulletin) -> Result<(), String> {
+    if bulletin.directives.maintenance {
+        Err("the service is in maintenance".to_owned())
+    } else if let Some(host) = bulletin.mounted_by_hand() {
+        Err(status::hand_mount(host))
+    } else if bulletin.heir().is_some() {
+        Err("the service is about to move".to_owned())
+    } else if !status::works(bulletin) {
+        Err("the service does not work".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+/// The best other host that has found no fault in itself.
+fn fit_heir(edition: &Edition) -> Result<MountId, String> {
+    let mut fit = edition.bulletin.clone();
+    fit.hosts.retain(|&id, _| edition.unfit(id).is_none());
+    choose(&fit, None)
 }
 
 /// What the fence would know of this host if it had led.
@@ -189,6 +213,37 @@ fn judge(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_host_is_fenced_during_work_or_a_move() {
+        let refusal = |change: fn(&mut Bulletin)| {
+            let mut bulletin = Bulletin::default();
+            bulletin.hosts.extend([0, 1].map(|id| (id, Default::default())));
+            change(&mut bulletin);
+            check_calm(&bulletin).unwrap_err()
+        };
+        assert!(refusal(|_| {}).contains("does not work"));
+        assert!(refusal(|it| it.directives.maintenance = true).contains("maintenance"));
+        assert!(refusal(|it| it.target = Some(1)).contains("about to move"));
+        assert!(refusal(|it| it.hosts.entry(1).or_default().mounted_by_hand = true).contains("mount"));
+    }
+
+    #[test]
+    fn the_service_leaves_the_victim_only_for_a_fit_host() {
+        let mut edition = Edition {
+            bulletin: Bulletin::default(),
+            annex: Default::default(),
+        };
+        edition
+            .bulletin
+            .hosts
+            .extend([0, 1, 2].map(|id| (id, Default::default())));
+        for id in [1, 2] {
+            assert_eq!(fit_heir(&edition), Ok(id));
+            edition.annex.profiles.entry(id).or_default().unfit = Some("no disk".to_owned());
+        }
+        assert!(fit_heir(&edition).is_err());
+    }
 
     #[test]
     fn only_a_confirmed_fence_that_silences_its_victim_alone_passes() {
