@@ -92,6 +92,7 @@ impl Filesystem {
         let before = self.number_at_directory();
         let failed = |why: &str| format!("{} cannot be mounted: {why}", self.device);
         let words = self.mount_command();
+        // The steward limits the time of the whole preparation.
         let mount = quiet(&words[0]).args(&words[1..]).output();
         let mount = mount.map_err(|error| format!("{} cannot be run: {error}", words[0]))?;
         if !mount.status.success() {

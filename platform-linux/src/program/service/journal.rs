@@ -151,6 +151,7 @@ fn rescue(device: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Has no time limit of its own, because that of the mount covers it.
 fn mark_for_recovery(device: &str) -> Result<(), String> {
     quiet("debugfs")
         .args(["-wn", "-R", "feature needs_recovery", device])

@@ -73,10 +73,14 @@ impl Launch {
 
     /// Kills the processes of a unit, and keeps systemd from starting them again.
     pub(super) fn kill_unit(&self) {
+        /// systemd gives up a request after 25 s.
+        const REQUEST_TIME: Duration = Duration::from_secs(30);
         let Self::Unit(unit) = self else { return };
         for verb in [["stop", "--no-block"], ["kill", "--signal=KILL"]] {
             // The hook stops the unit again, and judges what is left.
-            let _ = quiet("systemctl").args(verb).args(["--", unit]).status();
+            let mut systemctl = quiet("systemctl");
+            systemctl.args(verb).args(["--", unit]);
+            let _ = crate::sys::child::status(systemctl, REQUEST_TIME, || false);
         }
     }
 
