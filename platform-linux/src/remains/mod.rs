@@ -45,7 +45,7 @@ pub use hook::unmount;
 pub(crate) use hook::{DueHook, HookOf};
 pub(crate) use left::Left;
 pub use names::restore_link;
-pub(crate) use proof::{Occasion, prove};
+pub(crate) use proof::{Occasion, prove, user_of_units};
 
 /// The reason why an OCF resource may still run.
 pub(crate) const AGENT_NOT_STOPPED: &str = "the resource agent has not confirmed its stop";

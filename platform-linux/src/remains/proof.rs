@@ -123,6 +123,11 @@ pub(crate) fn prove(footprint: &Footprint<'_>, occasion: Occasion) -> Result<(),
     prove_with(footprint, occasion, &ThisHost)
 }
 
+/// The check before a registration that neither writes nor waits for W. Alone, it proves nothing.
+pub(crate) fn user_of_units(footprint: &Footprint<'_>) -> Option<Left> {
+    Check::UnitUsers.run(footprint, &ThisHost, Instant::now())
+}
+
 pub(super) fn prove_with(
     footprint: &Footprint<'_>,
     occasion: Occasion,

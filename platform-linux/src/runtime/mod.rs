@@ -189,7 +189,13 @@ impl RuntimeDir {
     /// A note of this kind about a disk, by a hash of the disk's name. Its folder is made if it
     /// does not exist.
     pub(crate) fn disk_note(&self, kind: &str, hash: u64) -> io::Result<PathBuf> {
-        Ok(make_own(self.0.join("ostrakon"))?.join(format!("{kind}-{hash:016x}")))
+        make_own(self.0.join("ostrakon"))?;
+        Ok(self.disk_note_path(kind, hash))
+    }
+
+    /// The same path, for a reader. It makes no folder.
+    pub(crate) fn disk_note_path(&self, kind: &str, hash: u64) -> PathBuf {
+        self.0.join(format!("ostrakon/{kind}-{hash:016x}"))
     }
 
     /// Notes that a leader is silent for good. An operator or a fence agent has confirmed it.

@@ -5,7 +5,7 @@
 //! | rules, service, fences, device | yes | yes | what a take-over needs |
 //! | port, watchdog, files | takes them | foresees that | has them |
 //! | status of hosts | its own, later | all | the leader's |
-//! | advice | from settings | all | none |
+//! | advice | from settings | all | tools |
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
@@ -98,6 +98,8 @@ impl Setup {
             service::examine(options, service, &mut findings);
         }
         device::examine_data_disks(options, &mut findings);
+        rehearsal::mounted_disks(options, &mut findings);
+        advice::tools(options, &mut findings);
         let mut disks = options.data_disks();
         disks.retain(|disk| options.root.disk(disk).is_some());
         for disk in disks.iter().chain([&options.device]) {

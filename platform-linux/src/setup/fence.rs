@@ -60,6 +60,11 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
             Volatile::Refused => covered.volatile_unit(limit),
         }
     });
+    judge_reservations(volatile, findings);
+}
+
+/// `volatile` describes a disk that may forget a fence.
+fn judge_reservations(volatile: Result<Option<String>, String>, findings: &mut Findings) {
     let mut about = findings.about(Topic::Reservations);
     match volatile {
         Ok(None) => about.good("a reservation can cover each disk"),
@@ -77,5 +82,22 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
             format!("--fence scsi: {why}"),
             "See docs/reservations.md",
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_may_forget_a_fence_is_refused() {
+        let refusal = |volatile| {
+            let mut findings = Findings::default();
+            judge_reservations(Ok(volatile), &mut findings);
+            findings.accept().err()
+        };
+        let refused = refusal(Some("sda may forget".to_owned())).unwrap();
+        assert!(refused.cause == Cause::Options && refused.why.contains("scsi:volatile"));
+        assert!(refusal(None).is_none());
     }
 }

@@ -7,6 +7,7 @@ use rustix::fs::Access;
 
 use super::{Cause, Findings, Options, Setup, Topic, boot_mounts, hold_port};
 use crate::entropy;
+use crate::fence::Covered;
 use crate::host::Watchdog;
 use crate::remains::{Left, OpenDevice};
 use crate::untrusted::shell_line;
@@ -87,9 +88,6 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
             .about(Topic::Program)
             .refuse_error(Cause::Host, why, "See docs/services.md");
     }
-    if !runs_here {
-        leftovers(options, volume, findings);
-    }
     let nearest = runtime.path().ancestors().find(|folder| folder.exists());
     let closed =
         || nearest.and_then(|folder| Some(format!("{}: {}", folder.display(), may_write(folder).err()?)));
@@ -103,20 +101,38 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
             "Set OSTRAKON_RUNTIME_DIR to a folder that only this user can write to",
         );
     }
+    if !runs_here {
+        if options.is_scsi() {
+            registration(options, volume, findings);
+        }
+        mounted_disks(options, findings);
+    }
 }
 
-/// A leadership needs free data disks, and so does a registration. A start also looks into other
-/// mount namespaces, and at the rest of a reserved disk.
-fn leftovers(options: &Options, volume: VolumeId, findings: &mut Findings) {
-    let (root, runtime, mut about) = (&options.root, options.runtime(), findings.about(Topic::Disk));
-    if let Some(note) = runtime.open_device(volume).filter(|_| options.is_scsi()) {
-        let why = Left::OpenDevice(OpenDevice::Noted(note)).before_registering();
-        about.refuse_error(
-            Cause::Unusable,
-            format!("--fence scsi: {why}"),
-            "Reboot this host",
-        );
+/// What would keep this host from registering, as far as it can tell without a write.
+fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
+    let (runtime, mut about) = (options.runtime(), findings.about(Topic::Disk));
+    let mut refuse =
+        |cause, why| about.refuse_error(cause, format!("--fence scsi: {why}"), "Reboot this host");
+    // Disks that cannot be covered have their own finding.
+    let covered = Covered::find(&options.device, &options.disks()).ok();
+    if let Some(covered) = &covered
+        && let Err(why) = covered.foresee_assignment(&runtime, volume)
+    {
+        refuse(Cause::Host, why);
     }
+    let open = runtime
+        .open_device(volume)
+        .map(|note| Left::OpenDevice(OpenDevice::Noted(note)));
+    for left in open.into_iter().chain(covered.as_ref().and_then(Covered::user)) {
+        refuse(Cause::Unusable, left.before_registering());
+    }
+}
+
+/// A leadership needs free data disks. This looks only at the mount table, because an exclusive open
+/// could spoil a take-over at the same moment.
+pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
+    let (root, runtime, mut about) = (&options.root, options.runtime(), findings.about(Topic::Disk));
     for mount in root
         .mounts()
         .iter()

@@ -15,6 +15,9 @@ use crate::remains::{self, Disks, Footprint, Left, Occasion, OpenDevice, Units};
 use crate::runtime::RuntimeDir;
 use crate::sys::devices::{self, Device};
 
+/// The kind of note that names the volume of a unit.
+const OWNER_NOTE: &str = "disk";
+
 /// The logical units below the volume and the data disks.
 #[derive(Debug)]
 pub struct Covered {
@@ -73,24 +76,31 @@ impl Covered {
     /// If a unit belongs to another volume, or an error of the system.
     pub fn assign(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
         for unit in &self.units {
-            let note = runtime.disk_note("disk", key::hash(&unit.id));
+            let note = runtime.disk_note(OWNER_NOTE, key::hash(&unit.id));
             let note = note.map_err(|error| error.to_string())?;
             let owner = match std::os::unix::fs::symlink(volume.to_string(), &note) {
                 Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
                 _ => std::fs::read_link(&note),
             };
             let owner = owner.map_err(|error| format!("{}: {error}", note.display()))?;
-            if owner != Path::new(&volume.to_string()) {
-                return Err(format!(
-                    "the volume {} has used {} on this host; expected disks that belong to one volume. Use another \
-                     disk. If nothing of that volume runs any more, remove {}",
-                    owner.display(),
-                    unit.top.name(),
-                    note.display()
-                ));
-            }
+            check_owner(unit, &note, &owner, volume)?;
         }
         Ok(())
+    }
+
+    /// What [`assign`](Self::assign) would refuse. Notes nothing.
+    pub(crate) fn foresee_assignment(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
+        self.units.iter().try_for_each(|unit| {
+            let note = runtime.disk_note_path(OWNER_NOTE, key::hash(&unit.id));
+            std::fs::read_link(&note).map_or(Ok(()), |owner| check_owner(unit, &note, &owner, volume))
+        })
+    }
+
+    /// A user of the units that would keep a new mount from registering.
+    pub(crate) fn user(&self) -> Option<Left> {
+        self.with_footprint(false, Duration::ZERO, |footprint| {
+            remains::user_of_units(&footprint)
+        })
     }
 
     /// Describes what could still write to the units if this host registered now. Call this when no
@@ -112,6 +122,23 @@ impl Covered {
         open_device: Option<OpenDevice>,
         write_time_max: Duration,
     ) -> Result<(), Left> {
+        self.with_footprint(has_claim, write_time_max, |footprint| {
+            remains::prove(
+                &Footprint {
+                    open_device,
+                    ..footprint
+                },
+                Occasion::Registering,
+            )
+        })
+    }
+
+    fn with_footprint<T>(
+        &self,
+        has_claim: bool,
+        write_time_max: Duration,
+        examine: impl FnOnce(Footprint<'_>) -> T,
+    ) -> T {
         let (volume, data) = (&self.devices[0], Disks::Named(self.devices[1..].to_vec()));
         let footprint = Footprint {
             more_disks: vec![volume.clone()],
@@ -119,11 +146,23 @@ impl Covered {
                 covered: self,
                 has_claim,
             }),
-            open_device,
             ..Footprint::on(volume, &data, write_time_max)
         };
-        remains::prove(&footprint, Occasion::Registering)
+        examine(footprint)
     }
+}
+
+fn check_owner(unit: &Layout, note: &Path, owner: &Path, volume: VolumeId) -> Result<(), String> {
+    if owner == Path::new(&volume.to_string()) {
+        return Ok(());
+    }
+    Err(format!(
+        "the volume {} has used {} on this host; expected disks that belong to one volume. Use another \
+         disk. If nothing of that volume runs any more, remove {}",
+        owner.display(),
+        unit.top.name(),
+        note.display()
+    ))
 }
 
 /// The units, without the volume if this mount has claimed it.

@@ -460,9 +460,12 @@ fn a_disk_belongs_to_one_volume() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = RuntimeDir::at(folder.path());
     let (_, Reservation { covered, .. }) = San::new().mount(0);
+    assert_eq!(covered.foresee_assignment(&runtime, VolumeId([2; 16])), Ok(()));
     for (volume, is_accepted) in [(1, true), (2, false), (1, true)] {
+        let foreseen = covered.foresee_assignment(&runtime, VolumeId([volume; 16]));
         let assigned = covered.assign(&runtime, VolumeId([volume; 16]));
         assert_eq!(assigned.is_ok(), is_accepted, "{assigned:?}");
+        assert_eq!(foreseen, assigned);
     }
 }
 
@@ -481,8 +484,10 @@ fn a_host_does_not_register_while_a_process_can_write_to_a_data_disk() {
     let open = File::options().write(true).open(&disk.path).unwrap();
     let mut writer = Command::new("sleep").arg("60").stdout(open).spawn().unwrap();
     let left = covered.remains(true, Duration::ZERO);
+    let foreseen = covered.user();
     writer.kill().unwrap();
     writer.wait().unwrap();
+    assert!(foreseen.is_some_and(|left| left.to_string().contains("open for writing")));
     assert!(left.is_some_and(|left| left.contains("open for writing")));
 }
 

@@ -12,7 +12,7 @@ mod paths;
 mod surroundings;
 
 pub(super) use paths::has_iscsi;
-pub(super) use surroundings::rivals;
+pub(super) use surroundings::{rivals, tools};
 
 use super::{Findings, Options, Setup};
 
@@ -42,6 +42,7 @@ pub(super) fn from_inquiries(setup: &Setup, findings: &mut Findings) {
         machine::passwords(options, findings);
         surroundings::rights(setup, findings);
         surroundings::tools(options, findings);
+        surroundings::commands(options, findings);
         surroundings::health(options, findings);
         surroundings::shares(options, findings);
         surroundings::stop_time(options, findings);

@@ -50,27 +50,34 @@ pub(super) fn rights(setup: &Setup, findings: &mut Findings) {
     }
 }
 
-pub(super) fn tools(options: &Options, findings: &mut Findings) {
-    let service = options.service.as_ref();
-    let (mounts, mut about) = (!options.filesystems().is_empty(), findings.about(Topic::Program));
-    let on_host = mounts && options.unit().is_some();
-    for (is_needed, tool, package) in [
-        (mounts, "mount", "mount"),
-        (
-            service.is_some_and(|service| service.user.is_some() || service.group.is_some()),
-            "setpriv",
-            "util-linux",
-        ),
-        (on_host, "findmnt", "util-linux"),
-        (on_host, "fuser", "psmisc"),
-    ] {
-        if is_needed && options.root.program(tool).is_none() {
+/// The programs that mount and unmount the filesystems.
+pub(in crate::setup) fn tools(options: &Options, findings: &mut Findings) {
+    if options.filesystems().is_empty() {
+        return;
+    }
+    let (lacks, mut about) = (
+        |tool| options.root.program(tool).is_none(),
+        findings.about(Topic::Program),
+    );
+    if lacks("mount") {
+        about.no_fail_over(
+            "mount is missing, and the start of the service needs it",
+            "Install the package mount",
+        );
+    }
+    for (tool, package) in [("findmnt", "util-linux"), ("fuser", "psmisc")] {
+        if options.unit().is_some() && lacks(tool) {
             about.warn(
-                format!("{tool} is missing, and the start or stop of the service needs it"),
+                format!("{tool} is missing, and the stop of the service needs it"),
                 format!("Install the package {package}"),
             );
         }
     }
+}
+
+/// The command lines of the operator.
+pub(super) fn commands(options: &Options, findings: &mut Findings) {
+    let (service, mut about) = (options.service.as_ref(), findings.about(Topic::Program));
     let hooks = [
         ("--on-elected", &options.on_elected),
         ("--on-deposed", &options.on_deposed),

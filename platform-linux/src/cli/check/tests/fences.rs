@@ -47,7 +47,7 @@ fn each_host_of_the_map_is_asked_for() {
 #[test]
 fn a_standby_finds_what_would_keep_it_from_taking_over() {
     let host = Host::new();
-    let all = format!("agent fence_mock; program served :; rm -f dev/sdb; disk sdb; {GOOD_MAP}");
+    let all = format!("agent fence_mock; program served :; rm -rf dev/sdb proc; disk sdb; {GOOD_MAP}");
     let (setup, _) = Setup::examine(
         host.sh(&all)
             .options(&format!("{MAPPED} --disk @/dev/sdb -- @/sbin/served")),
@@ -57,6 +57,10 @@ fn a_standby_finds_what_would_keep_it_from_taking_over() {
     for (topic, spoil) in [
         (Topic::Program, "rm sbin/served"),
         (Topic::Disk, "rm dev/sdb"),
+        (
+            Topic::Disk,
+            "put proc/self/mountinfo '2 1 8:0 / /srv rw - xfs /dev/sdb rw'",
+        ),
         (Topic::Disk, ": >dev/sdb"),
         (Topic::FenceStatus, "sed -i /0b/d map"),
         (Topic::FenceStatus, "sed -i s/0b/1b/ map"),
@@ -136,6 +140,11 @@ fn a_watchdog_is_examined_without_opening_it() {
         &write("reset due"),
         &write("quiet now"),
     );
+    let other_mount = std::fs::File::open(host.path(&note)).unwrap();
+    other_mount.lock().unwrap();
+    host.expect(true, "refusal watchdog: busy", WATCHED);
+    other_mount.unlock().unwrap();
+    host.expect(false, "refusal watchdog: ", WATCHED);
     let systemd =
         |time| format!(r"says systemctl 'WatchdogDevice=/dev/watchdog3\nRebootWatchdogUSec={time}'");
     host.changes(

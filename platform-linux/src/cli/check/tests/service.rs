@@ -45,8 +45,8 @@ fn the_parts_that_the_options_name() {
     ] {
         host.differs(finding, line);
     }
-    for tool in ["mount", "setpriv", "findmnt", "fuser"] {
-        let finding = format!("warning program: {tool} is missing");
+    for (level, tool) in [("blocks", "mount"), ("warning", "findmnt"), ("warning", "fuser")] {
+        let finding = format!("{level} program: {tool} is missing");
         host.changes(
             &finding,
             "--filesystem /a=/b --user root --unit a",
@@ -153,6 +153,9 @@ fn a_program_that_needs_namespaces() {
         assert!(is_refused(line, false) && !is_refused(line, true), "{line}");
     }
     assert!(!is_refused(SERVICE, false));
+    let (mut findings, failure) = (Findings::default(), Err(std::io::ErrorKind::OutOfMemory.into()));
+    crate::setup::judge_namespaces(&host.options(SERVICE), &failure, &mut findings);
+    assert!(findings.accept().unwrap_err().why.contains("cannot make"));
 }
 
 /// Capabilities belong to a thread, so other tests keep theirs.
