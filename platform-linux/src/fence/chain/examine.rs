@@ -38,16 +38,21 @@ impl Chain<'_> {
         let unread = sections
             .iter()
             .filter(is_unread)
-            .find_map(|section| section.begins);
-        if unread.is_none() || self.agents.is_empty() {
+            .find(|section| section.begins.is_some());
+        let Some(unread) = unread.filter(|_| !self.agents.is_empty()) else {
             return Ok(());
-        }
+        };
+        let lines = unread
+            .name()
+            .map_or("the lines that begin here".to_owned(), |name| {
+                format!("the lines of the unknown section {name:?}")
+            });
         let names = Vec::from_iter(self.agents.iter().map(|agent| format!("[{}]", agent.section())));
         let why = format!(
-            "no agent reads the lines that begin here; expected them after {}. Move or remove them",
+            "no agent reads {lines}; expected them after {}. Move or remove them",
             names.join(" or ")
         );
-        Err(self.at(unread, &why))
+        Err(self.at(unread.begins, &why))
     }
 
     /// Refuses two hosts that differ only in parameters which this agent ignores.
@@ -125,8 +130,47 @@ impl Chain<'_> {
                     .iter()
                     .flat_map(|section| self.unknown_keys(&sections, section)),
             );
+            doubts.extend(
+                self.agents
+                    .iter()
+                    .filter_map(|agent| self.long_delay(&sections, agent, time_max)),
+            );
+            doubts.extend(
+                sections
+                    .iter()
+                    .filter_map(|section| self.shared_device(&sections, section)),
+            );
         }
         doubts
+    }
+
+    fn long_delay(&self, sections: &Sections, agent: &FenceAgent, time_max: Duration) -> Option<Doubt> {
+        sections.of(agent).every_told().find_map(|(line, told)| {
+            let seconds: u64 = keys::value(&agent.pairs(&told).ok()?, "delay")?.parse().ok()?;
+            let why = format!(
+                "{agent} cannot fence: it waits for delay={seconds}, but is killed after {} ms",
+                time_max.as_millis()
+            );
+            (agent.reads("delay") && Duration::from_secs(seconds) >= time_max).then(|| Doubt {
+                text: self.at(line, &why),
+                remedy: "Shorten the delay, or raise --fence-timeout-ms",
+            })
+        })
+    }
+
+    /// Two kinds of agents seldom talk to one device.
+    fn shared_device(&self, sections: &Sections, section: &Section) -> Option<Doubt> {
+        section.every_told().find_map(|(line, told)| {
+            let mut keys = told.pairs().map(|(key, _)| keys::canonical(key));
+            let key = keys.find(|key| key == "ip" || keys::is_secret(key))?;
+            let mut readers = self.readers(sections, section).filter(|agent| agent.reads(&key));
+            let first = readers.next()?;
+            let second = readers.find(|agent| agent.name() != first.name())?;
+            Some(Doubt {
+                text: self.at(line, &format!("{first} and {second} get the same {key}=")),
+                remedy: "If they use different devices, give each a section: see docs/fences.md#several-agents",
+            })
+        })
     }
 
     fn unknown_keys(&self, sections: &Sections, section: &Section) -> Vec<Doubt> {

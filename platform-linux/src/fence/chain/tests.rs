@@ -318,3 +318,25 @@ fn an_agent_behind_a_launcher_is_the_same_agent() {
     let with_options = FenceAgent::parse("env fence_scsi -o off").unwrap();
     assert!(with_options.check().unwrap_err().contains("is no fence"));
 }
+
+#[test]
+fn a_delay_without_time_and_one_login_for_two_agents_are_doubted() {
+    for (words, bad, good) in [
+        ("cannot fence", "* delay=60", "* delay=10"),
+        (
+            "the same password=",
+            "* passwd=1",
+            "* passwd=1\n[pdu]\n* passwd=2",
+        ),
+    ] {
+        let is_doubted = |map| {
+            let rack = Rack::new(map).agent("bmc", "", "").agent("pdu", "", "");
+            let doubts = rack.means.chain().doubts(LONG);
+            doubts.iter().any(|doubt| doubt.text.contains(words))
+        };
+        assert_eq!([bad, good].map(is_doubted), [true, false], "{words}");
+    }
+    Rack::new("[pud]\n*")
+        .agent("pdu", "", "")
+        .expect_refusal("unknown section \"pud\"");
+}

@@ -177,7 +177,7 @@ impl Who {
             let found = text.split_once('=').map_or(text, |(key, _)| key);
             format!(
                 "{found:?}: expected an address as in --server-addr, a rid of 16 hexadecimal digits, param:TEXT, *, or \
-                 [AGENT] alone in its line. A comment begins with #"
+                 [AGENT] alone in its line. For a host, write its IP address and not its name. A comment begins with #"
             )
         })
     }
