@@ -155,10 +155,12 @@ impl Steer<WithStore<Board>> for WriteTimes {
         let settles = mount.settling_time(now) > self.own;
         let answer = self.answered.take().and_then(|id| decode(mount.answer(id)));
         let serves = matches!(mount.connected_to(), Some((_, None)));
+        // A server that stops empties its register before its own connection ends.
+        let knows_voters = serves && mount.service().service.bulletin().leader == mount.rid().value();
         let register = mount.service().service.register();
         // If this server dies in its wait for a predecessor, the next one must wait too.
         register.own = self.longer.filter(|_| settles).unwrap_or(self.own);
-        if let Some(longest) = serves.then(|| register.longest()).or(answer) {
+        if let Some(longest) = knows_voters.then(|| register.longest()).or(answer) {
             self.longer = Some(longest).filter(|&time| time > self.own);
         }
         self.save();
