@@ -24,6 +24,9 @@ pub(crate) struct Profile {
     /// The first reason why the host could not take over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unfit: Option<String>,
+    /// Whether that reason would spoil a move too, which needs no fence.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) cannot_run: bool,
     /// The number of the last order that the host has carried out, and the result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) obeyed: Option<(u64, Result<(), String>)>,
@@ -79,6 +82,11 @@ impl Edition {
     /// Why this host could not take over, by its own examination.
     pub(crate) fn unfit(&self, host: MountId) -> Option<&str> {
         self.annex.profiles.get(&host)?.unfit.as_deref()
+    }
+
+    /// Why the service would not start on this host.
+    pub(crate) fn cannot_run(&self, host: MountId) -> Option<&str> {
+        self.unfit(host).filter(|_| self.annex.profiles[&host].cannot_run)
     }
 
     /// The votes that are left if the leader dies.

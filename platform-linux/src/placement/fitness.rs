@@ -1,6 +1,6 @@
 //! A host that does not lead examines from time to time whether it could take over.
 //!
-//! The result is only reported. An unfit host still tries, because the examination may be wrong
+//! No election heeds the result. An unfit host still tries, because the examination may be wrong
 //! or out of date.
 
 use std::fmt;
@@ -92,6 +92,11 @@ impl Fitness {
             fence: series(Scope::HostAndFence),
             idle_at: Instant(0),
         }
+    }
+
+    /// Whether the last examination has found a fault that is not about the fence.
+    pub(super) fn has_own_fault(&self) -> bool {
+        self.host.found.as_ref().is_some_and(|found| !found.is_empty())
     }
 
     /// Forgets all results, and examines again.

@@ -85,10 +85,11 @@ impl Outlook {
             self.profile.obeyed = Some(obeyed);
         }
         let (Some(fitness), Some(leader)) = (&mut self.fitness, succeeds) else {
-            (self.profile.examines, self.profile.unfit) = (false, None);
+            (self.profile.examines, self.profile.cannot_run, self.profile.unfit) = (false, false, None);
             return self.examine_again();
         };
         let reasons = fitness.turn(now, leader);
+        self.profile.cannot_run = fitness.has_own_fault();
         self.profile.examines = reasons.is_none();
         self.profile.unfit = reasons.iter().flatten().next().map(|why| short(why));
         if let Some(reasons) = reasons.filter(|reasons| *reasons != self.reasons) {

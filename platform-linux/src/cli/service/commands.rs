@@ -9,7 +9,7 @@ use super::cluster::Cluster;
 use super::{standby, status};
 use crate::cli::{Exit, show};
 use crate::placement::{
-    Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, Saving,
+    Activity, Bulletin, Directives, Edition, HostReport, Message, MountId, Obstacle, Progress, Saving,
 };
 use crate::untrusted::printable;
 
@@ -82,14 +82,16 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     | Command::Maintenance { common, .. }
     | Command::Cleanup { common }) = command;
     let cluster = Cluster::of(&common.service)?;
-    let follow = |decide: &mut dyn FnMut(&Bulletin) -> Step| follow(&cluster, common, decide);
+    let steer = |decide: &mut dyn FnMut(&Bulletin) -> Step| {
+        follow(&cluster, common, &mut |edition| decide(&edition.bulletin))
+    };
     match command {
         Command::Move { host, .. } => {
-            cluster.await_edition(ARRIVAL_TIME, |edition| {
-                choose(&edition.bulletin, host.as_deref()).is_ok()
-            })?;
+            cluster.await_edition(ARRIVAL_TIME, |edition| choose(edition, host.as_deref()).is_ok())?;
             let mut order = None;
-            follow(&mut |bulletin| move_service(bulletin, host.as_deref(), &mut order))
+            follow(&cluster, common, &mut |edition| {
+                move_service(edition, host.as_deref(), &mut order)
+            })
         }
         Command::Standby { off, node, .. } => {
             let (node, was_heard) = standby::order(
@@ -98,14 +100,14 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
                 !off,
                 Duration::from_millis(common.wait_ms),
             )?;
-            follow(&mut |bulletin| await_standby(bulletin, &node, !off, was_heard))
+            steer(&mut |bulletin| await_standby(bulletin, &node, !off, was_heard))
         }
-        Command::Maintenance { off, .. } => follow(&mut direct(Message::Maintenance(!off), |now| {
+        Command::Maintenance { off, .. } => steer(&mut direct(Message::Maintenance(!off), |now| {
             now.maintenance != *off
         })),
         Command::Cleanup { .. } => {
             let mut before = None;
-            follow(&mut direct(Message::Cleanup, |now| {
+            steer(&mut direct(Message::Cleanup, |now| {
                 now.cleaned > *before.get_or_insert(now.cleaned)
             }))
         }
@@ -116,11 +118,11 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
 fn follow(
     cluster: &Cluster,
     common: &Common,
-    decide: &mut dyn FnMut(&Bulletin) -> Step,
+    decide: &mut dyn FnMut(&Edition) -> Step,
 ) -> Result<Exit, Exit> {
     let mut last = None;
     let result = cluster.visit(Duration::from_millis(common.wait_ms), |edition| {
-        decide(&last.insert(edition.clone()).bulletin)
+        decide(last.insert(edition.clone()))
     })?;
     let Some(last) = last else {
         if cluster.was_interrupted() {
@@ -180,13 +182,14 @@ fn await_saving(bulletin: &Bulletin) -> Step {
 
 /// `order` is the old leader and the target, once the order was sent.
 pub(super) fn move_service(
-    bulletin: &Bulletin,
+    edition: &Edition,
     name: Option<&str>,
     order: &mut Option<(MountId, MountId)>,
 ) -> Step {
     let failed = |why: &str| Progress::Done(Err((Exit::Failed, why.to_owned())));
+    let bulletin = &edition.bulletin;
     match *order {
-        None => match choose(bulletin, name) {
+        None => match choose(edition, name) {
             Ok(to) if to == bulletin.leader => Progress::Done(Ok(())),
             Ok(to) => {
                 *order = Some((bulletin.leader, to));
@@ -203,7 +206,9 @@ pub(super) fn move_service(
     }
 }
 
-pub(super) fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<MountId, String> {
+/// The target of a move. A move needs no fence, so a host that only cannot fence will do.
+pub(super) fn choose(edition: &Edition, name: Option<&str>) -> Result<MountId, String> {
+    let bulletin = &edition.bulletin;
     if bulletin.directives.maintenance {
         return Err(
             "the service is in maintenance. End that first, with `ostrakon maintenance SERVICE --off`"
@@ -214,11 +219,18 @@ pub(super) fn choose(bulletin: &Bulletin, name: Option<&str>) -> Result<MountId,
         return Err(status::hand_mount(host));
     }
     let Some(name) = name else {
-        return bulletin
+        let mut able = bulletin.clone();
+        able.hosts.retain(|&id, _| edition.cannot_run(id).is_none());
+        return able
             .best_other()
             .ok_or("no other host may run the service".to_owned());
     };
     let (id, host) = find(bulletin, name)?;
+    if let Some(why) = edition.cannot_run(id) {
+        return Err(printable(format!(
+            "{name} cannot run the service: {why}. Mend that, and run `ostrakon cleanup SERVICE`"
+        )));
+    }
     let refusal = |obstacle| Err(printable(format!("{name} may not run the service: {obstacle}")));
     host.obstacle.as_ref().map_or(Ok(id), refusal)
 }
@@ -244,8 +256,8 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_heard: bool) -> 
         Err(_) if was_heard => return Progress::Done(Ok(())),
         Err(why) => {
             let why = format!(
-                "this is noted, but not confirmed: {why}. If {node} is another host, run the command there. If ostrakon \
-                 runs here under another name, give --node"
+                "this is noted, but not confirmed: {why}. Check the name. If {node} is another host, run the \
+                 command there. If this host has another name, give --node with that one"
             );
             return Progress::Done(Err((Exit::Failed, why)));
         }
@@ -278,6 +290,25 @@ mod tests {
         let mut command = direct(Message::Maintenance(true), |now| now.maintenance);
         assert!(matches!(command(&of(1)), Progress::Send(_)));
         command(&of(leader))
+    }
+
+    #[test]
+    fn a_move_avoids_a_host_that_cannot_run_the_service() {
+        let mut edition = Edition::default();
+        for id in 0..3 {
+            edition.bulletin.hosts.entry(id).or_default().node = format!("h{id}");
+        }
+        for id in [1, 2] {
+            let name = format!("h{id}");
+            edition.annex.profiles.entry(id).or_default().unfit = Some("a fault".to_owned());
+            assert_eq!(
+                [None, Some(&*name)].map(|name| choose(&edition, name)),
+                [Ok(id), Ok(id)]
+            );
+            edition.annex.profiles.entry(id).or_default().cannot_run = true;
+            assert!(choose(&edition, Some(&name)).unwrap_err().contains("a fault"));
+        }
+        assert!(choose(&edition, None).is_err());
     }
 
     #[test]

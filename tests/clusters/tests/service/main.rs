@@ -404,6 +404,9 @@ fn a_program_runs_only_while_its_filesystem_is_at_its_directory() {
     )
     .unwrap();
     site.start_both().unwrap();
+    // The disk vanishes right after an examination, so the move is not refused.
+    site.order(0, "cleanup", &[]).unwrap();
+    site.order(0, "status", &["--require-successor"]).unwrap();
     fs::remove_file(site.folder().join("a/DATA")).unwrap();
     assert_eq!(refusal(&site, "move", &[]).0, Some(1));
     assert!(site.log(0).contains("cannot be mounted"), "{}", site.failed(""));

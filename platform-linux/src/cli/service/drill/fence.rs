@@ -88,7 +88,7 @@ impl<'a> Target<'a> {
         means.chain().can_fence(&means.own, &victim).map_err(refused)?;
         check_calm(&edition.bulletin).map_err(refused)?;
         if id == edition.bulletin.leader {
-            let heir = fit_heir(edition).map_err(refused)?;
+            let heir = choose(edition, None).map_err(refused)?;
             drill
                 .move_to(&edition.bulletin.hosts[&heir].node)?
                 .map_err(refused)?;
@@ -136,13 +136,6 @@ fn check_calm(bulletin: &Bulletin) -> Result<(), String> {
     } else {
         Ok(())
     }
-}
-
-/// The best other host that has found no fault in itself.
-fn fit_heir(edition: &Edition) -> Result<MountId, String> {
-    let mut fit = edition.bulletin.clone();
-    fit.hosts.retain(|&id, _| edition.unfit(id).is_none());
-    choose(&fit, None)
 }
 
 /// What the fence would know of this host if it had led.
@@ -226,23 +219,6 @@ mod tests {
         assert!(refusal(|it| it.directives.maintenance = true).contains("maintenance"));
         assert!(refusal(|it| it.target = Some(1)).contains("about to move"));
         assert!(refusal(|it| it.hosts.entry(1).or_default().mounted_by_hand = true).contains("mount"));
-    }
-
-    #[test]
-    fn the_service_leaves_the_victim_only_for_a_fit_host() {
-        let mut edition = Edition {
-            bulletin: Bulletin::default(),
-            annex: Default::default(),
-        };
-        edition
-            .bulletin
-            .hosts
-            .extend([0, 1, 2].map(|id| (id, Default::default())));
-        for id in [1, 2] {
-            assert_eq!(fit_heir(&edition), Ok(id));
-            edition.annex.profiles.entry(id).or_default().unfit = Some("no disk".to_owned());
-        }
-        assert!(fit_heir(&edition).is_err());
     }
 
     #[test]

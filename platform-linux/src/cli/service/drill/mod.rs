@@ -91,15 +91,15 @@ impl Drill {
 
     fn tour(&self, edition: &Edition) -> Result<(), Exit> {
         let bulletin = &edition.bulletin;
-        choose(bulletin, None).map_err(|why| Exit::Refused.because(why))?;
+        choose(edition, None).map_err(|why| Exit::Refused.because(why))?;
         let home = bulletin.leading().map_or("", |host| &host.node);
-        choose(bulletin, Some(home)).map_err(|why| Exit::Refused.because(why))?;
+        choose(edition, Some(home)).map_err(|why| Exit::Refused.because(why))?;
         let heard = bulletin.hosts.values().map(|host| &*host.node);
         let nodes =
             std::collections::BTreeSet::from_iter(heard.chain(self.cluster.file.values("preferred-nodes")));
         let mut failed = Vec::new();
         for node in nodes.into_iter().filter(|node| *node != home).chain([home]) {
-            let moved = match choose(bulletin, Some(node)) {
+            let moved = match choose(edition, Some(node)) {
                 Ok(_) => self.move_to(node)?,
                 Err(why) => Err(why),
             };
@@ -123,11 +123,11 @@ impl Drill {
 
     /// Moves the service, and prints the times. The outer error ends the drill.
     fn move_to(&self, node: &str) -> Result<Result<(), String>, Exit> {
-        self.cluster.await_edition(RETURN_TIME, |edition| {
-            choose(&edition.bulletin, Some(node)).is_ok()
-        })?;
+        self.cluster
+            .await_edition(RETURN_TIME, |edition| choose(edition, Some(node)).is_ok())?;
         let (mut order, mut begun, mut led, mut ended) = (None, None, None, Instant::now());
-        let result = self.cluster.visit(self.patience, |Edition { bulletin, .. }| {
+        let result = self.cluster.visit(self.patience, |edition| {
+            let bulletin = &edition.bulletin;
             ended = Instant::now();
             begun.get_or_insert(ended);
             if bulletin
@@ -138,7 +138,7 @@ impl Drill {
                 // A host that leads already must have a working service too.
                 order.get_or_insert((bulletin.leader, bulletin.leader));
             }
-            move_service(bulletin, Some(node), &mut order)
+            move_service(edition, Some(node), &mut order)
         })?;
         self.go_on()?;
         let (begun, led) = (begun.unwrap_or(ended), led.unwrap_or(ended));
