@@ -116,6 +116,11 @@ impl Node {
         let (options, orders) = (&setup.options, Orders::default());
         let metrics = options.metrics_file.as_deref().map(Metrics::start).transpose();
         let metrics = metrics.map_err(failed("--metrics-file cannot be written"))?;
+        let name = options
+            .service
+            .as_ref()
+            .and_then(|service| service.name.as_deref());
+        let metrics = metrics.map(|metrics| metrics.named(name));
         let mut reporter = Reporter::new(printer, options.json, metrics, orders.clone());
         setup.program.iter().for_each(|program| reporter.watch(program));
         obey_signals(orders.clone(), options.service.is_some(), guard.clone())

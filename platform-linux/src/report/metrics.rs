@@ -45,6 +45,8 @@ pub(crate) struct Metrics {
     term: u64,
     clients: u64,
     service: Option<ServiceGauges>,
+    /// The name of the service, escaped for a label.
+    name: Option<String>,
 }
 
 impl Metrics {
@@ -84,12 +86,23 @@ impl Metrics {
             term: 0,
             clients: 0,
             service: None,
+            name: None,
         })
     }
 
     /// Adds the gauges of a service.
     pub(super) fn watch(&mut self, service: &Service) {
         self.service = Some(ServiceGauges::new(service.is_only_a_program()));
+    }
+
+    /// The name has its own metric, because another label would begin new series of all others.
+    pub(crate) fn named(mut self, name: Option<&str>) -> Self {
+        self.name = name.map(|name| {
+            name.replace('\\', r"\\")
+                .replace('"', "\\\"")
+                .replace('\n', r"\n")
+        });
+        self
     }
 
     /// Starts counting for a new mount.
@@ -134,6 +147,14 @@ impl Metrics {
     fn text(&self) -> String {
         let mut text = String::new();
         let labels = &self.labels;
+        if let Some(name) = &self.name {
+            text +=
+                "# HELP ostrakon_service_info The name of the service.\n# TYPE ostrakon_service_info gauge\n";
+            line(
+                &mut text,
+                format_args!("ostrakon_service_info{{{labels},service=\"{name}\"}} 1"),
+            );
+        }
         let gauges = [
             (
                 "connected",
@@ -279,7 +300,7 @@ mod tests {
     fn events_become_numbers() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ostrakon.prom");
-        let mut metrics = Metrics::start(&path).unwrap();
+        let mut metrics = Metrics::start(&path).unwrap().named(Some("a\"\\\n"));
         metrics.begin(Rid::new(7).unwrap(), VolumeId([1; 16]));
         metrics.count(&serving(4), "serving");
         metrics.count(&HostEvent::Mount(Event::Fault(Fault::LogFull)), "error");
@@ -296,6 +317,7 @@ mod tests {
             "ostrakon_leads{rid=\"0000000000000007\",volume=\"01010101010101010101010101010101\"} 1\n",
             "event=\"serving\"} 1\n",
             "ostrakon_term{",
+            r#"service="a\"\\\n"} 1"#,
             "kind=\"log_full\"} 1\n",
             "result=\"done\"} 1\n",
             "result=\"failed\"} 1\n",
