@@ -112,7 +112,7 @@ pub fn main() -> ExitCode {
     }
     let (arguments, file) = match expand_service_file(std::env::args_os().collect()) {
         Ok(expanded) => expanded,
-        Err(why) => return Exit::Usage.because(why).into(),
+        Err(why) => return check::refuse_arguments(&why).into(),
     };
     let parsed = help::shorten(command())
         .try_get_matches_from(&arguments)
@@ -130,7 +130,7 @@ pub fn main() -> ExitCode {
                 .next()
                 .unwrap_or_default();
             let words = Vec::from_iter(words.split_whitespace()).join(" ");
-            return Exit::Usage.because(file.locate(&words)).into();
+            return check::refuse_arguments(&file.locate(&words)).into();
         }
         Err(error) => {
             if !error.use_stderr()

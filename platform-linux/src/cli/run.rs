@@ -63,18 +63,22 @@ pub(super) struct Args {
 
 impl Args {
     /// Arguments that name no part of a service are those of `ostrakon mount`.
-    pub(super) fn options_of_run_or_mount(&self, file: &ServiceFile) -> Result<Options, Exit> {
+    pub(super) fn options_of_run_or_mount(&self, file: &ServiceFile) -> Result<Options, String> {
         match file.name().is_none() && self.service.is_empty() {
             true => Ok(self.mount.options()),
-            false => self.options(file),
+            false => self.service_options(file),
         }
     }
 
     /// Prints why, if the arguments describe no service.
     pub(super) fn options(&self, file: &ServiceFile) -> Result<Options, Exit> {
+        self.service_options(file).map_err(|why| Exit::Usage.because(why))
+    }
+
+    fn service_options(&self, file: &ServiceFile) -> Result<Options, String> {
         let service = self.service.options(file);
         Ok(Options {
-            service: Some(service.map_err(|why| Exit::Usage.because(file.locate(&why)))?),
+            service: Some(service.map_err(|why| file.locate(&why))?),
             events_file: self.events.clone(),
             ..self.mount.options()
         })

@@ -14,6 +14,7 @@ use super::{Finding, Findings, Options, Setup, Topic};
 use super::{advice, boot_mounts, device, fence, head, power, rehearsal, rules, service};
 use crate::disk::Access;
 use crate::entropy;
+use crate::untrusted::shell_line;
 
 /// For a question about the status of a host, where the volume is not at hand.
 const ANY_VOLUME: VolumeId = VolumeId([0; 16]);
@@ -61,10 +62,16 @@ impl Setup {
         let runs_here = rehearsal::runs_here(options, id);
         rehearsal::before_volume(options, runs_here, &mut findings);
         if let Err(failure) = &opened {
-            let remedy = "Compare the name with `lsblk`. A new device needs `ostrakon format` on one host";
+            let device = options.device.to_string_lossy();
+            let format = shell_line(&["ostrakon", "format", &device, "--quorum-count", "1"]);
+            let remedy =
+                format!("Compare the name with `lsblk`. A new device for two hosts needs `{format}`, once");
+            let why = failure
+                .why
+                .replace("`ostrakon format`", &format!("`{format}` (for two hosts)"));
             findings
                 .about(Topic::Volume)
-                .refuse_error(failure.cause, &failure.why, remedy);
+                .refuse_error(failure.cause, why, remedy);
         }
         if let Some((_, stack)) = volume {
             findings

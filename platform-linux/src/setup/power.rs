@@ -8,10 +8,15 @@ use super::finding::About;
 use super::{Findings, Options, Topic};
 use crate::fence::{HostStatus, Means, Power};
 
-const CORRECT_MAP: &str = "Correct the address, password or plug in the fence map, on all hosts";
+const CORRECT_MAP: &str =
+    "Give the right address, password and plug in a fence map (--fence-map), on all hosts";
 
 /// Asks for this host, and for each host of the map.
 pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) {
+    // An agent that is missing has its own finding.
+    if means.agents.iter().all(|agent| agent.check().is_err()) {
+        return;
+    }
     let (chain, mut about) = (means.chain(), findings.about(Topic::FenceStatus));
     // With a lease, another host takes over without an agent.
     let needs_agent = options.lease().is_none();
@@ -31,6 +36,8 @@ pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) 
         .status_of_all(means.volume, means.time_max)
         .unwrap_or_default();
     let own_names = [means.own.addr.to_string(), means.own.addr.ip().to_string()];
+    // A map without any host's line may serve all hosts by their addresses.
+    let has_lines = !all.is_empty();
     let mut others = BTreeMap::<_, Vec<_>>::new();
     for status in all.into_iter().filter(|status| !own_names.contains(&status.host)) {
         others.entry(status.host.clone()).or_default().push(status);
@@ -38,7 +45,9 @@ pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) 
     // A plug that another host publishes is known only when that host leads.
     let map_has_plugs = options.fence_param.is_none();
     if others.is_empty() && means.map.is_some() && map_has_plugs {
-        about.warn(
+        tell(
+            &mut about,
+            needs_agent && has_lines,
             "--fence-map names no other host",
             "Give each host a line: its address, and then its plug= or ip=",
         );

@@ -72,6 +72,16 @@ impl Signature {
         }
     }
 
+    /// The types as which a filesystem may be mounted, the usual one first.
+    pub(crate) const fn types(&self) -> &'static [&'static str] {
+        match self {
+            Self::Ext4(_) => &["ext4", "ext3", "ext2"],
+            Self::Xfs { .. } => &["xfs"],
+            Self::Btrfs { .. } => &["btrfs"],
+            _ => &[],
+        }
+    }
+
     /// The number of devices that a filesystem writes to.
     pub(crate) const fn devices(&self) -> u64 {
         match self {

@@ -138,6 +138,21 @@ fn a_successor_waits_for_the_longer_io_timeout_of_its_victim_even_after_a_restar
 }
 
 #[test]
+fn a_leader_that_hands_over_keeps_the_longer_io_timeout_of_its_heir() {
+    let pair = Pair::new(["io-timeout = '2s'", "io-timeout = '3s'"]);
+    let [mut a, _b] = pair.start();
+    a.wait("io_timeout");
+    pair.expect("a", &["move", "b"], 0, "on b for");
+    pair.await_gauge("ostrakon_leads", " 0");
+    pair.await_gauge("ostrakon_connected", " 1");
+    assert!(
+        pair.read("a.prom").contains("event=\"io_timeout\"} 1\n"),
+        "{}",
+        pair.read("a.prom")
+    );
+}
+
+#[test]
 fn a_standby_reaches_another_host() {
     let pair = Pair::new(["", ""]);
     let [mut a, _b] = pair.start();
@@ -181,6 +196,41 @@ fn a_host_with_a_lease_alone_is_no_successor_of_a_leader_without_one() {
     let [_a, mut b] = pair.start();
     b.wait("unfit");
     pair.expect("a", &["status", "--require-successor"], 6, "it has no lease");
+}
+
+#[test]
+fn a_move_is_refused_while_its_target_lacks_the_program() {
+    let pair = Pair::new(["", ""]);
+    let install = || pair.write("served", "#!/bin/sh\nexec sleep 300");
+    install();
+    let own = format!(
+        "{}[program]\nexec = [{:?}]",
+        pair.read("b/s.host.toml"),
+        pair.path("served")
+    );
+    pair.write("b/s.host.toml", &own);
+    let [mut a, _b] = pair.start();
+    a.wait("successors");
+    pair.await_gauge("ostrakon_service_info", "service=\"s\"} 1");
+    fs::remove_file(pair.path("served")).unwrap();
+    pair.expect("a", &["cleanup"], 0, "");
+    eventually(|| {
+        String::from_utf8_lossy(&pair.command("a", "status").output().unwrap().stdout)
+            .contains("no such program")
+    });
+    pair.expect("a", &["move", "b"], 3, "b cannot run the service");
+    install();
+    pair.expect("a", &["cleanup"], 0, "");
+    pair.await_gauge("ostrakon_successors", " 1");
+    pair.expect("a", &["move", "b"], 0, "on b for");
+}
+
+#[test]
+fn check_answers_a_mistake_in_the_file_with_json_too() {
+    let pair = Pair::new(["io_timeot = '1s'", "fence = ['no_kind']"]);
+    for node in ["a", "b"] {
+        pair.expect(node, &["check", "--json"], 2, r#""ok":false"#);
+    }
 }
 
 #[test]

@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use super::service::file::ServiceFile;
 use super::service::plan;
 use super::{Exit, run, show};
-use crate::setup::{Finding, Findings, Level, Setup, left_to_operator};
+use crate::setup::{Finding, Findings, Level, Setup, Topic, left_to_operator};
 use crate::untrusted::{printable, printable_json};
 
 pub(super) fn run(args: &run::Args, file: &ServiceFile) -> Exit {
     let options = match args.options_of_run_or_mount(file) {
         Ok(options) => options,
-        Err(exit) => return exit,
+        Err(why) => return refuse_arguments(&why),
     };
     // The key of a service file is about events.
     let as_json = options.json && !file.has("json");
@@ -29,6 +29,24 @@ pub(super) fn run(args: &run::Args, file: &ServiceFile) -> Exit {
         false => report.text(),
     });
     report.verdict().map_or(printed, |(exit, why)| exit.because(why))
+}
+
+/// Ends any command whose arguments are wrong. `check --json` still prints its document.
+pub(super) fn refuse_arguments(why: &str) -> Exit {
+    let mut words = std::env::args_os().skip(1).take_while(|word| word != "--");
+    if words.next().is_some_and(|word| word == "check") && words.any(|word| word == "--json") {
+        let finding = json!({
+            "level": "refusal",
+            "topic": Topic::Options,
+            "message": why,
+            "remedy": "Correct that, and check again",
+            "blocks_fail_over": true,
+        });
+        let document =
+            json!({ "ok": false, "would_start": false, "plan": null, "findings": [finding], "confirm": [] });
+        show::print_line(&printable_json(&document.to_string()));
+    }
+    Exit::Usage.because(why)
 }
 
 struct Report<'a> {

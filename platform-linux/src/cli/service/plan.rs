@@ -104,6 +104,7 @@ fn health(options: &ProgramOptions) -> String {
     let monitor = (options.service.launch != Launch::Exec).then(|| format!("its monitor every {interval}"));
     let all = Vec::from_iter(monitor.into_iter().chain(check));
     match all.is_empty() {
+        true if options.command.is_empty() => "no check".to_owned(),
         true => "no check, so a program that hangs is not noticed".to_owned(),
         false => all.join(", and "),
     }

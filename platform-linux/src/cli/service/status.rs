@@ -198,8 +198,8 @@ pub(super) fn without_server(cluster: &Cluster) -> Result<String, Exit> {
     }
     Ok(match (view.live_server(), state.server_addr) {
         (Some(_), Some(addr)) if unsilenced.len() > 1 => format!(
-            "unknown: the leader at {addr} does not answer, and another host is taking over. If that takes long, run \
-             `ostrakon status` on the other hosts"
+            "unknown: the leader at {addr} does not answer, and this or another host is taking over. If that takes \
+             long, run `ostrakon status` on each host"
         ),
         (Some(_), Some(addr)) => format!(
             "unknown: the leader at {addr} does not answer here, or runs no service. If it is dead, another host must \

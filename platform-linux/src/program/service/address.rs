@@ -169,7 +169,9 @@ impl FromStr for Address {
             })
         };
         parse().ok_or_else(|| {
-            "expected an address with its prefix, and an interface: 10.0.0.100/24@eth0".to_owned()
+            "expected an address with its prefix, and an interface: 10.0.0.100/24@eth0. In a service file: \
+             ip = \"10.0.0.100/24\" and nic = \"eth0\""
+                .to_owned()
         })
     }
 }

@@ -30,7 +30,7 @@ pub struct Filesystem {
     /// The mount point.
     pub directory: String,
     /// The type. `None` lets `mount` find it.
-    kind: Option<String>,
+    pub(crate) kind: Option<String>,
     options: Vec<String>,
 }
 

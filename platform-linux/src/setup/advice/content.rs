@@ -50,6 +50,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
             ),
             _ => {}
         }
+        mount_types(options, &node, &signature, &mut about);
         if signature.devices() > disks.len() as u64 {
             about.warn(
                 format!(
@@ -63,6 +64,29 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
         about.otherwise(format!(
             "{node} answers a read, and holds nothing that is known to lose data"
         ));
+    }
+}
+
+fn mount_types(options: &Options, node: &str, signature: &Signature, about: &mut About<'_>) {
+    let Some(found) = signature.types().first() else {
+        return;
+    };
+    // A helper such as lustre or fuse2fs mounts a known filesystem under its own name.
+    let fits = |kind: &str| {
+        signature.types().contains(&kind)
+            || kind == "auto"
+            || options.root.program(&format!("mount.{kind}")).is_some()
+            || kind.starts_with("fuse")
+    };
+    let here = options.filesystems().iter().filter(|each| each.device == node);
+    for kind in here
+        .filter_map(|each| each.kind.as_deref())
+        .filter(|kind| !fits(kind))
+    {
+        about.no_fail_over(
+            format!("--filesystem {node}: the device holds {found}, but the type is {kind}"),
+            format!("Correct the device, or set the type to {found}"),
+        );
     }
 }
 

@@ -13,6 +13,8 @@ const WATCHED: &str = "--fence lease --watchdog @/dev/watchdog3";
 #[test]
 fn each_host_of_the_map_is_asked_for() {
     let host = Host::new();
+    host.sh(GOOD_MAP).expect(false, "blocks fence_status: ", MAPPED);
+    host.expect(false, "warning fence_status: ", "--fence lease --fence-map @/map");
     host.changes(
         "refusal fence_agent: no such program",
         MAPPED,
@@ -24,7 +26,7 @@ fn each_host_of_the_map_is_asked_for() {
         ("refusal fence_map: --fence-map", "chmod 644 map"),
         ("warning fence_map: DNS", "echo '* ip=pdu.invalid' >>map"),
         ("blocks fence_status: lacks this host", "map ''"),
-        ("warning fence_status: no other host", "sed -i /^192/d map"),
+        ("blocks fence_status: no other host", "sed -i /^192/d map"),
         ("blocks fence_status: no status of 127", "sed -i s/0a/1a/ map"),
         ("blocks fence_status: is off, but it runs", "sed -i s/0a/2a/ map"),
         (

@@ -8,7 +8,7 @@ fn the_volume_and_its_device() {
     host.sh("cp dev/sda good").format(0);
     for (finding, spoil) in [
         ("refusal volume: for firmware", ":"),
-        ("refusal volume: ", "cp dev/sdb dev/sda"),
+        ("refusal volume: sda --quorum-count 1", "cp dev/sdb dev/sda"),
         ("refusal volume: No such file", "rm dev/sda"),
         ("refusal volume: --setrw", "fact sda/ro 1"),
         ("refusal volume: a RAID", "fact sda/md/level raid1"),
@@ -154,6 +154,10 @@ fn what_else_a_data_disk_holds() {
         "--filesystem @/dev/sdb=/b -- true",
         ":",
         "bytes 65600 _BHRfS_M",
+    );
+    host.differs(
+        "blocks content: holds btrfs",
+        "--filesystem @/dev/sdb=/b,type=[ext4|btrfs] -- true",
     );
     let lvm = |list| format!("program lvm 'case $1 in config) {list};; *) echo \"  data 1\";; esac'");
     for (finding, spoil, mend) in [

@@ -329,11 +329,11 @@ fall = 2
         for (text, error) in [
             (
                 "\nfense = 1",
-                "pg.toml:2: unknown key \"fense\" at this place; expected one of: device, server-addr, fence,",
+                "pg.toml:2: unknown key \"fense\" at this place (general keys stand above all tables); expected one of: device, server-addr, fence,",
             ),
             (
                 "[check]\n\nintervall = 1",
-                "pg.toml:3: unknown key \"intervall\" at this place; expected one of: exec, interval",
+                "pg.toml:3: unknown key \"intervall\" at this place (general keys stand above all tables); expected one of: exec, interval",
             ),
             ("[check]\ninterval = 5", "pg.toml:2: expected a time, such as"),
             ("[program]\nexec = \"a b\"", "pg.toml:2: expected a list"),

@@ -190,7 +190,7 @@ impl Parser<'_> {
         let keys = Vec::from_iter(keys).join(", ");
         self.error(
             at,
-            format!("unknown key {key:?} at this place; expected one of: {keys}"),
+            format!("unknown key {key:?} at this place (general keys stand above all tables); expected one of: {keys}"),
         )
     }
 
