@@ -1,5 +1,6 @@
 //! Work that may block, beside the loop of a host.
 
+use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 
 use crate::host::Orders;
@@ -8,7 +9,8 @@ use crate::host::Orders;
 #[derive(Debug)]
 pub(super) struct Background<T> {
     orders: Orders,
-    result: Option<Receiver<T>>,
+    /// The mutex keeps the public `Member` `Sync`.
+    result: Option<Mutex<Receiver<T>>>,
 }
 
 impl<T: Send + 'static> Background<T> {
@@ -33,12 +35,12 @@ impl<T: Send + 'static> Background<T> {
                 orders.wake_up();
             }
         });
-        self.result = spawned.ok().map(|_| result);
+        self.result = spawned.ok().map(|_| Mutex::new(result));
     }
 
     /// The result of a job that has ended.
     pub(super) fn take(&mut self) -> Option<T> {
-        let result = self.result.as_ref()?.try_recv();
+        let result = self.result.as_mut()?.get_mut().ok()?.try_recv();
         self.result
             .take_if(|_| !matches!(result, Err(TryRecvError::Empty)));
         result.ok()

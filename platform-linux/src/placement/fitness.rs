@@ -4,6 +4,7 @@
 //! or out of date.
 
 use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use ostrakon_core::platform::time::{Duration, Instant};
@@ -35,7 +36,7 @@ impl Scope {
 
 /// Returns the reasons why this host could not take over. It may block.
 #[derive(Clone)]
-pub(crate) struct Examination(pub(crate) Arc<dyn Fn(Scope) -> Vec<String> + Send + Sync>);
+pub(crate) struct Examination(pub(crate) Arc<dyn Fn(Scope) -> Vec<String> + Send + Sync + RefUnwindSafe>);
 
 impl fmt::Debug for Examination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
