@@ -75,7 +75,7 @@ impl Chain<'_> {
                 .of(agent)
                 .every_told()
                 .flat_map(|(_, told)| agent.pairs(&told));
-            pairs.map(|pairs| self.need(agent, &pairs)).max()
+            pairs.map(|pairs| Self::need(agent, &pairs)).max()
         };
         let sum: Duration = self.agents.iter().filter_map(longest).sum();
         TIME_DEFAULT.max(Duration::from_secs(sum.as_secs()))

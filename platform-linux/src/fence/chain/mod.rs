@@ -107,7 +107,7 @@ impl<'a> Chain<'a> {
         }
         failures.dedup();
         let begun = Instant::now();
-        let need = |call: &Call| self.need(&call.agent, &call.pairs);
+        let need = |call: &Call| Self::need(&call.agent, &call.pairs);
         let mut needs: Duration = calls.iter().map(need).sum();
         let mut remedy = None;
         for call in calls {
@@ -133,9 +133,8 @@ impl<'a> Chain<'a> {
     }
 
     /// The time for one agent. It is never zero.
-    fn need(&self, agent: &FenceAgent, pairs: &Pairs) -> Duration {
-        let least = TIME_DEFAULT / self.agents.len() as u32;
-        agent.time_needed(pairs).map_or(least, |needed| needed.max(least))
+    fn need(agent: &FenceAgent, pairs: &Pairs) -> Duration {
+        agent.time_needed(pairs).unwrap_or_default().max(TIME_DEFAULT)
     }
 
     /// The parameters with which `agent` fences the victim, or why it must not be asked.
