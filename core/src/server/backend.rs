@@ -15,12 +15,18 @@ use crate::format::wire::{Command, RequestId, Status};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::net::ConnId;
 use crate::platform::request_ids::Owner;
-use crate::platform::time::Instant;
+use crate::platform::time::{Duration, Instant, earliest};
 use crate::session::Violation;
 
 /// The id of a transfer has its owner, this bit, a serial number of 15 bits, and the tag.
 const WRITES: u32 = 1 << 23;
 const SERIAL_MASK: u16 = 0x7fff;
+
+/// The time for a backend's last writes. A successor that has asked for the stop must not fence
+/// this leader meanwhile.
+const FINISH_TIME: Duration = Duration::from_millis(500);
+
+const _: () = assert!(FINISH_TIME.0 < crate::bounds::DEPOSED_TIME.0);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Life {
@@ -29,6 +35,8 @@ enum Life {
     Starting,
     Unavailable,
     Running,
+    /// The backend may make its last writes until this time.
+    Finishing(Instant),
 }
 
 /// The backend during one run of the server.
@@ -50,6 +58,13 @@ impl BackendRun {
 
     pub(super) const fn is_outstanding(&self) -> bool {
         self.outstanding > 0
+    }
+
+    pub(super) const fn finishes_by(&self) -> Option<Instant> {
+        match self.life {
+            Life::Finishing(until) => Some(until),
+            _ => None,
+        }
     }
 
     fn of<'a>(&self, service: &'a mut impl Service) -> Option<&'a mut dyn Backend> {
@@ -86,6 +101,16 @@ impl<M: Memory, S: Service> Server<M, S> {
         (run.life, run.first, run.blocks) = (Life::Starting, first.0, blocks);
     }
 
+    /// Stops the backend, after its last writes if the leader still has the right to make them.
+    pub(super) fn finish_backend(&mut self, now: Instant, may_act: bool) {
+        let Some(parts) = self.parts() else { return };
+        let run = &mut parts.run.backend;
+        match may_act && run.of(parts.service).is_some_and(|backend| backend.finish()) {
+            true => run.life = Life::Finishing(now + FINISH_TIME),
+            false => self.stop_backend(),
+        }
+    }
+
     pub(super) fn stop_backend(&mut self) {
         let Some(parts) = self.parts() else { return };
         if let Some(backend) = parts.run.backend.of(parts.service) {
@@ -97,6 +122,10 @@ impl<M: Memory, S: Service> Server<M, S> {
     pub(super) fn poll_backend(&mut self, now: Instant, may_act: bool) {
         let Some(parts) = self.parts() else { return };
         parts.run.backend.may_act = may_act;
+        let finishes_by = parts.run.backend.finishes_by();
+        if finishes_by.is_some_and(|until| now >= until || !may_act) {
+            return self.stop_backend();
+        }
         // A client whose record was lost may still return.
         let knows_clients = parts.state == State::Serving && !parts.forgives(now);
         let Some(backend) = parts.run.backend.of(parts.service).filter(|_| may_act) else {
@@ -108,6 +137,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let is_mounted = knows_clients.then_some::<IsMounted<'_>>(&is_mounted);
         match backend.poll(now, is_mounted) {
             Phase::Starting => {}
+            Phase::Running | Phase::Unavailable if finishes_by.is_some() => {}
             Phase::Running => parts.run.backend.life = Life::Running,
             Phase::Unavailable => parts.run.backend.life = Life::Unavailable,
             Phase::Off => self.stop_backend(),
@@ -119,7 +149,8 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// Without the right to act, the backend waits for the election.
     pub(super) fn backend_deadline(&mut self) -> Option<Instant> {
         let run = &self.run.as_ref()?.backend;
-        run.of(&mut self.service).filter(|_| run.may_act)?.next_deadline()
+        let own = run.of(&mut self.service).filter(|_| run.may_act)?.next_deadline();
+        earliest(&[own, run.finishes_by()])
     }
 
     /// The backend's next disk request. The caller has checked the right to act.

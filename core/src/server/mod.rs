@@ -185,6 +185,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         if !matches!(self.state, State::Starting | State::Serving) {
             return;
         }
+        #[cfg(feature = "store")]
+        self.finish_backend(now, announce);
         self.end_service();
         self.state = State::Stopping;
         self.listener.close();
@@ -209,6 +211,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         if self.state == State::Off {
             return;
         }
+        #[cfg(feature = "store")]
+        self.stop_backend();
         self.end_service();
         self.state = State::Failed;
         self.close_all();
@@ -220,8 +224,6 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     fn end_service(&mut self) {
-        #[cfg(feature = "store")]
-        self.stop_backend();
         if self.state == State::Serving {
             self.service.stopped();
         }
@@ -416,6 +418,14 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Turns a stopping server off when its last connection has closed.
     fn stop_if_done(&mut self) {
+        #[cfg(feature = "store")]
+        if self
+            .run
+            .as_ref()
+            .is_some_and(|run| run.backend.finishes_by().is_some())
+        {
+            return;
+        }
         if self.state == State::Stopping && self.conns.open_count() == 0 {
             self.state = State::Off;
         }

@@ -91,6 +91,11 @@ pub type IsMounted<'a> = &'a dyn Fn(Rid) -> bool;
 pub trait Backend {
     /// This mount was elected, and all earlier leaders are silent.
     fn start(&mut self, site: &Site);
+    /// The leader stops cleanly, and no more frames come or go. Returns whether the backend has last
+    /// writes to make. It is then polled until it is [`Phase::Off`], but only for a moment.
+    fn finish(&mut self) -> bool {
+        false
+    }
     /// This mount no longer leads. No outcome of a transfer follows.
     fn stop(&mut self);
     /// Does a bounded amount of work. `is_mounted` is `None` until the server knows its clients.

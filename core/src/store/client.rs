@@ -5,6 +5,7 @@ use super::limits::LANES_MAX;
 use super::protocol::answer::{Failure, Piece};
 use super::protocol::bytes::Input;
 use super::protocol::frames::{Down, Mark, PART_BYTES, Up};
+use super::protocol::request::{OPEN, Parsed};
 use crate::format::ids::BlockNo;
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
 
@@ -36,12 +37,24 @@ pub struct Client<A, const LANES: usize> {
     due: u64,
     /// The lane that has the next turn.
     next: u32,
+    session: Session,
+}
+
+/// The store refuses a change whose session has ended, because its kept result may be gone (S8).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Session {
+    /// No change was sent yet.
+    Unopened,
+    /// The number of the session. It is 0 in a store of format 1, which has none.
+    Open(u64),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct LaneState {
     ticket: u64,
     is_busy: bool,
+    /// The present call opens the session. The request follows, with the next ticket.
+    opens: bool,
     /// Bytes of the request that were sent on this stream. `None` if the server has no call here.
     sent: Option<usize>,
     /// The server has asked for the request again.
@@ -64,6 +77,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
             lanes: [LaneState::FREE; LANES],
             due: 0,
             next: 0,
+            session: Session::Unopened,
         }
     }
 
@@ -117,6 +131,16 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         state
     }
 
+    /// Several lanes may open the session. Only the first number counts: a later one would let
+    /// requests of an ended session pass.
+    fn opened(&mut self, lane: Lane, number: u64) {
+        if self.session == Session::Unopened {
+            self.session = Session::Open(number);
+        }
+        let state = self.change(lane);
+        (state.opens, state.ticket, state.sent, state.is_again) = (false, state.ticket + 1, None, false);
+    }
+
     fn end(&mut self, lane: Lane, result: Result<(), Failure>) {
         self.lanes[usize::from(lane.0)].is_busy = false;
         self.application.ended(lane, result);
@@ -127,6 +151,7 @@ impl LaneState {
     const FREE: Self = Self {
         ticket: 0,
         is_busy: false,
+        opens: false,
         sent: None,
         is_again: false,
         mark: None,
@@ -136,7 +161,7 @@ impl LaneState {
         cancel_due: false,
     };
 
-    fn next_frame<'a>(&mut self, request: impl FnOnce() -> &'a [u8]) -> Option<Up<'a>> {
+    fn next_frame<'a>(&mut self, session: Session, request: impl FnOnce() -> &'a [u8]) -> Option<Up<'a>> {
         if core::mem::take(&mut self.cancel_due) {
             return Some(Up::Cancel);
         }
@@ -144,12 +169,19 @@ impl LaneState {
             return None;
         }
         let (request, offset) = (request(), self.sent.unwrap_or(0));
+        let is_first = self.sent.is_none() && session == Session::Unopened;
+        self.opens |= is_first && Parsed::read(request).is_some_and(|request| request.happens_once());
+        let request = if self.opens { OPEN } else { request };
         let rest = request.get(offset..).unwrap_or_default();
         let bytes = &rest[..rest.len().min(PART_BYTES)];
         if self.sent.replace(offset + bytes.len()).is_none() {
             self.server_holds = false;
             return Some(Up::Begin {
                 is_again: core::mem::take(&mut self.is_again),
+                session: match session {
+                    Session::Open(number) => number,
+                    Session::Unopened => 0,
+                },
                 ticket: self.ticket,
                 length: request.len().try_into().unwrap_or(u32::MAX),
                 mark: self.mark,
@@ -179,7 +211,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         while self.due != 0 {
             let lane = (self.next + self.due.rotate_right(self.next).trailing_zeros()) % u64::BITS;
             let request = || self.application.request(Lane(lane as u8));
-            if let Some(up) = self.lanes[lane as usize].next_frame(request) {
+            if let Some(up) = self.lanes[lane as usize].next_frame(self.session, request) {
                 self.next = lane + 1;
                 return Some(up.encode(lane as u8, frame));
             }
@@ -196,6 +228,27 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             Down::Again => {
                 let state = self.change(lane);
                 state.is_again |= state.sent.take().is_some();
+            }
+            Down::Pieces { ticket, pieces, .. } if open == Some(ticket) && state.opens => {
+                let mut number = None;
+                each_piece(pieces, |piece| {
+                    if let Piece::Lease { id, .. } = piece {
+                        number = Some(id.0);
+                    }
+                })?;
+                self.opened(lane, number.ok_or(BadFrame)?);
+            }
+            Down::Failed {
+                ticket,
+                failure: Failure::Malformed,
+            } if open == Some(ticket) && state.opens => self.opened(lane, 0),
+            Down::Failed {
+                ticket,
+                failure: Failure::NoStore,
+            } if open == Some(ticket) => {
+                // The session has ended. None of its requests may be sent in the next one.
+                self.refused();
+                self.session = Session::Unopened;
             }
             Down::Pieces { ticket, mark, pieces } if open == Some(ticket) => {
                 // The whole frame is checked first, so that the mark covers all that was delivered.

@@ -2,16 +2,22 @@
 
 /// The numbers that belong to the state of the tree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Counters {
+#[non_exhaustive]
+pub struct Counters {
     /// The index of the last record that is wholly in the tree.
-    pub(super) applied: u64,
+    pub applied: u64,
     /// The revision after that record.
-    pub(super) revision: u64,
+    pub revision: u64,
     /// Clients have given up the revisions below this one.
-    pub(super) compacted: u64,
+    pub compacted: u64,
     /// The history up to this revision may be gone.
-    pub(super) swept: u64,
-    pub(super) history_bytes: u64,
+    pub swept: u64,
+    /// About the bytes that the history takes.
+    pub history_bytes: u64,
+    /// The store's clock at the last record or checkpoint, in microseconds. 0 in format 1.
+    pub clock: u64,
+    /// The ids that the store chooses for leases are above this one. 0 in format 1.
+    pub last_lease: u64,
 }
 
 impl Counters {
@@ -22,6 +28,8 @@ impl Counters {
         compacted: 1,
         swept: 0,
         history_bytes: 0,
+        clock: 0,
+        last_lease: 0,
     };
 
     /// The oldest revision that a new request may read.

@@ -3,8 +3,32 @@
 
 use crate::bounds::BLOCK_BYTES;
 
-/// Bytes of the longest key. The shortest has one byte.
-pub const KEY_BYTES_MAX: usize = 512;
+/// Bytes of the longest key. The shortest has one byte. A store of format 1 allows only 512.
+pub const KEY_BYTES_MAX: usize = 592;
+
+/// The version of a store's bytes. It stands in the label.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Format {
+    One = 1,
+    /// Adds a copy of each log block, sessions, the clock of leases, longer keys, and growth.
+    Two = 2,
+}
+
+impl Format {
+    pub(super) const fn key_bytes(self) -> usize {
+        match self {
+            Self::One => 512,
+            Self::Two => KEY_BYTES_MAX,
+        }
+    }
+}
+
+/// The highest revision that a client may advance a store to. JSON can still count on from there.
+pub(super) const ADVANCE_MAX: u64 = 1 << 52;
+
+/// After an advance, the ids of leases go on from this many times the revision. Not each record
+/// makes a revision, so ids can grow faster than revisions.
+pub(super) const LEASES_PER_REVISION: u64 = 512;
 
 /// The longest request that a volume can allow. It has room for a value of 1.5 MiB.
 pub const REQUEST_BYTES_LIMIT: usize = 400 * BLOCK_BYTES;

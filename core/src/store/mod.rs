@@ -26,6 +26,15 @@ pub mod rules;
 mod serve;
 mod tree;
 
+/// Single blocks and rows, for the offline tools of `ostrakon-linux`. They may change in any release.
+#[doc(hidden)]
+pub mod tools {
+    pub use super::counters::Counters;
+    pub use super::data::tools::*;
+    pub use super::disk::tools::*;
+    pub use super::tree::tools::*;
+}
+
 pub use client::{Application, Client, Lane};
 pub use disk::{HeadBlock, Layout, NewStore, RootSummary};
 pub use limits::{
@@ -34,6 +43,7 @@ pub use limits::{
 };
 pub use memory::{Areas, Needs, StoreMemory};
 pub use protocol::answer::{Failure, Item, Piece, Role, Usage};
+pub use protocol::extension::Extension;
 pub use protocol::request::{
     Compare, Control, Detail, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch,
 };
@@ -221,6 +231,14 @@ impl<M: StoreMemory> Store<M> {
 impl<M: StoreMemory> Backend for Store<M> {
     fn start(&mut self, site: &Site) {
         self.life = Life::Opening(Opening::new(site));
+    }
+
+    fn finish(&mut self) -> bool {
+        let Life::Running(run) = &mut self.life else {
+            return false;
+        };
+        run.close();
+        true
     }
 
     fn stop(&mut self) {

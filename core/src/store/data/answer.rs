@@ -8,12 +8,16 @@ use super::rows::{self, Change, Stamp, Table, Version};
 use super::{Data, Halt};
 use crate::store::protocol::answer::{Failure, Piece, Role};
 use crate::store::protocol::bytes::{Input, Output};
+use crate::store::protocol::extension::Extension;
 use crate::store::protocol::frames::{Mark, Outcome};
-use crate::store::protocol::request::{Detail, Keys, Op, Parsed, Range, Txn, Watch};
+use crate::store::protocol::request::{Detail, Keys, LeaseId, Op, Parsed, Range, Txn, Watch};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
 
 /// Bytes of a [`Piece::Done`].
 const DONE_BYTES: usize = 10;
+
+/// So many items fit into one frame, if their keys fit into a cursor together.
+const LISTED_KEYS_MAX: u64 = 7;
 
 /// The result of a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -195,6 +199,35 @@ impl Answer {
         fits && self.cursor.extend_from_slice(&bytes[..length]).is_ok()
     }
 
+    /// Adds a key of a lease, if it fits. `items` notes that one did not.
+    pub(super) fn add_key(&mut self, key: &[u8]) -> bool {
+        let fits =
+            self.count < LISTED_KEYS_MAX && self.cursor.len() + 2 + key.len() <= self.cursor.capacity();
+        if fits {
+            self.cursor
+                .extend((key.len() as u16).to_le_bytes().iter().chain(key).copied());
+        }
+        (self.count, self.items) = (self.count + u64::from(fits), u8::from(!fits));
+        fits
+    }
+
+    fn give_keys(&mut self, lease: LeaseId, out: &mut Output<'_>) -> Read {
+        let (mut input, version) = (
+            Input(&self.cursor),
+            Version {
+                lease,
+                ..Version::default()
+            },
+        );
+        while let Some(key) = input.short() {
+            self.place
+                .give(out, &Piece::Item(version.item(Role::Found, key, false)));
+        }
+        let (count, more) = (self.count, self.items > 0);
+        self.place.give(out, &Piece::Done { count, more });
+        Read::Ended
+    }
+
     pub(super) fn end_list(&mut self, more: bool) {
         self.add(&Piece::Done {
             count: self.count,
@@ -219,6 +252,7 @@ impl Answer {
                 None => Ok(Read::Ended),
                 Some((op, next)) => self.operation(data, (op, next), out),
             },
+            (&Parsed::Extension(Extension::KeysOf { lease, .. }), _) => Ok(self.give_keys(lease, out)),
             _ => {
                 let mut input = Input(&self.cursor);
                 while let Some(piece) = Piece::decode(&mut input) {
@@ -428,19 +462,24 @@ impl Answer {
         })
     }
 
-    /// A watch without changes also tells its position now and then. Otherwise its mark would fall
-    /// behind the history, and the next server could not go on from there.
-    fn catch_up(&mut self, confirmed: u64, oldest: u64, out: &mut Output<'_>) -> Read {
-        self.place.reach(confirmed + 1);
-        self.stage = Stage::Begin;
+    /// Moves a watch behind revisions that have no further change for it. Returns whether it must
+    /// tell its position. A watch without changes does that now and then. Otherwise its mark would
+    /// fall behind the history, and the next server could not go on from there.
+    pub(in crate::store) fn pass_to(&mut self, confirmed: u64, oldest: u64) -> bool {
         let next = confirmed + 1;
+        self.place.reach(next);
+        self.stage = Stage::Begin;
         let has_told_enough =
             self.told > 0 && next.saturating_sub(self.told).saturating_mul(4) < next.saturating_sub(oldest);
-        if self.told < next && (self.count > 0 || !has_told_enough) {
+        self.told < next && (self.count > 0 || !has_told_enough)
+    }
+
+    fn catch_up(&mut self, confirmed: u64, oldest: u64, out: &mut Output<'_>) -> Read {
+        if self.pass_to(confirmed, oldest) {
             if !fit(out, &Piece::Through(confirmed)) {
                 return Read::Full;
             }
-            (self.told, self.count) = (next, 0);
+            (self.told, self.count) = (confirmed + 1, 0);
         }
         Read::CaughtUp
     }

@@ -7,8 +7,9 @@
 use super::rows::{self, Change, Kept, Lease, Stamp, Table, VERSION_BYTES_MAX, Version};
 use super::{Data, revoked};
 use crate::store::disk::RecordHead;
-use crate::store::limits::CHUNK_BYTES;
+use crate::store::limits::{CHUNK_BYTES, Format, LEASES_PER_REVISION};
 use crate::store::protocol::bytes::Output;
+use crate::store::protocol::extension::Extension;
 use crate::store::protocol::request::{Chore, Control, Keys, LeaseId, Op, Parsed};
 use crate::store::tree::{End, Flow, RowKey, Scanned, Stall, pass};
 
@@ -185,7 +186,7 @@ impl Applier {
             op: self.op,
         };
         if self.stage == Stage::Result {
-            return keep_result(data, head).map(|()| true);
+            return keep_result(data, head, request).map(|()| true);
         }
         self.stage = match (*request, revoked(request)) {
             (_, Some(lease)) => self.revoke(data, stamp, lease, request)?,
@@ -197,7 +198,20 @@ impl Applier {
                 }),
             },
             (Parsed::Control(Control::Grant(time_ms)), _) => {
-                data.renew(LeaseId(head.index), time_ms).map(|()| Stage::Result)?
+                data.renew(head.lease, time_ms, head.clock)?;
+                if data.format() == Format::Two {
+                    data.counters.last_lease = head.lease.0.min(crate::bounds::COUNTER_MAX);
+                }
+                Stage::Result
+            }
+            (Parsed::Extension(Extension::Grant { id, time_ms }), _) => {
+                data.renew(id, time_ms, head.clock).map(|()| Stage::Result)?
+            }
+            (Parsed::Control(Control::KeepAlive(id)), _) => {
+                if let Some(lease) = data.lease(id)? {
+                    data.renew(id, lease.time_ms, head.clock)?;
+                }
+                Stage::Result
             }
             (Parsed::Control(Control::Compact(revision)), _) => {
                 data.counters.compacted = data.counters.compacted.max(revision.min(data.counters.revision));
@@ -302,24 +316,26 @@ impl Applier {
 }
 
 /// The last step of a record (S6).
-fn keep_result(data: &mut Data<'_, '_>, head: &RecordHead) -> Result<(), Stall> {
-    let RecordHead {
+fn keep_result(data: &mut Data<'_, '_>, head: &RecordHead, request: &Parsed<'_>) -> Result<(), Stall> {
+    let RecordHead { ticket, outcome, .. } = *head;
+    let index = request.granted_ms().map_or(head.index, |_| head.lease.0);
+    let kept = Kept {
         ticket,
         index,
         outcome,
-        ..
-    } = *head;
-    if head.client != 0 {
-        data.tree.put(
-            &Kept::key(head.client, head.lane),
-            &Kept {
-                ticket,
-                index,
-                outcome,
-            }
-            .to_bytes(),
-        )?;
     }
-    (data.counters.applied, data.counters.revision) = (index, outcome.revision);
+    .to_bytes();
+    match request {
+        Parsed::Chore(_) | Parsed::Control(Control::KeepAlive(_)) => {}
+        Parsed::Open => _ = data.tree.put(&Kept::session_key(head.client), &kept)?,
+        _ => _ = data.tree.put(&Kept::key(head.client, head.lane), &kept)?,
+    }
+    let counters = &mut *data.counters;
+    if let Parsed::Extension(Extension::Advance(revision)) = *request {
+        counters.compacted = revision;
+        counters.last_lease = counters.last_lease.max(revision * LEASES_PER_REVISION);
+    }
+    (counters.applied, counters.revision) = (head.index, outcome.revision);
+    counters.clock = counters.clock.max(head.clock);
     Ok(())
 }

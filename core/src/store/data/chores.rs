@@ -3,8 +3,8 @@
 //! Each mount that has put a key has a kept result. So a walk through the results also finds the
 //! mounts whose departure an earlier server had no time to record.
 
-use super::Data;
 use super::rows::{Lease, Table};
+use super::{Data, Times};
 use crate::format::ids::Rid;
 use crate::platform::time::{Duration, Instant};
 use crate::server::stream::IsMounted;
@@ -14,6 +14,11 @@ use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
 /// The pause between two walks through the leases, and what each leaf of the last walk adds to it.
 const WALK_PAUSE: Duration = Duration::from_millis(50);
 const LEAF_PAUSE: Duration = Duration::from_millis(1);
+
+/// Limits of the time between two records while a lease runs. The death of a leader adds up to
+/// that time to each lease.
+const TICK_MIN: Duration = Duration::from_millis(250);
+const TICK_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Chores {
@@ -55,6 +60,19 @@ impl Chores {
             .filter(|_| self.cursor.is_empty())
     }
 
+    /// Whether a lease may be running.
+    pub(in crate::store) fn has_leases(&self) -> bool {
+        self.first_end != Instant::NEVER || self.cursor.starts_with(&[Table::Leases as u8])
+    }
+
+    /// When the store's clock needs a record, after one at `recorded`. That is soon if a lease is
+    /// near its end. It is also soon after the start, because leaders may die in quick succession.
+    pub(in crate::store) fn next_tick(&self, times: &Times, recorded: u64) -> Option<Instant> {
+        let last = times.instant_of(recorded);
+        let pause = (self.first_end.if_ever()?.since(last).0 / 16).min(last.since(times.since).0 / 2);
+        Some(last + Duration(pause).clamp(TICK_MIN, TICK_MAX))
+    }
+
     /// Whether a walk is under way, or has begun now.
     pub(in crate::store) fn is_walking(&mut self, now: Instant) -> bool {
         if self.next_walk().is_some_and(|at| now >= at) {
@@ -71,7 +89,7 @@ impl Chores {
         data: &mut Data<'_, '_>,
         is_mounted: IsMounted<'_>,
     ) -> Result<Option<Chore>, Stall> {
-        let (table, ends, now, mut chore) = (self.cursor[0], data.lease_ends(), data.now, None);
+        let (table, ends, now, mut chore) = (self.cursor[0], data.lease_ends(), data.times.now, None);
         let scanned = data.scan_while(
             &mut self.cursor,
             |row| row.starts_with(&[table]),

@@ -8,8 +8,9 @@ use super::rows::{Kept, Lease, Stamp, Table};
 use super::{Data, Halt, revoked};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::Rid;
-use crate::store::limits::DEPTH_MAX;
+use crate::store::limits::{DEPTH_MAX, Format};
 use crate::store::protocol::answer::{Failure, Piece, Usage};
+use crate::store::protocol::extension::Extension;
 use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::{Chore, Control, LeaseId, Op, Parsed, Txn, Watch};
 use crate::store::rules::Rule;
@@ -20,6 +21,8 @@ use crate::store::tree::{Flow, RowKey, Scanned, pass};
 pub(in crate::store) struct Asker {
     /// `None` for the server itself.
     pub(in crate::store) client: Option<Rid>,
+    /// 0 for a client that has opened none.
+    pub(in crate::store) session: u64,
     pub(in crate::store) lane: u8,
     pub(in crate::store) ticket: u64,
 }
@@ -62,6 +65,10 @@ pub(in crate::store) struct Decider {
     new_pages: usize,
     /// The lane has no kept result yet.
     adds_result: bool,
+    /// The id that a grant gets.
+    pub(in crate::store) lease: LeaseId,
+    /// The revision that the store advances to.
+    advance: u64,
 }
 
 type Decided = Result<Option<Verdict>, Halt>;
@@ -84,11 +91,14 @@ impl Decider {
             (_, Parsed::Txn(_)) => self.go_to(Stage::Compare(0, Comparer::Begin)),
             (_, Parsed::Watch(watch)) => return begin_watch(data, watch, answer),
             (_, &Parsed::Control(control)) => self.control(data, control, answer),
+            (_, &Parsed::Extension(extension)) => self.extension(data, extension, answer),
+            (_, Parsed::Open) => self.open_session(data, asker, answer),
+            (_, Parsed::Chore(Chore::Tick)) => Ok(Some(Verdict::Record)),
             (_, &Parsed::Chore(chore)) => self.chore(data, chore, request),
         }?;
         if decided.is_some() {
             answer.begin(Outcome {
-                revision: data.counters.revision + u64::from(self.changes),
+                revision: (data.counters.revision + u64::from(self.changes)).max(self.advance),
                 succeeded: self.succeeded,
                 changed: self.changes,
             });
@@ -109,23 +119,19 @@ impl Decider {
         answer: &mut Answer,
     ) -> Decided {
         self.succeeded = true;
-        let may_have_record = match request {
-            Parsed::Txn(txn) => txn.all_ops().any(|op| !matches!(op, Op::Range(_))),
-            Parsed::Control(control) => matches!(
-                control,
-                Control::Grant(_) | Control::Revoke(_) | Control::Compact(_)
-            ),
-            Parsed::Watch(_) | Parsed::Chore(_) => false,
-        };
         let Some(client) = asker
             .client
-            .filter(|_| may_have_record && data.context.rules.hold(Rule::KeepResult))
+            .filter(|_| request.happens_once() && data.context.rules.hold(Rule::KeepResult))
         else {
             return self.go_to(Stage::Kind);
         };
+        if asker.session != 0 && session_of(data, client)? != Some(asker.session) {
+            // The results of an ended session are gone, so this request may have one (S8).
+            return Err(Failure::NoStore.into());
+        }
         match data.row(&Kept::key(client.value(), asker.lane), Kept::decode)? {
             Some(kept) if kept.ticket == asker.ticket => {
-                if let &Parsed::Control(Control::Grant(time_ms)) = request {
+                if let Some(time_ms) = request.granted_ms() {
                     answer.add(&whole_lease(LeaseId(kept.index), time_ms));
                 }
                 answer.begin(kept.outcome);
@@ -214,11 +220,19 @@ impl Decider {
     fn control(&mut self, data: &mut Data<'_, '_>, control: Control, answer: &mut Answer) -> Decided {
         match control {
             Control::Grant(time_ms) => {
-                let id = LeaseId(data.counters.applied + 1);
-                data.lease(id)?;
-                answer.add(&whole_lease(id, time_ms));
-                self.new_pages = 1;
-                return self.go_to(Stage::Room);
+                let id = LeaseId(
+                    data.counters
+                        .applied
+                        .max(data.counters.last_lease)
+                        .max(self.lease.0)
+                        + 1,
+                );
+                if data.lease(id)?.is_some() && data.format() == Format::Two {
+                    // A client has chosen this id. The next step tries the next one.
+                    self.lease = id;
+                    return Ok(None);
+                }
+                return self.grant(id, time_ms, answer);
             }
             Control::Revoke(id) => {
                 data.lease(id)?.ok_or(Failure::NoSuchLease)?;
@@ -230,8 +244,12 @@ impl Decider {
             }
             Control::KeepAlive(id) => {
                 let lease = data.lease(id)?.ok_or(Failure::NoSuchLease)?;
-                data.renew(id, lease.time_ms)?;
+                let verdict = match data.format() {
+                    Format::One => data.renew(id, lease.time_ms, 0).map(|()| Verdict::Answer)?,
+                    Format::Two => Verdict::Record,
+                };
                 answer.add(&whole_lease(id, lease.time_ms));
+                return Ok(Some(verdict));
             }
             Control::Leases(above) => return self.list_leases(data, above, answer),
             Control::Usage => _ = answer.add(&Piece::Usage(usage(data))),
@@ -239,12 +257,77 @@ impl Decider {
         Ok(Some(Verdict::Answer))
     }
 
+    fn grant(&mut self, id: LeaseId, time_ms: u64, answer: &mut Answer) -> Decided {
+        answer.add(&whole_lease(id, time_ms));
+        (self.lease, self.new_pages) = (id, 1);
+        self.go_to(Stage::Room)
+    }
+
+    fn extension(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        extension: Extension<'_>,
+        answer: &mut Answer,
+    ) -> Decided {
+        match extension {
+            Extension::Grant { id, time_ms } if data.lease(id)?.is_none() => {
+                return self.grant(id, time_ms, answer);
+            }
+            Extension::Grant { .. } => self.succeeded = false,
+            Extension::KeysOf { lease, above } => return self.list_keys(data, (lease, above), answer),
+            Extension::Advance(revision) if revision > data.counters.revision => {
+                self.advance = revision;
+                return self.go_to(Stage::Room);
+            }
+            Extension::Advance(_) => {}
+        }
+        Ok(Some(Verdict::Answer))
+    }
+
+    /// The number of a session is the index of the record that opens it. It travels as a lease's id.
+    fn open_session(&mut self, data: &mut Data<'_, '_>, asker: Asker, answer: &mut Answer) -> Decided {
+        let found = session_of(data, asker.client.ok_or(Failure::Malformed)?)?;
+        answer.add(&whole_lease(
+            LeaseId(found.unwrap_or(data.counters.applied + 1)),
+            0,
+        ));
+        self.adds_result = found.is_none();
+        found.map_or_else(|| self.go_to(Stage::Room), |_| Ok(Some(Verdict::Answer)))
+    }
+
+    /// Takes one key in a step.
+    fn list_keys(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        (lease, above): (LeaseId, &[u8]),
+        answer: &mut Answer,
+    ) -> Decided {
+        let prefix = Table::Attached.key(&[&lease.0.to_be_bytes()]);
+        if self.cursor.is_empty() {
+            if !lease.is_of_mount() {
+                data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
+            }
+            self.cursor = Table::Attached.key(&[&lease.0.to_be_bytes(), above, &[0]]);
+        }
+        match data.seek(&mut self.cursor, &prefix)? {
+            Scanned::More => {}
+            Scanned::End => return Ok(Some(Verdict::Answer)),
+            Scanned::Stopped
+                if self.has_lease(data, lease)? && !answer.add_key(&self.cursor[prefix.len()..]) =>
+            {
+                return Ok(Some(Verdict::Answer));
+            }
+            Scanned::Stopped => pass(&mut self.cursor),
+        }
+        Ok(None)
+    }
+
     fn list_leases(&mut self, data: &mut Data<'_, '_>, above: LeaseId, answer: &mut Answer) -> Decided {
         if self.cursor.is_empty() {
             self.cursor = Lease::key(above);
             pass(&mut self.cursor);
         }
-        let (ends, now) = (data.lease_ends(), data.now);
+        let (ends, now) = (data.lease_ends(), data.times.now);
         let is_lease = |row: &[u8]| Table::Leases.within(row).is_some();
         let scanned = data.scan_while(&mut self.cursor, is_lease, |row, value| {
             let (id, lease) = (LeaseId(Table::Leases.number(row)?.0), Lease::decode(value)?);
@@ -266,7 +349,7 @@ impl Decider {
         if let Chore::Expire(id) = chore
             && data
                 .lease(id)?
-                .is_none_or(|lease| data.lease_ends()(&lease) > data.now)
+                .is_none_or(|lease| data.lease_ends()(&lease) > data.times.now)
         {
             return Ok(Some(Verdict::Answer));
         }
@@ -286,12 +369,23 @@ impl Decider {
         }
     }
 
-    fn check_attachment(&mut self, data: &mut Data<'_, '_>, lease: LeaseId) -> Decided {
+    /// Whether the key that the row at the cursor attaches still has this lease.
+    fn has_lease(&self, data: &mut Data<'_, '_>, lease: LeaseId) -> Result<bool, Halt> {
         let (_, key) = Table::Attached.number(&self.cursor).unwrap_or_default();
-        self.changes |= data.newest(key, |version| version.exists() && version.lease == lease)? == Some(true);
+        Ok(data.newest(key, |version| version.exists() && version.lease == lease)? == Some(true))
+    }
+
+    fn check_attachment(&mut self, data: &mut Data<'_, '_>, lease: LeaseId) -> Decided {
+        self.changes |= self.has_lease(data, lease)?;
         pass(&mut self.cursor);
         self.go_to(Stage::Attached(lease))
     }
+}
+
+fn session_of(data: &mut Data<'_, '_>, client: Rid) -> Result<Option<u64>, Halt> {
+    Ok(data
+        .row(&Kept::session_key(client.value()), Kept::decode)?
+        .map(|opened| opened.index))
 }
 
 const fn whole_lease(id: LeaseId, time_ms: u64) -> Piece<'static> {

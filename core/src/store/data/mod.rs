@@ -7,6 +7,9 @@
 //! - `compare`: the conditions of a transaction.
 //! - `apply`: carries out a record of the log.
 //! - `answer`: reads the pieces of an answer, at the revision of its request.
+//! - `leases`: their time.
+//! - `sieve`: spares idle watches the reading.
+//! - `tools`: single rows, for programs that work without a leader.
 //! - `sweep`: removes old history.
 //! - `chores`: finds leases that have ended, and mounts that are gone.
 
@@ -15,37 +18,34 @@ mod apply;
 mod chores;
 mod compare;
 mod decide;
+mod leases;
 mod rows;
+mod sieve;
 mod sweep;
+pub(super) mod tools;
 
 pub(super) use answer::{Answer, Read};
 pub(super) use apply::Applier;
 pub(super) use chores::Chores;
 pub(super) use decide::{Asker, Decider, Verdict};
+pub(super) use leases::Times;
+pub(super) use sieve::{Mesh, Sieve};
 pub(super) use sweep::Sweeper;
 
 use super::counters::Counters;
 use super::disk::{Context, Disk};
+use super::limits::Format;
 use super::protocol::answer::Failure;
 use super::protocol::request::{Keys, LeaseId, Parsed};
 use super::tree::{Flow, RowKey, Scanned, Stall, Tree};
-use crate::platform::time::{Duration, Instant};
-use rows::{Lease, Stamp, Table, Version};
+use rows::{Stamp, Table, Version};
 
 /// The tree, and all that its rows depend on.
 pub(super) struct Data<'a, 'b> {
     tree: &'a mut Tree<'b>,
     counters: &'a mut Counters,
     context: &'a Context,
-    now: Instant,
-    since: Instant,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Times {
-    pub(super) now: Instant,
-    /// When this server began to serve. The time of each lease begins anew then.
-    pub(super) since: Instant,
+    times: Times,
 }
 
 /// Why a step of a request has not gone on.
@@ -73,18 +73,13 @@ pub(super) fn read_ahead(tree: &mut Tree<'_>, request: &[u8]) -> bool {
 }
 
 impl<'a, 'b> Data<'a, 'b> {
-    pub(super) const fn new(
-        disk: &'a mut Disk<'b>,
-        counters: &'a mut Counters,
-        Times { now, since }: Times,
-    ) -> Self {
+    pub(super) const fn new(disk: &'a mut Disk<'b>, counters: &'a mut Counters, times: Times) -> Self {
         let (tree, context) = (&mut disk.tree, disk.context);
         Self {
             tree,
             counters,
             context,
-            now,
-            since,
+            times,
         }
     }
 
@@ -163,36 +158,8 @@ impl<'a, 'b> Data<'a, 'b> {
         )
     }
 
-    fn lease(&mut self, id: LeaseId) -> Result<Option<Lease>, Stall> {
-        self.row(&Lease::key(id), Lease::decode)
-    }
-
-    /// Returns when a lease ends.
-    fn lease_ends(&self) -> impl Fn(&Lease) -> Instant + use<> {
-        let (term, since) = (self.context.generation.term, self.since);
-        move |lease| {
-            let renewed = if lease.term == term {
-                Instant(lease.renewed)
-            } else {
-                since
-            };
-            renewed.max(since) + Duration(lease.time_ms.saturating_mul(1000))
-        }
-    }
-
-    fn renew(&mut self, id: LeaseId, time_ms: u64) -> Result<(), Stall> {
-        let (term, renewed) = (self.context.generation.term, self.now.0);
-        self.tree
-            .put(
-                &Lease::key(id),
-                &Lease {
-                    time_ms,
-                    term,
-                    renewed,
-                }
-                .to_bytes(),
-            )
-            .map(drop)
+    const fn format(&self) -> Format {
+        self.context.layout.format
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) enum Table {
     Keys,
     /// Lease: [`Lease`].
     Leases,
-    /// Rid, lane: [`Kept`].
+    /// Rid, lane: [`Kept`]. The rid alone: the record that has opened the session of that mount.
     Results,
     /// Stamp, index: a part of the value that was put at this stamp.
     Chunks,
@@ -196,8 +196,8 @@ impl<'a> Change<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     pub(super) time_ms: u64,
-    /// The term of the last server that renewed the lease, and the time of that on its clock. The log
-    /// has no renewals, and other servers ignore them.
+    /// In format 1, the term of the last server that renewed the lease, and the time of that on its
+    /// own clock. In format 2, the term is 0, and the time is on the store's clock.
     pub(super) term: u64,
     pub(super) renewed: u64,
 }
@@ -231,12 +231,16 @@ impl Lease {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Kept {
     pub(super) ticket: u64,
-    /// The index of the record.
+    /// The index of the record. For a grant, the id of its lease.
     pub(super) index: u64,
     pub(super) outcome: Outcome,
 }
 
 impl Kept {
+    pub(super) fn session_key(client: u64) -> RowKey {
+        Table::Results.key(&[&client.to_be_bytes()])
+    }
+
     pub(super) fn key(client: u64, lane: u8) -> RowKey {
         Table::Results.key(&[&client.to_be_bytes(), &[lane]])
     }

@@ -3,14 +3,14 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
 
-use super::layout::Layout;
+use super::layout::{Layout, MAPS};
 use crate::bounds::{BLOCK_BYTES, COUNTER_MAX};
 use crate::format::Kind;
 use crate::format::header::{self, HEADER_BYTES};
 use crate::format::ids::{BlockNo, VolumeId};
 use crate::platform::checksum::{Checksum, all_zero};
 use crate::store::counters::Counters;
-use crate::store::limits::Block;
+use crate::store::limits::{Block, Format};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::rules::{Generation, LogName, RootName};
 use crate::store::tree::Link;
@@ -21,8 +21,21 @@ pub(super) const LOG_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 40;
 /// Bytes of the map in one block.
 pub(super) const MAP_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 24;
 
-/// The version of all blocks of the store. It stands in the label.
-const STORE_VERSION: u32 = 1;
+/// The flag of a label whose store an offline tool is changing. No leader opens such a store.
+const CLOSED: u32 = 1;
+
+/// The flag of a store that keeps its small zone when it grows.
+const SMALL_CACHES: u32 = 2;
+
+/// The content of a copy of the label.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Label {
+    /// The size and the limits.
+    pub layout: Layout,
+    /// The log is empty, and the map may still have to be written for this layout.
+    pub is_closed: bool,
+}
 
 /// The two members of a mirror in a root. They are zero while the store has one device.
 const MEMBERS_BYTES: usize = 32;
@@ -66,27 +79,56 @@ impl Headers {
         fields(&mut input).filter(|_| all_zero(input.0))
     }
 
-    pub(super) fn write_label(&self, block: &mut Block, at: u64, layout: &Layout) {
+    pub(super) fn write_label(&self, block: &mut Block, at: u64, Label { layout, is_closed }: Label) {
         self.write(block, Kind::StoreLabel, at, |out| {
-            out.u32(STORE_VERSION).u32(layout.pages).u32(layout.zone_pages);
+            out.u32(layout.version()).u32(layout.pages).u32(layout.zone_pages);
             out.u32(layout.ring_blocks)
                 .u32(layout.request_bytes)
                 .u64(layout.history_bytes);
+            if layout.format == Format::Two {
+                out.u32(layout.maps_from)
+                    .u32(layout.pages_from)
+                    .u32(u32::from(is_closed) * CLOSED + u32::from(layout.has_small_caches) * SMALL_CACHES);
+            }
         });
     }
 
+    /// The layout of a store that a leader may open.
     pub(super) fn read_label(&self, bytes: &[u8], at: u64) -> Option<Layout> {
-        let layout = self.read(bytes, (Kind::StoreLabel, at), |input| {
-            input.u32().filter(|&version| version == STORE_VERSION)?;
-            Some(Layout {
+        self.read_any_label(bytes, at)
+            .filter(|label| !label.is_closed)
+            .map(|label| label.layout)
+    }
+
+    pub(super) fn read_any_label(&self, bytes: &[u8], at: u64) -> Option<Label> {
+        self.read(bytes, (Kind::StoreLabel, at), |input| {
+            let version = input.u32()?;
+            let mut layout = Layout {
+                format: [Format::One, Format::Two]
+                    .into_iter()
+                    .find(|&format| format as u32 == version)?,
                 pages: input.u32()?,
                 zone_pages: input.u32()?,
                 ring_blocks: input.u32()?,
                 request_bytes: input.u32()?,
                 history_bytes: input.u64()?,
-            })
-        });
-        layout.filter(Layout::is_valid)
+                maps_from: MAPS as u32,
+                pages_from: 0,
+                has_small_caches: false,
+            };
+            let mut is_closed = false;
+            match layout.format {
+                Format::One => layout = layout.with_pages_behind_rings()?,
+                Format::Two => {
+                    (layout.maps_from, layout.pages_from) = (input.u32()?, input.u32()?);
+                    let flags = input
+                        .u32()
+                        .filter(|flags| flags & !(CLOSED | SMALL_CACHES) == 0)?;
+                    (is_closed, layout.has_small_caches) = (flags & CLOSED != 0, flags & SMALL_CACHES != 0);
+                }
+            }
+            layout.is_valid().then_some(Label { layout, is_closed })
+        })
     }
 
     /// Two leaders that write the same number write the same bytes. So the late marker of one does
@@ -106,6 +148,8 @@ impl Headers {
             compacted,
             swept,
             history_bytes,
+            clock,
+            last_lease,
         } = root.counters;
         self.write(block, Kind::StoreRoot, at, |out| {
             write_name(out, root.name)
@@ -117,12 +161,16 @@ impl Headers {
                 .u64(compacted)
                 .u64(swept)
                 .u64(history_bytes);
+            out.bytes(&[0; MEMBERS_BYTES])
+                .u64(clock)
+                .u64(last_lease)
+                .u32(root.damaged);
         });
     }
 
     pub(super) fn read_root(&self, bytes: &[u8], at: u64) -> Option<Root> {
         self.read(bytes, (Kind::StoreRoot, at), |input| {
-            Some(Root {
+            let mut root = Root {
                 name: read_name(input)?,
                 tree: Link {
                     place: input.u32()?,
@@ -139,9 +187,14 @@ impl Headers {
                     compacted: counter(input)?,
                     swept: counter(input)?,
                     history_bytes: counter(input)?,
+                    ..Counters::default()
                 },
                 has_mirror: !all_zero(input.bytes(MEMBERS_BYTES)?),
-            })
+                damaged: 0,
+            };
+            (root.counters.clock, root.counters.last_lease) = (counter(input)?, counter(input)?);
+            root.damaged = input.u32()?;
+            Some(root)
         })
     }
 
@@ -186,18 +239,24 @@ fn read_name(input: &mut Input<'_>) -> Option<RootName> {
 
 /// The state of the store at a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Root {
-    pub(super) name: RootName,
-    pub(super) tree: Link,
+#[non_exhaustive]
+pub struct Root {
+    /// Orders the roots.
+    pub name: RootName,
+    /// The top page.
+    pub tree: Link,
     /// Pages of the tree.
-    pub(super) used: u32,
+    pub used: u32,
     /// The log block in which the first record begins that is not wholly in the tree.
-    pub(super) log_from: u64,
+    pub log_from: u64,
     /// The log blocks below this one were durable before the root was written.
-    pub(super) log_until: u64,
-    pub(super) counters: Counters,
+    pub log_until: u64,
+    /// The state of the tree.
+    pub counters: Counters,
     /// The root names a second device. This release cannot keep that up to date.
-    pub(super) has_mirror: bool,
+    pub has_mirror: bool,
+    /// The place of a page that a leader has found damaged, or 0. Always 0 in format 1.
+    pub damaged: u32,
 }
 
 /// A block of the log. Records run from one block into the next.

@@ -8,7 +8,7 @@ use super::{Disk, Tag};
 use crate::format::Kind;
 use crate::server::stream::{Action, Transfer};
 use crate::store::counters::Counters;
-use crate::store::limits::Block;
+use crate::store::limits::{Block, Format};
 use crate::store::rules::RootName;
 
 /// Each write of the log lets this many blocks pass, so a checkpoint ends under any load.
@@ -43,6 +43,8 @@ pub(in crate::store) struct Checkpoint {
     stage: Stage,
     /// The newest root, or the one that is being written.
     pub(super) root: Root,
+    /// [`Root::damaged`] of the next root.
+    pub(super) damaged: u32,
     /// Transfers that are under way.
     writes: usize,
     /// The writes and blocks that this wave may still take.
@@ -56,7 +58,7 @@ pub(in crate::store) struct Checkpoint {
 }
 
 impl Checkpoint {
-    pub(super) fn is_settled(&self) -> bool {
+    pub(in crate::store) fn is_settled(&self) -> bool {
         self.stage == Stage::Settled
     }
 
@@ -83,10 +85,11 @@ impl Disk<'_> {
         let (cache, log, layout) = (&self.tree.cache.state, &self.log.state, &self.context.layout);
         let frees_log = log_from > log.from && log.end - log.from >= layout.tail_blocks();
         let has_own_root = self.checkpoint.root.name.generation == self.context.generation;
+        let has_news = self.checkpoint.damaged != self.checkpoint.root.damaged;
         has_own_root
             && !self.recovery.is_stuck()
             && self.checkpoint.is_settled()
-            && (frees_log || cache.lacks_room && cache.changed_pages() > 0)
+            && (frees_log || has_news || cache.lacks_room && cache.changed_pages() > 0)
     }
 
     /// Whether a checkpoint could begin now, after which a recovery would need less of the log.
@@ -94,7 +97,17 @@ impl Disk<'_> {
         self.checkpoint.is_settled() && log_from > self.log.state.from
     }
 
+    /// Lets the roots name a damaged page, so that tools see it without a search.
+    pub(in crate::store) fn note_damage(&mut self, place: u32) {
+        if self.checkpoint.damaged == 0 && self.context.layout.format == Format::Two {
+            self.checkpoint.damaged = place;
+        }
+    }
+
     pub(in crate::store) fn begin_checkpoint(&mut self, counters: &Counters, log_from: u64) {
+        if !self.tree.space.is_taken(self.checkpoint.damaged) {
+            self.checkpoint.damaged = 0;
+        }
         let (generation, seq) = (self.context.generation, self.checkpoint.root.name.seq + 1);
         self.tree.cut(
             self.context.turn(),
@@ -113,6 +126,7 @@ impl Disk<'_> {
             log_until: self.log.state.end,
             counters: *counters,
             has_mirror: false,
+            damaged: self.checkpoint.damaged,
         };
     }
 

@@ -3,7 +3,7 @@
 use super::blocks::{LOG_BYTES, MAP_BYTES};
 use super::log::RecordHead;
 use crate::bounds::BLOCK_BYTES;
-use crate::store::limits::{DEPTH_LIMIT, PAGES_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES};
+use crate::store::limits::{DEPTH_LIMIT, Format, PAGES_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES};
 use crate::store::rules::{SLOTS, TURNS};
 use crate::store::tree::map_bytes;
 
@@ -16,26 +16,64 @@ pub(super) const MAPS: u64 = ROOTS + TURNS * SLOTS * COPIES;
 /// A zone has room for the largest change of the tree.
 const ZONE_PAGES_MIN: u32 = 2 * DEPTH_LIMIT as u32 + 8;
 
-/// The zone limits the dirty pages. A recovery changes the pages of up to two zones again.
-const ZONE_PAGES_PLANNED: u32 = 512;
-const ZONE_PAGES_MAX: u32 = 1024;
-
-const RING_BLOCKS_MAX: u32 = 2048;
+/// The shortest limit of requests that a label may have.
+const REQUEST_BYTES_MIN: usize = 1056;
 const HISTORY_BYTES_DEFAULT_MAX: u64 = 256 << 20;
 
-/// The size and the limits of a store. They are fixed when it is formatted.
+const _: () = assert!(REQUEST_BYTES_MIN <= SMALL_REQUEST_BYTES);
+
+/// The most places in a zone, and blocks in a ring. The zone limits the dirty pages. A larger one
+/// needs fewer checkpoints, but a recovery changes the pages of up to two zones again.
+#[derive(Clone, Copy)]
+struct Scale {
+    zone_pages: u32,
+    ring_blocks: u32,
+}
+
+impl Scale {
+    const SMALL: Self = Self {
+        zone_pages: 512,
+        ring_blocks: 2048,
+    };
+    const LARGE: Self = Self {
+        zone_pages: 3700,
+        ring_blocks: 4096,
+    };
+
+    const fn limit(format: Format) -> Self {
+        match format {
+            Format::One => Self {
+                zone_pages: 1024,
+                ring_blocks: 2048,
+            },
+            Format::Two => Self {
+                zone_pages: 16_384,
+                ring_blocks: 16_384,
+            },
+        }
+    }
+}
+
+/// The size and the limits of a store. Only an offline tool changes them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Layout {
+    pub(in crate::store) format: Format,
+    /// The store was planned for leaders with little memory. Format 1 does not say.
+    pub(super) has_small_caches: bool,
     /// Places for pages of the tree.
     pub(in crate::store) pages: u32,
     /// Places in the zone of each turn.
     pub(in crate::store) zone_pages: u32,
-    /// Blocks in the log ring of each turn.
-    pub(in crate::store) ring_blocks: u32,
+    /// Blocks in the log ring of each turn, with their copies.
+    pub(super) ring_blocks: u32,
     /// The longest request.
     pub(in crate::store) request_bytes: u32,
     /// Above this size, the store compacts its history by itself.
     pub(in crate::store) history_bytes: u64,
+    /// The first block of the maps, which the rings follow.
+    pub(super) maps_from: u32,
+    /// The block of place 0.
+    pub(super) pages_from: u32,
 }
 
 impl Layout {
@@ -46,7 +84,11 @@ impl Layout {
     pub fn plan(blocks: u64) -> Result<Self, u64> {
         let share = |blocks: u64| (blocks / 32).saturating_mul(BLOCK_BYTES as u64);
         or_needed(blocks, |blocks| {
-            Self::fit(blocks, share(blocks).try_into().unwrap_or(usize::MAX))
+            Self::fit(
+                blocks,
+                share(blocks).try_into().unwrap_or(usize::MAX),
+                Scale::SMALL,
+            )
         })
     }
 
@@ -56,23 +98,71 @@ impl Layout {
     /// # Errors
     /// The number of blocks needed, if there are fewer.
     pub fn plan_for(blocks: u64, request_bytes: usize) -> Result<Self, u64> {
-        or_needed(blocks, |blocks| Self::fit(blocks, request_bytes))
+        or_needed(blocks, |blocks| Self::fit(blocks, request_bytes, Scale::SMALL))
     }
 
-    fn fit(blocks: u64, request_bytes: usize) -> Option<Self> {
+    /// Plans the same blocks again, for servers with a cache of about 30 MiB. A store above 128 MiB
+    /// then makes fewer checkpoints. A server with a small cache would need seconds to recover it.
+    #[must_use]
+    pub fn for_large_caches(self) -> Self {
+        Self {
+            has_small_caches: false,
+            ..Self::fit(self.blocks(), self.request_bytes(), Scale::LARGE).unwrap_or(self)
+        }
+    }
+
+    /// Whether the store was planned without [`for_large_caches`](Self::for_large_caches).
+    pub const fn is_for_small_caches(&self) -> bool {
+        self.has_small_caches
+    }
+
+    fn fit(blocks: u64, request_bytes: usize, scale: Scale) -> Option<Self> {
         let share = u32::try_from(blocks / 64).unwrap_or(u32::MAX);
         let mut layout = Self {
+            format: Format::Two,
+            has_small_caches: true,
             pages: blocks.min(PAGES_LIMIT.into()) as u32,
-            zone_pages: share.clamp(ZONE_PAGES_MIN, ZONE_PAGES_PLANNED),
+            zone_pages: share.clamp(ZONE_PAGES_MIN, scale.zone_pages),
             ring_blocks: 0,
-            request_bytes: request_bytes.clamp(SMALL_REQUEST_BYTES, REQUEST_BYTES_LIMIT) as u32,
+            request_bytes: request_bytes.clamp(REQUEST_BYTES_MIN, REQUEST_BYTES_LIMIT) as u32,
             history_bytes: 0,
+            maps_from: MAPS as u32,
+            pages_from: 0,
         };
-        layout.ring_blocks = share.min(RING_BLOCKS_MAX).max(layout.ring_blocks_min());
-        layout.pages = blocks.checked_sub(layout.page(0))?.min(PAGES_LIMIT.into()) as u32;
-        let history_bytes = u64::from(layout.room()) * BLOCK_BYTES as u64 / 8;
-        layout.history_bytes = history_bytes.min(HISTORY_BYTES_DEFAULT_MAX);
-        layout.is_valid().then_some(layout)
+        layout.ring_blocks = share.min(scale.ring_blocks).max(layout.ring_blocks_min());
+        layout.pages = blocks.checked_sub(layout.rings_end())?.min(PAGES_LIMIT.into()) as u32;
+        layout.history_bytes = layout.default_history_bytes();
+        layout.with_pages_behind_rings()
+    }
+
+    /// The only order of format 1, and that of a new store. `None` if the layout is invalid.
+    pub(super) fn with_pages_behind_rings(mut self) -> Option<Self> {
+        self.pages_from = self.has_valid_sizes().then(|| self.rings_end() as u32)?;
+        Some(self)
+    }
+
+    fn default_history_bytes(&self) -> u64 {
+        (u64::from(self.room()) * BLOCK_BYTES as u64 / 8).min(HISTORY_BYTES_DEFAULT_MAX)
+    }
+
+    /// This store in more blocks, with the zone, the ring and the longest request of `like`. Each
+    /// page knows its block, so the pages stay, and the maps and rings move behind them. `None` if
+    /// that gives no more room.
+    pub(super) fn grown(&self, blocks: u64, like: &Self) -> Option<Self> {
+        let left = blocks.checked_sub(self.pages_from.into())?;
+        let mut grown = Self {
+            pages: left.min(PAGES_LIMIT.into()) as u32,
+            maps_from: 0,
+            pages_from: self.pages_from,
+            ..*like
+        };
+        grown.pages = left.checked_sub(grown.rings_end())?.min(PAGES_LIMIT.into()) as u32;
+        grown.maps_from = grown.pages_from.checked_add(grown.pages)?;
+        grown.history_bytes = match self.history_bytes == self.default_history_bytes() {
+            true => grown.default_history_bytes(),
+            false => self.history_bytes,
+        };
+        (grown.is_valid() && grown.pages >= self.pages && grown.room() > self.room()).then_some(grown)
     }
 
     /// The same layout with another size of the history.
@@ -82,6 +172,31 @@ impl Layout {
             history_bytes,
             ..self
         }
+    }
+
+    /// The same new store in format 1, if that can describe it. Tests need such stores.
+    #[doc(hidden)]
+    pub fn in_first_format(self) -> Option<Self> {
+        Self {
+            format: Format::One,
+            ..self
+        }
+        .with_pages_behind_rings()
+    }
+
+    /// The version of the store's format.
+    pub const fn version(&self) -> u32 {
+        self.format as u32
+    }
+
+    /// Whether no upgrade is due.
+    pub const fn has_newest_format(&self) -> bool {
+        matches!(self.format, Format::Two)
+    }
+
+    /// The longest key.
+    pub const fn key_bytes(&self) -> usize {
+        self.format.key_bytes()
     }
 
     /// The longest request.
@@ -96,7 +211,11 @@ impl Layout {
 
     /// Blocks that the store takes.
     pub const fn blocks(&self) -> u64 {
-        self.page(self.pages)
+        if self.maps_from < self.pages_from {
+            self.page(self.pages)
+        } else {
+            self.rings_end()
+        }
     }
 
     /// Bytes of pages above which puts are refused.
@@ -105,14 +224,23 @@ impl Layout {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        (SMALL_REQUEST_BYTES..=REQUEST_BYTES_LIMIT).contains(&self.request_bytes())
-            && (ZONE_PAGES_MIN..=ZONE_PAGES_MAX).contains(&self.zone_pages)
-            && (self.ring_blocks_min()..=RING_BLOCKS_MAX).contains(&self.ring_blocks)
+        self.has_valid_sizes()
+            && u64::from(self.maps_from.min(self.pages_from)) >= MAPS
+            && (self.rings_end() <= self.page(0) || self.page(self.pages) <= self.map(0, 0))
+    }
+
+    fn has_valid_sizes(&self) -> bool {
+        let limit = Scale::limit(self.format);
+        (REQUEST_BYTES_MIN..=REQUEST_BYTES_LIMIT).contains(&self.request_bytes())
+            && (ZONE_PAGES_MIN..=limit.zone_pages).contains(&self.zone_pages)
+            && (self.ring_blocks_min()..=limit.ring_blocks).contains(&self.ring_blocks)
             && (8 * self.zone_pages + 4 * self.record_blocks()..=PAGES_LIMIT).contains(&self.pages)
     }
 
+    /// The same in both formats, so that each store can be upgraded in place. The longer head of
+    /// format 2 takes at most one of the ring's spare blocks.
     const fn record_blocks(&self) -> u32 {
-        (RecordHead::BYTES + self.request_bytes()).div_ceil(LOG_BYTES) as u32
+        (RecordHead::bytes(Format::One) + self.request_bytes()).div_ceil(LOG_BYTES) as u32
     }
 
     const fn ring_blocks_min(&self) -> u32 {
@@ -131,14 +259,27 @@ impl Layout {
         self.room() / 5 * 4
     }
 
+    /// Copies of each log block. They are neighbours, so that one write takes both.
+    pub(super) const fn log_copies(&self) -> u64 {
+        match self.format {
+            Format::One => 1,
+            Format::Two => COPIES,
+        }
+    }
+
+    /// The log blocks that a ring holds.
+    pub(super) const fn ring(&self) -> u64 {
+        self.ring_blocks as u64 / self.log_copies()
+    }
+
     /// The most log blocks in one write.
     pub(super) fn batch_blocks(&self) -> u64 {
-        (self.ring_blocks / 8).clamp(2, 64).into()
+        (self.ring() / 8).clamp(2, 64)
     }
 
     /// A checkpoint begins when a recovery would have to read this many log blocks.
     pub(super) fn tail_blocks(&self) -> u64 {
-        (self.ring_blocks / 2).min(256).into()
+        (self.ring() / 2).min(u64::from(self.zone_pages / 4).max(256))
     }
 
     pub(super) const fn map_blocks(&self) -> u64 {
@@ -147,20 +288,24 @@ impl Layout {
 
     /// The first block of the map that belongs to a root slot.
     pub(super) const fn map(&self, turn: u64, slot: u64) -> u64 {
-        MAPS + (turn * SLOTS + slot) * self.map_blocks()
+        self.maps_from as u64 + (turn * SLOTS + slot) * self.map_blocks()
     }
 
-    /// The place of a log block, and the number of blocks from there to the end of its ring.
+    /// The first copy of a log block, and the number of log blocks from there to the end of its ring.
     pub(super) const fn log(&self, turn: u64, number: u64) -> (u64, u64) {
-        let ring = self.ring_blocks as u64;
-        (
-            self.map(TURNS, 0) + turn * ring + number % ring,
-            ring - number % ring,
-        )
+        let (first, index) = (
+            self.map(TURNS, 0) + turn * self.ring_blocks as u64,
+            number % self.ring(),
+        );
+        (first + index * self.log_copies(), self.ring() - index)
+    }
+
+    const fn rings_end(&self) -> u64 {
+        self.map(TURNS, 0) + TURNS * self.ring_blocks as u64
     }
 
     pub(in crate::store) const fn page(&self, place: u32) -> u64 {
-        self.log(TURNS, 0).0 + place as u64
+        self.pages_from as u64 + place as u64
     }
 }
 

@@ -1,5 +1,6 @@
 //! The log: one record for each request that changes something. One write is under way at a time,
-//! and takes all blocks that wait. No block is written twice.
+//! and takes all blocks that wait. No block is written twice. A block is durable when all its
+//! copies are.
 
 use core::ops::Range;
 
@@ -7,9 +8,10 @@ use super::blocks::{LOG_BYTES, LogBlock};
 use super::{Context, Tag};
 use crate::format::Kind;
 use crate::server::stream::{Action, Transfer};
-use crate::store::limits::Block;
+use crate::store::limits::{Block, Format};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::protocol::frames::Outcome;
+use crate::store::protocol::request::LeaseId;
 use crate::store::rules::LogName;
 
 /// The beginning of a record. The bytes of the request follow.
@@ -23,29 +25,58 @@ pub(in crate::store) struct RecordHead {
     pub(in crate::store) lane: u8,
     pub(in crate::store) ticket: u64,
     pub(in crate::store) outcome: Outcome,
+    /// The store's clock. 0 in format 1.
+    pub(in crate::store) clock: u64,
+    /// The id that a grant has got. In format 1, that is the index.
+    pub(in crate::store) lease: LeaseId,
 }
 
 impl RecordHead {
-    pub(in crate::store) const BYTES: usize = 29 + Outcome::BYTES;
+    pub(super) const BYTES_MAX: usize = Self::bytes(Format::Two);
 
-    fn to_bytes(self) -> [u8; Self::BYTES] {
-        let mut bytes = [0; Self::BYTES];
+    pub(super) const fn bytes(format: Format) -> usize {
+        match format {
+            Format::One => 29 + Outcome::BYTES,
+            Format::Two => 45 + Outcome::BYTES,
+        }
+    }
+
+    /// Format 1 has only the first of these bytes.
+    fn to_bytes(self) -> [u8; Self::BYTES_MAX] {
+        let mut bytes = [0; _];
         let mut out = Output::new(&mut bytes);
         out.u32(self.request_bytes).u64(self.index).u64(self.client);
         self.outcome.encode(out.u8(self.lane).u64(self.ticket));
+        out.u64(self.clock).u64(self.lease.0);
         bytes
     }
 
-    pub(super) fn decode(input: &mut Input<'_>) -> Option<Self> {
-        Some(Self {
+    pub(super) fn decode(input: &mut Input<'_>, format: Format) -> Option<Self> {
+        let mut head = Self {
             request_bytes: input.u32()?,
             index: input.u64()?,
             client: input.u64()?,
             lane: input.u8()?,
             ticket: input.u64()?,
             outcome: Outcome::decode(input)?,
-        })
+            ..Self::default()
+        };
+        (head.clock, head.lease.0) = match format {
+            Format::One => (0, head.index),
+            Format::Two => (input.u64()?, input.u64()?),
+        };
+        Some(head)
     }
+}
+
+/// A platform whose transfers have one block needs a write for each copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum SecondCopy {
+    #[default]
+    NotOwed,
+    /// The first copy of the last issued block is being written.
+    Waits,
+    Due,
 }
 
 /// Numbers of log blocks, in ascending order.
@@ -59,6 +90,7 @@ pub(in crate::store) struct LogState {
     issued: u64,
     /// The blocks below this one exist.
     pub(in crate::store) end: u64,
+    second_copy: SecondCopy,
 }
 
 pub(in crate::store) struct Log<'a> {
@@ -88,8 +120,9 @@ impl Log<'_> {
 
     /// Further blocks that fit into the buffer and into the ring.
     pub(super) fn room(&self, context: &Context) -> u64 {
-        let in_buffer = self.buffer.len() as u64 - (self.state.end - self.state.issued);
-        in_buffer.min(u64::from(context.layout.ring_blocks) - (self.state.end - self.state.from))
+        let owed = u64::from(self.state.second_copy != SecondCopy::NotOwed);
+        let in_buffer = self.buffer.len() as u64 - (self.state.end - self.state.issued) - owed;
+        in_buffer.min(context.layout.ring() - (self.state.end - self.state.from))
     }
 
     /// Adds a block that begins with this many bytes of the record before.
@@ -116,7 +149,8 @@ impl Log<'_> {
         (head, request): (RecordHead, &[u8]),
         done: &mut usize,
     ) -> bool {
-        let (head, total) = (head.to_bytes(), RecordHead::BYTES + request.len());
+        let head = &head.to_bytes()[..RecordHead::bytes(context.layout.format)];
+        let total = head.len() + request.len();
         while *done < total {
             let block = match self.open() {
                 Some(open) => LogBlock::of_mut(&mut self.buffer[self.slot(open)]),
@@ -140,23 +174,49 @@ impl Log<'_> {
         let LogState {
             durable, issued, end, ..
         } = *self.state;
-        if issued == end || durable < issued {
+        if self.state.second_copy == SecondCopy::Due {
+            self.state.second_copy = SecondCopy::NotOwed;
+            return Some(self.write(context, 1..2, out));
+        } else if issued == end || durable < issued {
             return None;
         }
-        let (first, to_ring_end) = context.layout.log(context.turn(), issued);
+        let (layout, copies) = (&context.layout, context.layout.log_copies());
         let count = (end - issued)
-            .min(to_ring_end)
-            .min(context.layout.batch_blocks())
-            .min(out.len() as u64);
-        for (block, offset) in out.iter_mut().zip(0..count) {
-            let (generation, number) = (context.generation, issued + offset);
+            .min(layout.log(context.turn(), issued).1)
+            .min(layout.batch_blocks())
+            .min(out.len() as u64 / copies);
+        if count == 0 {
+            self.state.second_copy = SecondCopy::Waits;
+        }
+        self.state.issued += count.max(1);
+        Some(self.write(context, 0..(count * copies).max(1), out))
+    }
+
+    /// Writes these blocks of the ring, counted from the first copy of the first block that is not
+    /// durable.
+    fn write(&self, context: &Context, offsets: Range<u64>, out: &mut [Block]) -> Transfer {
+        let (generation, durable) = (context.generation, self.state.durable);
+        let (first, _) = context.layout.log(context.turn(), durable);
+        for (block, offset) in out.iter_mut().zip(offsets.clone()) {
+            let number = durable + offset / context.layout.log_copies();
             *block = self.buffer[self.slot(number)];
             LogBlock::of_mut(block).set_name(LogName { generation, number });
             LogBlock::of_mut(block).durable = durable.into();
             context.headers.finish(block, Kind::StoreLog, first + offset);
         }
-        self.state.issued += count;
-        Some(Tag::Log.transfer(Action::WriteDurably, first, count))
+        Tag::Log.transfer(
+            Action::WriteDurably,
+            first + offsets.start,
+            offsets.end - offsets.start,
+        )
+    }
+
+    /// The write that was under way has completed.
+    pub(super) const fn wrote(&mut self) {
+        match self.state.second_copy {
+            SecondCopy::Waits => self.state.second_copy = SecondCopy::Due,
+            SecondCopy::NotOwed | SecondCopy::Due => self.state.durable = self.state.issued,
+        }
     }
 
     /// The blocks of the write that is under way.

@@ -3,8 +3,9 @@
 //! - `layout`, `blocks`, `new_store`: the places, the bytes, and an empty store.
 //! - `opening`, `recovery`, `replay`: how a generation begins.
 //! - `log`, `checkpoint`: how changes become durable.
+//! - `looks`: how a generation learns of its successor.
 //! - `reader`: reads for the recovery.
-//! - `head`: the first blocks, for tools.
+//! - `head`, `tools`: single blocks, for programs that work without a leader.
 //! - `patrol`: checks all pages, slowly.
 
 mod blocks;
@@ -12,12 +13,14 @@ mod checkpoint;
 mod head;
 mod layout;
 mod log;
+mod looks;
 mod new_store;
 mod opening;
 mod patrol;
 mod reader;
 mod recovery;
 mod replay;
+pub(super) mod tools;
 
 pub(super) use blocks::Headers;
 pub(super) use checkpoint::{Checkpoint, Wave};
@@ -31,13 +34,14 @@ pub(super) use recovery::{Recovered, Recovery};
 use super::counters::Counters;
 use super::limits::{Block, READS_LIMIT};
 use super::rules::{Generation, Rules};
-use super::tree::Tree;
+use super::tree::{Link, Page, Tree};
 use crate::bounds::RETRY_PAUSE;
 use crate::format::Kind;
 use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::event::Fault;
 use crate::platform::time::{Instant, earliest};
 use crate::server::stream::{Action, Transfer};
+use looks::{Doubt, Look, Looks};
 
 /// The facts that stay the same while a generation runs.
 #[derive(Clone, Copy, Debug)]
@@ -92,18 +96,11 @@ impl Tag {
     }
 }
 
-/// A *look* reads the marker of the next turn (S5).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Look {
-    #[default]
-    None,
-    Due,
-    Issued,
-}
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reads {
-    look: Look,
+    looks: Looks,
+    /// One bit for each read that has brought no valid page, and the look that confirms them all.
+    doubted: Option<(u64, Doubt)>,
     /// After an error, no page and no marker is read before this time.
     retry_at: Option<Instant>,
     pub(super) patrol: patrol::Patrol,
@@ -118,8 +115,6 @@ pub(super) enum News {
     Superseded,
     /// The generation must take this number.
     Renumbered(u64),
-    /// The page at this place is damaged.
-    Damaged(u32),
     /// The device has refused the marker.
     Unwritable(crate::BlockNo),
     /// Another write has failed.
@@ -155,13 +150,13 @@ impl Disk<'_> {
 
     /// Whether no look is due or under way.
     pub(super) fn may_begin_look(&self) -> bool {
-        self.reads.look == Look::None
+        self.reads.looks.present == Look::None
     }
 
     /// Begins a look, if answers or the checkpoint wait for one.
     pub(super) fn begin_look(&mut self, answers_wait: bool) {
-        if answers_wait || self.checkpoint.needs_look() {
-            self.reads.look = Look::Due;
+        if answers_wait || self.checkpoint.needs_look() || self.reads.looks.has_doubts() {
+            self.reads.looks.present = Look::Due;
             self.checkpoint.begin_look();
         }
     }
@@ -184,8 +179,8 @@ impl Disk<'_> {
         if self.reads.retry_at.is_some() {
             return None;
         }
-        if self.reads.look == Look::Due {
-            self.reads.look = Look::Issued;
+        if self.reads.looks.present == Look::Due {
+            self.reads.looks.present = Look::Issued;
             return Some(Tag::Look.transfer(Action::Read, self.next_marker(), 1));
         }
         let (tag, place) = self.tree.cache.next_read()?;
@@ -205,7 +200,8 @@ impl Disk<'_> {
         counters: &mut Counters,
     ) -> Option<News> {
         let Some(purpose) = Tag::ALL.into_iter().find(|&purpose| purpose as u8 == tag) else {
-            return self.page_read(now, tag, outcome);
+            self.page_read(now, tag, outcome);
+            return None;
         };
         let at = match purpose {
             Tag::Look => return self.looked(now, outcome),
@@ -232,7 +228,7 @@ impl Disk<'_> {
             return Some(News::Failed(Fault::Disk { first, write, error }));
         }
         match purpose {
-            Tag::Log => self.log.state.durable = self.log.writing().end,
+            Tag::Log => self.log.wrote(),
             Tag::Checkpoint => self.checkpoint_wrote(),
             _ => self.marker_written(),
         }
@@ -252,21 +248,49 @@ impl Disk<'_> {
         }
     }
 
-    fn page_read(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) -> Option<News> {
-        let place = self.tree.cache.place_of_read(tag)?;
-        let Some(bytes) = self.bytes_read(now, outcome) else {
-            self.tree.cache.repeat_read(tag);
-            return None;
+    fn page_read(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) {
+        let Some(link) = self.tree.cache.link_of_read(tag) else {
+            return;
         };
+        let Some(bytes) = self.bytes_read(now, outcome) else {
+            return self.tree.cache.repeat_read(tag);
+        };
+        if let Some(block) = self.verify_page(bytes, link) {
+            self.tree.cache.end_read(tag, Some(block));
+        } else {
+            let others = self.reads.doubted.map_or(0, |(reads, _)| reads);
+            self.reads.doubted = Some((others | 1 << tag, self.reads.looks.doubt()));
+        }
+    }
+
+    /// The page that a link names, if these bytes are that page.
+    fn verify_page<'b>(&mut self, bytes: &'b [u8], link: Link) -> Option<&'b Block> {
         let block = self
             .context
             .headers
-            .verify(bytes, Kind::StorePage, self.context.layout.page(place));
-        (!self.tree.cache.end_read(tag, block)).then_some(News::Damaged(place))
+            .verify(bytes, Kind::StorePage, self.context.layout.page(link.place));
+        let block = block.filter(|block| Page::of(block).is_page_of(link))?;
+        if self.checkpoint.damaged == link.place {
+            self.checkpoint.damaged = 0;
+        }
+        Some(block)
+    }
+
+    /// Ends a read whose damage a look has confirmed (S7), and returns its place.
+    pub(super) fn next_damaged(&mut self) -> Option<u32> {
+        let (reads, doubt) = self
+            .reads
+            .doubted
+            .filter(|&(_, doubt)| self.reads.looks.confirms(doubt))?;
+        let (tag, others) = (reads.trailing_zeros() as u8, reads & (reads - 1));
+        self.reads.doubted = (others != 0).then_some((others, doubt));
+        let link = self.tree.cache.link_of_read(tag)?;
+        self.tree.cache.end_read(tag, None);
+        Some(link.place)
     }
 
     fn looked(&mut self, now: Instant, outcome: DiskOutcome<'_>) -> Option<News> {
-        self.reads.look = Look::Due;
+        self.reads.looks.present = Look::Due;
         let marker = self
             .context
             .headers
@@ -278,7 +302,7 @@ impl Disk<'_> {
         {
             return Some(News::Superseded);
         }
-        self.reads.look = Look::None;
+        self.reads.looks.pass();
         self.checkpoint_looked();
         Some(News::Looked)
     }

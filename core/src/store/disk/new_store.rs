@@ -1,6 +1,6 @@
 //! Lays out an empty store.
 
-use super::blocks::{Headers, MAP_BYTES, Root};
+use super::blocks::{Headers, Label, MAP_BYTES, Root};
 use super::layout::{COPIES, Layout, MAPS, MARKERS, ROOTS};
 use crate::format::ids::BlockNo;
 use crate::format::{Kind, SuperBlock};
@@ -58,7 +58,7 @@ impl NewStore {
             counters: Counters::NEW,
             ..Root::default()
         };
-        let map = MAPS..MAPS + layout.map_blocks();
+        let map = layout.map(0, 0)..layout.map(0, 1);
         // The label comes last.
         for at in (MARKERS..ROOTS + COPIES)
             .chain(map)
@@ -66,7 +66,14 @@ impl NewStore {
             .chain(0..COPIES)
         {
             match at {
-                ..MARKERS => headers.write_label(block, at, layout),
+                ..MARKERS => headers.write_label(
+                    block,
+                    at,
+                    Label {
+                        layout: *layout,
+                        is_closed: false,
+                    },
+                ),
                 MARKERS..ROOTS => headers.write_marker(block, at, 0),
                 ROOTS..MAPS => headers.write_root(block, at, &root),
                 _ if at == layout.page(LEAF) => {
@@ -74,7 +81,8 @@ impl NewStore {
                     headers.finish(block, Kind::StorePage, at);
                 }
                 _ => {
-                    let bits = map_bytes(0, layout.zone_pages).checked_sub((at - MAPS) as usize * MAP_BYTES);
+                    let bits = map_bytes(0, layout.zone_pages)
+                        .checked_sub((at - layout.map(0, 0)) as usize * MAP_BYTES);
                     let mut part = [0; MAP_BYTES];
                     if let Some(first_bits) = bits.and_then(|bits| part.get_mut(bits)) {
                         *first_bits = 1 << LEAF;

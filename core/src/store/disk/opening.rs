@@ -18,6 +18,8 @@ pub(in crate::store) struct Opening {
     next: u64,
     /// One bit for each block that the device cannot read.
     unreadable: u32,
+    /// One closed copy of the label is enough. It says that the log is empty, which must stay true.
+    is_closed: bool,
     pub(in crate::store) layout: Option<Layout>,
     /// The highest generation in a valid marker.
     pub(in crate::store) marker: Option<u64>,
@@ -43,6 +45,7 @@ impl Opening {
             reader: BlockReader::default(),
             next: if site.blocks < MAPS { MAPS } else { 0 },
             unreadable: 0,
+            is_closed: false,
             layout: None,
             marker: None,
             root: None,
@@ -108,10 +111,12 @@ impl Opening {
         for (at, bytes) in self.reader.blocks(now, outcome) {
             self.unreadable |= u32::from(bytes.is_empty()) << at;
             if at < MARKERS {
-                let layout = self.headers.read_label(bytes, at);
-                self.layout = self
-                    .layout
-                    .or(layout.filter(|layout| layout.blocks() <= self.site.blocks));
+                let label = self.headers.read_any_label(bytes, at);
+                let layout = label
+                    .map(|label| label.layout)
+                    .filter(|layout| layout.blocks() <= self.site.blocks);
+                self.is_closed |= label.is_some_and(|label| label.is_closed);
+                self.layout = self.layout.or(layout).filter(|_| !self.is_closed);
             } else if at < ROOTS {
                 self.marker = self.marker.max(self.headers.read_marker(bytes, at));
             } else {

@@ -4,12 +4,12 @@
 //! cache. Only the inner pages above it do.
 
 use super::checkpoint::birth;
+use super::looks::Doubt;
 use super::{Disk, Tag};
-use crate::format::Kind;
 use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::time::{Duration, Instant};
 use crate::server::stream::{Action, Transfer};
-use crate::store::tree::{Link, Page, RowKey, Scanned, Stall};
+use crate::store::tree::{Link, RowKey, Scanned, Stall};
 
 /// A round is spread over this time, as far as the limits of the pause between two pages allow.
 const ROUND_TIME: Duration = Duration::from_secs(24 * 3600);
@@ -31,7 +31,7 @@ enum Stage {
     /// The page was read. It may have left the tree meanwhile, and then the result means nothing.
     Read {
         link: Link,
-        is_damaged: bool,
+        damage: Option<Doubt>,
     },
 }
 
@@ -72,7 +72,10 @@ impl Disk<'_> {
                 self.reads.patrol.stage = Stage::Find;
                 None
             }
-            Stage::Read { link, is_damaged } => Some((link, is_damaged)),
+            Stage::Read {
+                damage: Some(doubt), ..
+            } if !self.reads.looks.confirms(doubt) => return None,
+            Stage::Read { link, damage } => Some((link, damage.is_some())),
         };
         let mut next = self.reads.patrol.cursor.clone();
         let (found, scanned) = self.tree.pass_page(self.reads.patrol.level, &mut next);
@@ -131,14 +134,11 @@ impl Disk<'_> {
             return;
         };
         let is_damaged = match outcome {
-            DiskOutcome::Read(bytes) => {
-                let at = self.context.layout.page(link.place);
-                let block = self.context.headers.verify(bytes, Kind::StorePage, at);
-                !block.is_some_and(|block| Page::of(block).is_page_of(link))
-            }
+            DiskOutcome::Read(bytes) => self.verify_page(bytes, link).is_none(),
             // After any other error, the page waits for the next round.
             failed => failed == DiskOutcome::Failed(DiskError::Medium),
         };
-        self.reads.patrol.stage = Stage::Read { link, is_damaged };
+        let damage = is_damaged.then(|| self.reads.looks.doubt());
+        self.reads.patrol.stage = Stage::Read { link, damage };
     }
 }

@@ -9,6 +9,7 @@
 
 use super::blocks::{MAP_BYTES, Root};
 use super::layout::{COPIES, MAPS, MARKERS, ROOTS};
+use super::looks::Doubt;
 use super::reader::BlockReader;
 use super::replay::Replay;
 use super::{Disk, Tag};
@@ -36,7 +37,7 @@ pub(super) enum Stage {
         next: u64,
     },
     /// `end` is the first block that does not belong to the log. The blocks behind it are read too,
-    /// because they may show that it was damaged after it was written.
+    /// because they may show that it was damaged after it was written. `next` counts copies.
     Copy {
         next: u64,
         end: Option<u64>,
@@ -56,6 +57,10 @@ pub(in crate::store) struct Recovery {
     doubted: Option<u64>,
     /// One bit for each block of the roots that the device cannot read.
     unreadable: u32,
+    /// The device could read no copy of the present log block so far.
+    is_log_unreadable: bool,
+    /// The look that confirms [`Stage::Stuck`].
+    stuck: Option<Doubt>,
 }
 
 impl Recovery {
@@ -69,6 +74,8 @@ impl Recovery {
             reader: BlockReader::default(),
             doubted: None,
             unreadable: 0,
+            is_log_unreadable: false,
+            stuck: None,
         }
     }
 }
@@ -89,11 +96,19 @@ impl Disk<'_> {
         let is_copied = self.log.state.durable == self.log.state.end;
         match self.recovery.stage {
             Stage::FirstRoot if is_copied && self.context.rules.may_serve(self.checkpoint.is_settled()) => {
-                self.recovery.stage = Stage::Replay(Replay::new(&self.log));
+                self.recovery.stage = Stage::Replay(Replay::new(&self.log, self.context.layout.format));
                 Recovered::ReplayBegins
             }
             Stage::Done => Recovered::Done,
-            Stage::Stuck(at) => Recovered::Stuck(at),
+            Stage::Stuck(at) => {
+                let looks = &mut self.reads.looks;
+                let doubt = *self.recovery.stuck.get_or_insert_with(|| looks.doubt());
+                if looks.confirms(doubt) {
+                    Recovered::Stuck(at)
+                } else {
+                    Recovered::NotYet
+                }
+            }
             _ => Recovered::NotYet,
         }
     }
@@ -108,6 +123,12 @@ impl Disk<'_> {
     fn old_map(&self) -> u64 {
         let slot = self.context.rules.slot(self.checkpoint.root.name.seq);
         self.context.layout.map(self.old_turn(), slot)
+    }
+
+    /// The block of a copy in the old ring. Copies count through all log blocks.
+    fn old_log(&self, copy: u64) -> u64 {
+        let (layout, copies) = (&self.context.layout, self.context.layout.log_copies());
+        layout.log(self.old_turn(), copy / copies).0 + copy % copies
     }
 
     pub(super) fn marker_at(generation: u64) -> u64 {
@@ -130,11 +151,15 @@ impl Disk<'_> {
             Stage::LostRoot { slot } => (layout.map(slot / SLOTS, slot % SLOTS), 1),
             Stage::Map { next } => (self.old_map() + next, layout.map_blocks() - next),
             Stage::Copy { next, end } => {
-                let (first, to_ring_end) = layout.log(self.old_turn(), next);
+                let (copies, number) = (layout.log_copies(), next / layout.log_copies());
+                let (_, to_ring_end) = layout.log(self.old_turn(), number);
                 let wanted = end.map_or(self.log.room(context), |end| {
-                    end + layout.batch_blocks() + 1 - next
+                    end + layout.batch_blocks() + 1 - number
                 });
-                (first, wanted.min(to_ring_end))
+                (
+                    self.old_log(next),
+                    (wanted.min(to_ring_end) * copies).saturating_sub(next % copies),
+                )
             }
             Stage::Replay(ref replay) => replay.next_read(context, &self.log),
             _ => return None,
@@ -185,7 +210,9 @@ impl Disk<'_> {
                 }
                 Stage::LostRoot { slot } => self.look_for_lost_root(slot, at, bytes),
                 Stage::Map { next } => self.take_map(next, at, bytes),
-                Stage::Copy { next, .. } if at != self.context.layout.log(self.old_turn(), next).0 => break,
+                // The first copy was valid.
+                Stage::Copy { next, .. } if at + 1 == self.old_log(next) => continue,
+                Stage::Copy { next, .. } if at != self.old_log(next) => break,
                 Stage::Copy { next, end } => self.take_log(next, end, (at, bytes), counters),
                 Stage::Replay(ref mut replay) => match replay.load(self.context, &mut self.log, at, bytes) {
                     true => continue,
@@ -208,7 +235,7 @@ impl Disk<'_> {
             .rules
             .renumber(self.context.generation.number, root.name.generation.number);
         (self.checkpoint.root, *self.tree.root, *counters) = (root, root.tree, root.counters);
-        self.tree.space.state.used = root.used;
+        (self.tree.space.state.used, self.checkpoint.damaged) = (root.used, root.damaged);
         self.recovery.stage = match number {
             Some(_) => Stage::Marker { is_issued: false },
             None => Stage::LostRoot { slot: 0 },
@@ -253,31 +280,36 @@ impl Disk<'_> {
         if !self.context.rules.hold(Rule::KeepZones) {
             self.tree.space.forget_zones();
         }
-        let next = self.checkpoint.root.log_from;
+        let next = self.checkpoint.root.log_from * self.context.layout.log_copies();
         Stage::Copy { next, end: None }
     }
 
     fn take_log(
         &mut self,
-        number: u64,
+        copy: u64,
         end: Option<u64>,
         (at, bytes): (u64, &[u8]),
         counters: &Counters,
     ) -> Stage {
-        let (context, root, next) = (self.context, &self.checkpoint.root, number + 1);
+        let (context, root, next) = (self.context, &self.checkpoint.root, copy + 1);
+        let (copies, number) = (context.layout.log_copies(), copy / context.layout.log_copies());
         let (generation, block) = (root.name.generation, context.headers.read_log(bytes, at));
         let expected = LogName { generation, number };
         if let Some(block) =
             block.filter(|block| end.is_none() && context.rules.continues_log(expected, block.name()))
         {
             self.log.adopt(block);
-            let fills_ring = next - root.log_from == context.layout.ring_blocks.into();
+            let fills_ring = number + 1 - root.log_from == context.layout.ring();
             return Stage::Copy {
-                next,
-                end: fills_ring.then_some(next),
+                next: (number + 1) * copies,
+                end: fills_ring.then_some(number + 1),
             };
         }
-        if end.is_none() && bytes.is_empty() {
+        let is_unreadable = &mut self.recovery.is_log_unreadable;
+        *is_unreadable = bytes.is_empty() && (*is_unreadable || copy.is_multiple_of(copies));
+        if end.is_none() && !next.is_multiple_of(copies) {
+            return Stage::Copy { next, end };
+        } else if end.is_none() && *is_unreadable {
             // A block that the device cannot read may have records.
             return Stage::Stuck(at);
         }
@@ -285,11 +317,14 @@ impl Disk<'_> {
         let later = block.filter(|block| block.name().generation == generation);
         let known_durable = later.map_or(0, |block| block.durable.get()).max(root.log_until);
         if end < known_durable && self.recovery.doubted.replace(end) != Some(end) {
-            return Stage::Copy { next: end, end: None };
+            return Stage::Copy {
+                next: end * copies,
+                end: None,
+            };
         } else if end < known_durable {
             return Stage::Stuck(context.layout.log(self.old_turn(), end).0);
         }
-        if number < end + context.layout.batch_blocks() {
+        if next / copies <= end + context.layout.batch_blocks() {
             return Stage::Copy { next, end: Some(end) };
         }
         self.begin_checkpoint(counters, 0);

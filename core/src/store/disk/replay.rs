@@ -3,6 +3,7 @@
 use super::log::{Log, RecordHead};
 use super::recovery::Stage;
 use super::{Context, Disk};
+use crate::store::limits::Format;
 use crate::store::protocol::bytes::Input;
 use crate::store::protocol::request::Parsed;
 use crate::store::rules::LogName;
@@ -15,19 +16,24 @@ pub(super) struct Replay {
     offset: usize,
     /// The buffer has the blocks from `block` up to this one.
     loaded: u64,
+    /// The copies of that block which were invalid.
+    bad_copies: u64,
+    format: Format,
     /// The block in which the present record begins, and how many of its bytes were read.
     begins: u64,
     done: usize,
-    head: [u8; RecordHead::BYTES],
+    head: [u8; RecordHead::BYTES_MAX],
 }
 
 impl Replay {
-    pub(super) fn new(log: &Log<'_>) -> Self {
+    pub(super) fn new(log: &Log<'_>, format: Format) -> Self {
         let is_in_buffer = log.state.end <= log.buffer.len() as u64;
         Self {
             block: 0,
             offset: 0,
             loaded: if is_in_buffer { log.state.end } else { 0 },
+            bad_copies: 0,
+            format,
             begins: 0,
             done: 0,
             head: [0; _],
@@ -38,25 +44,31 @@ impl Replay {
     pub(super) fn next_read(&self, context: &Context, log: &Log<'_>) -> (u64, u64) {
         let until = log.state.end.min(self.block + log.buffer.len() as u64);
         (
-            context.layout.log(context.turn(), self.loaded).0,
-            until - self.loaded,
+            context.layout.log(context.turn(), self.loaded).0 + self.bad_copies,
+            (until - self.loaded) * context.layout.log_copies() - self.bad_copies,
         )
     }
 
-    /// Takes the next block into the buffer. Returns whether it is valid.
+    /// Takes a copy of the next block into the buffer. Returns `false` if all its copies are invalid.
     pub(super) fn load(&mut self, context: &Context, log: &mut Log<'_>, at: u64, bytes: &[u8]) -> bool {
         let (generation, number) = (context.generation, self.loaded);
+        if at < context.layout.log(context.turn(), number).0 || number == log.state.end {
+            // The first copy was valid.
+            return true;
+        }
         let block = context.headers.read_log(bytes, at);
         let is_valid = block.is_some_and(|block| block.name() == LogName { generation, number });
         if is_valid {
             log.buffer[log.slot(number)].copy_from_slice(bytes);
             self.loaded += 1;
         }
-        is_valid
+        self.bad_copies = if is_valid { 0 } else { self.bad_copies + 1 };
+        self.bad_copies < context.layout.log_copies()
     }
 
     /// Reads on until a record is whole. `Err` if the record is invalid.
     fn next(&mut self, log: &Log<'_>, request: &mut [u8]) -> Result<Option<RecordHead>, ()> {
+        let head_bytes = RecordHead::bytes(self.format);
         while self.block < self.loaded {
             let block = log.block(self.block);
             if self.offset == 0 && (self.done == 0 || block.continued == 0) {
@@ -67,8 +79,8 @@ impl Replay {
                 if self.done == 0 {
                     self.begins = self.block;
                 }
-                let rest = match self.done.checked_sub(RecordHead::BYTES) {
-                    None => &mut self.head[self.done..],
+                let rest = match self.done.checked_sub(head_bytes) {
+                    None => &mut self.head[self.done..head_bytes],
                     Some(done) => request
                         .get_mut(done..self.head()?.request_bytes as usize)
                         .ok_or(())?,
@@ -76,7 +88,7 @@ impl Replay {
                 let length = rest.len().min(bytes.len());
                 rest[..length].copy_from_slice(&bytes[..length]);
                 (self.offset, self.done) = (self.offset + length, self.done + length);
-                if let Some(done) = self.done.checked_sub(RecordHead::BYTES)
+                if let Some(done) = self.done.checked_sub(head_bytes)
                     && done == self.head()?.request_bytes as usize
                 {
                     self.done = 0;
@@ -89,7 +101,7 @@ impl Replay {
     }
 
     fn head(&self) -> Result<RecordHead, ()> {
-        RecordHead::decode(&mut Input(&self.head)).ok_or(())
+        RecordHead::decode(&mut Input(&self.head), self.format).ok_or(())
     }
 }
 
@@ -141,7 +153,7 @@ impl Disk<'_> {
             let offset = if number == replay.block { replay.offset } else { 0 };
             let mut input = Input(&block.records()[offset.max(block.continued.get().into())..]);
             core::iter::from_fn(move || {
-                let length = RecordHead::decode(&mut input)?.request_bytes as usize;
+                let length = RecordHead::decode(&mut input, replay.format)?.request_bytes as usize;
                 input.bytes(length.min(input.0.len()))
             })
         });
@@ -153,5 +165,6 @@ impl Disk<'_> {
 
 fn is_valid(head: &RecordHead, request: &[u8]) -> bool {
     let request = request.get(..head.request_bytes as usize);
-    head.outcome.revision <= crate::bounds::COUNTER_MAX && request.and_then(Parsed::check).is_some()
+    head.outcome.revision.max(head.clock) <= crate::bounds::COUNTER_MAX
+        && request.and_then(Parsed::check).is_some()
 }

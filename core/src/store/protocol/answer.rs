@@ -112,7 +112,8 @@ pub struct Usage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
     /// The volume has no store, or the leader cannot run it. The request may still be carried out
-    /// if an earlier leader has received it, or if the store has just begun to run.
+    /// if an earlier leader has received it, or if the store has just begun to run. This is also the
+    /// answer to a mount whose session has ended, because an earlier leader has evicted it.
     NoStore,
     /// The request breaks a fixed limit, or is invalid.
     Malformed,
@@ -160,13 +161,13 @@ impl fmt::Display for Failure {
             Self::TooManyWatches => f.write_str("the server has no room for another watch: end one first"),
             Self::Damaged(block) => write!(
                 f,
-                "block {} of the store is damaged: salvage the other keys, and import them into a new volume",
+                "block {} of the store is damaged: stop all mounts, and run `ostrakon kv repair`",
                 block.0
             ),
             Self::Stuck { block, revision } => write!(
                 f,
-                "block {} of the store is damaged, and the store cannot go on: salvage revision {revision}, and \
-                 import it into a new volume",
+                "block {} of the store is damaged, and the store cannot go on: stop all mounts, and run \
+                 `ostrakon kv repair`. Until then, revision {revision} can be read",
                 block.0
             ),
         }

@@ -34,6 +34,8 @@ pub(in crate::store) enum Up<'a> {
     Begin {
         /// The call was sent on this stream before, and [`Down::Again`] has asked for it.
         is_again: bool,
+        /// The number of the mount's session, or 0. Only a server that has given one can read it.
+        session: u64,
         ticket: u64,
         length: u32,
         mark: Option<Mark>,
@@ -68,7 +70,7 @@ const MARK_BYTES: usize = 1 + Outcome::BYTES + 4;
 pub(in crate::store) const PIECES_FROM: usize = 10 + MARK_BYTES;
 
 /// Bytes of a request in one frame.
-pub(in crate::store) const PART_BYTES: usize = BODY_BYTES_MAX - (15 + MARK_BYTES);
+pub(in crate::store) const PART_BYTES: usize = BODY_BYTES_MAX - (23 + MARK_BYTES);
 
 const _: () = assert!(PIECES_FROM + 3 + CHUNK_BYTES <= BODY_BYTES_MAX, "a chunk fits");
 const _: () = assert!(
@@ -118,12 +120,17 @@ impl<'a> Up<'a> {
         match *self {
             Self::Begin {
                 is_again,
+                session,
                 ticket,
                 length,
                 mark,
                 bytes,
             } => {
-                Mark::encode(mark, out.u8(1).u8(is_again.into()).u64(ticket).u32(length));
+                match session {
+                    0 => out.u8(1),
+                    _ => out.u8(5).u64(session),
+                };
+                Mark::encode(mark, out.u8(is_again.into()).u64(ticket).u32(length));
                 out.bytes(bytes)
             }
             Self::More { offset, bytes } => out.u8(2).u32(offset).bytes(bytes),
@@ -138,7 +145,12 @@ impl<'a> Up<'a> {
         let mut input = Input(frame);
         let lane = lane(&mut input)?;
         let frame = match input.u8()? {
-            1 => Self::Begin {
+            kind @ (1 | 5) => Self::Begin {
+                session: if kind == 5 {
+                    input.u64().filter(|&session| session > 0)?
+                } else {
+                    0
+                },
                 is_again: input.flag()?,
                 ticket: input.u64()?,
                 length: input.u32()?,

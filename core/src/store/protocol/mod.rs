@@ -2,5 +2,6 @@
 
 pub(super) mod answer;
 pub(super) mod bytes;
+pub(super) mod extension;
 pub(super) mod frames;
 pub(super) mod request;

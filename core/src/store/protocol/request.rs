@@ -4,8 +4,9 @@ use core::cmp::Ordering;
 use core::marker::PhantomData;
 
 use super::bytes::{Input, Output};
+use super::extension::Extension;
 use crate::format::ids::Rid;
-use crate::store::limits::{KEY_BYTES_MAX, LIST_LENGTH_MAX};
+use crate::store::limits::{Format, KEY_BYTES_MAX, LIST_LENGTH_MAX};
 
 /// A request to the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,8 +41,8 @@ pub struct Watch<'a> {
 /// A request about leases, or about the whole store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Control {
-    /// Makes a lease. It ends this many milliseconds after the last keep-alive. The time begins
-    /// anew with each server.
+    /// Makes a lease. It ends this many milliseconds after the last keep-alive. Time without a
+    /// server does not count. In a store of format 1, the time begins anew with each server.
     Grant(u64),
     /// Begins the time of a lease anew.
     KeepAlive(LeaseId),
@@ -233,6 +234,14 @@ impl<'a> Keys<'a> {
         start
     }
 
+    /// The length of the longest key that describes the set.
+    pub fn longest_bytes(&self) -> usize {
+        match *self {
+            Self::Between(start, end) => start.len().max(end.len()),
+            _ => self.start().len(),
+        }
+    }
+
     /// Whether the set has this key.
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= self.start() && !self.ends_before(key)
@@ -397,6 +406,8 @@ pub(in crate::store) enum Chore {
     Expire(LeaseId),
     /// Deletes the results and the keys of a mount that is gone.
     Forget(Rid),
+    /// Only records the store's clock.
+    Tick,
 }
 
 /// A request as the server reads it.
@@ -405,11 +416,17 @@ pub(in crate::store) enum Parsed<'a> {
     Txn(Txn<'a>),
     Watch(Watch<'a>),
     Control(Control),
+    Extension(Extension<'a>),
+    /// Opens the session of a mount, unless it has one (S8).
+    Open,
     Chore(Chore),
 }
 
 const TXN: u8 = 1;
 const WATCH: u8 = 2;
+
+/// [`Parsed::Open`], encoded.
+pub(in crate::store) const OPEN: &[u8] = &[11, 0, 0, 0, 0, 0, 0, 0, 0];
 
 impl<'a> Request<'a> {
     /// A transaction without conditions.
@@ -472,6 +489,7 @@ impl Chore {
         let (kind, number) = match self {
             Self::Expire(lease) => (9, lease.0),
             Self::Forget(rid) => (10, rid.value()),
+            Self::Tick => (12, 0),
         };
         Output::new(buffer).u8(kind).u64(number).length
     }
@@ -512,10 +530,50 @@ impl<'a> Parsed<'a> {
                 (8, 0) => Self::Control(Control::Usage),
                 (9, id) => Self::Chore(Chore::Expire(LeaseId(id))),
                 (10, rid) => Self::Chore(Chore::Forget(Rid::new(rid)?)),
-                _ => return None,
+                (11, 0) => Self::Open,
+                (12, 0) => Self::Chore(Chore::Tick),
+                (kind, number) => Self::Extension(Extension::decode(kind, number, &mut input)?),
             },
         };
         input.end(parsed)
+    }
+
+    /// Whether the request must not be carried out twice. It then needs a session and a kept result.
+    pub(in crate::store) fn happens_once(&self) -> bool {
+        match self {
+            Self::Txn(txn) => txn.all_ops().any(|op| !matches!(op, Op::Range(_))),
+            Self::Control(control) => matches!(
+                control,
+                Control::Grant(_) | Control::Revoke(_) | Control::Compact(_)
+            ),
+            Self::Extension(extension) => !matches!(extension, Extension::KeysOf { .. }),
+            Self::Watch(_) | Self::Open | Self::Chore(_) => false,
+        }
+    }
+
+    /// The time of the lease that the request makes.
+    pub(in crate::store) const fn granted_ms(&self) -> Option<u64> {
+        match *self {
+            Self::Control(Control::Grant(time_ms)) | Self::Extension(Extension::Grant { time_ms, .. }) => {
+                Some(time_ms)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether every release that serves this format could read the request in the log.
+    pub(in crate::store) fn fits(&self, format: Format) -> bool {
+        let fits = |keys: Keys<'_>| keys.longest_bytes() <= format.key_bytes();
+        match self {
+            _ if format == Format::Two => true,
+            Self::Txn(txn) => {
+                txn.compares.iter().all(|compare| fits(compare.keys))
+                    && txn.all_ops().all(|op| fits(op.keys()))
+            }
+            Self::Watch(watch) => fits(watch.keys),
+            Self::Control(_) | Self::Chore(_) => true,
+            Self::Extension(_) | Self::Open => false,
+        }
     }
 
     /// The first key of a transaction, of which `bytes` may be only the beginning.

@@ -4,7 +4,7 @@ use super::Parts;
 use super::calls::Queue;
 use crate::platform::time::{Duration, Instant};
 use crate::server::stream::{FrameBuffer, Seat};
-use crate::store::data::{Data, Halt, Read};
+use crate::store::data::{Data, Halt, Read, Sieve};
 use crate::store::limits::NONE;
 use crate::store::protocol::answer::Failure;
 use crate::store::protocol::bytes::Output;
@@ -15,8 +15,8 @@ use crate::store::tree::Stall;
 /// Steps that one frame may take. A frame is also sent when it is not full after them.
 const STEPS_PER_FRAME: usize = 16;
 
-/// Each watch adds this much to the time between two turns of the watches. A watch reads all new
-/// changes, also those of other keys. Without the pause, many watches would delay every put.
+/// Each watch adds this much to the time between two turns of the watches. A turn visits each
+/// watch. Without the pause, many watches would delay every put.
 const PAUSE_PER_WATCH: Duration = Duration(8);
 
 impl Parts<'_> {
@@ -56,7 +56,29 @@ impl Parts<'_> {
     pub(super) fn wake_watches(&mut self, now: Instant) {
         if now >= self.work.watch_after && core::mem::take(&mut self.work.watches_are_due) {
             self.work.watch_after = now + PAUSE_PER_WATCH.times(self.calls.state.watches as u64);
-            self.calls.move_all(Queue::CaughtUp, Queue::Ready);
+            self.sift_watches();
+        }
+    }
+
+    /// Reads the new changes once, and wakes only the watches that they may concern. Each watch
+    /// that has caught up has reached the revision of the last turn.
+    fn sift_watches(&mut self) {
+        let (confirmed, oldest) = (self.work.confirmed, self.counters.oldest());
+        let above = core::mem::replace(&mut self.work.sifted, confirmed);
+        let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+        let Some(sieve) = (self.calls.state.watches > 1)
+            .then(|| Sieve::of(&mut data, above, confirmed))
+            .flatten()
+        else {
+            return self.calls.move_all(Queue::CaughtUp, Queue::Ready);
+        };
+        let mut next = self.calls.state.first(Queue::CaughtUp);
+        while let Some(call) = next {
+            next = self.calls.behind(call);
+            let slot = self.calls.slot(call);
+            if sieve.may_have(slot.mesh) || slot.answer.pass_to(confirmed, oldest) {
+                self.calls.move_to(call, Queue::Ready);
+            }
         }
     }
 

@@ -1,8 +1,8 @@
 //! The calls of a server. Each is in exactly one queue, which says what it waits for.
 
 use super::requests::{Extent, RequestRoom};
-use crate::store::data::{Answer, Asker};
-use crate::store::limits::{NONE, SMALL_REQUEST_BYTES};
+use crate::store::data::{Answer, Asker, Mesh};
+use crate::store::limits::{Format, NONE, SMALL_REQUEST_BYTES};
 use crate::store::protocol::answer::Failure;
 
 /// The slot for the server's own requests.
@@ -42,8 +42,8 @@ pub struct CallSlot {
     queue: Queue,
     previous: u32,
     next: u32,
-    /// The next call of the same seat.
-    sibling: u32,
+    /// The calls before and behind this one, among those of its seat.
+    siblings: (u32, u32),
     /// [`NONE`] if nobody waits for the answer.
     pub(super) seat: u32,
     pub(super) asker: Asker,
@@ -55,6 +55,8 @@ pub struct CallSlot {
     pub(super) is_invited: bool,
     pub(super) is_held: bool,
     pub(super) is_watch: bool,
+    /// The keys of the watch, for a sieve.
+    pub(super) mesh: Mesh,
     /// The leaf that the request needs first was asked for.
     pub(super) is_read_ahead: bool,
     /// The client has the outcome already.
@@ -72,10 +74,11 @@ impl CallSlot {
         queue: Queue::Free,
         previous: 0,
         next: 0,
-        sibling: 0,
+        siblings: (0, 0),
         seat: 0,
         asker: Asker {
             client: None,
+            session: 0,
             lane: 0,
             ticket: 0,
         },
@@ -85,6 +88,7 @@ impl CallSlot {
         is_invited: false,
         is_held: false,
         is_watch: false,
+        mesh: Mesh::ANY,
         is_read_ahead: false,
         resumes: false,
         shows: (0, 0),
@@ -111,6 +115,8 @@ impl CallSlot {
 pub struct SeatSlot {
     /// One bit for each lane whose request was dropped, because no call slot was free.
     refused: u64,
+    /// One bit for each lane that has a call.
+    busy: u64,
     /// The lane at which the search for a refused one goes on.
     next_lane: u32,
     first: u32,
@@ -120,6 +126,7 @@ impl SeatSlot {
     /// A value to fill memory with.
     pub const EMPTY: Self = Self {
         refused: 0,
+        busy: 0,
         next_lane: 0,
         first: 0,
     };
@@ -136,13 +143,19 @@ pub(super) struct CallsState {
     next_refused: usize,
     pub(super) watches: usize,
     pub(super) room: RequestRoom,
+    pub(super) format: Format,
 }
 
 impl CallsState {
-    pub(super) fn new(slots: &mut [CallSlot], seats: &mut [SeatSlot], long_bytes: usize) -> Self {
+    pub(super) fn new(
+        slots: &mut [CallSlot],
+        seats: &mut [SeatSlot],
+        long_bytes: usize,
+        format: Format,
+    ) -> Self {
         seats
             .iter_mut()
-            .for_each(|seat| (seat.refused, seat.first) = (0, NONE));
+            .for_each(|seat| (seat.refused, seat.busy, seat.first) = (0, 0, NONE));
         let chore = &mut slots[CHORE as usize];
         *chore = CallSlot::EMPTY;
         (chore.queue, chore.previous, chore.next, chore.seat) = (Queue::Held, NONE, NONE, NONE);
@@ -155,6 +168,7 @@ impl CallsState {
             next_refused: 0,
             watches: 0,
             room: RequestRoom::new(long_bytes),
+            format,
         }
     }
 
@@ -226,13 +240,14 @@ impl Calls<'_> {
 
     /// The call on a lane.
     pub(super) fn find(&self, seat: u32, lane: u8) -> Option<u32> {
-        let mut call = self.seats[seat as usize].first;
+        let SeatSlot { busy, first, .. } = self.seats[seat as usize];
+        let mut call = (busy >> lane & 1 == 1).then_some(first)?;
         while let Some(slot) = self
             .slots
             .get(call as usize)
             .filter(|slot| slot.asker.lane != lane)
         {
-            call = slot.sibling;
+            call = slot.siblings.1;
         }
         Some(call).filter(|&call| call != NONE)
     }
@@ -265,8 +280,12 @@ impl Calls<'_> {
         let call = self.state.first(Queue::Free)?;
         self.move_to(call, Queue::Receiving);
         let sibling = core::mem::replace(&mut self.seats[seat as usize].first, call);
+        self.seats[seat as usize].busy |= 1 << lane;
+        if let Some(behind) = self.slots.get_mut(sibling as usize) {
+            behind.siblings.0 = call;
+        }
         let slot = self.slot(call);
-        (slot.seat, slot.sibling, slot.asker.lane) = (seat, sibling, lane);
+        (slot.seat, slot.siblings, slot.asker.lane) = (seat, (NONE, sibling), lane);
         (slot.extent, slot.is_watch, slot.is_held) = (None, false, false);
         slot.is_read_ahead = false;
         slot.answer.reset(None);
@@ -330,23 +349,21 @@ impl Calls<'_> {
     }
 
     fn detach(&mut self, call: u32) {
-        let (seat, sibling) = (
-            core::mem::replace(&mut self.slot(call).seat, NONE),
-            self.slot(call).sibling,
-        );
-        let Some(seat) = self.seats.get_mut(seat as usize) else {
+        let slot = &mut self.slots[call as usize];
+        let Some(seat) = self
+            .seats
+            .get_mut(core::mem::replace(&mut slot.seat, NONE) as usize)
+        else {
             return;
         };
-        let mut before = seat.first;
-        if before == call {
-            seat.first = sibling;
-        }
-        while let Some(slot) = self.slots.get_mut(before as usize) {
-            before = slot.sibling;
-            if before == call {
-                slot.sibling = sibling;
-                return;
-            }
+        let (before, behind) = slot.siblings;
+        seat.busy &= !(1 << slot.asker.lane);
+        *self
+            .slots
+            .get_mut(before as usize)
+            .map_or(&mut seat.first, |slot| &mut slot.siblings.1) = behind;
+        if let Some(slot) = self.slots.get_mut(behind as usize) {
+            slot.siblings.0 = before;
         }
     }
 

@@ -1,7 +1,7 @@
 //! Carries out one request at a time: decides it, writes its record, and applies the record.
 
 use super::calls::{CHORE, Queue};
-use super::{Mode, Parts};
+use super::{Closing, Mode, Parts};
 use crate::platform::time::Duration;
 use crate::store::Notice;
 use crate::store::data::{Applier, Data, Decider, Halt, Verdict, read_ahead};
@@ -43,6 +43,7 @@ impl Parts<'_> {
             (_, Some(call)) => call,
         };
         match self.work.job {
+            Job::None if self.work.closing != Closing::No => return false,
             Job::None => self.begin(call),
             Job::Decide(_) => return self.decide(call),
             Job::Log(..) => return self.log(call),
@@ -104,6 +105,8 @@ impl Parts<'_> {
                     lane: asker.lane,
                     ticket: asker.ticket,
                     outcome: answer.outcome(),
+                    lease: decider.lease,
+                    clock: self.record_clock(),
                 };
                 let begins = self.disk.log_position();
                 self.work.job = Job::Log(Record { head, begins }, 0);
@@ -161,7 +164,9 @@ impl Parts<'_> {
             ) {
                 Ok(false) => {}
                 Ok(true) => {
-                    if let Parsed::Control(Control::Grant(time_ms)) = request {
+                    // After a revoke, no lease may be left that needs the clock.
+                    let is_revoke = matches!(request, Parsed::Control(Control::Revoke(_)));
+                    if let Some(time_ms) = request.granted_ms().or(is_revoke.then_some(0)) {
                         let time = Duration(time_ms.saturating_mul(1000));
                         self.work.chores.look_at_leases_by(self.work.times.now + time);
                     }

@@ -17,8 +17,9 @@ pub use calls::{CallSlot, SeatSlot};
 use super::counters::Counters;
 use super::data::{Chores, Data, Times};
 use super::disk::{Checkpoint, Context, Disk, Log, LogState, News, Reads, Recovered, Recovery};
-use super::limits::Block;
+use super::limits::{Block, Format};
 use super::memory::Areas;
+use super::protocol::request::Chore;
 use super::tree::{Cache, CacheState, Link, Space, SpaceState, Tree, TreeState};
 use super::{Notice, Notices};
 use crate::format::ids::{BlockNo, Rid};
@@ -35,8 +36,8 @@ const ROUNDS_PER_POLL: usize = 1024;
 /// A damaged page is read again after this time, if it is needed.
 const DAMAGE_TIME: Duration = Duration::from_secs(10);
 
-/// A checkpoint follows a record after this time at the latest. Until then, damage to the last
-/// write of the log looks like a crash.
+/// A checkpoint follows a record after this time at the latest. So the recovery of a quiet store
+/// needs no log.
 const LOG_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,9 +48,23 @@ enum Mode {
     Stuck(BlockNo),
 }
 
+/// How far a clean stop is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Closing {
+    No,
+    /// No further request begins. The last checkpoint waits for the one under way, and for the log.
+    Drains,
+    Checkpoint,
+}
+
 #[derive(Clone, Debug)]
 struct Work {
     mode: Mode,
+    closing: Closing,
+    /// When the store's clock needs its next record.
+    tick_at: Option<Instant>,
+    /// The confirmed revision at the last turn of the watches.
+    sifted: u64,
     times: Times,
     /// The next poll is due at once.
     is_busy: bool,
@@ -111,9 +126,17 @@ impl Run {
             checkpoint: Checkpoint::default(),
             recovery: Recovery::new(),
             reads: Reads::default(),
-            calls: CallsState::new(areas.calls, areas.seats, areas.requests.len()),
+            calls: CallsState::new(
+                areas.calls,
+                areas.seats,
+                areas.requests.len(),
+                context.layout.format,
+            ),
             work: Work {
                 mode: Mode::Recovering,
+                closing: Closing::No,
+                tick_at: None,
+                sifted: 0,
                 times: Times::default(),
                 is_busy: false,
                 may_walk: false,
@@ -175,7 +198,21 @@ impl Run {
     }
 
     pub(super) fn phase(&self) -> Phase {
-        self.phase.clone()
+        let is_closed = match self.work.closing {
+            Closing::No => false,
+            Closing::Drains => self.work.mode != Mode::Serving,
+            Closing::Checkpoint => self.checkpoint.is_settled(),
+        };
+        if is_closed && self.phase == Phase::Running {
+            Phase::Off
+        } else {
+            self.phase.clone()
+        }
+    }
+
+    /// Begins a clean stop, after which the next leader needs no log.
+    pub(super) const fn close(&mut self) {
+        (self.work.closing, self.work.is_busy) = (Closing::Drains, true);
     }
 
     /// Acts on the news that change the generation itself.
@@ -184,7 +221,7 @@ impl Run {
             News::Renumbered(number) => self.context.generation.number = number,
             News::Superseded => self.phase = Phase::Failed(None),
             News::Failed(fault) => self.phase = Phase::Failed(Some(fault)),
-            News::Looked | News::Damaged(_) | News::Unwritable(_) => {}
+            News::Looked | News::Unwritable(_) => {}
         }
     }
 
@@ -195,11 +232,15 @@ impl Run {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let work = &self.work;
+        if work.closing != Closing::No {
+            return work.is_busy.then_some(work.times.now);
+        }
         earliest(&[
             work.is_busy.then_some(work.times.now),
             work.watches_are_due.then_some(work.watch_after),
             work.sweep.retry_at,
             work.forget_damage_at,
+            work.tick_at,
             work.checkpoint_at.filter(|_| work.mode == Mode::Serving),
             work.chores.next_walk().filter(|_| work.may_walk),
             self.reads.next_deadline(&self.recovery),
@@ -213,10 +254,13 @@ impl Parts<'_> {
     }
 
     pub(super) fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) {
-        self.work.times.now = now;
+        (self.work.times.now, self.work.tick_at) = (now, None);
+        if self.work.closing != Closing::No {
+            return self.poll_closing();
+        }
         if is_mounted.is_none() || self.work.mode == Mode::Recovering {
             // No client can keep a lease alive yet.
-            self.work.times.since = now;
+            self.hold_clock();
         }
         self.disk.wake(now);
         if self.work.forget_damage_at.take_if(|at| now >= *at).is_some() {
@@ -245,11 +289,53 @@ impl Parts<'_> {
         self.wake_watches(now);
     }
 
+    const fn hold_clock(&mut self) {
+        let times = &mut self.work.times;
+        (times.since, times.clock_then) = (times.now, self.counters.clock);
+    }
+
+    /// Reads the store's clock for a record or a root. It never goes back behind such a time.
+    fn record_clock(&mut self) -> u64 {
+        if self.has_clock() {
+            self.counters.clock = self.counters.clock.max(self.work.times.clock());
+        }
+        self.counters.clock
+    }
+
+    fn has_clock(&self) -> bool {
+        self.disk.context.layout.format == Format::Two
+    }
+
+    fn poll_closing(&mut self) {
+        self.disk.wake(self.work.times.now);
+        self.work.is_busy = self.work.mode == Mode::Serving && (0..ROUNDS_PER_POLL).all(|_| self.execute());
+        if self.work.mode != Mode::Serving || self.work.closing == Closing::Checkpoint {
+            return;
+        }
+        let LogState { durable, end, .. } = *self.disk.log.state;
+        if !matches!(self.work.job, Job::None) {
+            self.work.is_busy |= self.checkpoint_if_due();
+        } else if durable == end && self.disk.checkpoint.is_settled() {
+            self.work.closing = Closing::Checkpoint;
+            if self.disk.can_free_log(end) || (self.has_clock() && self.work.chores.has_leases()) {
+                self.record_clock();
+                self.disk.begin_checkpoint(self.counters, end);
+            }
+        }
+    }
+
+    fn report_damage(&mut self, place: u32) {
+        self.disk.note_damage(place);
+        // At once, because a record that needs this page ends all checkpoints.
+        self.checkpoint_if_due();
+        self.tell(Notice::Damaged(self.disk.context.page_block(place)));
+    }
+
     fn patrol(&mut self) {
         if self.work.mode != Mode::Serving {
             self.disk.reads.patrol.stop();
         } else if let Some(place) = self.disk.patrol(self.work.times.now) {
-            self.tell(Notice::Damaged(self.disk.context.page_block(place)));
+            self.report_damage(place);
         }
     }
 
@@ -263,6 +349,7 @@ impl Parts<'_> {
             Recovered::ReplayBegins => {}
             Recovered::Stuck(at) => self.get_stuck(self.disk.context.headers.block(at)),
             Recovered::Done => {
+                self.hold_clock();
                 (self.work.mode, self.calls.state.room.is_open) = (Mode::Serving, true);
                 self.tell(Notice::Recovered {
                     generation: self.disk.context.generation.number,
@@ -298,9 +385,9 @@ impl Parts<'_> {
     /// One step of the search for a chore. Returns whether more can be done at once.
     fn walk(&mut self, is_mounted: IsMounted<'_>) -> bool {
         let is_free = self.work.mode == Mode::Serving && self.calls.slot(CHORE).queue() == Queue::Held;
-        self.work.may_walk = is_free;
+        (self.work.may_walk, self.work.tick_at) = (is_free, None);
         if !is_free || !self.work.chores.is_walking(self.work.times.now) {
-            return false;
+            return is_free && self.has_clock() && self.tick();
         }
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
         let Ok(chore) = self.work.chores.step(&mut data, is_mounted) else {
@@ -308,6 +395,17 @@ impl Parts<'_> {
         };
         chore.inspect(|&chore| self.begin_chore(chore));
         true
+    }
+
+    /// Records the store's clock, if a lease runs and no other record has done so for a while.
+    fn tick(&mut self) -> bool {
+        let work = &mut *self.work;
+        work.tick_at = work.chores.next_tick(&work.times, self.counters.clock);
+        let is_due = work.tick_at.take_if(|at| work.times.now >= *at).is_some();
+        if is_due {
+            self.begin_chore(Chore::Tick);
+        }
+        is_due
     }
 
     pub(super) fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
@@ -334,13 +432,15 @@ impl Parts<'_> {
         self.calls.move_all(Queue::Stalled, Queue::Ready);
         let news = self.disk.handle_disk(now, (tag, outcome), self.counters)?;
         match news {
-            News::Looked => self.confirm(),
+            News::Looked => {
+                self.confirm();
+                while let Some(place) = self.disk.next_damaged() {
+                    self.work.forget_damage_at.get_or_insert(now + DAMAGE_TIME);
+                    self.report_damage(place);
+                }
+            }
             News::Superseded => self.tell(Notice::Superseded),
             News::Unwritable(block) => self.tell(Notice::Unwritable(block)),
-            News::Damaged(place) => {
-                self.work.forget_damage_at.get_or_insert(now + DAMAGE_TIME);
-                self.tell(Notice::Damaged(self.disk.context.page_block(place)));
-            }
             News::Renumbered(_) | News::Failed(_) => {}
         }
         Some(news)

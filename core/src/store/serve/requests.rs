@@ -4,6 +4,7 @@
 use super::calls::{Calls, Queue};
 use crate::format::ids::Rid;
 use crate::server::stream::BadFrame;
+use crate::store::data::Mesh;
 use crate::store::limits::SMALL_REQUEST_BYTES;
 use crate::store::protocol::answer::Failure;
 use crate::store::protocol::frames::{Mark, Up};
@@ -71,6 +72,7 @@ impl RequestRoom {
 #[derive(Clone, Copy)]
 struct Begin {
     client: Rid,
+    session: u64,
     ticket: u64,
     length: usize,
     mark: Option<Mark>,
@@ -91,6 +93,7 @@ impl Calls<'_> {
             (
                 Up::Begin {
                     is_again,
+                    session,
                     ticket,
                     length,
                     mark,
@@ -100,6 +103,7 @@ impl Calls<'_> {
             ) => {
                 let begin = Begin {
                     client,
+                    session,
                     ticket,
                     length: length as usize,
                     mark,
@@ -152,6 +156,7 @@ impl Calls<'_> {
         call: u32,
         Begin {
             client,
+            session,
             ticket,
             length,
             mark,
@@ -167,6 +172,7 @@ impl Calls<'_> {
             (Some(client), ticket, length, 0);
         (slot.is_invited, slot.is_held, slot.resumes) = (false, false, mark.is_some());
         slot.failure = (length > length_max).then_some(Failure::TooLong(length_max as u64));
+        slot.asker.session = session;
         slot.answer.reset(mark);
         let needs_room = |extent: Option<Extent>| length > SMALL_REQUEST_BYTES && extent.is_none();
         if slot.failure.is_none() && needs_room(slot.extent) && is_first_to_wait {
@@ -203,14 +209,22 @@ impl Calls<'_> {
         let watches_max = (self.slots.len() - 1) * 3 / 4;
         let slot = &mut self.slots[call as usize];
         let resumes = slot.resumes;
-        (slot.failure, slot.is_watch) = match Parsed::check(slot.open(self.long).0) {
+        let request = Parsed::check(slot.open(self.long).0).filter(|request| request.fits(self.state.format));
+        let mesh = match request {
+            Some(Parsed::Watch(watch)) => Mesh::of(watch.keys),
+            _ => Mesh::ANY,
+        };
+        (slot.failure, slot.is_watch) = match request {
             None | Some(Parsed::Chore(_)) => (Some(Failure::Malformed), false),
-            Some(Parsed::Control(_)) if resumes => (Some(Failure::Malformed), false),
+            Some(Parsed::Control(_) | Parsed::Extension(_) | Parsed::Open) if resumes => {
+                (Some(Failure::Malformed), false)
+            }
             Some(Parsed::Watch(_)) if self.state.watches == watches_max => {
                 (Some(Failure::TooManyWatches), false)
             }
             Some(request) => (None, matches!(request, Parsed::Watch(_))),
         };
+        slot.mesh = mesh;
         self.state.watches += usize::from(slot.is_watch);
         let queue = slot.failure.map_or(Queue::Due, |_| Queue::Ready);
         self.move_to(call, queue);

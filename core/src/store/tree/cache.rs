@@ -216,6 +216,9 @@ impl Cache<'_> {
 
     /// The next page to read: the number of the read, and the place.
     pub(in crate::store) fn next_read(&mut self) -> Option<(u8, u32)> {
+        if self.state.loading == 0 {
+            return None;
+        }
         let loads = self.state.loads.iter_mut().zip(0..);
         let mut loads = loads.filter_map(|(load, number)| Some((load.as_mut()?, number)));
         let (load, number) = loads.find(|(load, _)| !load.is_issued)?;
@@ -223,10 +226,10 @@ impl Cache<'_> {
         Some((number, self.frames[load.frame as usize].link.place))
     }
 
-    /// The place of a read that is under way.
-    pub(in crate::store) fn place_of_read(&self, number: u8) -> Option<u32> {
+    /// The page of a read that is under way.
+    pub(in crate::store) fn link_of_read(&self, number: u8) -> Option<Link> {
         let load = (*self.state.loads.get(usize::from(number))?)?;
-        Some(self.link(load.frame).place)
+        Some(self.link(load.frame))
     }
 
     /// Makes a read due again.
@@ -236,19 +239,16 @@ impl Cache<'_> {
         }
     }
 
-    /// Ends a read. `block` is `None` if its header or checksum is wrong. Returns whether the page is
-    /// valid.
-    pub(in crate::store) fn end_read(&mut self, number: u8, block: Option<&Block>) -> bool {
+    /// Ends a read. `block` is `None` if the page is damaged.
+    pub(in crate::store) fn end_read(&mut self, number: u8, block: Option<&Block>) {
         let Some(Load { frame, .. }) = self.state.loads[usize::from(number)].take() else {
-            return true;
+            return;
         };
         self.state.loading -= 1;
-        let block = block.filter(|block| Page::of(block).is_page_of(self.link(frame)));
         if let Some(block) = block {
             self.pages[frame as usize] = *block;
         }
         self.frames[frame as usize].state = block.map_or(State::Damaged, |_| State::Clean);
-        block.is_some()
     }
 
     /// Forgets which pages are damaged, so that they are read again.

@@ -6,15 +6,17 @@
 //! - `cache`: the pages in memory.
 //! - `space`: which places are used, and which ones this server may write.
 //! - `change`: inserts and removes rows.
+//! - `tools`: single pages, for programs that work without a leader.
 
 mod cache;
 mod change;
 mod page;
 mod space;
+pub(super) mod tools;
 
 pub use cache::Frame;
 pub(super) use cache::{Cache, CacheState};
-pub(super) use page::{Link, Page, ROW_BYTES_MAX, row_bytes};
+pub(super) use page::{Link, Page, ROOM, ROW_BYTES_MAX, row_bytes};
 pub(super) use space::{End, Space, SpaceState, map_bytes};
 
 use super::limits::{DEPTH_LIMIT, ROW_KEY_BYTES_MAX};

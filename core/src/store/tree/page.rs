@@ -12,7 +12,7 @@ use crate::format::header::HEADER_BYTES;
 use crate::store::limits::{Block, DEPTH_LIMIT, ROW_KEY_BYTES_MAX};
 
 /// Bytes for slots and rows.
-pub(super) const ROOM: usize = BLOCK_BYTES - HEADER_BYTES - 16;
+pub(in crate::store) const ROOM: usize = BLOCK_BYTES - HEADER_BYTES - 16;
 
 /// The most that a row may take, with its slot. So both halves of a split always fit.
 pub(in crate::store) const ROW_BYTES_MAX: usize = ROOM / 3;
@@ -21,14 +21,18 @@ const SLOT_BYTES: usize = 2;
 const ROW_HEAD_BYTES: usize = 4;
 
 /// Names a page. The birth tells it from earlier pages in the same place.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(in crate::store) struct Link {
-    pub(in crate::store) place: u32,
-    pub(in crate::store) birth: u32,
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+#[non_exhaustive]
+pub struct Link {
+    /// The index among the blocks for pages.
+    pub place: u32,
+    /// Stands for the first root that has the page.
+    pub birth: u32,
 }
 
 impl Link {
-    pub(super) const fn to_bytes(self) -> [u8; 8] {
+    /// The value of a row in an inner page.
+    pub const fn to_bytes(self) -> [u8; 8] {
         ((self.birth as u64) << 32 | self.place as u64).to_le_bytes()
     }
 }
@@ -226,7 +230,7 @@ impl Page {
     }
 
     /// Whether every other method can work with this page. A checksum does not show that.
-    fn is_valid(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         let (count, from) = (self.count(), usize::from(self.rows_from.get()));
         let inner = usize::from(self.level > 0);
         let head_fits = usize::from(self.level) < DEPTH_LIMIT && (count * SLOT_BYTES..=ROOM).contains(&from);

@@ -60,6 +60,11 @@ impl Space<'_> {
         (1..self.state.pages).contains(&place)
     }
 
+    /// Whether the tree or a zone has this place.
+    pub(in crate::store) fn is_taken(&mut self, place: u32) -> bool {
+        self.has_place(place) && self.split().1[place as usize / 8] & 1 << (place % 8) != 0
+    }
+
     /// Places that can be taken before the next checkpoint.
     pub(super) fn left(&self) -> usize {
         self.state.left.len()

@@ -99,6 +99,9 @@ impl Backend for Watched {
     fn start(&mut self, site: &Site) {
         self.store.start(site);
     }
+    fn finish(&mut self) -> bool {
+        self.store.finish()
+    }
     fn stop(&mut self) {
         self.store.stop();
     }

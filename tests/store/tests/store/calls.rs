@@ -14,6 +14,8 @@ const MOMENT: Duration = Duration::from_millis(100);
 /// During a recovery the server has no room for a long request. Afterwards it invites user 1, who
 /// does not hear that yet.
 fn invited(world: &mut World) -> Lane {
+    // Opens the session, and changes no key.
+    world.ask(1, &Request::Control(Control::Compact(1)));
     world.fail_over();
     world.users[1].is_deaf = true;
     let call = world.begin(1, &Request::of(&[Op::put(b"long", &[0; 100_000])]));

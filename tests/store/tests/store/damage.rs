@@ -20,13 +20,13 @@ fn filled() -> World {
     world
 }
 
-fn restart_on(world: &mut World, device: &Device) {
+pub(crate) fn restart_on(world: &mut World, device: &Device) {
     world.crash();
     (world.device, world.notices) = (device.clone(), Vec::new());
     world.elect();
 }
 
-fn read_all(world: &mut World, revision: u64, salvage: bool) -> Call {
+pub(crate) fn read_all(world: &mut World, revision: u64, salvage: bool) -> Call {
     let range = Range {
         revision,
         salvage,
@@ -39,19 +39,13 @@ pub(crate) fn is_of(block: &[u8], kind: Kind) -> bool {
     block[10] == kind as u8
 }
 
-/// Damages each block in turn. The log's last write cannot be told from a write that was torn.
+/// Damages each block in turn.
 #[test]
 fn no_damaged_block_changes_an_answer() {
     let mut world = filled();
     let (expected, whole) = (read_all(&mut world, 0, false).lines, world.device.clone());
-    let number = |block: &[u8]| u64::from_le_bytes(block[80..88].try_into().unwrap());
-    let logs = whole
-        .blocks
-        .iter()
-        .filter(|(_, block)| is_of(block, Kind::StoreLog));
-    let last_write = *logs.max_by_key(|(_, block)| number(block)).unwrap().0;
     let (mut failed, mut stuck) = (0, 0);
-    for &at in whole.blocks.keys().filter(|&&at| at != last_write) {
+    for &at in whole.blocks.keys() {
         restart_on(&mut world, &whole);
         match at % 2 {
             0 => world.device.block(at)[2000] ^= 1,
@@ -280,7 +274,9 @@ fn a_stuck_replay_keeps_its_log_for_the_next_leader() {
     let layout = Layout::plan_for(8000, 4000).unwrap();
     let mut world = World::new(1, layout, Machine::SMALLEST, 1);
     // These are half of the ring. So a checkpoint is due, but the leader dies first.
-    let revision = (0..62).map(|_| put(&mut world, b"k", b"")).last();
+    let revision = (0..29).map(|_| put(&mut world, b"k", b"") + 1).last();
+    world.begin(0, &Request::of(&[Op::put(b"k", b"")]));
+    world.run_until(|world| blocks_of(&world.device, Kind::StoreLog, 1).len() == 2 * 31);
     world.fail_over();
     let find = |world: &World, kind, number: u64| {
         let is_it =
@@ -294,7 +290,7 @@ fn a_stuck_replay_keeps_its_log_for_the_next_leader() {
     };
     world.run_until(|world| find(world, Kind::StoreRoot, 2).is_some());
     let copy = find(&world, Kind::StoreLog, 0).unwrap();
-    world.device.unreadable.insert(copy);
+    world.device.unreadable.extend([copy, copy + 1]);
     run_until_stuck_and_fail_over(&mut world);
     assert_eq!(Some(put(&mut world, b"k", b"") - 1), revision);
 }
@@ -485,4 +481,71 @@ fn a_store_waits_while_a_marker_and_its_roots_cannot_be_read() {
     world.device.unreadable.clear();
     world.run_for(Duration::from_secs(2));
     assert!(exists(&mut world, &key(4)));
+}
+
+/// S7. The first leader has no fence, and sends an answer that a look has confirmed long ago.
+#[test]
+fn a_superseded_leader_does_not_take_reused_pages_for_damage() {
+    let mut world = world(700, Machine::SMALLEST);
+    let put_all =
+        |world: &mut World, value| (0..600).for_each(|number| _ = put(world, &key(number), &[value; 300]));
+    put_all(&mut world, 1);
+    world.run_for(Duration::from_secs(6));
+    world.users[1].is_deaf = true;
+    let call = world.begin(1, &Request::of(&[Op::Range(Range::of(Keys::From(&[])))]));
+    world.run_for(Duration::from_millis(100));
+    world.elect();
+    world.disconnect(0);
+    (2..5).for_each(|value| put_all(&mut world, value));
+    assert!(!world.notices.contains(&Notice::Superseded));
+    world.users[1].is_deaf = false;
+    world.run_until(|world| world.call(1, call).result.is_some());
+    assert!(!matches!(
+        world.call(1, call).result,
+        Some(Err(Failure::Damaged(_)))
+    ));
+    assert!(
+        !world
+            .notices
+            .iter()
+            .any(|notice| matches!(notice, Notice::Damaged(_)))
+    );
+    assert!(world.notices.contains(&Notice::Superseded));
+}
+
+/// S1. The leader dies while the pages of its checkpoint are under way.
+#[test]
+fn only_a_store_that_does_not_keep_the_zones_uses_the_places_of_late_pages() {
+    for (rules, spares) in [
+        (rules::Rules::ALL, true),
+        (rules::Rules::without(rules::Rule::KeepZones), false),
+    ] {
+        let mut world = world(700, Machine::LARGE);
+        world.rules = rules;
+        (0..100).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+        let before = world.device.clone();
+        world.run_for(Duration::from_secs(6));
+        let mut late = world.device.blocks.clone();
+        late.retain(|at, block| is_of(block, Kind::StorePage) && before.blocks.get(at) != Some(block));
+        restart_on(&mut world, &before);
+        let are_untouched = |round| {
+            (0..600).for_each(|number| _ = put(&mut world, &key(number), &[round; 300]));
+            late.keys()
+                .all(|at| world.device.blocks.get(at) == before.blocks.get(at))
+        };
+        assert_eq!((0..4).all(are_untouched), spares);
+    }
+}
+
+#[test]
+fn no_leader_opens_a_store_with_a_closed_copy_of_its_label() {
+    for copy in 0..2 {
+        let mut world = world(1000, Machine::SMALLEST);
+        world.device.block(copy)[100] |= 1;
+        mend_checksum(world.device.block(copy));
+        assert_eq!(
+            (read_all(&mut world, 0, false).result, world.writes),
+            (Some(Err(Failure::NoStore)), 0)
+        );
+    }
 }

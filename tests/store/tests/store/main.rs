@@ -5,16 +5,20 @@
 //! - `oracle`: a plain map that every answer is compared with.
 //! - `random`: random requests under random faults.
 //! - `differential`: the same random operations on the store and on redb.
-//! - `scenarios`, `calls`, `damage`, `image`, `load`, `patrol`: single properties.
+//! - The other modules: single properties.
 
 mod calls;
 mod damage;
 mod device;
 mod differential;
 mod image;
+mod leases;
 mod load;
+mod log_copies;
 mod oracle;
 mod patrol;
 mod random;
 mod scenarios;
+mod sessions;
+mod watches;
 mod world;

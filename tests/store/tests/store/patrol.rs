@@ -102,7 +102,7 @@ fn the_patrol_goes_on_behind_a_damaged_inner_page() {
 fn the_patrol_is_slow_and_leaves_the_cache_to_the_clients() {
     let mut world = world(8000, Machine::LARGE);
     (0..200).for_each(|number| _ = put(&mut world, &key(number), &[1; 12_000]));
-    idle(&mut world, 10);
+    world.run_for(Duration::from_secs(10));
     let pages = pages(&mut world);
     let read_hot_keys = |world: &mut World| (0..20).all(|number| exists(world, &key(number)));
     assert!(pages > 2 * Machine::LARGE.pages as u64 && read_hot_keys(&mut world));

@@ -39,7 +39,13 @@ impl Plan {
             ),
             false => ([1000, 4000][rng.usize(..2)], u64::MAX),
         };
-        let (key_bytes_max, padding) = ([3, 30, KEY_BYTES_MAX][rng.usize(..3)], rng.u8(b'a'..=b'c'));
+        let layout = Layout::plan_for(blocks, 16_000).unwrap().with_history(history);
+        let layout = if rng.u8(..4) == 0 {
+            layout.in_first_format().unwrap()
+        } else {
+            layout
+        };
+        let (key_bytes_max, padding) = ([3, 30, layout.key_bytes()][rng.usize(..3)], rng.u8(b'a'..=b'c'));
         let count = [4, 60, 600][rng.usize(..3)];
         let key = |_| {
             let tail = [(); 3].map(|()| [0, b'a', b'b', b'c', b'd', b'e', b'f', 0xff][rng.usize(..8)]);
@@ -49,7 +55,7 @@ impl Plan {
             key
         };
         Self {
-            layout: Layout::plan_for(blocks, 16_000).unwrap().with_history(history),
+            layout,
             keys: (0..count).map(key).collect(),
             noise: (0..8000)
                 .map(|index| if index < 4000 { 7 } else { rng.u8(..) })
@@ -236,6 +242,7 @@ fn cause_fault(world: &mut World, plan: &Plan, rng: &mut Rng) {
             world.elect();
             world.disconnect(rng.usize(..USERS));
         }
+        1 if world.has_one_leader() => world.stop_cleanly(),
         1 => {}
         _ => {
             // Some leaders die during their recovery.
@@ -478,9 +485,10 @@ fn a_power_cut_at_any_write_loses_nothing() {
 
 /// These runs show that the store asks its rules. Random runs miss two of them, which only the model
 /// covers: they need a ring that wraps within a record, or a long race with an unfenced leader.
+/// `KeepZones` has a scenario.
 #[test]
 fn a_run_fails_without_a_rule() {
-    let is_rare = |rule: &Rule| matches!(rule, Rule::LogNumber | Rule::SettleAfterLook);
+    let is_rare = |rule: &Rule| matches!(rule, Rule::KeepZones | Rule::LogNumber | Rule::SettleAfterLook);
     for rule in Rule::ALL.into_iter().filter(|rule| !is_rare(rule)) {
         let fails = |seed| catch_unwind(|| run(seed, Rules::without(rule), None)).is_err();
         assert!((0..600).any(fails), "{rule:?}");

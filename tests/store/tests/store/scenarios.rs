@@ -9,6 +9,15 @@ pub(crate) fn world(blocks: u64, machine: Machine) -> World {
     World::new(1, Layout::plan(blocks).unwrap(), machine, 2)
 }
 
+pub(crate) fn first_format(blocks: u64, machine: Machine) -> World {
+    World::new(
+        1,
+        Layout::plan(blocks).unwrap().in_first_format().unwrap(),
+        machine,
+        2,
+    )
+}
+
 pub(crate) fn put(world: &mut World, key: &[u8], value: &[u8]) -> u64 {
     let call = world.ask(0, &Request::of(&[Op::put(key, value)]));
     assert_eq!(call.result, Some(Ok(())));
@@ -65,8 +74,8 @@ fn a_value_of_one_and_a_half_mib_goes_in_and_comes_back_while_servers_die() {
 }
 
 #[test]
-fn a_lease_lasts_while_it_is_kept_alive_and_begins_anew_with_each_server() {
-    let mut world = world(1000, Machine::SMALLEST);
+fn a_lease_of_format_1_lasts_while_it_is_kept_alive_and_begins_anew_with_each_server() {
+    let mut world = first_format(1000, Machine::SMALLEST);
     let lease = grant(&mut world, 1000);
     assert_eq!(put_with(&mut world, 0, b"k", lease), Ok(()));
     for round in 0..6 {
@@ -204,7 +213,12 @@ fn the_results_of_very_many_mounts_leave_room_to_delete() {
     let keys = (0..).take_while(|&number| is_put(&mut world, number)).count() as u64;
     let refusal = (2..20_000).find_map(|mount| {
         world.alias = Some(rid(mount));
-        control(&mut world, Control::Compact(keys + 1)).err()
+        world.users[1].client = Client::new(Default::default());
+        world
+            .ask(1, &Request::Control(Control::Compact(keys + 1)))
+            .result
+            .unwrap()
+            .err()
     });
     assert_eq!(refusal, Some(Failure::Full));
     let delete = Op::Delete {

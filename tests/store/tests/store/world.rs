@@ -342,6 +342,21 @@ impl World {
         self.elect();
     }
 
+    /// Lets the leader make its last checkpoint, and ends it.
+    pub(crate) fn stop_cleanly(&mut self) {
+        (0..self.users.len()).for_each(|user| self.disconnect(user));
+        let leader = self.servers.len() - 1;
+        let mut turns = 0..1_000_000;
+        let finishes = self.servers[leader].store.finish();
+        while finishes && self.servers[leader].phase == Phase::Running {
+            turns.next().expect("the stop ends");
+            self.now += Duration(20);
+            self.servers[leader].has_input |= self.read_errors > 0;
+            self.turn(leader);
+        }
+        self.crash();
+    }
+
     /// The transfers of the leader that are under way.
     pub(crate) fn flights(&mut self) -> &mut Vec<Flight> {
         &mut self.servers.last_mut().expect("a leader").flights

@@ -1,0 +1,89 @@
+//! Finds the watches that new changes cannot concern, so that these need not read them.
+
+use super::Data;
+use super::rows::{Stamp, Table};
+use crate::store::protocol::request::Keys;
+use crate::store::tree::{Flow, Scanned};
+
+const BITS: usize = 4096;
+
+/// The sieve would let most watches pass after more leaves of history than this.
+const LEAVES_MAX: usize = 128;
+
+/// A bit that each key of a watch sets in a sieve.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Mesh(u16);
+
+impl Mesh {
+    /// The bit of the empty beginning, which every key has.
+    pub(in crate::store) const ANY: Self = Self(0);
+
+    pub(in crate::store) fn of(keys: Keys<'_>) -> Self {
+        let beginning = match keys {
+            Keys::One(key) => return meshes(key).last().unwrap_or(Self::ANY),
+            Keys::Prefix(prefix) => prefix,
+            Keys::Between(start, end) => {
+                &start[..start
+                    .iter()
+                    .zip(end)
+                    .take_while(|(one, other)| one == other)
+                    .count()]
+            }
+            Keys::From(_) => &[],
+        };
+        let noted = meshes(beginning).zip(1..).filter(|&(_, length)| is_noted(length));
+        noted.last().map_or(Self::ANY, |(mesh, _)| mesh)
+    }
+}
+
+/// The mesh of each beginning of a key, by its length from 1.
+fn meshes(key: &[u8]) -> impl Iterator<Item = Mesh> {
+    key.iter().scan(1_u32, |hash, &byte| {
+        *hash = (hash.rotate_left(5) ^ u32::from(byte)).wrapping_mul(0x9e37_79b1);
+        Some(Mesh((*hash >> (u32::BITS - BITS.ilog2())) as u16))
+    })
+}
+
+/// Whether the beginnings of this length go into the sieve. All of them would fill it too soon.
+const fn is_noted(length: usize) -> bool {
+    length <= 2 || (length <= 32 && length.is_multiple_of(4))
+}
+
+/// The keys that some revisions have changed, and their beginnings, as bits.
+pub(in crate::store) struct Sieve([u8; BITS / 8]);
+
+impl Sieve {
+    /// The changes above one revision, and up to another. `None` if they cannot be read at once.
+    pub(in crate::store) fn of(data: &mut Data<'_, '_>, above: u64, up_to: u64) -> Option<Self> {
+        let (mut sieve, mut cursor) = (Self([0; _]), Stamp::after(above).history(&[]));
+        let is_within = |row: &[u8]| {
+            Table::History
+                .number(row)
+                .is_none_or(|(revision, _)| revision <= up_to)
+        };
+        let is_whole = data.counters.swept <= above;
+        for _ in (0..LEAVES_MAX).take_while(|_| is_whole) {
+            let scanned = data.scan_while(&mut cursor, is_within, |row, _| {
+                sieve.add(Stamp::of_history(row)?.1);
+                Some(Flow::Next)
+            });
+            if scanned.ok()? == Scanned::End {
+                return Some(sieve);
+            }
+        }
+        None
+    }
+
+    fn add(&mut self, key: &[u8]) {
+        let noted = meshes(key)
+            .zip(1..)
+            .filter(|&(_, length)| is_noted(length) || length == key.len());
+        for Mesh(bit) in noted.map(|(mesh, _)| mesh).chain([Mesh::ANY]) {
+            self.0[usize::from(bit / 8)] |= 1 << (bit % 8);
+        }
+    }
+
+    pub(in crate::store) fn may_have(&self, Mesh(bit): Mesh) -> bool {
+        self.0[usize::from(bit / 8)] >> (bit % 8) & 1 == 1
+    }
+}

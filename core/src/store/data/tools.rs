@@ -1,0 +1,163 @@
+//! What single rows mean, outside a running store.
+
+use super::rows::{self, Change, Kept, Lease, Stamp, Table, VERSION_BYTES_MAX, Version};
+use crate::bounds::BLOCK_BYTES;
+use crate::store::limits::INLINE_BYTES_MAX;
+use crate::store::protocol::answer::{Item, Role};
+use crate::store::protocol::frames::Outcome;
+use crate::store::protocol::request::LeaseId;
+use crate::store::tree::{ROOM, RowKey, row_bytes};
+
+/// Names a value that is cut into chunks.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LongValue(Stamp);
+
+impl LongValue {
+    /// The key of the row of a chunk.
+    pub fn chunk(self, index: u16) -> RowKey {
+        self.0.chunk(index)
+    }
+}
+
+/// The meaning of a row.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Row<'a> {
+    /// A key that exists, the name of its value, and the number of its chunks.
+    Key(Item<'a>, LongValue, u16),
+    /// A lease.
+    Lease(LeaseId),
+    /// A part of a value, with its index.
+    Chunk(LongValue, u16),
+    /// A change in the history: the value that it has replaced, and the bytes that it counts for.
+    Change(LongValue, u64),
+    /// A deleted key, an attachment to a lease, or a result.
+    Other,
+}
+
+impl<'a> Row<'a> {
+    /// `None` if the row is invalid.
+    pub fn decode(key: &'a [u8], value: &'a [u8]) -> Option<Self> {
+        Some(if let Some(key) = Table::Keys.within(key) {
+            let version = Version::of_key(value).filter(|_| key.len() <= crate::store::KEY_BYTES_MAX)?;
+            let row = Self::Key(
+                version.item(Role::Found, key, true),
+                LongValue(version.stamp),
+                version.chunks(),
+            );
+            if version.exists() { row } else { Self::Other }
+        } else if let Some((id, [])) = Table::Leases.number(key) {
+            Lease::decode(value).map(|_| Self::Lease(LeaseId(id)))?
+        } else if let Some((revision, &[op, high, low])) = Table::Chunks.number(key) {
+            Self::Chunk(LongValue(Stamp { revision, op }), u16::from_be_bytes([high, low]))
+        } else if Table::Results.number(key).is_some() {
+            Kept::decode(value).map(|_| Self::Other)?
+        } else if Table::Attached.number(key).is_some() {
+            Self::Other
+        } else {
+            let change = Change::decode(key, value)?;
+            Self::Change(LongValue(change.old.stamp), change.history_bytes())
+        })
+    }
+}
+
+/// The key of the row of a key.
+pub fn key_row(key: &[u8]) -> RowKey {
+    Table::Keys.key(&[key])
+}
+
+/// The key of the row that attaches a key to its lease. Its value is empty.
+pub fn attachment_row(lease: LeaseId, key: &[u8]) -> RowKey {
+    Table::Attached.key(&[&lease.0.to_be_bytes(), key])
+}
+
+/// The row of a lease that begins at this time of the store's clock.
+pub fn lease_row(id: LeaseId, time_ms: u64, clock: u64) -> (RowKey, impl AsRef<[u8]>) {
+    (
+        Lease::key(id),
+        Lease {
+            time_ms,
+            term: 0,
+            renewed: clock,
+        }
+        .to_bytes(),
+    )
+}
+
+/// A row by which the next leader finds that the mount of this lease is gone.
+pub fn gone_mount_row(lease: LeaseId) -> (RowKey, impl AsRef<[u8]>) {
+    (
+        Kept::key(lease.0, 0),
+        Kept {
+            ticket: 0,
+            index: 0,
+            outcome: Outcome::default(),
+        }
+        .to_bytes(),
+    )
+}
+
+/// The keys whose rows lie from one row on, and below another. `None` stands for no upper end.
+pub fn keys_between<'a>(from: &'a [u8], below: Option<&'a [u8]>) -> Option<(&'a [u8], Option<&'a [u8]>)> {
+    let overlaps =
+        from < &[Table::Keys as u8 + 1][..] && below.is_none_or(|below| below > &[Table::Keys as u8][..]);
+    overlaps.then(|| {
+        (
+            Table::Keys.within(from).unwrap_or_default(),
+            below.and_then(|below| Table::Keys.within(below)),
+        )
+    })
+}
+
+/// Counts the room that new keys need, if they are put in their order.
+#[derive(Clone, Debug, Default)]
+pub struct Packing {
+    /// The free bytes in the last leaf of keys, and in that of chunks.
+    free: [usize; 2],
+    leaves: u64,
+    inner_bytes: u64,
+    longest_value: usize,
+    history_bytes: u64,
+}
+
+impl Packing {
+    /// Adds a key. `shared_bytes` is the beginning that it has in common with the key before.
+    pub fn add(&mut self, key_bytes: usize, shared_bytes: usize, value_bytes: u32) {
+        const FIELDS_BYTES: usize = VERSION_BYTES_MAX - INLINE_BYTES_MAX;
+        let (chunks, stamp_bytes) = (rows::chunks(value_bytes), Stamp::default().chunk(0).len());
+        let version_bytes = FIELDS_BYTES + if chunks == 0 { value_bytes as usize } else { 0 };
+        self.add_row(0, row_bytes(1 + key_bytes, version_bytes), 2 + shared_bytes);
+        for index in 0..chunks {
+            self.add_row(
+                1,
+                row_bytes(stamp_bytes, rows::chunk_bytes(value_bytes, index)),
+                stamp_bytes,
+            );
+        }
+        self.longest_value = self.longest_value.max(value_bytes as usize);
+        self.history_bytes += row_bytes(stamp_bytes + key_bytes, version_bytes + FIELDS_BYTES) as u64;
+    }
+
+    fn add_row(&mut self, table: usize, bytes: usize, separator_bytes: usize) {
+        if self.free[table] < bytes {
+            (self.free[table], self.leaves) = (ROOM, self.leaves + 1);
+            self.inner_bytes += row_bytes(separator_bytes, size_of::<u64>()) as u64;
+        }
+        self.free[table] -= bytes;
+    }
+
+    /// The bytes of pages without the history, and with the reserve that the last put needs.
+    pub const fn bytes(&self) -> u64 {
+        /// The first pages of each table are shared, and split early.
+        const SPARE_PAGES: u64 = 10;
+        // Inner pages may be half empty, and have further levels above them.
+        (self.leaves + SPARE_PAGES) * BLOCK_BYTES as u64
+            + self.inner_bytes * 5 / 2
+            + self.longest_value as u64
+    }
+
+    /// The bytes that the puts add to the history.
+    pub const fn history_bytes(&self) -> u64 {
+        self.history_bytes
+    }
+}

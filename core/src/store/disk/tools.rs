@@ -1,0 +1,200 @@
+//! The blocks of a store, outside a running one. Blocks count from the first block of the store.
+
+use core::ops::Range;
+
+use super::blocks::{Headers, MAP_BYTES};
+pub use super::blocks::{Label, Root};
+use super::checkpoint::birth;
+use super::layout::{self, COPIES, Layout, MAPS, MARKERS, ROOTS};
+use crate::format::{Kind, SuperBlock};
+use crate::platform::checksum::Checksum;
+use crate::store::limits::{Block, Format};
+use crate::store::rules::{LogName, RootName, Rules};
+use crate::store::tree::Link;
+use crate::store::tree::tools::{self, Sheet};
+
+/// A block, and where it belongs.
+pub type Placed = (u64, Block);
+
+/// Encodes and decodes the blocks of one store. A block that cannot be read is given as no bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Codec {
+    headers: Headers,
+    layout: Layout,
+}
+
+fn placed(at: u64, fill: impl FnOnce(&mut Block)) -> Placed {
+    let mut block = [0; _];
+    fill(&mut block);
+    (at, block)
+}
+
+fn turn(root: RootName) -> u64 {
+    Rules::ALL.turn(root.generation.number)
+}
+
+impl Codec {
+    /// The copies of the label.
+    pub const LABELS: Range<u64> = 0..MARKERS;
+    /// The markers.
+    pub const MARKERS: Range<u64> = MARKERS..ROOTS;
+    /// All copies of all roots.
+    pub const ROOTS: Range<u64> = ROOTS..MAPS;
+
+    /// The store that a copy of the label describes, if it fits into its volume.
+    pub fn of_label(state: &SuperBlock, checksum: Checksum, bytes: &[u8], at: u64) -> Option<(Self, Label)> {
+        let headers = Headers {
+            volume: state.volume,
+            first: state.geometry.reserved,
+            checksum,
+        };
+        let label @ Label { layout, .. } = headers.read_any_label(bytes, at)?;
+        (layout.blocks() <= state.geometry.reserved_blocks).then_some((Self { headers, layout }, label))
+    }
+
+    /// The size and the limits.
+    pub const fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// The same store in the newest format. Only its log has other bytes there.
+    #[must_use]
+    pub const fn upgraded(mut self) -> Self {
+        self.layout.format = Format::Two;
+        self
+    }
+
+    /// The same store in up to this many blocks, with the limits of `like`. `None` if that gives no
+    /// more room.
+    pub fn grown(self, blocks: u64, like: &Layout, history_bytes: Option<u64>) -> Option<Self> {
+        let layout = self.layout.grown(blocks, like)?;
+        let layout = history_bytes.map_or(layout, |bytes| layout.with_history(bytes));
+        Some(Self { layout, ..self })
+    }
+
+    /// A copy of the label.
+    pub fn label(&self, at: u64, is_closed: bool) -> Placed {
+        placed(at, |block| {
+            self.headers.write_label(
+                block,
+                at,
+                Label {
+                    layout: self.layout,
+                    is_closed,
+                },
+            )
+        })
+    }
+
+    /// A marker.
+    pub fn marker(&self, at: u64, generation: u64) -> Placed {
+        placed(at, |block| self.headers.write_marker(block, at, generation))
+    }
+
+    /// The generation in a marker.
+    pub fn read_marker(&self, bytes: &[u8], at: u64) -> Option<u64> {
+        self.headers.read_marker(bytes, at)
+    }
+
+    /// The copies of a root.
+    pub fn root(&self, root: &Root) -> impl Iterator<Item = Placed> {
+        let first = layout::root(turn(root.name), Rules::ALL.slot(root.name.seq));
+        (first..first + COPIES).map(|at| placed(at, |block| self.headers.write_root(block, at, root)))
+    }
+
+    /// A copy of a root.
+    pub fn read_root(&self, bytes: &[u8], at: u64) -> Option<Root> {
+        self.headers.read_root(bytes, at)
+    }
+
+    /// The blocks of the map of a root.
+    pub fn map_blocks(&self, root: RootName) -> Range<u64> {
+        let first = self.layout.map(turn(root), Rules::ALL.slot(root.seq));
+        first..first + self.layout.map_blocks()
+    }
+
+    /// The map of a tree with these places, and without zones. `buffer` has [`Layout::map_bytes`] zeros.
+    pub fn map(
+        &self,
+        root: RootName,
+        places: impl Iterator<Item = u32>,
+        buffer: &mut [u8],
+    ) -> impl Iterator<Item = Placed> {
+        places
+            .map(|place| tools::bit_of(place, self.layout.zone_pages))
+            .for_each(|(byte, bit)| buffer[byte] |= bit);
+        let parts = self.map_blocks(root).zip(buffer.chunks(MAP_BYTES));
+        parts.map(move |(at, part)| placed(at, |block| self.headers.write_map(block, at, root, part)))
+    }
+
+    /// A part of the map of this root.
+    pub fn read_map<'a>(&self, bytes: &'a [u8], at: u64, root: RootName) -> Option<&'a [u8]> {
+        self.headers
+            .read_map(bytes, at)
+            .filter(|&(name, _)| name == root)
+            .map(|(_, part)| part)
+    }
+
+    /// The places that a whole map gives to the tree or to a zone.
+    pub fn taken(&self, map: &[u8]) -> impl Iterator<Item = u32> {
+        self.places().filter(|&place| {
+            let (byte, bit) = tools::bit_of(place, self.layout.zone_pages);
+            map[byte] & bit != 0
+        })
+    }
+
+    /// The places that it gives to a zone.
+    pub fn zones(&self, map: &[u8]) -> impl Iterator<Item = u32> {
+        tools::zones(map, self.layout.zone_pages)
+    }
+
+    /// The numbers that the log blocks of a root can have.
+    pub const fn log_numbers(&self, root: &Root) -> Range<u64> {
+        root.log_from..root.log_from + self.layout.ring()
+    }
+
+    /// A recovery reads so many log blocks behind the end, for signs that the log was longer.
+    pub fn log_overshoot(&self) -> u64 {
+        self.layout.batch_blocks()
+    }
+
+    /// The copies of a log block of this root.
+    pub fn log_blocks(&self, root: RootName, number: u64) -> Range<u64> {
+        let (first, _) = self.layout.log(turn(root), number);
+        first..first + self.layout.log_copies()
+    }
+
+    /// The name of a log block, and the number below which all were durable when it was written.
+    pub fn read_log(&self, bytes: &[u8], at: u64) -> Option<(LogName, u64)> {
+        self.headers
+            .read_log(bytes, at)
+            .map(|block| (block.name(), block.durable.get()))
+    }
+
+    /// The places that a page can have.
+    pub const fn places(&self) -> Range<u32> {
+        1..self.layout.pages
+    }
+
+    /// The block of a place.
+    pub const fn page_block(&self, place: u32) -> u64 {
+        self.layout.page(place)
+    }
+
+    /// A page that first appears in this root, and the link to it.
+    pub fn page(&self, mut sheet: Sheet, place: u32, root: RootName) -> (Placed, Link) {
+        let (at, birth) = (self.page_block(place), birth(root));
+        sheet.set_birth(birth);
+        self.headers.finish(&mut sheet.0, Kind::StorePage, at);
+        ((at, sheet.0), Link { place, birth })
+    }
+
+    /// The page at a place, and the link that would name it.
+    pub fn read_page(&self, bytes: &[u8], place: u32) -> Option<(Sheet, Link)> {
+        Sheet::of(
+            self.headers
+                .verify(bytes, Kind::StorePage, self.page_block(place))?,
+            place,
+        )
+    }
+}

@@ -1,0 +1,72 @@
+//! One page and the map, outside a running store.
+
+pub use super::page::Link;
+use super::page::{Page, ROOM, row_bytes};
+use super::space::map_bytes;
+use crate::store::limits::Block;
+
+/// A valid page.
+#[derive(Clone, Debug)]
+pub struct Sheet(pub(in crate::store) Block);
+
+impl Sheet {
+    /// An empty page. A leaf has level 0.
+    pub fn new(level: u8) -> Self {
+        let mut block = [0; _];
+        Page::of_mut(&mut block).clear(level, 0);
+        Self(block)
+    }
+
+    pub(in crate::store) fn of(block: &Block, place: u32) -> Option<(Self, Link)> {
+        let birth = Page::of(block).birth.get();
+        Page::of(block)
+            .is_valid()
+            .then_some((Self(*block), Link { place, birth }))
+    }
+
+    pub(in crate::store) fn set_birth(&mut self, birth: u32) {
+        Page::of_mut(&mut self.0).birth = birth.into();
+    }
+
+    /// 0 for a leaf.
+    pub fn level(&self) -> u8 {
+        Page::of(&self.0).level
+    }
+
+    /// The keys and values, in order.
+    pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let page = Page::of(&self.0);
+        (0..page.count()).map(|index| (page.key(index), page.value(index)))
+    }
+
+    /// The children of an inner page, each with its lowest key. That of the first one means nothing.
+    pub fn children(&self) -> impl Iterator<Item = (&[u8], Link)> {
+        let page = Page::of(&self.0);
+        (0..page.count()).map(|index| (page.key(index), page.link(index)))
+    }
+
+    /// Adds a row that is above all others. Returns whether it had room.
+    pub fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let page = Page::of_mut(&mut self.0);
+        let fits = page.used() + row_bytes(key.len(), value.len()) <= ROOM;
+        if fits {
+            page.insert(page.count(), key, value);
+        }
+        fits
+    }
+}
+
+/// The byte and the bit of a place in a map.
+pub(in crate::store) const fn bit_of(place: u32, zone_pages: u32) -> (usize, u8) {
+    (map_bytes(0, zone_pages) + place as usize / 8, 1 << (place % 8))
+}
+
+/// The places in the zones of a map, and 0 for each empty entry.
+pub(in crate::store) fn zones(map: &[u8], zone_pages: u32) -> impl Iterator<Item = u32> {
+    map[..map_bytes(0, zone_pages)]
+        .as_chunks()
+        .0
+        .iter()
+        .copied()
+        .map(u32::from_le_bytes)
+}

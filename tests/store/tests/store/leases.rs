@@ -1,0 +1,138 @@
+//! Leases across leaders, and the requests that format 2 adds.
+
+use ostrakon_core::Duration;
+use ostrakon_core::store::*;
+
+use crate::scenarios::{control, exists, first_format, grant, key, put, put_with, world};
+use crate::world::{Call, Machine, World, show};
+
+fn ask(world: &mut World, extension: Extension<'_>) -> Call {
+    let mut bytes = vec![0; extension.encode(&mut []).unwrap_err()];
+    extension.encode(&mut bytes).unwrap();
+    let call = world.begin_bytes(0, bytes);
+    world.run_until(|world| world.call(0, call).result.is_some());
+    world.call(0, call).clone()
+}
+
+#[test]
+fn a_lease_ends_after_its_time_and_the_pauses_however_often_leaders_change() {
+    const TIME: Duration = Duration::from_secs(4);
+    const PAUSE: Duration = Duration::from_secs(30);
+    for (end, rounds_max) in [(World::stop_cleanly as fn(&mut World), 7), (World::crash, 9)] {
+        let mut world = world(1000, Machine::SMALLEST);
+        let lease = grant(&mut world, TIME.as_millis_ceil());
+        put_with(&mut world, 0, b"k", lease).unwrap();
+        world.run_for(Duration::from_secs(3));
+        let (mut earliest_end, mut rounds) = (world.now + TIME, 0);
+        control(&mut world, Control::KeepAlive(lease)).unwrap();
+        while exists(&mut world, b"k") {
+            end(&mut world);
+            (world.now, earliest_end, rounds) = (world.now + PAUSE, earliest_end + PAUSE, rounds + 1);
+            assert!(rounds <= rounds_max);
+            world.run_for(Duration::from_millis(700));
+        }
+        assert!(world.now >= earliest_end, "after {rounds} leaders");
+    }
+}
+
+#[test]
+fn a_store_without_a_lease_stops_recording_its_clock() {
+    let mut world = world(1000, Machine::SMALLEST);
+    let lease = grant(&mut world, 3_600_000);
+    world.run_for(Duration::from_secs(1));
+    control(&mut world, Control::Revoke(lease)).unwrap();
+    world.run_for(Duration::from_secs(6));
+    let writes = world.writes;
+    world.run_for(Duration::from_secs(20));
+    assert_eq!(world.writes, writes);
+}
+
+#[test]
+fn a_chosen_id_is_given_once_and_the_store_chooses_around_it() {
+    let mut world = world(1000, Machine::SMALLEST);
+    let mut choose = |id| {
+        ask(
+            &mut world,
+            Extension::Grant {
+                id: LeaseId(id),
+                time_ms: 60_000,
+            },
+        )
+    };
+    assert!((5..15).all(|id| choose(id).lease == Some((LeaseId(id), 60_000))));
+    assert_eq!(choose(7).outcome, Some((1, false)));
+    assert!(
+        [0, 1 << 63]
+            .into_iter()
+            .all(|id| choose(id).result == Some(Err(Failure::Malformed)))
+    );
+    assert_eq!(grant(&mut world, 60_000), LeaseId(15));
+    world.fail_over();
+    control(&mut world, Control::Revoke(LeaseId(15))).unwrap();
+    assert_eq!(grant(&mut world, 60_000), LeaseId(16));
+}
+
+#[test]
+fn the_keys_of_a_lease_are_listed_in_parts() {
+    let mut world = world(1000, Machine::SMALLEST);
+    let (lease, other) = (grant(&mut world, 60_000), grant(&mut world, 60_000));
+    let padded = |number| {
+        [
+            key(number),
+            vec![b'x'; [0, 75, KEY_BYTES_MAX - 9][number as usize / 20]],
+        ]
+        .concat()
+    };
+    let mut keys = Vec::from_iter((0..45).map(padded));
+    keys.iter()
+        .for_each(|key| put_with(&mut world, 0, key, lease).unwrap());
+    put_with(&mut world, 0, &keys.remove(3), other).unwrap();
+    let (mut found, mut has_more) = (Vec::new(), true);
+    while has_more {
+        let above = keys[..found.len()].last().map_or(&[][..], Vec::as_slice);
+        found.extend(ask(&mut world, Extension::KeysOf { lease, above }).lines);
+        has_more = found.pop().unwrap().ends_with("true");
+    }
+    assert_eq!(
+        found,
+        Vec::from_iter(
+            keys.iter()
+                .map(|key| format!("Found {} c0 m0 v0 l{} ", show(key), lease.0))
+        )
+    );
+}
+
+#[test]
+fn an_advance_raises_revisions_and_ids_for_good() {
+    let mut world = world(1000, Machine::SMALLEST);
+    put(&mut world, b"k", b"");
+    for revision in [1000, 500] {
+        assert_eq!(
+            ask(&mut world, Extension::Advance(revision)).outcome,
+            Some((1000, true))
+        );
+        world.fail_over();
+    }
+    assert!(exists(&mut world, b"k") && put(&mut world, b"k", b"") == 1001 && grant(&mut world, 1).0 > 1000);
+    let watch = Request::Watch(Watch {
+        keys: Keys::One(b"k"),
+        from: 999,
+        previous: false,
+    });
+    assert_eq!(world.ask(0, &watch).result, Some(Err(Failure::Compacted(1000))));
+}
+
+/// The first release would be stuck at such a record.
+#[test]
+fn a_store_of_format_1_keeps_its_limits() {
+    let mut world = first_format(1000, Machine::SMALLEST);
+    assert_eq!(put_with(&mut world, 0, &[1; 512], LeaseId::NONE), Ok(()));
+    assert_eq!(
+        put_with(&mut world, 0, &[1; 513], LeaseId::NONE),
+        Err(Failure::Malformed)
+    );
+    assert_eq!(
+        ask(&mut world, Extension::Advance(9)).result,
+        Some(Err(Failure::Malformed))
+    );
+}

@@ -1,0 +1,82 @@
+//! One damaged block of the log loses nothing, and a clean stop needs no log at all.
+
+use ostrakon_core::format::Kind;
+use ostrakon_core::store::*;
+
+use crate::damage::{is_of, read_all, restart_on};
+use crate::scenarios::{first_format, key, put, world};
+use crate::world::{Machine, World};
+
+fn log_blocks(world: &World) -> Vec<u64> {
+    let blocks = world
+        .device
+        .blocks
+        .iter()
+        .filter(|(_, block)| is_of(block, Kind::StoreLog));
+    blocks.map(|(&at, _)| at).collect()
+}
+
+/// The leader dies just after its last answer. Counts the single damages that then change a read.
+fn harmful_damages(mut world: World) -> usize {
+    (0..7).for_each(|number| _ = put(&mut world, &key(number), &vec![7; number as usize * 800]));
+    let (whole, mut blocks) = (world.device.clone(), log_blocks(&world));
+    // The blocks behind the end, and the ring of the successor.
+    blocks.extend(blocks[blocks.len() - 1] + 1..blocks[0] + 150);
+    let expected = read_all(&mut world, 0, false).lines;
+    let damages = blocks.into_iter().flat_map(|at| [(at, false), (at, true)]);
+    let is_harmful = |&(at, is_readable): &(u64, bool)| {
+        restart_on(&mut world, &whole);
+        let call = world.begin(0, &Request::of(&[Op::Range(Range::of(Keys::From(&[])))]));
+        // The block stays bad, whatever is written to it.
+        while world.call(0, call).result.is_none() {
+            match is_readable {
+                true => world.device.block(at)[2000] = 0x99,
+                false => _ = world.device.unreadable.insert(at),
+            }
+            world.step();
+        }
+        world.call(0, call).lines != expected
+    };
+    damages.filter(is_harmful).count()
+}
+
+#[test]
+fn no_single_damaged_block_of_the_log_loses_an_answered_request() {
+    let odd = Machine {
+        transfer_blocks: 3,
+        ..Machine::SMALLEST
+    };
+    for machine in [Machine::SMALLEST, odd, Machine::LARGE] {
+        assert_eq!(harmful_damages(world(1000, machine)), 0, "{machine:?}");
+    }
+    assert!(harmful_damages(first_format(1000, Machine::LARGE)) > 7);
+}
+
+#[test]
+fn the_longest_requests_pass_the_shortest_ring_while_leaders_die() {
+    // The head of format 2 makes these records one block longer than the ring was planned for.
+    let layout = Layout::plan_for(700, 5 * 3992 - 39).unwrap();
+    let value =
+        vec![7; layout.request_bytes() - Request::of(&[Op::put(b"k", b"")]).encode(&mut []).unwrap_err()];
+    let mut world = World::new(1, layout, Machine::SMALLEST, 1);
+    for round in 0..60 {
+        let call = world.begin(0, &Request::of(&[Op::put(b"k", &value)]));
+        (0..round * 4).for_each(|_| world.step());
+        world.fail_over();
+        world.run_until(|world| world.call(0, call).result.is_some());
+        assert_eq!(world.call(0, call).outcome, Some((round + 2, true)));
+    }
+}
+
+#[test]
+fn after_a_clean_stop_the_whole_log_may_be_lost() {
+    for mut world in [world(1000, Machine::SMALLEST), first_format(1000, Machine::LARGE)] {
+        (0..5).for_each(|number| _ = put(&mut world, &key(number), b"answered"));
+        let expected = read_all(&mut world, 0, false).lines;
+        world.stop_cleanly();
+        log_blocks(&world)
+            .into_iter()
+            .for_each(|at| world.device.block(at).fill(0));
+        assert_eq!(read_all(&mut world, 0, false).lines, expected);
+    }
+}

@@ -1,0 +1,75 @@
+//! S8: an evicted mount that is admitted again repeats no request.
+
+use ostrakon_core::Duration;
+use ostrakon_core::store::*;
+
+use crate::scenarios::{first_format, put, world};
+use crate::world::{Machine, World};
+
+/// A put is carried out, but its answer is lost, and its mount is evicted. The next leader has lost
+/// the client table, and admits the mount. Returns the put's result and the key.
+fn readmit(world: &mut World) -> (Result<(), Failure>, String) {
+    put(world, b"earlier", b"");
+    world.users[0].is_deaf = true;
+    let call = world.begin(0, &Request::of(&[Op::put(b"k", b"")]));
+    world.run_for(Duration::from_secs(1));
+    world.evict(0);
+    world.run_for(Duration::from_secs(1));
+    world.fail_over();
+    (world.users[0].is_mounted, world.users[0].is_deaf) = (true, false);
+    world.run_until(|world| world.call(0, call).result.is_some());
+    (
+        world.call(0, call).result.unwrap(),
+        world.ask(1, &Request::of(&[Op::get(b"k")])).lines.remove(0),
+    )
+}
+
+#[test]
+fn without_sessions_the_request_is_carried_out_twice() {
+    assert_eq!(
+        readmit(&mut first_format(1000, Machine::LARGE)),
+        (Ok(()), "Found k c3 m4 v2 l0 ".to_owned())
+    );
+}
+
+#[test]
+fn a_request_of_an_ended_session_is_refused_and_the_next_one_opens_another() {
+    let mut world = world(1000, Machine::LARGE);
+    assert_eq!(
+        readmit(&mut world),
+        (Err(Failure::NoStore), "Found k c3 m3 v1 l0 ".to_owned())
+    );
+    assert_eq!(put(&mut world, b"later", b""), 4);
+}
+
+/// An eviction may come while one lane has its session, and another one still opens it.
+#[test]
+fn no_moment_of_an_eviction_repeats_a_request() {
+    for seed in 0..300 {
+        let mut world = world(1000, Machine::LARGE);
+        world.run_until(World::has_one_leader);
+        world.rng.seed(seed);
+        let calls = [b"a", b"b", b"c"].map(|key| world.begin(0, &Request::of(&[Op::put(key, b"")])));
+        world.step();
+        world.users[0].client.hold(Lane(0), true);
+        (0..seed % 60).for_each(|_| world.step());
+        world.evict(0);
+        world.run_for(Duration::from_millis(100));
+        world.users[0].is_mounted = true;
+        for first_only in [true, false] {
+            (0..3).for_each(|lane| world.users[0].client.hold(Lane(lane), first_only && lane > 0));
+            world.run_for(Duration::from_millis(100));
+        }
+        assert!(
+            calls.iter().all(|&call| world.call(0, call).result.is_some()),
+            "{seed}"
+        );
+        let lines = world
+            .ask(1, &Request::of(&[Op::Range(Range::of(Keys::From(&[])))]))
+            .lines;
+        assert!(
+            lines.iter().all(|line| !line.contains(" v2 ")),
+            "{seed}: {lines:?}"
+        );
+    }
+}

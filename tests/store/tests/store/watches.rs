@@ -1,0 +1,55 @@
+//! The server wakes only the watches that a change may concern.
+
+use ostrakon_core::Duration;
+use ostrakon_core::store::*;
+
+use crate::scenarios::put;
+use crate::world::{Machine, World};
+
+#[test]
+fn each_kind_of_watch_gets_just_its_changes_beside_others() {
+    let name = |length: usize, last: u8| {
+        [&b"/registry/pods/default/a-long-name-of-a-pod"[..length], &[last]].concat()
+    };
+    let keys = Vec::from_iter((0..40).flat_map(|length| [name(length, b'!'), name(length, b'~')]));
+    let kinds = |pair| {
+        let [low, high]: &[Vec<u8>; 2] = pair;
+        [
+            Keys::One(low),
+            Keys::Prefix(&low[..low.len() - 1]),
+            Keys::Between(low, high),
+            Keys::From(high),
+        ]
+    };
+    let sets = Vec::from_iter(keys.as_chunks().0.iter().flat_map(kinds));
+    let mut world = World::new(
+        1,
+        Layout::plan(1000).unwrap(),
+        Machine {
+            calls: 256,
+            ..Machine::LARGE
+        },
+        1 + sets.len(),
+    );
+    for (&keys, user) in sets.iter().zip(1..) {
+        world.begin(
+            user,
+            &Request::Watch(Watch {
+                keys,
+                from: 2,
+                previous: false,
+            }),
+        );
+    }
+    for key in &keys {
+        put(&mut world, key, b"");
+        world.run_for(Duration::from_millis(20));
+    }
+    for (set, user) in sets.iter().zip(1..) {
+        assert_eq!(
+            world.call(user, 0).lines.len(),
+            keys.iter().filter(|key| set.contains(key)).count(),
+            "{set:?}"
+        );
+    }
+}
