@@ -67,3 +67,13 @@ tests:
         eval_time: 5h
         exp_samples:
           - {labels: '{alertname="OstrakonLongMaintenance"}', value: 1}
+  - name: a damaged store
+    interval: 1m
+    input_series:
+      - {series: 'ostrakon_store_damaged{volume="v",instance="a"}', values: 0 0 1 1}
+      - {series: 'ostrakon_store_damaged{volume="w",instance="a"}', values: 0 0 0 0}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="OstrakonStoreDamaged"}', value: 1}

@@ -55,3 +55,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: ostrakon was killed or hangs on this host, and its metrics are out of date.
+      - alert: OstrakonStoreDamaged
+        expr: >
+          max by (volume) (ostrakon_store_damaged) == 1
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: A block of the store is damaged. `ostrakon kv verify` says what that costs.

@@ -1,7 +1,9 @@
 //! Decodes a text file as editors save it: UTF-8 or UTF-16, with or without a byte order mark, and
 //! with any kind of line end.
 
+use std::collections::VecDeque;
 use std::fmt;
+use std::io::{self, Read};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
@@ -30,11 +32,7 @@ impl fmt::Display for NotText {
 /// any encoding.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
     // NUL stands for whatever cannot be decoded.
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => utf8(bytes),
-    };
+    let text = utf16_order(bytes).map_or_else(|| utf8(bytes), |unit| utf16(bytes, unit));
     let text = text.trim_end_matches(END_OF_FILE);
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut decoded = String::new();
@@ -47,6 +45,58 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
         decoded += &line.replace('\0', "\u{fffd}");
     }
     Ok(decoded)
+}
+
+/// The byte order of a file that begins like this. `None` for UTF-8.
+fn utf16_order(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
+    match start {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => Some(u16::from_be_bytes),
+        _ => None,
+    }
+}
+
+/// Reads a text of any length as UTF-8 without a byte order mark. Its line ends stay.
+pub(crate) struct Utf8Stream<R> {
+    input: io::Chain<VecDeque<u8>, R>,
+    utf16: Option<fn([u8; 2]) -> u16>,
+    decoded: VecDeque<u8>,
+}
+
+impl<R: Read> Utf8Stream<R> {
+    pub(crate) fn new(mut input: R) -> io::Result<Self> {
+        let mut start = Vec::new();
+        input.by_ref().take(3).read_to_end(&mut start)?;
+        let ([0xef, 0xbb, 0xbf, rest @ ..] | [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, rest @ ..] | rest) =
+            &start[..];
+        Ok(Self {
+            input: VecDeque::from(rest.to_vec()).chain(input),
+            utf16: utf16_order(&start),
+            decoded: VecDeque::new(),
+        })
+    }
+}
+
+impl<R: Read> Read for Utf8Stream<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        const PART_BYTES: u64 = 4096;
+        let Some(unit) = self.utf16 else {
+            return self.input.read(buffer);
+        };
+        if self.decoded.is_empty() {
+            let mut part = Vec::new();
+            self.input.by_ref().take(PART_BYTES).read_to_end(&mut part)?;
+            // The second half of a surrogate pair.
+            if part
+                .last_chunk()
+                .is_some_and(|&last| (0xd800..0xdc00).contains(&unit(last)))
+            {
+                self.input.by_ref().take(2).read_to_end(&mut part)?;
+            }
+            self.decoded = utf16(&part, unit).into_bytes().into();
+        }
+        self.decoded.read(buffer)
+    }
 }
 
 fn utf8(bytes: &[u8]) -> String {

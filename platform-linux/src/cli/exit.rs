@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use crate::complain::complain;
 use crate::offline::OfflineError;
 use crate::offline::change::ChangeError;
+use crate::offline::store::StoreError;
 use crate::setup::Cause;
 
 /// How a command ended.
@@ -33,7 +34,7 @@ pub enum Exit {
     NoServer = 8,
     /// The lock was lost, and its program was killed.
     LockLost = 9,
-    /// An export is whole, but has left out damaged blocks.
+    /// An export or a repair is complete, but has left out damaged blocks.
     Salvaged = 10,
 }
 
@@ -72,5 +73,27 @@ pub(super) fn refusal(device: &Path, error: ChangeError) -> Exit {
     match error {
         ChangeError::Volume(error) => Exit::of(&error).because(error),
         error => Exit::Refused.because(format_args!("{}: {error}", device.display())),
+    }
+}
+
+/// The exit code of an error of an offline tool for the store.
+pub(super) fn of_store_error(error: &StoreError) -> Exit {
+    match error {
+        StoreError::Change(ChangeError::Volume(error)) => Exit::of(error),
+        StoreError::NoStore | StoreError::NoLabel => Exit::NoVolume,
+        StoreError::Plan(_) | StoreError::ForElectors => Exit::Usage,
+        StoreError::Allocation(_) | StoreError::Beyond(_) | StoreError::NeedsRepair(_) => Exit::Failed,
+        StoreError::Change(_)
+        | StoreError::NeedsUpgrade
+        | StoreError::GrownTooLittle(_)
+        | StoreError::NoFreePages => Exit::Refused,
+    }
+}
+
+/// Like [`refusal`], for a change of the store.
+pub(super) fn store_refusal(device: &Path, error: StoreError) -> Exit {
+    match error {
+        StoreError::Change(error) => refusal(device, error),
+        error => of_store_error(&error).because(format_args!("{}: {error}", device.display())),
     }
 }

@@ -9,7 +9,7 @@ use ostrakon_core::store::{Layout, REQUEST_BYTES_LIMIT};
 use super::Exit;
 use super::show::print_line;
 use super::size::parse_size;
-use crate::offline::format::{Exposed, FormatError, FormatOptions, StoreOptions, format_with};
+use crate::offline::format::{Exposed, FormatError, FormatOptions, Leaders, StoreOptions, format_for};
 
 /// Create a volume on a device or image file.
 ///
@@ -20,6 +20,7 @@ use crate::offline::format::{Exposed, FormatError, FormatOptions, StoreOptions, 
 /// The device then holds the key of the cluster. Every host that can read the device, or a backup
 /// or snapshot of it, can join the cluster. Only the owner can read a new image file (mode 0600).
 #[derive(clap::Args, Debug)]
+#[command(mut_group("StoreArgs", |limits| limits.requires("store")))]
 pub(super) struct Args {
     /// Block device or image file
     device: PathBuf,
@@ -38,20 +39,47 @@ pub(super) struct Args {
     /// Overwrite the device, even if it holds something or is in use
     #[arg(long)]
     force: bool,
-    /// Put a key-value store on the volume, for `ostrakon kv` and `ostrakon lock`. It cannot be
-    /// added or resized later
+    /// Put a key-value store on the volume, for `ostrakon kv` and `ostrakon lock`
     #[arg(long)]
     store: bool,
+    #[command(flatten)]
+    limits: StoreArgs,
+}
+
+// The options of a store, for `format` and `grow`.
+#[derive(clap::Args, Debug)]
+pub(super) struct StoreArgs {
     /// Largest size of the store [default: the rest of the device, up to 32G]
-    #[arg(long, value_name = "S", value_parser = parse_size, requires = "store")]
+    #[arg(long, value_name = "S", value_parser = parse_size)]
     store_size: Option<u64>,
     /// Longest request, with its keys and values [default: a 32nd of the store, up to 1600K]
-    #[arg(long, value_name = "S", value_parser = parse_request_size, requires = "store")]
+    #[arg(long, value_name = "S", value_parser = parse_request_size)]
     store_request_max: Option<usize>,
     /// Size of the history above which the store forgets old revisions [default: about an eighth of
     /// the store, up to 256M]
-    #[arg(long, value_name = "S", value_parser = parse_size, requires = "store")]
+    #[arg(long, value_name = "S", value_parser = parse_size)]
     store_history: Option<u64>,
+    /// Keep the recovery short for a leader with little memory. A large store is then slower
+    #[arg(long)]
+    store_for_firmware: bool,
+}
+
+impl StoreArgs {
+    pub(super) const fn options(&self) -> StoreOptions {
+        StoreOptions {
+            bytes: self.store_size,
+            request_bytes: self.store_request_max,
+            history_bytes: self.store_history,
+        }
+    }
+
+    pub(super) const fn leaders(&self) -> Leaders {
+        if self.store_for_firmware {
+            Leaders::Firmware
+        } else {
+            Leaders::Linux
+        }
+    }
 }
 
 fn parse_request_size(text: &str) -> Result<usize, String> {
@@ -77,12 +105,10 @@ pub(super) fn run(args: &Args) -> Exit {
     if args.store && args.clients_max == 0 {
         return Exit::Usage.because("--store needs a server, and a volume with --clients-max 0 has none");
     }
-    let store = args.store.then_some(StoreOptions {
-        bytes: args.store_size,
-        request_bytes: args.store_request_max,
-        history_bytes: args.store_history,
-    });
-    match format_with(&args.device, &options, store) {
+    let store = args
+        .store
+        .then_some((args.limits.options(), args.limits.leaders()));
+    match format_for(&args.device, &options, store) {
         Ok(formatted) => {
             let (state, device) = (&formatted.state, args.device.display());
             let mut lines: Vec<_> = formatted
@@ -113,7 +139,7 @@ pub(super) fn run(args: &Args) -> Exit {
     }
 }
 
-fn describe(layout: &Layout) -> String {
+pub(super) fn describe(layout: &Layout) -> String {
     format!(
         "store with room for {} KiB, requests of up to {} bytes",
         layout.capacity_bytes() >> 10,

@@ -7,6 +7,7 @@ mod fence;
 mod fence_kill;
 mod format;
 mod generate;
+mod grow;
 mod help;
 mod kv;
 mod metadata;
@@ -85,6 +86,7 @@ enum Command {
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
     Upgrade(upgrade::Args),
+    Grow(grow::Args),
     RescueJournal(rescue_journal::Args),
     Fence(fence::Args),
     FenceKill(fence_kill::Args),
@@ -161,6 +163,7 @@ pub fn main() -> ExitCode {
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
+        Command::Grow(args) => grow::run(&args),
         Command::Rekey(args) => rekey::run(&args),
         Command::RescueJournal(args) => rescue_journal::run(&args),
         Command::Fence(args) => fence::run(&args),

@@ -159,6 +159,7 @@ pub(super) fn print_line(text: &str) -> super::Exit {
 /// The label of a store.
 pub(super) fn store_label(layout: &Layout) -> Value {
     json!({
+        "version": layout.version(),
         "size_bytes": layout.blocks() * BLOCK_BYTES as u64,
         "used_bytes_max": layout.capacity_bytes(),
         "request_bytes_max": layout.request_bytes(),

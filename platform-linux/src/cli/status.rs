@@ -10,6 +10,7 @@ use super::service::file::ServiceFile;
 use super::{Exit, service, show};
 use crate::disk::Access;
 use crate::offline::first_layout::FenceRing;
+use crate::offline::store::{Scope, Source, Survey};
 use crate::offline::{Region, StoreHead, Table, Volume};
 use crate::untrusted::printable_json;
 
@@ -90,10 +91,11 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
     let log = region.live_entries(volume.view().silent_up_to());
     let store = StoreHead::read(volume);
     let damaged = region.damaged().chain(table.damaged());
-    let damaged: Vec<Value> = damaged
+    let mut damaged: Vec<Value> = damaged
         .chain(store.iter().flat_map(StoreHead::damaged))
         .map(|(at, damage)| json!({ "block": at.0, "reason": damage.to_string() }))
         .collect();
+    damaged.extend(store.iter().flat_map(|head| store_damage(volume, head)));
     json!({
         "device": volume.device().path().display().to_string(),
         "volume": state.volume.to_string(),
@@ -124,6 +126,19 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
         "damaged": damaged,
         "read_ms": begun.elapsed().as_secs_f64() * 1_000.0,
     })
+}
+
+/// What a glance at the store shows, besides the damage in its `head`, and what its leaders have noted.
+fn store_damage(volume: &Volume, head: &StoreHead) -> Vec<Value> {
+    let survey =
+        Source::open(volume).and_then(|source| Survey::settled(&source, Scope::Glance, &mut |_, _| {}));
+    let flaws = survey
+        .into_iter()
+        .flat_map(|survey| survey.flaws)
+        .filter(|flaw| head.damaged().all(|(at, _)| at != flaw.block));
+    flaws
+        .map(|flaw| json!({ "block": flaw.block.0, "reason": flaw.part.to_string() }))
+        .collect()
 }
 
 fn text(status: &Value) -> String {
@@ -215,11 +230,12 @@ fn store_line(store: &Value) -> Option<String> {
     let (label, root) = (store.get("label")?, &store["root"]);
     let kib = |bytes: &Value| bytes.as_u64().unwrap_or_default().div_ceil(1024);
     Some(match (label, root) {
-        (Value::Null, _) => "its label is damaged, or is of another release".to_owned(),
+        (Value::Null, _) => "its label cannot be used; `ostrakon kv verify` says why".to_owned(),
         (_, Value::Null) => "it has no valid root".to_owned(),
         _ => format!(
-            "{} KiB; last checkpoint: {} of {} KiB used, revision {}, generation {}",
+            "{} KiB in format {}; last checkpoint: {} of {} KiB used, revision {}, generation {}",
             kib(&label["size_bytes"]),
+            label["version"],
             kib(&root["used_bytes"]),
             kib(&label["used_bytes_max"]),
             root["revision"],

@@ -1,22 +1,25 @@
 //! `ostrakon upgrade`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::Exit;
-use super::exit::refusal;
+use super::exit::{refusal, store_refusal};
 use super::show::print_line;
 use crate::offline::change::ChangeError;
+use crate::offline::exclusive::write_durably;
+use crate::offline::store::rewrite;
 use crate::offline::upgrade::{Idle, Upgrade, upgrade};
 
 /// Convert a volume of an earlier format, while nobody is mounted.
 ///
-/// The volume keeps its id, its quorum count and its terms. Install this release on all hosts
-/// first. If the command is interrupted, run it again.
+/// The volume keeps its id, its quorum count and its terms. A store keeps its revisions and its
+/// history. Install this release on all hosts first, because earlier ones cannot serve the result.
+/// If the command is interrupted, run it again.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file
     device: PathBuf,
-    /// Confirm that ostrakon runs on no host, although the volume names mounts
+    /// For a volume from before 0.1.0 that names mounts: confirm that ostrakon runs on no host
     #[arg(long)]
     confirmed: bool,
 }
@@ -29,8 +32,7 @@ pub(super) fn run(args: &Args) -> Exit {
     };
     let device = args.device.display();
     let found = match upgrade(&args.device, idle) {
-        Ok(Upgrade::Converted) => return print_line(&format!("{device}: converted to the newest format")),
-        Ok(Upgrade::Needless) => return print_line(&format!("{device} has the newest format already")),
+        Ok(volume) => return upgrade_store(&args.device, volume),
         Err(ChangeError::ServerLive(leader) | ChangeError::EntryLive(leader)) => {
             format!("leader {leader} has not stopped cleanly, and may still run")
         }
@@ -42,4 +44,14 @@ pub(super) fn run(args: &Args) -> Exit {
         "{device}: {found}; expected a volume that all hosts have left. Stop ostrakon on every host. If this message \
          stays, add --confirmed"
     ))
+}
+
+fn upgrade_store(device: &Path, volume: Upgrade) -> Exit {
+    match rewrite::upgrade(device, &mut write_durably) {
+        Ok(false) if volume == Upgrade::Needless => {
+            print_line(&format!("{} has the newest format already", device.display()))
+        }
+        Ok(_) => print_line(&format!("{}: converted to the newest format", device.display())),
+        Err(error) => store_refusal(device, error),
+    }
 }

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 
 use ostrakon_core::format::ids::Rid;
 use ostrakon_core::platform::time::Duration;
-use ostrakon_core::store::{LeaseId, Request};
+use ostrakon_core::store::{Extension, LeaseId, Request};
 
 use super::answer::Reading;
 use super::lanes::{Call, Caller, Dispatcher, caller};
@@ -76,6 +76,7 @@ impl Connection {
                     .clamp(PATIENCE_MIN_MICROS, PATIENCE_MAX_MICROS) as u64,
             ),
             alone_since: None,
+            device: device.to_owned(),
         };
         let (tell, started) = mpsc::channel();
         let thread = std::thread::Builder::new().name("ostrakon-kv".to_owned());
@@ -91,9 +92,18 @@ impl Connection {
 
     /// Sends any request, and does not wait. Requests that are under way together have no order.
     pub fn send(&self, request: &Request<'_>) -> Answer {
-        let (Ok(length) | Err(length)) = request.encode(&mut []);
+        self.send_encoded(|bytes| request.encode(bytes))
+    }
+
+    /// Like [`send`](Self::send), for the requests that need a store of format 2.
+    pub fn send_extension(&self, request: &Extension<'_>) -> Answer {
+        self.send_encoded(|bytes| request.encode(bytes))
+    }
+
+    fn send_encoded(&self, encode: impl Fn(&mut [u8]) -> Result<usize, usize>) -> Answer {
+        let (Ok(length) | Err(length)) = encode(&mut []);
         let mut bytes = vec![0; length];
-        request.encode(&mut bytes).expect("the length was measured");
+        encode(&mut bytes).expect("the length was measured");
         let (reading, (tell, news)) = (Arc::<Reading>::default(), mpsc::channel());
         // If the mount has ended, the call is dropped, and the answer says why.
         let _ = self.calls.send(Call::new(bytes, tell, Arc::clone(&reading)));

@@ -10,7 +10,7 @@ use crate::offline::OfflineError;
 
 /// Why a connection or a request has failed.
 ///
-/// After `NoServer`, `Evicted` and `Closed` the connection has ended. A request without an answer
+/// After `NoServer`, `NoRoom`, `Evicted` and `Closed` the connection has ended. A request without an answer
 /// may or may not have been carried out.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -29,6 +29,8 @@ pub enum Error {
     Closed,
     /// The answer does not fit the request.
     BadAnswer,
+    /// Leaders cannot write, because the image has holes and its filesystem is full.
+    NoRoom,
 }
 
 impl Error {
@@ -43,16 +45,10 @@ impl fmt::Display for Error {
         match self {
             Self::Volume(error) => write!(f, "{error}"),
             Self::System(words) => f.write_str(words),
-            Self::Store(Failure::Stuck { block, revision: 0 }) => write!(
+            Self::Store(Failure::Stuck { block, .. }) => write!(
                 f,
-                "block {block} is damaged, and the store cannot start. Restart the leader, because a read error may \
-                 be temporary. Otherwise import your last export into a new volume"
-            ),
-            Self::Store(Failure::Stuck { block, revision }) => write!(
-                f,
-                "block {block} is damaged, and the store cannot go on. `ostrakon kv export --salvage \
-                 --revision {revision}` saves the keys for a new volume, without any later changes. Then restart \
-                 the leader: if a read error was temporary, nothing is lost"
+                "block {block} is damaged, and the store cannot go on. `ostrakon kv verify` says what that costs. Stop \
+                 all mounts, and run `ostrakon kv repair`"
             ),
             Self::Store(failure) => write!(f, "{failure}"),
             Self::NoServer(time) => write!(
@@ -63,6 +59,11 @@ impl fmt::Display for Error {
             Self::Evicted => write!(
                 f,
                 "the server has evicted this client, because it was away for too long; {UNKNOWN}"
+            ),
+            Self::NoRoom => write!(
+                f,
+                "the filesystem of the image is full, so no leader can write; {UNKNOWN}. Free some room, and reserve \
+                 the whole image with `fallocate`"
             ),
             Self::Closed => write!(f, "the connection was closed; {UNKNOWN}"),
             Self::BadAnswer => f.write_str("the server's answer does not fit the request"),

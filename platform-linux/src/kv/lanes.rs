@@ -1,5 +1,6 @@
-//! The side of a connection that runs in the loop of its mount. Nothing here blocks.
+//! The side of a connection that runs in the loop of its mount. Nothing here waits for a reader.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender};
@@ -15,6 +16,7 @@ use super::connection::Link;
 use super::{Entry, Error, Lease, Part};
 use crate::clock;
 use crate::host::{HeapMemory, HostEvent, Order, Steer, Steering};
+use crate::offline::allocation::lacks_room;
 
 pub(super) type Caller = WithStreams<NoService, (), Client<Calls, LANES_MAX>>;
 
@@ -128,6 +130,7 @@ pub(super) struct Dispatcher {
     pub(super) patience: Duration,
     /// Since when the mount has had no server.
     pub(super) alone_since: Option<Instant>,
+    pub(super) device: PathBuf,
 }
 
 impl Dispatcher {
@@ -152,7 +155,10 @@ impl Dispatcher {
         }
         let until = *self.alone_since.get_or_insert(now) + self.patience;
         if now >= until && self.link.orders.standing() == Order::Stay {
-            self.link.end(Error::NoServer(clock::std_duration(self.patience)));
+            self.link.end(match lacks_room(&self.device) {
+                true => Error::NoRoom,
+                false => Error::NoServer(clock::std_duration(self.patience)),
+            });
         }
         Some(until).filter(|&until| now < until)
     }
@@ -178,8 +184,13 @@ fn follow_reader(client: &mut Client<Calls, LANES_MAX>, lane: Lane) -> bool {
 
 impl Steer<Caller> for Dispatcher {
     fn hear(&mut self, event: &HostEvent) -> bool {
-        if *event == HostEvent::Mount(Event::Evicted) {
-            self.link.end(Error::Evicted);
+        match event {
+            HostEvent::Mount(Event::Evicted) => self.link.end(Error::Evicted),
+            // A leader stops when a write fails, and its successors would do the same.
+            HostEvent::Mount(Event::Disconnected { .. }) if lacks_room(&self.device) => {
+                self.link.end(Error::NoRoom)
+            }
+            _ => {}
         }
         true
     }

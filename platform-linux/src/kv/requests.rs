@@ -1,7 +1,8 @@
 //! The usual requests, as methods that wait for the whole answer.
 
 use super::{
-    Answer, Compare, Connection, Control, Entry, Error, Keys, Lease, LeaseId, Op, Part, Request, Usage, Watch,
+    Answer, Compare, Connection, Control, Entry, Error, Extension, Keys, Lease, LeaseId, Op, Part, Request,
+    Usage, Watch,
 };
 
 /// The whole answer to a transaction.
@@ -80,6 +81,37 @@ impl Connection {
     /// Makes a lease that ends `time_ms` after its last keep-alive.
     pub fn grant(&self, time_ms: u64) -> Result<Lease, Error> {
         self.control(Control::Grant(time_ms), lease_of)
+    }
+
+    /// Makes a lease with this id, from 1 to 2^63 - 1. `None` if a lease has the id.
+    pub fn grant_as(&self, id: LeaseId, time_ms: u64) -> Result<Option<Lease>, Error> {
+        let parts = self
+            .send_extension(&Extension::Grant { id, time_ms })
+            .collect::<Result<Vec<_>, _>>()?;
+        Ok(parts.into_iter().find_map(lease_of))
+    }
+
+    /// The keys that have this lease, in order. The list is read in parts, so a key that gets or
+    /// loses the lease meanwhile may or may not be in it.
+    pub fn keys_of(&self, lease: LeaseId) -> Result<Vec<Vec<u8>>, Error> {
+        let (mut keys, mut has_more) = (Vec::new(), true);
+        while std::mem::take(&mut has_more) {
+            let above = keys.last().map_or(&[][..], Vec::as_slice);
+            for part in self.send_extension(&Extension::KeysOf { lease, above }) {
+                match part? {
+                    Part::Entry(_, entry) => keys.push(entry.key),
+                    Part::Done { more, .. } => has_more = more,
+                    _ => {}
+                }
+            }
+        }
+        Ok(keys)
+    }
+
+    /// See [`Extension::Advance`].
+    pub fn advance(&self, revision: u64) -> Result<(), Error> {
+        self.send_extension(&Extension::Advance(revision))
+            .try_for_each(|part| part.map(drop))
     }
 
     /// Begins the time of a lease anew.

@@ -13,6 +13,7 @@ use ostrakon_core::format::{
 };
 use ostrakon_core::store::{Layout, NewStore};
 
+use super::allocation::allocate;
 use super::error::is_foreign;
 use super::volume::size_blocks;
 use super::{OfflineError, Table, Volume, checksum, content};
@@ -43,10 +44,24 @@ pub struct StoreOptions {
     pub history_bytes: Option<u64>,
 }
 
+/// The hosts with the least memory that may serve a store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Leaders {
+    #[default]
+    Linux,
+    Firmware,
+}
+
 impl StoreOptions {
-    fn plan(&self, geometry: &Geometry) -> Result<Layout, FormatError> {
-        let wanted = self.bytes.map_or(u64::MAX, |bytes| bytes / BLOCK_BYTES as u64);
-        let blocks = wanted.min(geometry.reserved_blocks);
+    /// The blocks that the store may take.
+    pub(super) fn blocks(&self, geometry: &Geometry) -> u64 {
+        self.bytes
+            .map_or(u64::MAX, |bytes| bytes / BLOCK_BYTES as u64)
+            .min(geometry.reserved_blocks)
+    }
+
+    pub(super) fn plan(&self, geometry: &Geometry, leaders: Leaders) -> Result<Layout, FormatError> {
+        let blocks = self.blocks(geometry);
         let planned = match self.request_bytes {
             Some(bytes) => Layout::plan_for(blocks, bytes),
             None => Layout::plan(blocks),
@@ -56,6 +71,10 @@ impl StoreOptions {
             expected,
             others: geometry.reserved.0,
         })?;
+        let layout = match leaders {
+            Leaders::Linux => layout.for_large_caches(),
+            Leaders::Firmware => layout,
+        };
         Ok(self
             .history_bytes
             .map_or(layout, |bytes| layout.with_history(bytes)))
@@ -194,6 +213,15 @@ pub fn format_with(
     options: &FormatOptions,
     store: Option<StoreOptions>,
 ) -> Result<Formatted, FormatError> {
+    format_for(path, options, store.map(|store| (store, Leaders::Linux)))
+}
+
+/// Like [`format_with`], for a store that these leaders serve.
+pub(crate) fn format_for(
+    path: &Path,
+    options: &FormatOptions,
+    store: Option<(StoreOptions, Leaders)>,
+) -> Result<Formatted, FormatError> {
     assert!(options.quorum_count > 0, "somebody has to vote");
     let Some(size) = options.size else {
         return format_existing(path, options, store);
@@ -220,7 +248,7 @@ pub fn format_with(
 fn format_existing(
     path: &Path,
     options: &FormatOptions,
-    store: Option<StoreOptions>,
+    store: Option<(StoreOptions, Leaders)>,
 ) -> Result<Formatted, FormatError> {
     let device = open(path, options.force)?;
     let blocks = size_blocks(&device)?;
@@ -228,12 +256,19 @@ fn format_existing(
         found: blocks,
         expected,
     })?;
-    let store = store.map(|store| store.plan(&geometry)).transpose()?;
+    let store = store
+        .map(|(store, leaders)| store.plan(&geometry, leaders))
+        .transpose()?;
     let found = inspect(&device).map_err(|error| io_error(&device, error))?;
     if !found.is_empty() && !options.force {
         let path = path.to_owned();
         return Err(FormatError::Holds { path, found });
     }
+    let used = geometry.reserved.0 + store.map_or(0, |layout| layout.blocks());
+    allocate(path, used).map_err(|error| FormatError::Create {
+        path: path.to_owned(),
+        error,
+    })?;
     let exposed = match device.is_for_others() {
         false => None,
         true if device.close_to_others() => Some(Exposed::Closed),

@@ -5,15 +5,18 @@
 //! - [`format`](mod@format): creates a volume.
 //! - [`change`]: changes the number of votes.
 //! - `upgrade`, `first_layout`: convert a volume of an earlier format.
+//! - `store`: verifies, repairs, upgrades and grows the store.
 
+pub(crate) mod allocation;
 pub mod change;
 pub mod content;
 mod damage;
 mod error;
+pub(crate) mod exclusive;
 pub(crate) mod first_layout;
 pub mod format;
 mod region;
-mod store;
+pub(crate) mod store;
 mod table;
 pub(crate) mod upgrade;
 mod volume;

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::platform::event::Event;
+use ostrakon_core::store;
 
 use super::narrate::fault_words;
 use super::service_gauges::ServiceGauges;
@@ -44,6 +45,7 @@ pub(crate) struct Metrics {
     program: bool,
     term: u64,
     clients: u64,
+    is_store_damaged: bool,
     service: Option<ServiceGauges>,
     /// The name of the service, escaped for a label.
     name: Option<String>,
@@ -85,6 +87,7 @@ impl Metrics {
             program: false,
             term: 0,
             clients: 0,
+            is_store_damaged: false,
             service: None,
             name: None,
         })
@@ -128,6 +131,10 @@ impl Metrics {
             HostEvent::Notice(notice) => match notice {
                 Notice::Program(RunnerEvent::Started(..)) => self.program = true,
                 Notice::Program(RunnerEvent::Gone(_)) => self.program = false,
+                Notice::Store(
+                    store::Notice::Damaged(_) | store::Notice::Stuck { .. } | store::Notice::NoLabel,
+                    _,
+                ) => self.is_store_damaged = true,
                 Notice::Fence(report) => self.fences[usize::from(report.how.is_some())] += 1,
                 _ => {}
             },
@@ -170,6 +177,11 @@ impl Metrics {
                 "program_runs",
                 "Whether the program of `ostrakon run` runs here.",
                 u64::from(self.program),
+            ),
+            (
+                "store_damaged",
+                "Whether this process has met a damaged block of the store.",
+                u64::from(self.is_store_damaged),
             ),
             ("term", "Term of the server that this mount knew last.", self.term),
             (

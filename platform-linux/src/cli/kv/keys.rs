@@ -84,7 +84,7 @@ pub(super) fn get(args: &Get) -> Result<Exit, Stop> {
 pub(in crate::cli) struct Put {
     #[command(flatten)]
     target: Target,
-    /// The key: 1 to 512 bytes
+    /// The key: 1 to 592 bytes
     key: OsString,
     /// The value. Without it, the value is read from standard input
     #[arg(allow_negative_numbers = true)]
@@ -153,6 +153,7 @@ pub(super) fn watch(args: &Watch) -> Result<Exit, Stop> {
         from: args.from.unwrap_or(0),
         previous: args.previous,
     };
+    args.target.volume.check(&Request::Watch(watch))?;
     let session = args.target.volume.join()?;
     let (mut output, mut changes) = (Output::new(args.target.json, Style::Changes), 0);
     for part in session.send(&Request::Watch(watch)) {

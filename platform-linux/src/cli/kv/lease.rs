@@ -1,13 +1,24 @@
 //! `ostrakon kv lease`.
 
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::archive::set_bytes;
 use super::control;
-use super::print::{Output, Style};
+use super::print::{Output, Style, lease_name};
 use super::session::{Stop, Target};
 use crate::cli::Exit;
-use crate::kv::{Control, LeaseId, Part, Request};
+use crate::cli::show::print_line;
+use crate::kv::{Control, Error, Extension, Failure, LeaseId, Part, Request};
+use crate::untrusted::{printable, printable_json};
 
 /// Ten years. A longer time is a typing error.
 const TIME_MS_MAX: u64 = 10 * 365 * 86_400_000;
+
+/// A lease is kept alive this often within its time, but at least every five seconds.
+const RENEWALS: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Grant, renew, end and list leases. A key with a lease is deleted when the lease ends.
 #[derive(clap::Subcommand, Debug)]
@@ -16,13 +27,23 @@ pub(in crate::cli) enum Command {
     Grant {
         #[command(flatten)]
         target: Target,
-        /// The lease ends this many milliseconds after its last keep-alive. The time begins anew
-        /// with each leader
-        #[arg(value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=TIME_MS_MAX))]
+        /// The lease ends this long after its last keep-alive, such as 30s. A number alone is milliseconds
+        #[arg(value_name = "TIME", value_parser = parse_time)]
         time_ms: u64,
+        /// Choose the id, in hexadecimal. Refused if a lease has it
+        #[arg(long, value_parser = parse_chosen)]
+        id: Option<LeaseId>,
     },
-    /// Begin the time of a lease anew, once.
-    KeepAlive(One),
+    /// Begin the time of a lease anew.
+    KeepAlive {
+        #[command(flatten)]
+        one: One,
+        /// Go on doing so, until this command or the lease is ended
+        #[arg(long)]
+        until_ended: bool,
+    },
+    /// List the keys that have a lease.
+    Keys(One),
     /// End a lease, and delete its keys.
     Revoke(One),
     /// List the leases, with the time that each has left.
@@ -44,13 +65,108 @@ pub(super) fn parse_lease(text: &str) -> Result<LeaseId, String> {
     id.map_err(|_| format!("{text:?} is no lease; expected the id that `kv lease grant` has printed"))
 }
 
+fn parse_chosen(text: &str) -> Result<LeaseId, String> {
+    let id = parse_lease(text)
+        .ok()
+        .filter(|&id| id != LeaseId::NONE && !id.is_of_mount());
+    id.ok_or_else(|| format!("expected a hexadecimal number from 1 to {:x}", i64::MAX))
+}
+
+fn parse_time(text: &str) -> Result<u64, String> {
+    // M would mean months.
+    let with_unit = || {
+        humantime::parse_duration(text)
+            .ok()
+            .filter(|_| !text.contains('M'))?
+            .as_millis()
+            .try_into()
+            .ok()
+    };
+    let time_ms = text
+        .parse()
+        .ok()
+        .or_else(with_unit)
+        .filter(|time_ms| (1..=TIME_MS_MAX).contains(time_ms));
+    time_ms.ok_or_else(|| "expected a time from 1ms to ten years, such as 500ms, 30s, 10m or 2h".to_owned())
+}
+
 pub(super) fn run(command: &Command) -> Result<Exit, Stop> {
     match command {
-        Command::Grant { target, time_ms } => control(target, Control::Grant(*time_ms)),
-        Command::KeepAlive(One { target, id }) => control(target, Control::KeepAlive(*id)),
+        Command::Grant {
+            target,
+            time_ms,
+            id: None,
+        } => control(target, Control::Grant(*time_ms)),
+        &Command::Grant {
+            ref target,
+            time_ms,
+            id: Some(id),
+        } => grant_as(target, id, time_ms),
+        Command::KeepAlive {
+            one,
+            until_ended: true,
+        } => keep_alive(one),
+        Command::Keys(one) => keys(one),
+        Command::KeepAlive {
+            one: One { target, id },
+            ..
+        } => control(target, Control::KeepAlive(*id)),
         Command::Revoke(One { target, id }) => control(target, Control::Revoke(*id)),
         Command::List(target) => list(target),
     }
+}
+
+fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, Stop> {
+    let (session, mut output) = (
+        target.volume.join_upgraded()?,
+        Output::new(target.json, Style::LeaseId),
+    );
+    for part in session.send_extension(&Extension::Grant { id, time_ms }) {
+        output.print(&part?)?;
+    }
+    match output.finish()?.has_failed_compare {
+        true => Err(Stop::Because(
+            Exit::Refused,
+            format!("lease {} exists: choose another id", lease_name(id)),
+        )),
+        false => Ok(Exit::Done),
+    }
+}
+
+/// Never ends with 0, because a script must notice that its lease is gone.
+fn keep_alive(One { target, id }: &One) -> Result<Exit, Stop> {
+    let session = target.volume.join()?;
+    let pause = (Duration::from_millis(session.keep_alive(*id)?.time_ms) / RENEWALS).min(PAUSE_MAX);
+    loop {
+        std::thread::sleep(pause);
+        match session.keep_alive(*id) {
+            Err(Error::Store(Failure::NoSuchLease)) => {
+                return Err(Stop::Because(
+                    Exit::Refused,
+                    format!("lease {} has ended", lease_name(*id)),
+                ));
+            }
+            other => _ = other?,
+        }
+    }
+}
+
+fn keys(One { target, id }: &One) -> Result<Exit, Stop> {
+    let line = |key: &Vec<u8>| {
+        let mut object = json!({ "type": "key" });
+        set_bytes(&mut object, "key", key);
+        if target.json {
+            printable_json(&object.to_string())
+        } else {
+            printable(key)
+        }
+    };
+    let keys = target.volume.join_upgraded()?.keys_of(*id)?;
+    Ok(keys
+        .iter()
+        .map(|key| print_line(&line(key)))
+        .find(|&exit| exit != Exit::Done)
+        .unwrap_or(Exit::Done))
 }
 
 /// One answer has only some leases.

@@ -18,7 +18,7 @@ use crate::cli::Exit;
 use crate::cli::mount_args::milliseconds;
 use crate::clock;
 use crate::complain::complain;
-use crate::kv::{Connection, Error, LeaseId, Lock, Tenure};
+use crate::kv::{Connection, Error, LeaseId, Lock, Op, Request, Tenure};
 use crate::sys::kernel;
 use crate::untrusted::printable;
 
@@ -117,6 +117,8 @@ pub(in crate::cli) fn run(args: &Args) -> ExitCode {
 }
 
 fn lock_and_run(args: &Args) -> Result<ExitCode, Stop> {
+    args.volume
+        .check(&Request::of(&[Op::put(args.name.as_encoded_bytes(), b"")]))?;
     let group = Group::default();
     let receiver = group.clone();
     let session = args.volume.join_with(move |signal| receiver.pass_on(signal))?;

@@ -4,17 +4,23 @@
 //! - `print`: answers as text or JSON.
 //! - `keys`, `txn`, `lease`: the commands that send one request.
 //! - `hyphens`: keys and values that look like options.
-//! - `backup`, `archive`: export and import, and their file.
+//! - `limits`: names the limit that a request passes.
+//! - `export`, `import`, `archive`: backups, and their file.
+//! - `damage`: verify and repair.
 //! - `lock`, `holder`: runs a program under a lock.
 
 mod archive;
-mod backup;
+mod damage;
+mod export;
 mod holder;
 pub(super) mod hyphens;
+mod import;
 mod keys;
 mod lease;
+mod limits;
 pub(super) mod lock;
 mod print;
+mod progress;
 mod session;
 mod txn;
 
@@ -32,7 +38,7 @@ Exit codes:
   4  there is no ostrakon volume, or it has no store
   7  no key was found, or a condition does not hold
   8  no server has answered in time; a change may or may not have been made
-  10 export --salvage has left out damaged blocks";
+  10 export --salvage or repair has left out damaged blocks";
 
 /// Read and change the key-value store of a volume.
 ///
@@ -58,8 +64,17 @@ pub(super) enum Command {
     Usage(Target),
     #[command(subcommand)]
     Lease(lease::Command),
-    Export(backup::Export),
-    Import(backup::Import),
+    Export(export::Export),
+    Import(import::Args),
+    /// Read the whole store from the device, and name each damaged block with what it costs.
+    ///
+    /// This command changes nothing, and works with or without a leader.
+    Verify(damage::Args),
+    /// Make a damaged store whole again, while nobody is mounted.
+    ///
+    /// Only the keys in damaged leaves are lost, and their range is named. `kv verify` shows that
+    /// beforehand. If the command is interrupted, run it again.
+    Repair(damage::Args),
 }
 
 pub(super) fn run(command: &Command) -> Exit {
@@ -72,8 +87,10 @@ pub(super) fn run(command: &Command) -> Exit {
         Command::Compact { target, revision } => control(target, Control::Compact(*revision)),
         Command::Usage(target) => control(target, Control::Usage),
         Command::Lease(command) => lease::run(command),
-        Command::Export(args) => backup::export(args),
-        Command::Import(args) => backup::import(args),
+        Command::Export(args) => export::export(args),
+        Command::Import(args) => import::run(args),
+        Command::Verify(args) => damage::verify(args),
+        Command::Repair(args) => damage::repair(args),
     };
     result.unwrap_or_else(Stop::exit)
 }

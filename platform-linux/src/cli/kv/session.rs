@@ -6,17 +6,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ostrakon_core::store::REQUEST_BYTES_LIMIT;
+use ostrakon_core::store::{Layout, REQUEST_BYTES_LIMIT};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use super::limits;
 use super::print::{Output, Style, Summary};
 use crate::cli::Exit;
+use crate::cli::exit::of_store_error;
 use crate::cli::mount_args::milliseconds;
 use crate::disk::Access;
 use crate::kv::{Connection, Error, Failure, Request};
 use crate::node;
-use crate::offline;
+use crate::offline::store::StoreError;
+use crate::offline::{self, StoreHead};
 
 // The arguments of every command of the store. A doc comment would replace the commands' own.
 #[derive(clap::Args, Debug)]
@@ -41,6 +44,7 @@ pub(in crate::cli) struct Target {
 impl Target {
     /// Sends one request, and prints its answer.
     pub(super) fn ask(&self, request: &Request<'_>, style: Style) -> Result<Summary, Stop> {
+        self.volume.check(request)?;
         let session = self.volume.join()?;
         let mut output = Output::new(self.json, style);
         for part in session.send(request) {
@@ -51,6 +55,35 @@ impl Target {
 }
 
 impl Volume {
+    pub(super) fn open(&self) -> Result<offline::Volume, Error> {
+        offline::Volume::open(&self.device, Access::Read).map_err(|error| Error::Volume(error.into()))
+    }
+
+    /// The limits of the store, if its label can be read. Fails if the volume has no store.
+    pub(super) fn layout(&self) -> Result<Option<Layout>, Error> {
+        let volume = self.open()?;
+        match StoreHead::read(&volume) {
+            None if StoreHead::is_absent(&volume) => Err(Error::Store(Failure::NoStore)),
+            head => Ok(head.and_then(|head| head.layout())),
+        }
+    }
+
+    /// Refuses a request that passes a fixed limit.
+    pub(super) fn check(&self, request: &Request<'_>) -> Result<(), Stop> {
+        limits::check(request, self.layout()?).map_err(|why| Stop::Because(Exit::Usage, why))
+    }
+
+    /// Like [`join`](Self::join), for requests that a store of format 1 does not know.
+    pub(super) fn join_upgraded(&self) -> Result<Session, Stop> {
+        if self.layout()?.is_some_and(|layout| !layout.has_newest_format()) {
+            return Err(Stop::Because(
+                Exit::Refused,
+                format!("a store of format 1 cannot do this: {}", limits::UPGRADE),
+            ));
+        }
+        self.join()
+    }
+
     /// Joins the cluster. A signal makes this process leave the cluster, and then ends the process.
     pub(super) fn join(&self) -> Result<Session, Stop> {
         self.join_with(|_| false)
@@ -59,11 +92,7 @@ impl Volume {
     /// Like [`join`](Self::join), unless `takes` returns `true` for the signal.
     pub(super) fn join_with(&self, takes: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, Stop> {
         // Without a leader, nobody else would say so.
-        if offline::Volume::open(&self.device, Access::Read)
-            .is_ok_and(|volume| offline::StoreHead::is_absent(&volume))
-        {
-            return Err(Error::Store(Failure::NoStore).into());
-        }
+        self.layout()?;
         let connection = Connection::open(&self.device, Duration::from_millis(self.timeout_ms))?;
         let session = Session(Arc::new(connection));
         let listens = obey_signals(session.share(), takes);
@@ -127,6 +156,12 @@ impl From<Error> for Stop {
     }
 }
 
+impl From<StoreError> for Stop {
+    fn from(error: StoreError) -> Self {
+        Self::Because(of_store_error(&error), error.to_string())
+    }
+}
+
 impl Stop {
     pub(super) fn failed(what: &str, error: &io::Error) -> Self {
         Self::Because(Exit::Failed, format!("{what}: {error}"))
@@ -140,7 +175,8 @@ impl Stop {
                 std::thread::park();
             },
             Self::Request(error @ Error::Store(Failure::NoStore)) => Exit::NoVolume.because(format_args!(
-                "{error}. `ostrakon status` shows which. `ostrakon format --store` makes a volume with a store"
+                "{error}. `ostrakon status` shows which. `ostrakon format --store` makes a volume with a store, and \
+                 `ostrakon grow --store` adds one"
             )),
             Self::Request(error) => exit_of(&error).because(error),
             Self::Unread(exit) => exit,
@@ -156,7 +192,7 @@ fn exit_of(error: &Error) -> Exit {
         Error::Store(Failure::Malformed) => Exit::Usage,
         Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }) => Exit::Failed,
         Error::Store(_) => Exit::Refused,
-        Error::System(_) | Error::Closed | Error::BadAnswer => Exit::Failed,
+        Error::System(_) | Error::NoRoom | Error::Closed | Error::BadAnswer => Exit::Failed,
     }
 }
 

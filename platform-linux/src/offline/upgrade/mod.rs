@@ -17,14 +17,15 @@ use std::path::Path;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::format::{SUPER_COPIES, SuperBlock, encode_table_block};
+use ostrakon_core::format::{SuperBlock, encode_table_block};
 use ostrakon_core::superblock::Copies;
 
 use super::change::{self, ChangeError};
+use super::exclusive::{Write, check_idle, super_copies, write_all, write_durably};
 use super::{CopyState, Region, Table, Volume, checksum, first_layout};
-use crate::disk::{Access, AlignedBuffer, DeviceFile, IoError};
+use crate::disk::Access;
 
-/// How the command knows that nobody is mounted.
+/// How a command knows that nobody is mounted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Idle {
     /// The device must show it.
@@ -41,17 +42,9 @@ pub(crate) enum Upgrade {
     Needless,
 }
 
-/// Writes one block durably. Tests cut the power in it.
-type Write<'a> = dyn FnMut(&DeviceFile, BlockNo, &[u8]) -> Result<(), IoError> + 'a;
-
+/// Converts all but the store.
 pub(crate) fn upgrade(path: &Path, idle: Idle) -> Result<Upgrade, ChangeError> {
     upgrade_by(path, idle, &mut write_durably)
-}
-
-fn write_durably(device: &DeviceFile, at: BlockNo, block: &[u8]) -> Result<(), IoError> {
-    let mut buffer = AlignedBuffer::blocks(1);
-    buffer.bytes_mut().copy_from_slice(block);
-    device.write_at(at, buffer.bytes(), true)
 }
 
 fn upgrade_by(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
@@ -70,8 +63,8 @@ fn convert(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade, Ch
     if idle == Idle::ShownByDevice {
         check_idle(&volume, &region, &table)?;
     }
-    let (state, first) = (*volume.state(), volume.view().first_to_write());
-    let supers = [first, 1 - first].map(|copy| super_copy(&state, copy));
+    let state = *volume.state();
+    let supers = super_copies(&volume, &state);
     let closed = supers
         .iter()
         .map(|(at, block)| (*at, first_layout::closed_super(block)));
@@ -100,25 +93,10 @@ fn finish(path: &Path, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
     }
     write_all(
         &volume,
-        [super_copy(volume.state(), volume.view().first_to_write())],
+        super_copies(&volume, volume.state()).into_iter().take(1),
         write,
     )?;
     Ok(Upgrade::Converted)
-}
-
-fn check_idle(volume: &Volume, region: &Region, table: &Table) -> Result<(), ChangeError> {
-    let mut view = *volume.view();
-    // A power cut in an earlier run may have destroyed one copy of a complete clean stop.
-    if matches!(view.copies, Copies::Only(_)) {
-        view.copies = Copies::Equal;
-    }
-    change::check_idle(&view, region, table)
-}
-
-fn super_copy(state: &SuperBlock, copy: usize) -> (BlockNo, Vec<u8>) {
-    let mut block = vec![0; BLOCK_BYTES];
-    state.encode(SUPER_COPIES[copy], checksum, &mut block);
-    (SUPER_COPIES[copy], block)
 }
 
 /// Empty copies for each block that has a record or damage. The older copy comes first, so that a
@@ -144,15 +122,4 @@ fn emptied(table: &Table, state: &SuperBlock) -> Vec<(BlockNo, Vec<u8>)> {
         }
     }
     writes
-}
-
-fn write_all(
-    volume: &Volume,
-    blocks: impl IntoIterator<Item = (BlockNo, Vec<u8>)>,
-    write: &mut Write<'_>,
-) -> Result<(), ChangeError> {
-    let device = volume.device();
-    blocks.into_iter().try_for_each(|(at, block)| {
-        write(device, at, &block).map_err(|error| change::io_error(device, at.0, error))
-    })
 }

@@ -1,9 +1,11 @@
 use std::fs;
 
+use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_harness::released;
 use tempfile::NamedTempFile;
 
 use super::*;
+use crate::disk::{AlignedBuffer, DeviceFile};
 
 /// What becomes of the write during which the power fails.
 #[derive(Clone, Copy, Debug)]

@@ -32,8 +32,8 @@ pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
         Notice::NoLabel => say(
             "store_off",
             json!({ "why": "no_label" }),
-            "the label of the store is damaged, or is of another release: upgrade ostrakon, or import your last \
-             export into a new volume",
+            "the label of the store is damaged or of another release, or `ostrakon upgrade` or `grow` was \
+             interrupted: `ostrakon kv verify` says which",
         ),
         Notice::Unreadable(block) => say(
             "store_off",

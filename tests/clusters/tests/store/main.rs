@@ -3,6 +3,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod hyphens;
+mod upkeep;
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -420,7 +421,7 @@ fn a_damaged_value_fails_an_export_and_the_other_keys_are_salvaged() {
     site.complains(1, "kv export IMAGE", "is damaged");
     site.leader.wait("store_damaged");
     let (export, said) = site.bench.expect(10, &words("kv export IMAGE --salvage"));
-    assert!(said.contains("key hit is left out"), "{said}");
+    assert!(said.contains("left out: key hit,"), "{said}");
     assert!(
         export.contains("\n{\"key\":\"spared\",\"value\":\"1\"}\n{\"keys\":2,\"lost_blocks\":1,"),
         "{export}"

@@ -4,7 +4,7 @@ use ostrakon_core::format::BlockError;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::{HeadBlock, Layout, RootSummary};
 
-use super::{Damage, Volume, checksum};
+use crate::offline::{Damage, Volume, checksum};
 
 /// The first blocks of a store, as they were read.
 #[derive(Clone, Debug)]
@@ -54,7 +54,7 @@ impl StoreHead {
         })
     }
 
-    fn valid(&self) -> impl Iterator<Item = HeadBlock> {
+    pub(super) fn valid(&self) -> impl Iterator<Item = HeadBlock> {
         self.blocks.iter().filter_map(|(_, block)| block.ok()?)
     }
 

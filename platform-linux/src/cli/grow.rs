@@ -1,0 +1,43 @@
+//! `ostrakon grow`.
+
+use std::path::PathBuf;
+
+use super::Exit;
+use super::exit::store_refusal;
+use super::format::{StoreArgs, describe};
+use super::show::print_line;
+use crate::offline::exclusive::write_durably;
+use crate::offline::store::rewrite::{Growth, grow};
+
+/// Give the store the room of a device that has grown, while nobody is mounted.
+///
+/// The store keeps its keys, revisions and history. Let every host see the new size first. If the
+/// command is interrupted, run it again.
+#[derive(clap::Args, Debug)]
+pub(super) struct Args {
+    /// Block device or image file
+    device: PathBuf,
+    /// Add a key-value store, if the volume has none
+    #[arg(long)]
+    store: bool,
+    #[command(flatten)]
+    limits: StoreArgs,
+}
+
+pub(super) fn run(args: &Args) -> Exit {
+    let growth = Growth {
+        adds_store: args.store,
+        options: args.limits.options(),
+        leaders: args.limits.leaders(),
+    };
+    let words = match grow(&args.device, growth, &mut write_durably) {
+        Ok([_, None]) => "the volume has no store; --store adds one".to_owned(),
+        Ok([old, Some(new)]) if old == Some(new) => format!(
+            "no further room to use, so the size and the limits stay: {}",
+            describe(&new)
+        ),
+        Ok([_, Some(new)]) => describe(&new),
+        Err(error) => return store_refusal(&args.device, error),
+    };
+    print_line(&format!("{}: {words}", args.device.display()))
+}

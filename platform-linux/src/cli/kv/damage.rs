@@ -1,0 +1,121 @@
+//! `ostrakon kv verify` and `repair`.
+
+use std::path::PathBuf;
+
+use serde_json::json;
+
+use super::archive::set_bytes;
+use super::progress;
+use super::session::Stop;
+use crate::cli::Exit;
+use crate::cli::show::print_line;
+use crate::disk::Access;
+use crate::offline::Volume;
+use crate::offline::change::ChangeError;
+use crate::offline::exclusive::write_durably;
+use crate::offline::store::{Draft, Flaw, Loss, Part, Scope, Source, StoreError, Survey, rewrite};
+use crate::untrusted::printable_json;
+
+// The arguments of the commands that need no server.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Args {
+    /// Block device or image file
+    device: PathBuf,
+    /// Print JSON, one object a line
+    #[arg(long)]
+    json: bool,
+}
+
+impl Args {
+    fn say(&self, object: &serde_json::Value, text: &str) {
+        print_line(&if self.json {
+            printable_json(&object.to_string())
+        } else {
+            text.to_owned()
+        });
+    }
+
+    fn report(&self, flaws: &[Flaw], losses: &[Loss]) {
+        for Flaw { block, part, .. } in flaws {
+            let mut object = json!({ "type": "damaged", "block": block.0, "loses_data": part.loses_data(), "message": part.to_string() });
+            if let Some((from, below)) = part.keys() {
+                set_bytes(&mut object, "from", from);
+                below.inspect(|below| set_bytes(&mut object, "below", below));
+            }
+            self.say(&object, &format!("damaged  block {block}: {part}"));
+        }
+        for loss in losses {
+            let mut object = json!({ "type": "lost", "message": loss.to_string() });
+            if let Loss::Value(key) = loss {
+                set_bytes(&mut object, "key", key);
+            }
+            self.say(&object, &format!("lost     {loss}"));
+        }
+    }
+}
+
+pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
+    let volume = Volume::open(&args.device, Access::Read).map_err(StoreError::from)?;
+    let mut source = Source::open(&volume)?;
+    let survey = Survey::settled(&source, Scope::Everything, &mut progress::of("pages checked"))?;
+    args.report(&survey.flaws, &[]);
+    match Draft::of(&mut source, &survey) {
+        Ok(draft) => args.report(&[], &draft.losses),
+        // A leader that makes checkpoints has applied the log itself.
+        Err(StoreError::Change(ChangeError::Changed)) => {}
+        Err(error) => return Err(error.into()),
+    }
+    let (pages, damaged) = (survey.pages(), survey.flaws.len());
+    let (exit, verdict) = match damaged {
+        0 => (Exit::Done, "the store is whole".to_owned()),
+        _ if survey
+            .flaws
+            .iter()
+            .all(|flaw| matches!(flaw.part, Part::Head | Part::LogCopy)) =>
+        {
+            (
+                Exit::Failed,
+                format!("damaged copies: {damaged}. `ostrakon kv repair` can wait for your next stop"),
+            )
+        }
+        _ => (
+            Exit::Failed,
+            format!(
+                "damaged blocks: {damaged}. Stop all mounts, and run `ostrakon kv repair {}`",
+                args.device.display()
+            ),
+        ),
+    };
+    args.say(
+        &json!({ "type": "verified", "pages": pages, "damaged": damaged }),
+        &format!("pages checked: {pages}; {verdict}"),
+    );
+    Ok(exit)
+}
+
+pub(super) fn repair(args: &Args) -> Result<Exit, Stop> {
+    let mut has_lost = false;
+    let tell = |flaws: &[Flaw], losses: &[Loss]| {
+        has_lost = !losses.is_empty();
+        args.report(flaws, losses);
+    };
+    let was_damaged = rewrite::repair(
+        &args.device,
+        &mut progress::of("pages checked"),
+        tell,
+        &mut write_durably,
+    )?;
+    let (exit, words) = match (was_damaged, has_lost) {
+        (false, _) => (Exit::Done, "the store is whole, and needs no repair"),
+        (true, false) => (Exit::Done, "the store is whole again, and nothing is lost"),
+        (true, true) => (
+            Exit::Salvaged,
+            "the store is whole again, but what is named above is lost",
+        ),
+    };
+    args.say(
+        &json!({ "type": "repaired", "was_damaged": was_damaged, "has_lost": has_lost }),
+        words,
+    );
+    Ok(exit)
+}

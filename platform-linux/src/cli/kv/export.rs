@@ -1,0 +1,114 @@
+//! `ostrakon kv export`.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufWriter};
+
+use super::archive::Writer;
+use super::progress;
+use super::session::{Stop, Volume};
+use crate::cli::Exit;
+use crate::kv::{Keys, Op, Part, Range, Request};
+use crate::offline::change::ChangeError;
+use crate::offline::store::{Draft, Loss, Scope, Source, StoreError, Survey};
+use crate::untrusted::printable;
+
+/// Write all keys of one revision to standard output. This is the backup of a store.
+///
+/// Other clients go on meanwhile. The export is text, with one object of JSON a line and a checksum
+/// at its end. It has no history and no leases.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Export {
+    #[command(flatten)]
+    volume: Volume,
+    /// Export this revision, and not the newest one
+    #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
+    revision: Option<u64>,
+    /// Leave damaged blocks out, and name them. The exit code is then 10, and the export can be
+    /// imported
+    #[arg(long)]
+    salvage: bool,
+}
+
+pub(super) fn export(args: &Export) -> Result<Exit, Stop> {
+    if args.salvage
+        && args.revision.is_none()
+        && let Some(exit) = salvage(&args.volume)?
+    {
+        return Ok(exit);
+    }
+    let range = Range {
+        revision: args.revision.unwrap_or(0),
+        salvage: args.salvage,
+        ..Range::of(Keys::Prefix(b""))
+    };
+    let session = args.volume.join()?;
+    let (mut writer, mut lost) = (Writer::new(BufWriter::new(io::stdout().lock())), BTreeSet::new());
+    for part in session.send(&Request::of(&[Op::Range(range)])) {
+        match part? {
+            Part::Outcome { revision, .. } => {
+                writer.begin(args.revision.unwrap_or(revision)).map_err(failed)?
+            }
+            Part::Entry(_, entry) => writer
+                .add(&entry.key, &entry.value, entry.lease)
+                .map_err(failed)?,
+            Part::Lost { block, key } => {
+                lost.insert(block.0);
+                let what = key.map_or("some keys are".to_owned(), |key| {
+                    format!("key {} is", printable(key))
+                });
+                // Unlike `complain`, this waits for a slow reader: no loss may go unnamed.
+                eprintln!("ostrakon: block {block} is damaged: {what} left out");
+            }
+            _ => {}
+        }
+    }
+    writer.finish(lost.len()).map_err(failed)?;
+    Ok(if lost.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Salvaged
+    })
+}
+
+fn failed(error: io::Error) -> Stop {
+    Stop::failed("cannot write the export", &error)
+}
+
+/// Reads the device itself, which finds more keys than a leader can. `None` if a leader makes
+/// checkpoints meanwhile: its store works, and it must be asked.
+fn salvage(volume: &Volume) -> Result<Option<Exit>, Stop> {
+    let volume = volume.open()?;
+    let mut source = Source::open(&volume)?;
+    let survey = Survey::settled(&source, Scope::Everything, &mut progress::of("pages checked"));
+    let (draft, survey) = match survey.and_then(|survey| Ok((Draft::of(&mut source, &survey)?, survey))) {
+        Err(StoreError::Change(ChangeError::Changed) | StoreError::NoFreePages | StoreError::Beyond(_)) => {
+            return Ok(None);
+        }
+        both => both?,
+    };
+    let lost = Vec::from_iter(survey.flaws.iter().filter(|flaw| flaw.part.loses_data()));
+    lost.iter().for_each(|flaw| {
+        eprintln!(
+            "ostrakon: block {} is damaged, and left out: {}",
+            flaw.block, flaw.part
+        )
+    });
+    for loss in draft
+        .losses
+        .iter()
+        .filter(|loss| matches!(loss, Loss::Value(_) | Loss::ChangesAfter(_)))
+    {
+        eprintln!("ostrakon: left out: {loss}");
+    }
+    let mut writer = Writer::new(BufWriter::new(io::stdout().lock()));
+    writer.begin(draft.revision()).map_err(failed)?;
+    draft.each_key(&source, |item, value| {
+        writer.add(item.key, value, item.lease).map_err(failed)
+    })?;
+    writer.finish(lost.len()).map_err(failed)?;
+    Ok(Some(if lost.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Salvaged
+    }))
+}

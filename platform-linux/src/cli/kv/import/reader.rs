@@ -1,0 +1,272 @@
+//! Reads keys from an export, from plain objects with `key` and `value`, or from etcdctl's JSON.
+
+use std::io::{self, BufRead};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::Value;
+use serde_json::error::Category;
+
+use super::objects::each_object;
+use crate::cli::kv::archive::{VERSION, Writer, bytes_of};
+use crate::cli::kv::lease::parse_lease;
+use crate::kv::LeaseId;
+
+const KINDS: &str = "expected an export, lines such as {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct Record {
+    pub(super) key: Vec<u8>,
+    pub(super) value: Vec<u8>,
+    pub(super) lease: LeaseId,
+}
+
+/// What the input says besides its keys.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub(super) struct Origin {
+    /// The revision of the store that the keys come from.
+    pub(super) revision: Option<u64>,
+    /// The damaged blocks that the export has left out.
+    pub(super) lost_blocks: u64,
+    /// The export is complete, but its checksum does not match.
+    pub(super) is_changed: bool,
+}
+
+enum Stage {
+    Start,
+    /// Writes the export again. So its checksum holds in any spelling of the same JSON.
+    Export(Writer<io::Sink>),
+    /// The keys since the last answer of etcdctl.
+    Plain(u64),
+    End,
+}
+
+pub(super) fn read(
+    input: impl BufRead,
+    mut take: impl FnMut(Record) -> Result<(), String>,
+) -> Result<Origin, String> {
+    let (mut stage, mut origin) = (Stage::Start, Origin::default());
+    let read = each_object(input, &mut |object, is_of_etcd| {
+        step(&mut stage, &mut origin, &object, is_of_etcd)?.map_or(Ok(()), &mut take)
+    });
+    read.map_err(|error| match (error.classify(), &stage) {
+        (Category::Eof, _) => format!("line {}: the input ends too early: it was cut", error.line()),
+        (Category::Syntax, Stage::Start) => format!("found no JSON ({error}); {KINDS}"),
+        (Category::Syntax, _) => format!("the JSON is damaged: {error}"),
+        (Category::Data | Category::Io, _) => error.to_string(),
+    })?;
+    match stage {
+        Stage::Start => Err(format!("the input is empty; {KINDS}")),
+        Stage::Export(_) => {
+            Err("the export ends too early: it was cut, and lacks its line with the checksum".to_owned())
+        }
+        Stage::Plain(_) | Stage::End => Ok(origin),
+    }
+}
+
+fn step(
+    stage: &mut Stage,
+    origin: &mut Origin,
+    object: &Value,
+    is_of_etcd: bool,
+) -> Result<Option<Record>, String> {
+    let has = |name| object.get(name).is_some();
+    match stage {
+        Stage::Start if has("ostrakon_export") => {
+            origin.revision = object["revision"]
+                .as_u64()
+                .filter(|_| object["ostrakon_export"] == VERSION);
+            let mut writer = Writer::new(io::sink());
+            let revision = origin
+                .revision
+                .ok_or("expected the first line of an export of this release")?;
+            writer.begin(revision).expect("a sink takes everything");
+            *stage = Stage::Export(writer);
+        }
+        Stage::Start => {
+            *stage = Stage::Plain(0);
+            return step(stage, origin, object, is_of_etcd);
+        }
+        Stage::Export(writer) if has("crc32c") => {
+            origin.is_changed = object["crc32c"] != writer.checksum();
+            (*stage, origin.lost_blocks) = (Stage::End, object["lost_blocks"].as_u64().unwrap_or(0));
+        }
+        Stage::Export(writer) => {
+            let record = plain_record(object)?;
+            writer
+                .add(&record.key, &record.value, record.lease)
+                .expect("a sink takes everything");
+            return Ok(Some(record));
+        }
+        Stage::Plain(keys) if has("header") => {
+            let mut names = object
+                .as_object()
+                .into_iter()
+                .flatten()
+                .map(|(name, _)| name.as_str());
+            if let Some(name) = names.find(|name| !["header", "count", "more"].contains(name)) {
+                return Err(format!("{KINDS}; found another answer, with \"{name}\""));
+            }
+            let (found, counted) = (std::mem::take(keys), object["count"].as_u64().unwrap_or(0));
+            if object["more"] == true || (found == 0 && counted > 0) {
+                return Err(format!(
+                    "ask etcdctl without --limit and --count-only: its answer has {found} of {counted} keys"
+                ));
+            }
+            origin.revision = origin.revision.max(object["header"]["revision"].as_u64());
+        }
+        Stage::Plain(_) if has("crc32c") => {
+            return Err("the export lacks its first line: found its last one".to_owned());
+        }
+        Stage::Plain(keys) => {
+            *keys += 1;
+            origin.revision = origin.revision.max(object["mod_revision"].as_u64());
+            return if is_of_etcd || has("mod_revision") {
+                etcd_record(object)
+            } else {
+                plain_record(object)
+            }
+            .map(Some);
+        }
+        Stage::End => return Err("import one export at a time: found more behind its last line".to_owned()),
+    }
+    Ok(None)
+}
+
+fn plain_record(object: &Value) -> Result<Record, String> {
+    let field = |name| {
+        bytes_of(object, name).ok_or_else(|| format!("{KINDS}; found an object without a string \"{name}\""))
+    };
+    let lease = object["lease"]
+        .as_str()
+        .map_or(Ok(LeaseId(object["lease"].as_u64().unwrap_or(0))), parse_lease)?;
+    Ok(Record {
+        key: field("key")?,
+        value: field("value")?,
+        lease,
+    })
+}
+
+/// etcdctl leaves out an empty value, and the lease 0.
+fn etcd_record(object: &Value) -> Result<Record, String> {
+    let field = |name| {
+        let text = object.get(name).map_or(Some(""), Value::as_str);
+        text.and_then(|text| BASE64_STANDARD.decode(text).ok())
+            .ok_or_else(|| format!("expected base64, as etcdctl writes it, in \"{name}\""))
+    };
+    let has_lease = object
+        .get("lease")
+        .is_some_and(|lease| lease != 0 && lease != "0");
+    Ok(Record {
+        key: field("key")?,
+        value: field("value")?,
+        lease: LeaseId(has_lease.into()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+
+    fn all(input: impl BufRead) -> Result<(Vec<Record>, Option<u64>), String> {
+        let mut records = Vec::new();
+        let origin = read(input, |record| {
+            records.push(record);
+            Ok(())
+        })?;
+        (!origin.is_changed)
+            .then_some((records, origin.revision))
+            .ok_or_else(String::new)
+    }
+
+    fn record(key: &[u8], value: &[u8], lease: u64) -> Record {
+        Record {
+            key: key.to_vec(),
+            value: value.to_vec(),
+            lease: LeaseId(lease),
+        }
+    }
+
+    fn export() -> (String, Vec<Record>) {
+        let records = vec![
+            record(b"crc32c", b"", 0),
+            record(b"\xff\n", "ü😀\0\n\x1b".as_bytes(), 1),
+            record(b"k", b"\xc3\x28", 2),
+        ];
+        let mut bytes = Vec::new();
+        let mut writer = Writer::new(&mut bytes);
+        writer.begin(7).unwrap();
+        records
+            .iter()
+            .for_each(|each| writer.add(&each.key, &each.value, each.lease).unwrap());
+        writer.finish(0).unwrap();
+        (String::from_utf8(bytes).unwrap(), records)
+    }
+
+    #[test]
+    fn an_export_is_the_same_however_it_was_saved() {
+        let (text, records) = export();
+        let mut objects = Value::from_iter(text.lines().map(|line| line.parse::<Value>().unwrap()));
+        objects.sort_all_objects();
+        let indented = String::from_iter(
+            objects
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|object| format!("{object:#}\n\n")),
+        );
+        let (marked, expected) = (
+            format!("\u{feff}{}", text.replace('\n', "\r\n")),
+            Ok((records, Some(7))),
+        );
+        for saved in [text.trim(), &marked, &indented, &objects.to_string()] {
+            assert_eq!(all(saved.as_bytes()), expected, "{saved}");
+            for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+                assert_eq!(
+                    all(&Vec::from_iter(saved.encode_utf16().flat_map(unit))[..]),
+                    expected,
+                    "{saved}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_cut_or_changed_export_is_refused() {
+        let (text, _) = export();
+        let bytes = text.trim().as_bytes();
+        assert!((0..bytes.len()).all(|at| all(&bytes[..at]).is_err() && all(&bytes[at + 1..]).is_err()));
+        assert!(all(&bytes.repeat(2)[..]).is_err());
+        for at in 0..text.trim().rfind('\n').unwrap() {
+            let mut changed = bytes.to_vec();
+            changed[at] ^= 1;
+            assert!(all(&changed[..]).is_err(), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn keys_of_other_programs_are_read() {
+        let etcd = r#"{"header":{"revision":9},"kvs":[{"key":"YQ==","value":"/w=="},{"key":"Yg==","lease":7}],"count":2}"#;
+        assert_eq!(
+            all(etcd.as_bytes()),
+            Ok((vec![record(b"a", b"\xff", 0), record(b"b", b"", 1)], Some(9)))
+        );
+        assert!(
+            all(etcd.replace("\"count", "\"more\":true,\"count").as_bytes())
+                .unwrap_err()
+                .contains("--limit")
+        );
+        assert_eq!(
+            all(&br#"{"key":"YQ==","value":"b"}"#[..]),
+            Ok((vec![record(b"YQ==", b"b", 0)], None))
+        );
+    }
+
+    #[test]
+    fn endless_input_is_refused() {
+        for (start, byte) in [("", 0), ("", b'y'), ("", b'['), ("{\"key\":\"", b'a')] {
+            assert!(all(io::BufReader::new(start.as_bytes().chain(io::repeat(byte)))).is_err());
+        }
+    }
+}

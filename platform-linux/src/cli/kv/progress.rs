@@ -1,0 +1,25 @@
+//! The progress of a long command, on stderr.
+
+use std::io::{self, IsTerminal};
+use std::time::{Duration, Instant};
+
+use crate::complain::complain;
+
+const TERMINAL_PAUSE: Duration = Duration::from_secs(1);
+const LOG_PAUSE: Duration = Duration::from_secs(5);
+
+/// Takes how many things are done, and how many there are. A quick command prints nothing.
+pub(super) fn of(things: &'static str) -> impl FnMut(u64, u64) {
+    let pause = if io::stderr().is_terminal() {
+        TERMINAL_PAUSE
+    } else {
+        LOG_PAUSE
+    };
+    let mut next = Instant::now() + TERMINAL_PAUSE;
+    move |done, all| {
+        if Instant::now() >= next {
+            complain(format_args!("{done} of {all} {things}"));
+            next = Instant::now() + pause;
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! What the commands share that rewrite a volume, and that must run again after a power cut.
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
+use ostrakon_core::superblock::Copies;
+
+use super::change::{self, ChangeError};
+use super::{Region, Table, Volume, checksum};
+use crate::disk::{AlignedBuffer, DeviceFile, IoError};
+
+/// Writes one block durably. Tests cut the power in it.
+pub(crate) type Write<'a> = dyn FnMut(&DeviceFile, BlockNo, &[u8]) -> Result<(), IoError> + 'a;
+
+pub(crate) fn write_durably(device: &DeviceFile, at: BlockNo, block: &[u8]) -> Result<(), IoError> {
+    let mut buffer = AlignedBuffer::blocks(1);
+    buffer.bytes_mut().copy_from_slice(block);
+    device.write_at(at, buffer.bytes(), true)
+}
+
+pub(super) fn write_all(
+    volume: &Volume,
+    blocks: impl IntoIterator<Item = (BlockNo, impl AsRef<[u8]>)>,
+    write: &mut Write<'_>,
+) -> Result<(), ChangeError> {
+    let device = volume.device();
+    blocks.into_iter().try_for_each(|(at, block)| {
+        write(device, at, block.as_ref()).map_err(|error| change::io_error(device, at.0, error))
+    })
+}
+
+/// Like [`change::check_idle`]. But an earlier run may have left the copies of a complete clean stop
+/// unequal, or may have destroyed one.
+pub(super) fn check_idle(volume: &Volume, region: &Region, table: &Table) -> Result<(), ChangeError> {
+    let mut view = *volume.view();
+    let has_same_stop = |copy: usize| {
+        let judge = |at, bytes: &[u8]| SuperBlock::decode(bytes, at, None, checksum);
+        volume.read_settled(SUPER_COPIES[copy], 1, judge)[0]
+            .is_ok_and(|older| older.silent_up_to == view.state.silent_up_to)
+    };
+    if !matches!(view.copies, Copies::Newer(newer) if !has_same_stop(1 - newer)) {
+        view.copies = Copies::Equal;
+    }
+    change::check_idle(&view, region, table)
+}
+
+/// Both copies of a state, in the order in which they must be written.
+pub(super) fn super_copies(volume: &Volume, state: &SuperBlock) -> [(BlockNo, Vec<u8>); 2] {
+    let first = volume.view().first_to_write();
+    [first, 1 - first].map(|copy| {
+        let mut block = vec![0; BLOCK_BYTES];
+        state.encode(SUPER_COPIES[copy], checksum, &mut block);
+        (SUPER_COPIES[copy], block)
+    })
+}

@@ -1,0 +1,82 @@
+//! The store without a leader.
+//!
+//! - `head`: the label, the markers and the roots.
+//! - `source`: reads blocks, also those that exist only in memory.
+//! - `survey`: walks through the store, and finds its flaws.
+//! - `draft`: what the store holds with its log applied and without its flaws. Nothing is written for it.
+//! - `replay`, `mend`: the two steps to a draft.
+//! - `rewrite`: writes a draft, to repair, upgrade or grow the store.
+
+mod draft;
+mod head;
+mod mend;
+mod replay;
+pub(crate) mod rewrite;
+mod source;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::io;
+
+pub(crate) use draft::{Draft, Loss};
+pub use head::StoreHead;
+use ostrakon_core::format::ids::BlockNo;
+pub(crate) use source::Source;
+pub(crate) use survey::{Flaw, Part, Scope, Survey};
+
+use super::OfflineError;
+use super::change::ChangeError;
+use super::format::FormatError;
+
+/// Why a store cannot be read or rewritten.
+#[derive(Debug)]
+pub(crate) enum StoreError {
+    Change(ChangeError),
+    Plan(FormatError),
+    Allocation(io::Error),
+    NoStore,
+    NoLabel,
+    /// The newest state of the store is unknown without this block.
+    Beyond(BlockNo),
+    NeedsRepair(BlockNo),
+    NeedsUpgrade,
+    ForElectors,
+    /// The store gains room only on a device of this many bytes.
+    GrownTooLittle(u64),
+    NoFreePages,
+}
+
+impl fmt::Display for StoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const RESTORE: &str = "import your last export into a new volume";
+        match self {
+            Self::Change(error) => write!(f, "{error}"),
+            Self::Plan(error) => write!(f, "{error}"),
+            Self::Allocation(error) => write!(f, "{error}"),
+            Self::NoStore => f.write_str("the volume has no store: `ostrakon grow --store` adds one"),
+            Self::NoLabel => write!(f, "both copies of the store's label are damaged, or are of a later release: use that release, or {RESTORE}"),
+            Self::Beyond(block) => write!(f, "the newest state of the store is unknown, because block {block} and its copy cannot be used: {RESTORE}"),
+            Self::NeedsRepair(block) => write!(f, "block {block} is damaged: run `ostrakon kv repair` first"),
+            Self::NeedsUpgrade => f.write_str("the store has format 1, which cannot grow: run `ostrakon upgrade` first"),
+            Self::ForElectors => f.write_str("a store needs a server, and a volume with --clients-max 0 has none"),
+            Self::GrownTooLittle(bytes) => write!(f, "the store changes only if it gains room, and its log must move for that: enlarge the device to at least {} MiB", bytes.div_ceil(1 << 20)),
+            Self::NoFreePages => f.write_str("the store has too few free pages to be rewritten: run `ostrakon kv export --salvage`, and import that into a larger volume"),
+        }
+    }
+}
+
+impl From<ChangeError> for StoreError {
+    fn from(error: ChangeError) -> Self {
+        Self::Change(error)
+    }
+}
+
+impl From<OfflineError> for StoreError {
+    fn from(error: OfflineError) -> Self {
+        Self::Change(error.into())
+    }
+}
+
+type Result<T> = std::result::Result<T, StoreError>;

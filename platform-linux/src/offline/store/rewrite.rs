@@ -1,0 +1,301 @@
+//! Repairs, upgrades and grows a store, while nobody is mounted.
+//!
+//! Each command first writes a draft as a new generation: markers, pages in free places, a map, and
+//! a root. Until that root, the store is as it was. For a new layout, the command then *closes* both
+//! copies of the label, writes the map again, and opens them. No leader uses a closed store, and
+//! each of these commands opens it.
+
+use std::path::Path;
+
+use ostrakon_core::bounds::{BLOCK_BYTES, DEVICE_BLOCKS_LIMIT};
+use ostrakon_core::format::{Geometry, SuperBlock};
+use ostrakon_core::store::tools::{Codec, Placed};
+use ostrakon_core::store::{HeadBlock, Layout, NewStore};
+use ostrakon_core::superblock::Copies;
+
+use super::survey::Progress;
+use super::{Draft, Flaw, Loss, Part, Result, Scope, Source, StoreError, StoreHead, Survey};
+use crate::disk::Access;
+use crate::offline::allocation::allocate;
+use crate::offline::change::{self, ChangeError};
+use crate::offline::exclusive::{Write, check_idle, super_copies, write_all};
+use crate::offline::format::{Leaders, StoreOptions};
+use crate::offline::volume::size_blocks;
+use crate::offline::{Region, Table, Volume, checksum};
+
+/// The steps in which a growth looks for the smallest device that helps: 1 MiB.
+const GROWTH_STEP_BLOCKS: usize = 256;
+
+/// The maps and rings of any store are smaller than so many steps.
+const GROWTH_STEPS_MAX: usize = 1024;
+
+/// A volume that nobody has mounted. Its clean stop shows that no write of an earlier leader can
+/// land (R9), so their zones are free.
+struct Held {
+    volume: Volume,
+    region: Region,
+}
+
+impl Held {
+    fn take(path: &Path) -> Result<Self> {
+        let volume = Volume::on(change::hold(path)?)?;
+        let region = Region::read(&volume);
+        check_idle(&volume, &region, &Table::read(&volume))?;
+        Ok(Self { volume, region })
+    }
+
+    /// A voter writes to the region long before it touches the store. So a look at the region before
+    /// each batch notices a host that has started meanwhile.
+    fn write(
+        &self,
+        source: &Source<'_>,
+        blocks: impl IntoIterator<Item = Placed>,
+        write: &mut Write<'_>,
+    ) -> Result<()> {
+        const BATCH: usize = 16;
+        for batch in Vec::from_iter(blocks).chunks(BATCH) {
+            if Region::read(&self.volume).blocks != self.region.blocks {
+                return Err(ChangeError::Changed.into());
+            }
+            write_all(
+                &self.volume,
+                batch.iter().map(|(at, block)| (source.number(*at), block)),
+                write,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn commit(
+        &self,
+        source: &Source<'_>,
+        survey: &Survey,
+        draft: &Draft,
+        write: &mut Write<'_>,
+    ) -> Result<()> {
+        let (codec, checkpoint) = (source.codec, draft.checkpoint(&source.codec, &survey.places)?);
+        let heads = survey
+            .flaws
+            .iter()
+            .filter(|flaw| flaw.part == Part::Head)
+            .map(|flaw| flaw.block.0 - source.number(0).0);
+        let bad_roots = heads
+            .filter(|at| Codec::ROOTS.contains(at) && checkpoint.iter().all(|(written, _)| written != at));
+        let erased = Vec::from_iter(bad_roots.map(|at| (at, [0; _])));
+        let markers = Codec::MARKERS.map(|at| codec.marker(at, draft.root.name.generation.number));
+        self.write(
+            source,
+            markers
+                .chain(checkpoint)
+                .chain(erased)
+                .chain(labels(source, &codec, false)),
+            write,
+        )
+    }
+
+    /// Gives the store another layout with the same pages.
+    fn convert(&self, source: &mut Source<'_>, new: Codec, write: &mut Write<'_>) -> Result<()> {
+        let mut survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
+        if let Some(flaw) = survey
+            .flaws
+            .iter()
+            .find(|flaw| flaw.part.loses_data() || flaw.part == Part::Reported)
+        {
+            return Err(StoreError::NeedsRepair(flaw.block));
+        }
+        allocate(
+            self.volume.device().path(),
+            source.number(new.layout().blocks()).0,
+        )
+        .map_err(StoreError::Allocation)?;
+        let draft = Draft::of(source, &survey)?;
+        self.commit(source, &survey, &draft, write)?;
+        if new.layout() == source.codec.layout() {
+            return Ok(());
+        }
+        survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
+        let mut bits = vec![0; new.layout().map_bytes()];
+        let map = new.map(survey.root.name, survey.places.into_iter(), &mut bits);
+        self.write(
+            source,
+            labels(source, &new, true)
+                .chain(map)
+                .chain(labels(source, &new, false)),
+            write,
+        )
+    }
+
+    /// Gives all blocks of the device to the volume.
+    fn extend(&mut self, geometry: Geometry, write: &mut Write<'_>) -> Result<()> {
+        let old = *self.volume.state();
+        if geometry != old.geometry || (self.volume.view().copies != Copies::Equal && !old.alone) {
+            let state = SuperBlock {
+                seq: old.seq + 1,
+                alone: false,
+                geometry,
+                ..old
+            };
+            write_all(&self.volume, super_copies(&self.volume, &state), write)?;
+            self.volume.reread()?;
+        }
+        Ok(())
+    }
+}
+
+/// The copy that counts comes last, because the other one may be damaged.
+fn labels(source: &Source<'_>, codec: &Codec, is_closed: bool) -> impl Iterator<Item = Placed> + use<> {
+    [1 - source.label, source.label]
+        .map(|at| codec.label(at, is_closed))
+        .into_iter()
+}
+
+/// Whether an earlier command has not written both copies of its label.
+fn is_unfinished(source: &Source<'_>) -> Result<bool> {
+    let (at, expected) = source.codec.label(1 - source.label, false);
+    Ok(source.is_closed || source.read(at)? != expected)
+}
+
+/// Makes a store whole. `tell` gets the flaws and the losses before the first write, so that a power
+/// cut hides none. Returns whether there were any.
+pub(crate) fn repair(
+    path: &Path,
+    progress: Progress<'_>,
+    tell: impl FnOnce(&[Flaw], &[Loss]),
+    write: &mut Write<'_>,
+) -> Result<bool> {
+    let held = Held::take(path)?;
+    let mut source = Source::open(&held.volume)?;
+    let survey = Survey::settled(&source, Scope::Everything, progress)?;
+    let draft = Draft::of(&mut source, &survey)?;
+    tell(&survey.flaws, &draft.losses);
+    if !survey.flaws.is_empty() || survey.root.damaged != 0 {
+        held.commit(&source, &survey, &draft, write)?;
+    }
+    Ok(!survey.flaws.is_empty())
+}
+
+/// Converts the store of a volume to the newest format. Returns whether there was anything to do.
+pub(crate) fn upgrade(path: &Path, write: &mut Write<'_>) -> Result<bool> {
+    match Source::open(&Volume::open(path, Access::Read)?) {
+        Err(StoreError::NoStore) => return Ok(false),
+        Ok(source) if source.codec.layout().has_newest_format() && !is_unfinished(&source)? => {
+            return Ok(false);
+        }
+        other => drop(other?),
+    }
+    let held = Held::take(path)?;
+    let mut source = Source::open(&held.volume)?;
+    let new = source.codec.upgraded();
+    held.convert(&mut source, new, write).map(|()| true)
+}
+
+/// What `grow` is asked for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Growth {
+    /// Whether a volume without a store gets one.
+    pub(crate) adds_store: bool,
+    pub(crate) options: StoreOptions,
+    pub(crate) leaders: Leaders,
+}
+
+/// Uses a device that has grown. Returns the layout of the store before and after.
+pub(crate) fn grow(path: &Path, growth: Growth, write: &mut Write<'_>) -> Result<[Option<Layout>; 2]> {
+    let mut held = Held::take(path)?;
+    let mut geometry = held.volume.state().geometry;
+    geometry.reserved_blocks =
+        size_blocks(held.volume.device())?.min(DEVICE_BLOCKS_LIMIT) - geometry.reserved.0;
+    let old = match Source::open(&held.volume) {
+        Err(StoreError::NoStore) => None,
+        Err(StoreError::NoLabel) if was_never_led(&held.volume) => None,
+        opened => Some(opened?.codec),
+    };
+    let Some(old) = old else {
+        return Ok([None, add_store(held, geometry, growth, write)?]);
+    };
+    let new = plan_growth(old, &geometry, growth)?;
+    held.extend(geometry, write)?;
+    let mut source = Source::open(&held.volume)?;
+    if new.layout() != old.layout() || is_unfinished(&source)? {
+        held.convert(&mut source, new, write)?;
+    }
+    Ok([old, new].map(|codec| Some(*codec.layout())))
+}
+
+/// Whether the blocks of a store are only those of an interrupted `grow --store`.
+fn was_never_led(volume: &Volume) -> bool {
+    let is_of_format = |block| {
+        matches!(block, HeadBlock::Marker(0))
+            || matches!(block, HeadBlock::Root(root) if root.generation == 0)
+    };
+    StoreHead::read(volume).is_some_and(|head| head.valid().all(is_of_format))
+}
+
+fn add_store(
+    mut held: Held,
+    geometry: Geometry,
+    growth: Growth,
+    write: &mut Write<'_>,
+) -> Result<Option<Layout>> {
+    if !growth.adds_store {
+        return held.extend(geometry, write).map(|()| None);
+    } else if geometry.is_for_electors() {
+        return Err(StoreError::ForElectors);
+    }
+    let layout = growth
+        .options
+        .plan(&geometry, growth.leaders)
+        .map_err(StoreError::Plan)?;
+    allocate(held.volume.device().path(), geometry.reserved.0 + layout.blocks())
+        .map_err(StoreError::Allocation)?;
+    held.extend(geometry, write)?;
+    let store = NewStore::new(held.volume.state(), layout, checksum);
+    store.lay_out(&mut [0; _], |at, block| {
+        write_all(&held.volume, [(at, block)], write)
+    })?;
+    Ok(Some(layout))
+}
+
+/// The limits of a new store of that size, or else the present ones, if only these leave more room.
+fn plan_growth(
+    old: Codec,
+    geometry: &Geometry,
+    Growth {
+        mut options, leaders, ..
+    }: Growth,
+) -> Result<Codec> {
+    let (present, is_request_chosen) = (old.layout(), options.request_bytes.is_some());
+    if !present.has_newest_format() {
+        return Err(StoreError::NeedsUpgrade);
+    }
+    let leaders = if present.is_for_small_caches() {
+        Leaders::Firmware
+    } else {
+        leaders
+    };
+    let plan = |options: StoreOptions| options.plan(geometry, leaders).map_err(StoreError::Plan);
+    // Only a limit of about the default follows the size. Firmware has no memory for longer requests.
+    let was_default = Layout::plan(present.blocks())
+        .is_ok_and(|usual| usual.request_bytes().abs_diff(present.request_bytes()) <= BLOCK_BYTES);
+    if !is_request_chosen && (leaders == Leaders::Firmware || !was_default) {
+        options.request_bytes = Some(present.request_bytes());
+    }
+    let (like, blocks) = (plan(options)?, options.blocks(geometry));
+    let grown = |blocks| {
+        let mut limits = [&like].into_iter().chain((!is_request_chosen).then_some(present));
+        limits.find_map(|like| old.grown(blocks, like, options.history_bytes))
+    };
+    let keeps_limits = (!is_request_chosen || like.request_bytes() == present.request_bytes())
+        && options
+            .history_bytes
+            .is_none_or(|bytes| present.with_history(bytes) == *present);
+    let mut larger = (blocks..).step_by(GROWTH_STEP_BLOCKS).take(GROWTH_STEPS_MAX);
+    match larger.find_map(|more| Some((more, grown(more)?))) {
+        _ if keeps_limits && blocks < present.blocks() + GROWTH_STEP_BLOCKS as u64 => Ok(old),
+        Some((needed, new)) if needed == blocks => Ok(new),
+        Some((needed, _)) => Err(StoreError::GrownTooLittle(
+            (geometry.reserved.0 + needed) * BLOCK_BYTES as u64,
+        )),
+        // The store has the largest size.
+        None => Ok(old),
+    }
+}

@@ -1,0 +1,335 @@
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_harness::released;
+use tempfile::NamedTempFile;
+
+use super::rewrite::{Growth, grow, repair, upgrade};
+use super::*;
+use crate::disk::{Access, IoError};
+use crate::offline::exclusive::{Write, write_durably};
+use crate::offline::{Volume, checksum};
+
+/// Each key with its value and its numbers.
+type Content = BTreeMap<Vec<u8>, (Vec<u8>, [u64; 4])>;
+
+/// In memory, because the tests make thousands of durable writes.
+fn image(bytes: &[u8]) -> NamedTempFile {
+    let file = NamedTempFile::new_in("/dev/shm")
+        .or_else(|_| NamedTempFile::new())
+        .unwrap();
+    fs::write(&file, bytes).unwrap();
+    file
+}
+
+fn stored(name: &str) -> NamedTempFile {
+    image(&released::stored(&format!("{name}.img")).unwrap())
+}
+
+fn upgraded() -> NamedTempFile {
+    let file = stored("c2783ba9/store");
+    assert!(upgrade(file.path(), &mut write_durably).unwrap());
+    file
+}
+
+fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
+    let volume = Volume::open(path, Access::Read).unwrap();
+    let mut source = Source::open(&volume).unwrap();
+    let survey = Survey::settled(&source, Scope::Everything, &mut |_, _| {}).unwrap();
+    let (draft, mut content) = (Draft::of(&mut source, &survey).unwrap(), Content::new());
+    let keep = |item: &ostrakon_core::store::Item<'_>, value: &[u8]| -> Result<()> {
+        content.insert(
+            item.key.to_vec(),
+            (
+                value.to_vec(),
+                [item.created, item.modified, item.version, item.lease.0],
+            ),
+        );
+        Ok(())
+    };
+    draft.each_key(&source, keep).unwrap();
+    (content, survey.flaws, draft)
+}
+
+fn mend(path: &Path, write: &mut Write<'_>) -> Result<bool> {
+    repair(path, &mut |_, _| {}, |_, _| {}, write)
+}
+
+fn flip(path: &Path, at: usize) {
+    let mut bytes = fs::read(path).unwrap();
+    bytes[at * BLOCK_BYTES + 100] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+/// The layouts that a leader could take, if one copy of the label were lost.
+fn open_layouts(path: &Path) -> Vec<ostrakon_core::store::Layout> {
+    let (state, bytes) = (
+        *Volume::open(path, Access::Read).unwrap().state(),
+        fs::read(path).unwrap(),
+    );
+    let copies = bytes
+        .chunks(BLOCK_BYTES)
+        .skip(state.geometry.reserved.0 as usize)
+        .zip(0..2);
+    let labels = copies
+        .filter_map(|(block, at)| ostrakon_core::store::tools::Codec::of_label(&state, checksum, block, at));
+    labels
+        .filter(|(_, label)| !label.is_closed)
+        .map(|(_, label)| label.layout)
+        .collect()
+}
+
+/// Cuts the power at each write of a command, and runs it again. The result must be that without a cut.
+fn survives_power_cuts<T: std::fmt::Debug>(
+    original: &NamedTempFile,
+    command: impl Fn(&Path, &mut Write<'_>) -> Result<T> + Sync,
+) {
+    let (before, mut writes) = (fs::read(original).unwrap(), 0);
+    let mut count = |device: &_, at, block: &[u8]| write_durably(device, at, block).inspect(|()| writes += 1);
+    command(original.path(), &mut count).unwrap();
+    let ((content, flaws, draft), layouts) = (read(original.path()), open_layouts(original.path()));
+    assert!(writes > 8 && flaws.is_empty(), "{writes} {flaws:?}");
+    let cut_at = |cut: usize, destroys: bool| {
+        let (file, mut left) = (image(&before), 0..cut);
+        let outcome = command(file.path(), &mut |device, at, block| match left.next() {
+            Some(_) => write_durably(device, at, block),
+            None if destroys => write_durably(device, at, &[0x5a; BLOCK_BYTES]).and(Err(IoError::Medium)),
+            None => Err(IoError::Medium),
+        });
+        assert!(
+            outcome.is_err()
+                && open_layouts(file.path())
+                    .windows(2)
+                    .all(|both| both[0] == both[1]),
+            "{cut}"
+        );
+        command(file.path(), &mut write_durably).unwrap_or_else(|error| panic!("{cut}: {error}"));
+        let (found, flaws, again) = read(file.path());
+        assert!(found == content && flaws.is_empty(), "{cut}: {flaws:?}");
+        assert_eq!(
+            (again.root.counters, &open_layouts(file.path())),
+            (draft.root.counters, &layouts),
+            "{cut}"
+        );
+        assert!(
+            Volume::open(file.path(), Access::Read)
+                .unwrap()
+                .view()
+                .is_complete(),
+            "{cut}"
+        );
+    };
+    std::thread::scope(|scope| {
+        for destroys in [false, true] {
+            scope.spawn(move || (0..writes).for_each(|cut| cut_at(cut, destroys)));
+        }
+    });
+}
+
+#[test]
+fn an_upgrade_survives_a_power_cut_at_any_write() {
+    let file = stored("c2783ba9/store");
+    let (content, _, draft) = read(file.path());
+    assert_eq!(content[&b"k/1/1"[..]].0, b"three", "this put is only in the log");
+    survives_power_cuts(&file, |path, write| upgrade(path, write));
+    let (found, _, after) = read(file.path());
+    assert!(found == content && after.root.counters == draft.root.counters);
+    assert_eq!(open_layouts(file.path())[0].version(), 2);
+}
+
+#[test]
+fn a_growth_survives_a_power_cut_at_any_write() {
+    let file = upgraded();
+    let content = read(file.path()).0;
+    // The second growth writes its map into the rings of the first.
+    for mib in [12, 14] {
+        let before = open_layouts(file.path())[0];
+        file.as_file().set_len(mib << 20).unwrap();
+        survives_power_cuts(&file, |path, write| grow(path, Growth::default(), write));
+        assert!(open_layouts(file.path())[0].capacity_bytes() > before.capacity_bytes());
+        assert!(read(file.path()).0 == content);
+    }
+}
+
+#[test]
+fn a_new_store_survives_a_power_cut_at_any_write() {
+    let file = stored("c2783ba9/clean");
+    file.as_file().set_len(4 << 20).unwrap();
+    survives_power_cuts(&file, |path, write| {
+        grow(
+            path,
+            Growth {
+                adds_store: true,
+                ..Growth::default()
+            },
+            write,
+        )
+    });
+}
+
+fn blocks_with(path: &Path, kind: u8, bytes: &[u8]) -> Vec<usize> {
+    let has = |block: &[u8]| block[10] == kind && block.windows(bytes.len()).any(|part| part == bytes);
+    fs::read(path)
+        .unwrap()
+        .chunks(BLOCK_BYTES)
+        .zip(0..)
+        .filter(|(block, _)| has(block))
+        .map(|(_, at)| at)
+        .collect()
+}
+
+#[test]
+fn a_repair_survives_a_power_cut_at_any_write() {
+    let file = stored("c2783ba9/store");
+    blocks_with(file.path(), 10, b"\n2000\n")
+        .into_iter()
+        .for_each(|at| flip(file.path(), at));
+    assert_eq!(
+        read(file.path()).2.losses,
+        [Loss::Value(b"long".to_vec()), Loss::History]
+    );
+    survives_power_cuts(&file, mend);
+}
+
+#[test]
+fn no_revision_of_a_lost_log_comes_again() {
+    let file = stored("c2783ba9/store");
+    let revision = read(file.path()).2.revision();
+    flip(file.path(), blocks_with(file.path(), 9, b"two")[0]);
+    assert!(matches!(
+        upgrade(file.path(), &mut write_durably),
+        Err(StoreError::NeedsRepair(_))
+    ));
+    assert_eq!(read(file.path()).2.losses[0], Loss::ChangesAfter(revision - 2));
+    mend(file.path(), &mut write_durably).unwrap();
+    let (content, flaws, draft) = read(file.path());
+    assert!(content[&b"k/1/1"[..]].0 == b"one" && flaws.is_empty() && draft.revision() > revision);
+}
+
+#[test]
+fn a_store_is_not_rewritten_beside_a_leader() {
+    let killed = stored("c2783ba9/store-killed");
+    assert!(matches!(
+        mend(killed.path(), &mut write_durably),
+        Err(StoreError::Change(ChangeError::ServerLive(_)))
+    ));
+    let file = stored("c2783ba9/store");
+    let mut beside_voter = |device: &_, at, block: &[u8]| {
+        write_durably(device, BlockNo(64), block).and(write_durably(device, at, block))
+    };
+    assert!(matches!(
+        upgrade(file.path(), &mut beside_voter),
+        Err(StoreError::Change(ChangeError::Changed))
+    ));
+    assert_eq!(open_layouts(file.path())[0].version(), 1);
+}
+
+/// Flips a bit in each written block of a store in turn. Returns what the flips have hit.
+fn flip_each_block(before: &[u8]) -> Vec<Part> {
+    let file = image(before);
+    let (content, _, whole) = read(file.path());
+    let first = Volume::open(file.path(), Access::Read)
+        .unwrap()
+        .state()
+        .geometry
+        .reserved
+        .0 as usize;
+    let mut parts = Vec::new();
+    for (at, _) in before
+        .chunks(BLOCK_BYTES)
+        .enumerate()
+        .skip(first)
+        .filter(|(_, block)| block[4] != 0)
+    {
+        let file = image(before);
+        flip(file.path(), at);
+        let (mut flaws, mut losses) = (Vec::new(), Vec::new());
+        let tell = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
+        repair(file.path(), &mut |_, _| {}, tell, &mut write_durably).unwrap();
+        let (found, left, after) = read(file.path());
+        assert!(
+            left.is_empty() && flaws.iter().all(|flaw| flaw.block.0 == at as u64),
+            "{at}: {flaws:?} {left:?}"
+        );
+        assert!(after.revision() >= whole.revision(), "{at}");
+        let is_named = |key: &[u8]| {
+            let mut ranges = flaws.iter().filter_map(|flaw| flaw.part.keys());
+            ranges.any(|(from, below)| key >= from && below.is_none_or(|below| key < below))
+                || losses.contains(&Loss::Value(key.to_vec()))
+        };
+        assert!(
+            found
+                .iter()
+                .all(|(key, (value, _))| content.get(key).is_some_and(|(old, _)| old == value)),
+            "{at}"
+        );
+        let changed = Vec::from_iter(content.keys().filter(|&key| found.get(key) != content.get(key)));
+        assert!(
+            changed.len() < 80 && changed.iter().all(|key| is_named(key)),
+            "{at}: {flaws:?}"
+        );
+        parts.extend(flaws.into_iter().map(|flaw| flaw.part));
+    }
+    parts
+}
+
+#[test]
+fn one_wrong_bit_costs_at_most_the_named_keys_of_one_leaf() {
+    let clean = released::stored("0.2.0/store.img").unwrap();
+    let mut killed = released::stored("0.2.0/store-killed.img").unwrap();
+    // The store as its leader left it at the kill, on a volume that all have left since.
+    let first = Volume::open(image(&clean).path(), Access::Read)
+        .unwrap()
+        .state()
+        .geometry
+        .reserved
+        .0 as usize
+        * BLOCK_BYTES;
+    killed[..first].copy_from_slice(&clean[..first]);
+    for (bytes, has_log) in [(clean, false), (killed, true)] {
+        let parts = flip_each_block(&bytes);
+        assert!(
+            [Part::Head, Part::Map, Part::Inner]
+                .iter()
+                .all(|part| parts.contains(part))
+        );
+        assert!(parts.iter().any(|part| part.keys().is_some()) && !parts.contains(&Part::Log));
+        assert_eq!(parts.contains(&Part::LogCopy), has_log);
+    }
+}
+
+#[test]
+fn a_closed_label_does_not_hide_the_log_of_a_leader() {
+    let file = stored("0.2.0/store-killed");
+    let volume = Volume::open(file.path(), Access::ReadWrite).unwrap();
+    let source = Source::open(&volume).unwrap();
+    for (at, block) in [0, 1].map(|at| source.codec.label(at, true)) {
+        write_durably(volume.device(), source.number(at), &block).unwrap();
+    }
+    let survey = Survey::settled(&Source::open(&volume).unwrap(), Scope::Everything, &mut |_, _| {});
+    assert!(matches!(survey, Err(StoreError::NoLabel)));
+}
+
+#[test]
+fn a_store_for_firmware_stays_one_when_it_grows() {
+    let file = stored("c2783ba9/clean");
+    file.as_file().set_len(4 << 20).unwrap();
+    let for_firmware = Growth {
+        adds_store: true,
+        leaders: crate::offline::format::Leaders::Firmware,
+        ..Growth::default()
+    };
+    grow(file.path(), for_firmware, &mut write_durably).unwrap();
+    file.as_file().set_len(16 << 20).unwrap();
+    let [old, new] = grow(file.path(), Growth::default(), &mut write_durably)
+        .unwrap()
+        .map(Option::unwrap);
+    assert!(
+        new.is_for_small_caches()
+            && new.request_bytes() == old.request_bytes()
+            && new.blocks() > old.blocks()
+    );
+}
