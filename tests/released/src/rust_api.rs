@@ -23,7 +23,9 @@ pub(crate) fn check() -> Result<()> {
     let (old, new) = (describe(&sources, "released")?, describe(&workspace(), "today")?);
     let has_semver_checks = is_there("cargo-semver-checks");
     if !has_semver_checks {
-        println!("SKIPPED paths, traits and exhaustive types (cargo install --locked cargo-semver-checks)");
+        println!(
+            "SKIPPED the further rules of cargo-semver-checks (cargo install --locked cargo-semver-checks)"
+        );
     }
     for name in LIBRARIES {
         let [old, new] = [&old, &new].map(|folder| folder.join(format!("{name}.json")));

@@ -1,4 +1,4 @@
-//! The types of public functions, fields and constants. cargo-semver-checks does not compare them.
+//! A list of the public items. It has their types, which cargo-semver-checks does not compare.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -29,13 +29,13 @@ const TYPES: [&str; 5] = [
     "/type_alias/type",
 ];
 
-/// One line for each public path that has a type.
+/// Lines for each public path: its type, its traits, and the members that cannot become more.
 pub(crate) fn read(path: &Path) -> Result<BTreeSet<String>> {
     let document: Value =
         serde_json::from_slice(&std::fs::read(path).during(path.display())?).during(path.display())?;
     let mut lines = BTreeSet::new();
     visit(&document, &document["root"], "", None, &mut lines);
-    ensure(!lines.is_empty(), || {
+    ensure(lines.len() > 1, || {
         format!(
             "{}: no item found; rustdoc's format may have changed",
             path.display()
@@ -57,11 +57,22 @@ fn visit(document: &Value, id: &Value, parent: &str, alias: Option<&str>, lines:
         return visit(document, &export["id"], parent, alias, lines);
     }
     // The trait owns the types of its implementations.
-    if !inner["impl"]["trait"].is_null() {
+    if let Some(implemented) = inner
+        .pointer("/impl/trait")
+        .filter(|implemented| !implemented.is_null())
+    {
+        let is_unstable = ["Freeze", "UnsafeUnpin"]
+            .iter()
+            .any(|&name| implemented["path"] == name);
+        if inner["impl"]["blanket_impl"].is_null() && inner["impl"]["is_negative"] == false && !is_unstable {
+            lines.insert(format!("{parent} implements {}", shape(document, implemented)));
+        }
         return;
     }
     let name = alias.or(item["name"].as_str()).filter(|name| !name.is_empty());
     let path = name.map_or_else(|| parent.to_owned(), |name| format!("{parent}::{name}"));
+    lines.insert(path.clone());
+    lines.extend(closed_members(document, item).map(|members| format!("{path} has only {members:?}")));
     for found in TYPES.iter().filter_map(|place| inner.pointer(place)) {
         lines.insert(format!("{path}: {}", shape(document, found)));
     }
@@ -72,6 +83,20 @@ fn visit(document: &Value, id: &Value, parent: &str, alias: Option<&str>, lines:
     {
         visit(document, member, &path, None, lines);
     }
+}
+
+/// The members that a user must all name: those of an exhaustive type, and the required ones of a trait.
+fn closed_members<'a>(document: &'a Value, item: &Value) -> Option<BTreeSet<&'a str>> {
+    let mut lists = MEMBERS
+        .iter()
+        .filter(|place| !place.contains("impl") && !place.starts_with("/module"));
+    let ids = lists.find_map(|place| item["inner"].pointer(place)?.as_array())?;
+    let has_private =
+        ids.contains(&Value::Null) || item["inner"]["struct"]["kind"]["plain"]["has_stripped_fields"] == true;
+    let is_open = has_private || item["attrs"].to_string().contains("non_exhaustive");
+    let members = ids.iter().map(|id| &document["index"][id.to_string()]);
+    let required = members.filter(|member| member["inner"]["function"]["has_body"] != true);
+    (!is_open).then(|| required.filter_map(|member| member["name"].as_str()).collect())
 }
 
 /// A type without what may change: names of parameters, and the modules in which types stand.

@@ -156,21 +156,21 @@ fn volumes_of_format_1_open_unchanged() {
     }
 }
 
-fn assert_keys_and_history(trial: &Trial) {
+fn assert_keys_and_history(trial: &Trial, release: &str) {
     for (options, expected) in [("", "keys"), ("--revision 5", "keys-at-5")] {
         let found = trial
             .run(&format!("kv get IMAGE '' --prefix --json {options}"))
             .unwrap();
         assert_holds(
             &lines(&found),
-            &lines(&text(&format!("c2783ba9/{expected}.jsonl"))),
+            &lines(&text(&format!("{release}/{expected}.jsonl"))),
             expected,
         );
     }
     let changes = trial
         .run("kv watch IMAGE '' --prefix --from 7 --limit 57")
         .unwrap();
-    assert_eq!(changes, text("c2783ba9/changes.txt"));
+    assert_eq!(changes, text(&format!("{release}/changes.txt")));
     assert!(
         trial
             .run("kv lease list IMAGE")
@@ -180,12 +180,43 @@ fn assert_keys_and_history(trial: &Trial) {
 }
 
 #[test]
-fn stores_of_format_1_open_with_their_history() {
-    for name in ["c2783ba9/store", "c2783ba9/store-killed"] {
+fn a_store_of_format_1_keeps_its_history_through_an_upgrade_and_a_growth() {
+    let mut trial = open("c2783ba9/store");
+    fs::File::options()
+        .write(true)
+        .open(trial.cluster.image())
+        .unwrap()
+        .set_len(32 << 20)
+        .unwrap();
+    assert!(refusal(&trial, "grow IMAGE", 3).contains("ostrakon upgrade"));
+    trial
+        .run("upgrade IMAGE")
+        .and_then(|_| trial.run("grow IMAGE"))
+        .unwrap();
+    let label = trial.status().unwrap()["store"]["label"].take();
+    assert!(
+        label["version"] == 2 && label["used_bytes_max"].as_u64() > Some(12 << 20),
+        "{label}"
+    );
+    assert_elects(&mut trial);
+    assert_keys_and_history(&trial, "c2783ba9");
+    trial
+        .run(&format!("kv put IMAGE {} value", "k".repeat(592)))
+        .unwrap();
+}
+
+#[test]
+fn stores_open_unchanged_with_their_history() {
+    for name in [
+        "c2783ba9/store",
+        "c2783ba9/store-killed",
+        "0.2.0/store",
+        "0.2.0/store-killed",
+    ] {
         let mut trial = open(name);
         assert_status(&trial, name, &[]);
         assert_elects(&mut trial);
-        assert_keys_and_history(&trial);
+        assert_keys_and_history(&trial, name.split_once('/').unwrap().0);
         trial.run("kv put IMAGE town Delphi").unwrap();
     }
 }
