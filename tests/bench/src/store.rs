@@ -3,8 +3,10 @@
 mod ceilings;
 mod embedded;
 mod etcd;
+mod reads;
 mod soak;
 
+use std::io;
 use std::time::{Duration, Instant};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
@@ -94,12 +96,16 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let ours = tables.add_ours(bench);
     let etcd = tables.add_etcd(bench);
     bench.report.optional("etcd beside the store", etcd);
+    let reads = reads::run(bench, tables.time / 3);
     let sandbox = bench.sandbox("embedded")?;
     let (report, folder) = (&mut bench.report, sandbox.folder());
     let redb = report.optional("redb", embedded::redb(folder, tables.time));
     let sqlite = report.optional("SQLite", embedded::sqlite(folder, tables.time));
     tables.rates.extend(redb.into_iter().chain(sqlite).flatten());
     report.table("Store: durable puts", PUTS_TEXT, &PUTS_HEAD, &tables.rates);
+    if let Some(rows) = report.optional("Store: reads", reads) {
+        report.table("Store: reads", reads::TEXT, &reads::HEAD, &rows);
+    }
     let title = "Store: what the machine allows";
     if let Some(rows) = report.optional(title, ceilings::run(sandbox.image(), tables.time)) {
         report.table(title, ceilings::TEXT, &ceilings::HEAD, &rows);
@@ -271,6 +277,31 @@ fn watch(cluster: &Cluster, rounds: usize) -> Result<Vec<Duration>> {
     Ok(times.split_off(1))
 }
 
+/// Gives each client a thread, in which it repeats its request. Returns the time of each request.
+fn repeat<F: FnMut() -> io::Result<()>>(
+    clients: usize,
+    time: Duration,
+    client: impl Fn() -> io::Result<F> + Sync,
+) -> io::Result<Vec<Duration>> {
+    let until = Instant::now() + time;
+    let run = || {
+        let (mut request, mut times) = (client()?, Vec::new());
+        while Instant::now() < until {
+            let begun = Instant::now();
+            request()?;
+            times.push(begun.elapsed());
+        }
+        Ok(times)
+    };
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter((0..clients).map(|_| scope.spawn(run)));
+        let times = threads
+            .into_iter()
+            .map(|thread| thread.join().expect("no client panics"));
+        Ok(times.collect::<io::Result<Vec<_>>>()?.concat())
+    })
+}
+
 /// These percentiles in milliseconds, with slashes between them.
 fn percentiles(times: &mut [Duration], percents: &[usize]) -> String {
     times.sort_unstable();
@@ -303,7 +334,8 @@ fn kill_leaders(cluster: &mut Cluster, name: &str, puts: Puts, rounds: usize) ->
     for _ in 0..rounds {
         let (leader, term) = server(cluster)?;
         load.set_puts(Some(puts));
-        std::thread::sleep(Duration::from_millis(100));
+        // The kill must also meet a full zone, and a checkpoint under way.
+        std::thread::sleep(Duration::from_millis(fastrand::u64(100..800)));
         cluster.get_mut(leader).kill()?;
         load.wait_welcomed(term, Instant::now(), PATIENCE)?;
         load.set_puts(None);

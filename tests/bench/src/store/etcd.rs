@@ -5,7 +5,7 @@ use std::io::{BufReader, Error, Read, Result, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use super::{PATIENCE, SMALL, WATCH_PAUSE, WATCHERS, key};
+use super::{PATIENCE, SMALL, WATCH_PAUSE, WATCHERS, key, repeat};
 
 // The kinds of frames (RFC 9113).
 const DATA: u8 = 0;
@@ -24,27 +24,16 @@ const END_HEADERS: u8 = 4;
 /// The setting for the bytes that the server may send on each stream.
 const INITIAL_WINDOW: [u8; 2] = [0, 4];
 
-/// More than any connection receives, so the windows are never renewed.
+/// More than any connection receives in short answers. The window is renewed after each long one.
 const WINDOW_BYTES: u32 = 1 << 30;
+const LONG_BYTES: usize = 1 << 16;
 
 /// The time of each put that these clients make within `time`.
 pub(super) fn puts(addr: SocketAddr, clients: usize, time: Duration) -> Result<Vec<Duration>> {
-    let until = Instant::now() + time;
-    let run = move || {
-        let (mut connection, mut times) = (Connection::open(addr)?, Vec::new());
-        while Instant::now() < until {
-            let begun = Instant::now();
-            connection.begin_put(fastrand::u64(..SMALL.keys))?;
-            connection.end_call()?;
-            times.push(begun.elapsed());
-        }
-        Ok(times)
-    };
-    let threads = Vec::from_iter((0..clients).map(|_| std::thread::spawn(run)));
-    let times = threads
-        .into_iter()
-        .map(|thread| thread.join().expect("no client panics"));
-    Ok(times.collect::<Result<Vec<_>>>()?.concat())
+    repeat(clients, time, || {
+        let mut connection = Connection::open(addr)?;
+        Ok(move || connection.put(&key(fastrand::u64(..SMALL.keys)), &[b'v'; SMALL.value_bytes]))
+    })
 }
 
 /// For each of these puts, the time until the last watcher has its event.
@@ -61,7 +50,7 @@ pub(super) fn watch(addr: SocketAddr, rounds: usize) -> Result<Vec<Duration>> {
     for _ in 0..rounds {
         std::thread::sleep(WATCH_PAUSE);
         let begun = Instant::now();
-        putter.begin_put(0)?;
+        putter.begin_put(&key, &[b'v'; SMALL.value_bytes])?;
         for watcher in &mut watchers {
             let event = watcher.message()?;
             if !event.windows(key.len()).any(|part| part == key.as_bytes()) {
@@ -74,10 +63,13 @@ pub(super) fn watch(addr: SocketAddr, rounds: usize) -> Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// Bytes behind their length. Protocol Buffers and HPACK agree on lengths below 127.
+/// Bytes behind their length, as in Protocol Buffers. HPACK agrees on lengths below 127.
 fn counted(bytes: &[u8]) -> Vec<u8> {
-    assert!(bytes.len() < 127);
-    [&[bytes.len() as u8], bytes].concat()
+    match bytes.len() {
+        short @ ..0x80 => [&[short as u8], bytes].concat(),
+        long @ ..0x4000 => [&[long as u8 | 0x80, (long >> 7) as u8], bytes].concat(),
+        _ => panic!("a request fits into one frame"),
+    }
 }
 
 /// A field of Protocol Buffers that has bytes or a message.
@@ -90,13 +82,13 @@ fn frame(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), body].concat()
 }
 
-struct Connection {
+pub(super) struct Connection {
     socket: BufReader<TcpStream>,
     calls: u32,
 }
 
 impl Connection {
-    fn open(addr: SocketAddr) -> Result<Self> {
+    pub(super) fn open(addr: SocketAddr) -> Result<Self> {
         let (mut socket, window) = (TcpStream::connect(addr)?, WINDOW_BYTES.to_be_bytes());
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
@@ -107,10 +99,30 @@ impl Connection {
         Ok(Self { socket, calls: 0 })
     }
 
-    fn begin_put(&mut self, number: u64) -> Result<()> {
-        let (key, value) = (key(number), [b'v'; SMALL.value_bytes]);
-        let request = [field(1, key.as_bytes()), field(2, &value)];
-        self.begin_call("KV/Put", &request.concat(), END_STREAM)
+    fn begin_put(&mut self, key: &str, value: &[u8]) -> Result<()> {
+        self.begin_call(
+            "KV/Put",
+            &[field(1, key.as_bytes()), field(2, value)].concat(),
+            END_STREAM,
+        )
+    }
+
+    pub(super) fn put(&mut self, key: &str, value: &[u8]) -> Result<()> {
+        self.begin_put(key, value)
+            .and_then(|()| self.end_call())
+            .map(drop)
+    }
+
+    /// Reads the keys from one on and below another, and returns the bytes of the answer.
+    /// Without `below` it reads one key. An empty end would mean all keys.
+    pub(super) fn range(&mut self, from: &str, below: Option<&str>) -> Result<usize> {
+        let end = below.map(|below| field(2, below.as_bytes()));
+        self.begin_call(
+            "KV/Range",
+            &[field(1, from.as_bytes()), end.unwrap_or_default()].concat(),
+            END_STREAM,
+        )?;
+        self.end_call()
     }
 
     fn begin_call(&mut self, method: &str, message: &[u8], flags: u8) -> Result<()> {
@@ -140,11 +152,18 @@ impl Connection {
         self.socket.get_mut().write_all(&frames.concat())
     }
 
-    /// Waits for the only message of an answer, and for the end of the call.
-    fn end_call(&mut self) -> Result<()> {
-        self.message()?;
-        while self.next()?.is_some() {}
-        Ok(())
+    /// Waits for the only message of an answer, and for the end of the call. Returns its length.
+    fn end_call(&mut self) -> Result<usize> {
+        let mut length = self.message()?.len();
+        while let Some(more) = self.next()? {
+            length += more.len();
+        }
+        if length > LONG_BYTES {
+            self.socket
+                .get_mut()
+                .write_all(&frame(WINDOW_UPDATE, 0, 0, &(length as u32).to_be_bytes()))?;
+        }
+        Ok(length)
     }
 
     /// A call that fails ends without a message.
