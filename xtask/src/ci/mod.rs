@@ -1,5 +1,6 @@
 //! `cargo xtask ci`: the checks before a merge. Each step can run alone.
 
+mod floors;
 mod manual;
 mod sources;
 
@@ -33,7 +34,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "sources",
-        about: "no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines, no open to-do",
+        about: "imports only from lower floors, no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines, no open to-do",
         run: sources::check,
     },
     Step {

@@ -43,6 +43,7 @@ pub(super) fn check() -> Result<Vec<String>> {
             let text = std::fs::read_to_string(&file).during(format!("reading {}", file.display()))?;
             let name = file.strip_prefix(&root).unwrap_or(&file).display().to_string();
             complaints.extend(too_long(&name, &text));
+            complaints.extend(super::floors::check(&name, &text));
             complaints.extend(undone(&name, &text));
             if name.starts_with("core/src/") {
                 complaints.extend(asks_for_platform(&name, &text));

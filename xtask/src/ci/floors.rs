@@ -1,0 +1,146 @@
+//! A module imports only from lower floors. Its tests do too.
+
+/// The modules below one module, from the lowest floor on.
+struct House {
+    /// The folder of the crate's sources, and the path of that module in the crate.
+    sources: &'static str,
+    within: &'static [&'static str],
+    /// Only the modules of the lowest floor may import one another.
+    floors: &'static [&'static [&'static str]],
+}
+
+const HOUSES: [House; 2] = [
+    House {
+        sources: "platform-linux/src/",
+        within: &[],
+        floors: &[
+            &[
+                "sys",
+                "aborts",
+                "clock",
+                "complain",
+                "entropy",
+                "machine",
+                "text_file",
+                "untrusted",
+            ],
+            &["disk", "net", "runtime"],
+            &["offline", "remains"],
+            &["fence", "program"],
+            &["host"],
+            &["kv", "placement", "report"],
+            &["setup"],
+            &["node"],
+            &["cli"],
+            &["lib", "main"],
+        ],
+    },
+    House {
+        sources: "core/src/",
+        within: &["store"],
+        floors: &[
+            &["counters", "limits", "rules"],
+            &["protocol", "tree"],
+            &["client", "disk"],
+            &["data"],
+            &["serve"],
+        ],
+    },
+];
+
+/// `memory.rs` names the slots of `serve/`, which takes its `Areas`. Both are parts of the store's front.
+const FRONT: &str = "core/src/store/memory.rs";
+
+/// The complaints about one source file.
+pub(super) fn check(name: &str, text: &str) -> Vec<String> {
+    HOUSES
+        .iter()
+        .filter(|_| name != FRONT)
+        .filter_map(|house| house.check(name, text))
+        .flatten()
+        .collect()
+}
+
+impl House {
+    fn floor_of(&self, module: &str) -> Option<usize> {
+        self.floors.iter().position(|floor| floor.contains(&module))
+    }
+
+    fn check(&self, name: &str, text: &str) -> Option<Vec<String>> {
+        let file = name.strip_prefix(self.sources)?.strip_suffix(".rs")?;
+        let module = Vec::from_iter(file.trim_end_matches("/mod").split('/'));
+        let own = *module.strip_prefix(self.within)?.first()?;
+        let Some(floor) = self.floor_of(own) else {
+            return Some(vec![format!(
+                "{name}: {own} has no floor; give it one in {}",
+                file!()
+            )]);
+        };
+        let code = String::from_iter(
+            text.split_inclusive('\n')
+                .filter(|line| !line.trim_start().starts_with("//")),
+        );
+        let paths = paths(&code, &module);
+        let imported = paths
+            .iter()
+            .filter_map(|path| path.strip_prefix(self.within)?.first());
+        let too_high = imported.filter(|&&other| {
+            other != own && self.floor_of(other).is_some_and(|other| other >= floor.max(1))
+        });
+        Some(
+            too_high
+                .map(|other| format!("{name}: {own} imports {other}, expected only lower floors"))
+                .collect(),
+        )
+    }
+}
+
+/// The paths that begin with `crate` or `super`, from the crate's root. A list gives one for each name.
+fn paths<'a>(code: &'a str, module: &[&'a str]) -> Vec<Vec<&'a str>> {
+    let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let starts = code.match_indices("crate::").chain(code.match_indices("super::"));
+    let mut paths = Vec::new();
+    for (at, _) in starts.filter(|&(at, _)| !code[..at].ends_with("::")) {
+        let rest = code[at..].trim_start_matches(|letter| is_word(letter) || letter == ':');
+        let mut path = module.to_vec();
+        for word in code[at..code.len() - rest.len()].split_terminator("::") {
+            match word {
+                "crate" => path.clear(),
+                "super" => drop(path.pop()),
+                word => path.push(word),
+            }
+        }
+        let list = rest
+            .strip_prefix('{')
+            .and_then(|list| list.split(';').next())
+            .unwrap_or_default();
+        paths.extend(list.split(',').filter_map(|item| {
+            Some([&path[..], &[item.trim().split(|letter| !is_word(letter)).next()?]].concat())
+        }));
+    }
+    paths
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_import_from_the_same_or_a_higher_floor_is_found() {
+        let count = |name: &str, text| check(name, text).len();
+        let fence = |text| count("platform-linux/src/fence/map/mod.rs", text);
+        assert_eq!(
+            fence("use crate::{clock, disk::Disk};\n/// [`crate::host`]\nuse super::host;"),
+            0
+        );
+        for text in [
+            "crate::program::run()",
+            "use crate::{\n clock,\n host::Host,\n};",
+            "use super::super::cli;",
+        ] {
+            assert_eq!(fence(text), 1, "{text}");
+        }
+        assert_eq!(count("core/src/store/disk/mod.rs", "use super::data::Data;"), 1);
+        assert_eq!(count("platform-linux/src/attic.rs", ""), 1);
+    }
+}
