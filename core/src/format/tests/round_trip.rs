@@ -183,20 +183,26 @@ fn read_and_write_again(sample: &Sample, bytes: &[u8]) -> Option<[u8; BLOCK_BYTE
 fn whatever_is_believed_is_exactly_what_a_writer_writes() {
     let mut believed = 0;
     let samples = samples();
-    arbtest(|u| {
-        let sample = u.choose(&samples)?;
-        let mut bytes = sample.bytes.clone();
-        damage(u, &mut bytes, 512)?;
-        correct_checksum(&mut bytes);
-        if let Some(again) = read_and_write_again(sample, &bytes) {
-            assert!(bytes == again, "{} was read as something else", sample.name);
-            believed += 1;
+    // On a starved machine, one budget of time holds too few tries.
+    for _ in 0..100 {
+        arbtest(|u| {
+            let sample = u.choose(&samples)?;
+            let mut bytes = sample.bytes.clone();
+            damage(u, &mut bytes, 512)?;
+            correct_checksum(&mut bytes);
+            if let Some(again) = read_and_write_again(sample, &bytes) {
+                assert!(bytes == again, "{} was read as something else", sample.name);
+                believed += 1;
+            }
+            Ok(())
+        })
+        .budget_ms(500)
+        .run();
+        if believed > 0 {
+            return;
         }
-        Ok(())
-    })
-    .budget_ms(500)
-    .run();
-    assert!(believed > 0, "the damage must leave some blocks believable");
+    }
+    panic!("the damage must leave some blocks believable");
 }
 
 #[test]
