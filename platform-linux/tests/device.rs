@@ -208,7 +208,7 @@ fn check_beside_a_leader_objects_only_to_a_map_that_lacks_it() {
         map.to_str().unwrap(),
     ];
     for (code, line) in [(1, String::new()), (0, format!("{addr} plug=1"))] {
-        fs::write(&map, format!("127.0.0.77 plug=2\n{line}")).unwrap();
+        fs::write(&map, format!("127.0.0.77 plug=2\n127.0.0.78 plug=3\n{line}")).unwrap();
         fs::set_permissions(&map, PermissionsExt::from_mode(0o600)).unwrap();
         let (_, why) = bench.expect(code, &other);
         assert_eq!(why.contains("cannot fence the leader"), code == 1, "{why}");
