@@ -10,7 +10,7 @@
 //! - [`program`]: runs a program only while this host leads.
 //! - [`placement`]: decides on which host that program runs.
 //! - [`host`]: the loop that polls a mount and carries out its requests.
-//! - [`kv`]: a blocking client of the key-value store.
+//! - [`kv`]: a client of the key-value store.
 //! - [`offline`]: reads and changes a volume without a mount.
 //! - [`untrusted`]: makes text from others safe to print.
 //! - [`cli`]: the `ostrakon` command.

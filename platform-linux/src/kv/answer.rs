@@ -1,19 +1,15 @@
 //! The answer to a request, as the caller reads it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc::Receiver;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::Thread;
 
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::store::{Failure, LeaseId, Role, Usage};
+use ostrakon_core::store::{LeaseId, Role, Usage};
 
 use super::Error;
 use super::connection::Link;
-
-/// The server holds an answer back when this many bytes of it are unread. It goes on below the
-/// second number.
-const HOLD_BYTES: usize = 1 << 20;
-const GO_ON_BYTES: usize = HOLD_BYTES / 2;
+use super::mailbox::{Ending, Mail, Mailbox};
 
 /// A version of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,27 +85,8 @@ impl Part {
     }
 }
 
-/// What the loop sends to the reader of an answer.
-pub(super) enum News {
-    Part(Part),
-    Ended(Result<(), Failure>),
-}
-
-/// What the reader of an answer tells the loop.
-#[derive(Debug, Default)]
-pub(super) struct Reading {
-    pub(super) unread_bytes: AtomicUsize,
-    pub(super) is_dropped: AtomicBool,
-}
-
-impl Reading {
-    /// Whether the server should hold the answer back. `holds` says whether it does now.
-    pub(super) fn is_behind(&self, holds: bool) -> bool {
-        self.unread_bytes.load(Ordering::SeqCst) >= if holds { GO_ON_BYTES } else { HOLD_BYTES }
-    }
-}
-
-/// The parts of an answer. `next` waits for the next one, and an error is the last item.
+/// The parts of an answer. `next` waits for the next one, and an error is the last item. An async
+/// program awaits [`next_part`](Self::next_part) instead, under any runtime.
 ///
 /// The server holds the answer back while the reader is slow. A request is cancelled when its
 /// answer is dropped, but may still be carried out.
@@ -117,39 +94,68 @@ impl Reading {
 #[must_use = "a request is cancelled when its answer is dropped"]
 pub struct Answer {
     /// `None` after the end.
-    pub(super) news: Option<Receiver<News>>,
-    pub(super) reading: Arc<Reading>,
+    pub(super) mailbox: Option<Arc<Mailbox>>,
     pub(super) link: Arc<Link>,
+}
+
+impl Answer {
+    /// Like `next`, but does not block the thread. No part is lost if the future is dropped.
+    pub async fn next_part(&mut self) -> Option<Result<Part, Error>> {
+        std::future::poll_fn(|context| self.poll_part(context)).await
+    }
+
+    /// Takes the next part if it has come. Otherwise the task of `context` is woken when it comes.
+    pub fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Part, Error>>> {
+        let Some(mailbox) = &self.mailbox else {
+            return Poll::Ready(None);
+        };
+        let error = match std::task::ready!(mailbox.take(context.waker())) {
+            Mail::Part { part, has_caught_up } => {
+                if has_caught_up {
+                    self.link.ask_for_turn();
+                }
+                return Poll::Ready(Some(Ok(part)));
+            }
+            Mail::End(Ending::Complete) => None,
+            Mail::End(Ending::Failed(failure)) => Some(Error::Store(failure)),
+            Mail::End(Ending::Abandoned) => Some(self.link.why_ended()),
+        };
+        self.mailbox = None;
+        Poll::Ready(error.map(Err))
+    }
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
 }
 
 impl Iterator for Answer {
     type Item = Result<Part, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let ended = match self.news.as_ref()?.recv() {
-            Ok(News::Part(part)) => {
-                let before = self
-                    .reading
-                    .unread_bytes
-                    .fetch_sub(part.bytes(), Ordering::SeqCst);
-                if before >= GO_ON_BYTES && before - part.bytes() < GO_ON_BYTES {
-                    self.link.orders.wake_up();
-                }
-                return Some(Ok(part));
+        // Most parts of a long answer are there already, and need no waker.
+        if let Poll::Ready(part) = self.poll_part(&mut Context::from_waker(Waker::noop())) {
+            return part;
+        }
+        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+        loop {
+            match self.poll_part(&mut Context::from_waker(&waker)) {
+                Poll::Ready(part) => return part,
+                Poll::Pending => std::thread::park(),
             }
-            Ok(News::Ended(result)) => result.map_err(Error::Store),
-            Err(_) => Err(self.link.why_ended()),
-        };
-        self.news = None;
-        ended.err().map(Err)
+        }
     }
 }
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        if self.news.is_some() {
-            self.reading.is_dropped.store(true, Ordering::SeqCst);
-            self.link.orders.wake_up();
+        if let Some(mailbox) = &self.mailbox {
+            mailbox.leave();
+            self.link.ask_for_turn();
         }
     }
 }

@@ -1,17 +1,18 @@
 //! A plain client's mount, in a thread of its own.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 
-use ostrakon_core::format::ids::Rid;
+use ostrakon_core::format::ids::{Ballot, Rid};
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Extension, LeaseId, Request};
 
-use super::answer::Reading;
 use super::lanes::{Call, Caller, Dispatcher, caller};
 use super::lock::EVICTION_TIME_MIN;
+use super::mailbox::Mailbox;
 use super::{Answer, Error};
 use crate::disk::Access;
 use crate::host::{Host, HostOptions, Order, Orders};
@@ -31,9 +32,24 @@ const PATIENCE_MAX_MICROS: u128 = 1 << 62;
 pub(super) struct Link {
     pub(super) orders: Orders,
     ended: OnceLock<Error>,
+    server: Mutex<Option<Ballot>>,
+    is_turn_due: AtomicBool,
 }
 
 impl Link {
+    /// Makes the loop look at the calls. Only the first request since its last turn costs a system call.
+    pub(super) fn ask_for_turn(&self) {
+        if !self.is_turn_due.swap(true, Ordering::SeqCst) {
+            self.orders.wake_up();
+        }
+    }
+
+    /// The loop calls this before it looks at the calls.
+    pub(super) fn begin_turn(&self, server: Option<Ballot>) {
+        self.is_turn_due.swap(false, Ordering::SeqCst);
+        *self.server.lock().unwrap_or_else(PoisonError::into_inner) = server;
+    }
+
     /// Makes the mount leave. The first reason counts.
     pub(super) fn end(&self, why: Error) {
         self.ended.get_or_init(|| why);
@@ -104,15 +120,25 @@ impl Connection {
         let (Ok(length) | Err(length)) = encode(&mut []);
         let mut bytes = vec![0; length];
         encode(&mut bytes).expect("the length was measured");
-        let (reading, (tell, news)) = (Arc::<Reading>::default(), mpsc::channel());
+        let mailbox = Arc::<Mailbox>::default();
         // If the mount has ended, the call is dropped, and the answer says why.
-        let _ = self.calls.send(Call::new(bytes, tell, Arc::clone(&reading)));
-        self.link.orders.wake_up();
+        let _ = self.calls.send(Call::new(bytes, Arc::clone(&mailbox)));
+        self.link.ask_for_turn();
         Answer {
-            news: Some(news),
-            reading,
+            mailbox: Some(mailbox),
             link: Arc::clone(&self.link),
         }
+    }
+
+    /// The leader that this connection talks to. `None` during a fail-over, and after the end.
+    pub fn server(&self) -> Option<Ballot> {
+        let server = *self.link.server.lock().unwrap_or_else(PoisonError::into_inner);
+        server.filter(|_| self.ended().is_none())
+    }
+
+    /// Why this connection has ended, if it has. Only a new connection can then make requests.
+    pub fn ended(&self) -> Option<&Error> {
+        self.link.ended.get()
     }
 
     /// The lease that ends when this connection is closed or evicted.
@@ -142,9 +168,8 @@ fn run(volume: Volume, mut dispatcher: Dispatcher, started: &Sender<Rid>) {
         Err(error) => return link.end(error),
     };
     let _ = started.send(rid);
-    if let Err(error) = host.run_unprivileged(&mut dispatcher, drop) {
-        link.end(Error::system(error));
-    }
+    let ran = host.run_unprivileged(&mut dispatcher, drop);
+    link.end(ran.map_or_else(Error::system, |_| link.why_ended()));
 }
 
 fn start(volume: Volume, orders: Orders) -> Result<(Rid, Host<Caller>), Error> {

@@ -2,17 +2,18 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::Receiver;
 
 use ostrakon_core::NoService;
 use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
-use ostrakon_core::store::{Application, Client, Failure, Item, LANES_MAX, Lane, Piece, Role, WithStreams};
+use ostrakon_core::store::{
+    Application, Client, Failure, Item, LANES_MAX, Lane, Piece, REQUEST_BYTES_LIMIT, Role, WithStreams,
+};
 
-use super::answer::{News, Reading};
 use super::connection::Link;
+use super::mailbox::{Ending, Mailbox};
 use super::{Entry, Error, Lease, Part};
 use crate::clock;
 use crate::host::{HeapMemory, HostEvent, Order, Steer, Steering};
@@ -31,19 +32,23 @@ pub(super) fn caller() -> Caller {
 /// A request, and the way to the reader of its answer.
 pub(super) struct Call {
     request: Vec<u8>,
-    news: Sender<News>,
-    reading: Arc<Reading>,
+    mailbox: Arc<Mailbox>,
+    /// The parts of this turn. They are delivered together.
+    parts: Vec<Part>,
+    /// What the reader is told when this call is dropped.
+    ending: Ending,
     holds: bool,
     /// An entry whose value is not complete, and the length of that value.
     open: Option<(Role, Entry, usize)>,
 }
 
 impl Call {
-    pub(super) const fn new(request: Vec<u8>, news: Sender<News>, reading: Arc<Reading>) -> Self {
+    pub(super) const fn new(request: Vec<u8>, mailbox: Arc<Mailbox>) -> Self {
         Self {
             request,
-            news,
-            reading,
+            mailbox,
+            parts: Vec::new(),
+            ending: Ending::Abandoned,
             holds: false,
             open: None,
         }
@@ -77,10 +82,16 @@ impl Call {
     }
 }
 
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.mailbox.deliver(&mut self.parts, Some(self.ending));
+    }
+}
+
 fn entry(item: &Item<'_>) -> Entry {
     Entry {
         key: item.key.to_vec(),
-        value: Vec::new(),
+        value: Vec::with_capacity((item.value_bytes as usize).min(REQUEST_BYTES_LIMIT)),
         created: item.created,
         modified: item.modified,
         version: item.version,
@@ -97,7 +108,6 @@ impl Calls {
     }
 }
 
-// A send fails if the reader is gone. The next turn then cancels the call.
 impl Application for Calls {
     fn request(&self, lane: Lane) -> &[u8] {
         self.0[usize::from(lane.0)]
@@ -109,16 +119,13 @@ impl Application for Calls {
         if let Some(call) = self.on(lane)
             && let Some(part) = call.take(piece)
         {
-            call.reading
-                .unread_bytes
-                .fetch_add(part.bytes(), Ordering::SeqCst);
-            let _ = call.news.send(News::Part(part));
+            call.parts.push(part);
         }
     }
 
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
-        if let Some(call) = self.on(lane).take() {
-            let _ = call.news.send(News::Ended(result));
+        if let Some(mut call) = self.on(lane).take() {
+            call.ending = result.map_or_else(Ending::Failed, |()| Ending::Complete);
         }
     }
 }
@@ -138,7 +145,10 @@ impl Dispatcher {
     fn begin_calls(&self, client: &mut Client<Calls, LANES_MAX>) -> bool {
         let mut has_begun = false;
         while let Some(lane) = client.free_lane()
-            && let Ok(call) = self.waiting.try_recv()
+            && let Some(call) = self
+                .waiting
+                .try_iter()
+                .find(|call| !call.mailbox.has_reader_left())
         {
             *client.application.on(lane) = Some(call);
             client.begin(lane);
@@ -164,17 +174,21 @@ impl Dispatcher {
     }
 }
 
-/// Cancels a call or holds it back, as its reader needs. Returns whether anything has changed.
+/// Delivers the new parts of a call. Cancels it or holds it back, as its reader needs, and returns
+/// whether that is a change.
 fn follow_reader(client: &mut Client<Calls, LANES_MAX>, lane: Lane) -> bool {
     let Some(call) = client.application.on(lane) else {
         return false;
     };
-    if call.reading.is_dropped.load(Ordering::SeqCst) {
+    if call.mailbox.has_reader_left() {
         *client.application.on(lane) = None;
         client.cancel(lane);
         return true;
     }
-    let holds = call.reading.is_behind(call.holds);
+    if !call.parts.is_empty() {
+        call.mailbox.deliver(&mut call.parts, None);
+    }
+    let holds = call.mailbox.is_behind(call.holds);
     let has_changed = std::mem::replace(&mut call.holds, holds) != holds;
     if has_changed {
         client.hold(lane, holds);
@@ -196,7 +210,9 @@ impl Steer<Caller> for Dispatcher {
     }
 
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, Caller>, _acts: bool) -> Steering {
-        let until = self.watch_server(now, mount.connected_to().is_some());
+        let server = mount.connected_to().map(|(ballot, _)| ballot);
+        self.link.begin_turn(server);
+        let until = self.watch_server(now, server.is_some());
         let client = &mut mount.service().caller;
         let mut is_due = false;
         for lane in (0..LANES_MAX as u8).map(Lane) {

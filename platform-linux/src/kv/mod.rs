@@ -1,4 +1,4 @@
-//! A blocking client of the key-value store. `docs/store.md` is the guide.
+//! A client of the key-value store, for threads and async tasks. `docs/store.md` is the guide.
 //!
 //! A [`Connection`] joins the cluster as a plain client, in a thread of its own. Each request is
 //! carried out once, across any number of fail-overs.
@@ -21,9 +21,25 @@
 //! # Ok::<(), ostrakon_linux::kv::Error>(())
 //! ```
 //!
+//! Those methods block. [`Connection::send`] never does, and a task can await its answer:
+//!
+//! ```no_run
+//! use ostrakon_linux::kv::{Connection, Entry, Error, Op, Part, Request};
+//!
+//! async fn town(store: &Connection) -> Result<Option<Entry>, Error> {
+//!     let mut answer = store.send(&Request::of(&[Op::get(b"town")]));
+//!     while let Some(part) = answer.next_part().await {
+//!         if let Part::Entry(_, entry) = part? {
+//!             return Ok(Some(entry));
+//!         }
+//!     }
+//!     Ok(None)
+//! }
+//! ```
+//!
 //! - `connection`: the mount, and its thread.
 //! - `lanes`: passes requests and answers through the loop of that thread.
-//! - `answer`: the parts of an answer.
+//! - `answer`, `mailbox`: the parts of an answer, and their way to its reader.
 //! - `requests`: the usual requests, as methods.
 //! - `lock`: locks.
 
@@ -32,6 +48,7 @@ mod connection;
 mod error;
 mod lanes;
 mod lock;
+mod mailbox;
 mod requests;
 
 pub use answer::{Answer, Entry, Lease, Part};

@@ -1,0 +1,140 @@
+//! Passes the parts of one answer from the loop of the mount to their reader, a thread or a task.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+
+use ostrakon_core::store::Failure;
+
+use super::Part;
+
+/// The server holds an answer back when this many bytes of it are unread. It goes on below the
+/// second number.
+const HOLD_BYTES: usize = 1 << 20;
+const GO_ON_BYTES: usize = HOLD_BYTES / 2;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Ending {
+    Complete,
+    Failed(Failure),
+    /// The mount has ended first.
+    Abandoned,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Mail {
+    /// `has_caught_up` says that the loop must let the server go on.
+    Part {
+        part: Part,
+        has_caught_up: bool,
+    },
+    End(Ending),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    content: Mutex<Content>,
+    unread_bytes: AtomicUsize,
+    has_reader_left: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Content {
+    parts: VecDeque<Part>,
+    ending: Option<Ending>,
+    reader: Option<Waker>,
+}
+
+impl Mailbox {
+    fn content(&self) -> MutexGuard<'_, Content> {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Moves the parts into the box, and wakes the reader once for all of them.
+    pub(super) fn deliver(&self, parts: &mut Vec<Part>, ending: Option<Ending>) {
+        let bytes = parts.iter().map(Part::bytes).sum();
+        self.unread_bytes.fetch_add(bytes, Ordering::SeqCst);
+        let mut content = self.content();
+        content.parts.extend(parts.drain(..));
+        content.ending = ending;
+        let reader = content.reader.take();
+        drop(content);
+        reader.into_iter().for_each(Waker::wake);
+    }
+
+    pub(super) fn take(&self, reader: &Waker) -> Poll<Mail> {
+        let mut content = self.content();
+        if let Some(part) = content.parts.pop_front() {
+            let before = self.unread_bytes.fetch_sub(part.bytes(), Ordering::SeqCst);
+            let has_caught_up = before >= GO_ON_BYTES && before - part.bytes() < GO_ON_BYTES;
+            return Poll::Ready(Mail::Part { part, has_caught_up });
+        } else if let Some(ending) = content.ending {
+            return Poll::Ready(Mail::End(ending));
+        }
+        content.reader = Some(reader.clone());
+        Poll::Pending
+    }
+
+    /// Whether the server should hold the answer back. `holds` says whether it does now.
+    pub(super) fn is_behind(&self, holds: bool) -> bool {
+        self.unread_bytes.load(Ordering::SeqCst) >= if holds { GO_ON_BYTES } else { HOLD_BYTES }
+    }
+
+    pub(super) fn leave(&self) {
+        self.has_reader_left.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn has_reader_left(&self) -> bool {
+        self.has_reader_left.load(Ordering::SeqCst)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::task::Wake;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
+    #[test]
+    fn a_reader_is_woken_once_and_gets_the_parts_before_the_end() {
+        let (mailbox, wakes) = (Mailbox::default(), Arc::<Wakes>::default());
+        let reader = Waker::from(Arc::clone(&wakes));
+        assert_eq!(mailbox.take(&reader), Poll::Pending);
+        mailbox.deliver(&mut vec![Part::Through(1)], None);
+        mailbox.deliver(&mut vec![Part::Through(2)], Some(Ending::Abandoned));
+        assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
+        for part in [Part::Through(1), Part::Through(2)] {
+            let has_caught_up = false;
+            assert_eq!(
+                mailbox.take(&reader),
+                Poll::Ready(Mail::Part { part, has_caught_up })
+            );
+        }
+        assert_eq!(mailbox.take(&reader), Poll::Ready(Mail::End(Ending::Abandoned)));
+    }
+
+    #[test]
+    fn a_slow_reader_says_once_that_it_has_caught_up() {
+        let mailbox = Mailbox::default();
+        let count = HOLD_BYTES.div_ceil(size_of::<Part>());
+        mailbox.deliver(&mut vec![Part::Through(1); count], None);
+        assert!(mailbox.is_behind(false));
+        let mut calls = 0;
+        while let Poll::Ready(Mail::Part { has_caught_up, .. }) = mailbox.take(Waker::noop()) {
+            calls += usize::from(has_caught_up);
+            assert_eq!(mailbox.is_behind(true), calls == 0);
+        }
+        assert_eq!(calls, 1);
+    }
+}
