@@ -3,6 +3,7 @@
 use clap::{Arg, Command};
 
 // The groups of options.
+pub(super) const CLIENTS: &str = "Clients";
 pub(super) const FENCING: &str = "Fencing";
 pub(super) const TIMES: &str = "Times";
 pub(super) const HOOKS: &str = "Hooks";

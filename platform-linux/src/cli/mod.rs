@@ -2,6 +2,7 @@
 
 mod check;
 mod dump;
+mod etcd;
 mod exit;
 mod fence;
 mod fence_kill;
@@ -22,6 +23,7 @@ mod set_quorum_count;
 mod show;
 mod size;
 mod status;
+mod time;
 mod upgrade;
 
 use std::ffi::OsString;
@@ -38,6 +40,8 @@ use crate::sys::kernel;
 use service::file::ServiceFile;
 
 pub use crate::report::{Description, Narrator};
+#[doc(hidden)]
+pub use etcd::front;
 pub use exit::Exit;
 
 /// Exit codes, at the end of each help text.
@@ -83,6 +87,7 @@ enum Command {
     #[command(subcommand)]
     Kv(kv::Command),
     Lock(kv::lock::Args),
+    Etcd(Box<etcd::Args>),
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
     Upgrade(upgrade::Args),
@@ -98,19 +103,12 @@ enum Command {
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
-    panic::abort_on_panic();
-    // A kernel without this function lets users delay a leader, as docs/security.md says.
-    let _ = kernel::hide_arguments();
-    kernel::keep_exit_codes();
+    prepare_process();
     if let Some(code) = as_helper() {
         return ExitCode::from(code);
     }
-    // Every command reads the volume's key, which must not get into a core dump. Programs that a
-    // command starts may dump core again.
-    if let Err(errno) = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable) {
-        return Exit::Failed
-            .because(format_args!("core dumps cannot be switched off: {errno}"))
-            .into();
+    if let Err(exit) = forbid_core_dumps() {
+        return exit.into();
     }
     let (arguments, file) = match expand_service_file(std::env::args_os().collect()) {
         Ok(expanded) => expanded,
@@ -160,6 +158,7 @@ pub fn main() -> ExitCode {
         Command::Status(args) => status::run(&args),
         Command::Kv(command) => kv::run(&command),
         Command::Lock(args) => return kv::lock::run(&args),
+        Command::Etcd(args) => return etcd::run(&args).unwrap_or_else(|code| code),
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
@@ -171,6 +170,21 @@ pub fn main() -> ExitCode {
         Command::FenceKill(args) => return fence_kill::run(&args),
     };
     exit.into()
+}
+
+/// Must run before there are other threads.
+fn prepare_process() {
+    panic::abort_on_panic();
+    // A kernel without this function lets users delay a leader, as docs/security.md says.
+    let _ = kernel::hide_arguments();
+    kernel::keep_exit_codes();
+}
+
+/// Every command reads the volume's key, which must not get into a core dump. Programs that a
+/// command starts may dump core again.
+fn forbid_core_dumps() -> Result<(), Exit> {
+    rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
+        .map_err(|errno| Exit::Failed.because(format_args!("core dumps cannot be switched off: {errno}")))
 }
 
 /// Replaces a service after `run` or `check` by the arguments that its file stands for.
@@ -236,6 +250,7 @@ pub fn command() -> clap::Command {
                 json.help("Print the findings as JSON").long_help(None)
             })
         })
+        .mut_subcommand("etcd", etcd::explain)
         .mut_subcommand("kv", explain_kv_exits);
     cli.mut_subcommands(|subcommand| match subcommand.get_after_help() {
         // An agent's exit codes are defined by its protocol.

@@ -5,21 +5,27 @@ use std::process::ExitCode;
 use super::Exit;
 use super::service::file::ServiceFile;
 use crate::node::{self, Outcome};
-use crate::setup::Options;
+use crate::setup::{Failure, Options};
 
 pub(super) fn run(options: Options, file: &ServiceFile) -> ExitCode {
-    let (setup, warnings) = match node::prepare(options) {
-        Ok(prepared) => prepared,
-        Err(refusal) => {
-            return Exit::from(refusal.cause)
-                .because(file.locate(&refusal.why))
-                .into();
-        }
-    };
-    match node::run(setup, warnings) {
+    match node::prepare(options) {
+        Ok((setup, warnings)) => exit_code(node::run(setup, warnings, None)),
+        Err(refusal) => Exit::from(refusal.cause)
+            .because(file.locate(&refusal.why))
+            .into(),
+    }
+}
+
+pub(super) fn exit_code(outcome: Result<Outcome, Failure>) -> ExitCode {
+    match outcome {
         Ok(Outcome::Clean(Some(ending))) => ending.exit_code().into(),
         Ok(Outcome::Clean(None)) => Exit::Done.into(),
         Ok(Outcome::NotClean) => Exit::NotClean.into(),
-        Err(failure) => Exit::from(failure.cause).because(failure.why).into(),
+        Err(failure) => failed(failure),
     }
+}
+
+/// Prints the reason, and returns the exit code.
+pub(super) fn failed(failure: Failure) -> ExitCode {
+    Exit::from(failure.cause).because(failure.why).into()
 }

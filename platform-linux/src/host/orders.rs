@@ -55,7 +55,7 @@ impl Orders {
         std::mem::take(&mut *locked(&self.signals))
     }
 
-    pub(super) fn set_wake(&self, wake: Wake) {
+    pub(crate) fn set_wake(&self, wake: Wake) {
         *self.slot() = Some(wake);
     }
 

@@ -2,19 +2,23 @@
 //!
 //! - `mount`: prepares and runs one mount.
 //! - `claim`, `reserve`: its claim of the device, and its registration for `--fence scsi`.
+//! - `companion`: the process of the etcd front.
 
 mod claim;
+mod companion;
 mod mount;
 mod profile;
 mod reserve;
 mod signals;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ostrakon_core::platform::event::Unmounted;
 use ostrakon_core::platform::time;
 use rustix::process::Resource;
 
+pub(crate) use companion::{Companion, NoCompanion, PAUSE_VARIABLE};
 pub(crate) use signals::{NOT_CLEAN, ignores_hangups, obey_signals};
 
 use crate::clock;
@@ -23,7 +27,8 @@ use crate::fence::Victims;
 use crate::host::{Guard, Notice, Order, Orders, Watchdog, WatchdogError};
 use crate::placement::{Member, WriteTimes};
 use crate::program::{Ending, restore_link};
-use crate::report::{Metrics, Printer, Reporter};
+use crate::report::notify::heartbeat_interval;
+use crate::report::{Metrics, Notify, Printer, Reporter};
 use crate::runtime::RuntimeDir;
 use crate::setup::{Cause, Failure, Options, Setup, hold_port};
 
@@ -85,7 +90,11 @@ pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure>
 }
 
 /// Mounts until the order to leave, and runs the service while this host leads.
-pub(crate) fn run(setup: Setup, warnings: Vec<Notice>) -> Result<Outcome, Failure> {
+pub(crate) fn run(
+    setup: Setup,
+    warnings: Vec<Notice>,
+    companion: Option<Companion>,
+) -> Result<Outcome, Failure> {
     let options = &setup.options;
     let printer = printer(options).map_err(failed("the events cannot be written"))?;
     if let Some(warning) = options.disks().blind_spot().filter(|_| options.has_duties()) {
@@ -100,9 +109,26 @@ pub(crate) fn run(setup: Setup, warnings: Vec<Notice>) -> Result<Outcome, Failur
     let guard = guard
         .transpose()
         .map_err(failed("no thread to guard the lease"))?;
-    let outcome = Node::new(setup, warnings, printer, guard.clone(), linger).and_then(Node::run);
+    let outcome = Node::new(setup, warnings, printer, guard.clone(), linger, companion).and_then(Node::run);
     drop(guard.as_ref().map(Guard::release_watchdog));
     outcome
+}
+
+/// Keeps a companion running without a mount, until a signal or the companion's own stop.
+pub(crate) fn accompany(companion: Companion) -> Result<Outcome, Failure> {
+    let (orders, notify, waiter) = (
+        Orders::default(),
+        Notify::from_environment(),
+        std::thread::current(),
+    );
+    orders.set_wake(Arc::new(move || waiter.unpark()));
+    obey_signals(orders.clone(), false, None, Some(companion)).map_err(failed("cannot listen to signals"))?;
+    notify.tell("READY=1\nSTATUS=the etcd front runs without a voter");
+    while orders.standing() == Order::Stay {
+        notify.tell("WATCHDOG=1");
+        heartbeat_interval().map_or_else(std::thread::park, std::thread::park_timeout);
+    }
+    Ok(Outcome::Clean(None))
 }
 
 impl Node {
@@ -112,6 +138,7 @@ impl Node {
         printer: Printer,
         guard: Option<Guard>,
         linger: time::Duration,
+        companion: Option<Companion>,
     ) -> Result<Self, Failure> {
         let (options, orders) = (&setup.options, Orders::default());
         let metrics = options.metrics_file.as_deref().map(Metrics::start).transpose();
@@ -123,8 +150,13 @@ impl Node {
         let metrics = metrics.map(|metrics| metrics.named(name));
         let mut reporter = Reporter::new(printer, options.json, metrics, orders.clone());
         setup.program.iter().for_each(|program| reporter.watch(program));
-        obey_signals(orders.clone(), options.service.is_some(), guard.clone())
-            .map_err(failed("cannot listen to signals"))?;
+        obey_signals(
+            orders.clone(),
+            options.service.is_some(),
+            guard.clone(),
+            companion,
+        )
+        .map_err(failed("cannot listen to signals"))?;
         raise_file_limit();
         Ok(Self {
             setup,
@@ -179,7 +211,7 @@ fn start_watchdog(options: &Options) -> Result<Option<Watchdog>, WatchdogError> 
 
 /// Raises the limit of open files, because a server has one for each client. If it cannot be
 /// raised, the server accepts fewer clients.
-fn raise_file_limit() {
+pub(crate) fn raise_file_limit() {
     let mut limit = rustix::process::getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     let _ = rustix::process::setrlimit(Resource::Nofile, limit);

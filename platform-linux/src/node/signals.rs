@@ -1,19 +1,30 @@
 //! Turns signals into orders.
 
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
+use super::Companion;
 use crate::host::{Guard, Order, Orders};
 
 /// The exit code of a process whose mount did not end cleanly.
 pub(crate) const NOT_CLEAN: u8 = 5;
 
 /// The first signal makes the mount leave cleanly, the second by force, and the third at once.
-/// Other signals are passed on to the program.
-pub(crate) fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guard>) -> std::io::Result<()> {
+/// Other signals are passed on to the program. A companion and the mount stop together.
+pub(crate) fn obey_signals(
+    orders: Orders,
+    has_program: bool,
+    guard: Option<Guard>,
+    companion: Option<Companion>,
+) -> std::io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH])?;
     if !ignores_hangups()? {
         signals.add_signal(SIGHUP)?;
+    }
+    if companion.is_some() {
+        signals.add_signal(SIGCHLD)?;
+        // The companion may have died before this handler was there.
+        signal_hook::low_level::raise(SIGCHLD)?;
     }
     std::thread::Builder::new()
         .name("ostrakon-signal".to_owned())
@@ -30,7 +41,13 @@ pub(crate) fn obey_signals(orders: Orders, has_program: bool, guard: Option<Guar
                     SIGTERM | SIGINT => orders.give(Order::Unmount),
                     // A terminal that is closed may send it twice.
                     SIGHUP | SIGQUIT if !has_program => orders.give(Order::Unmount),
+                    SIGCHLD if companion.as_ref().is_some_and(Companion::revive) => {}
+                    SIGCHLD => orders.give(Order::Unmount),
                     _ => orders.pass_on(signal),
+                }
+                // At once, because the last voter waits for its clients.
+                if orders.standing() != Order::Stay {
+                    companion.iter().for_each(Companion::dismiss);
                 }
             }
         })

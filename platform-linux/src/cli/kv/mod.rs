@@ -26,6 +26,7 @@ mod txn;
 
 use super::Exit;
 use crate::kv::{Control, Request};
+pub(super) use session::newest_store;
 use session::{Stop, Target};
 
 /// Exit codes, at the end of each help text.

@@ -2,10 +2,11 @@
 
 use std::io::{self, Read};
 use std::ops::Deref;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ostrakon_core::format::SuperBlock;
 use ostrakon_core::store::{Layout, REQUEST_BYTES_LIMIT};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -56,16 +57,12 @@ impl Target {
 
 impl Volume {
     pub(super) fn open(&self) -> Result<offline::Volume, Error> {
-        offline::Volume::open(&self.device, Access::Read).map_err(|error| Error::Volume(error.into()))
+        open(&self.device)
     }
 
     /// The limits of the store, if its label can be read. Fails if the volume has no store.
     pub(super) fn layout(&self) -> Result<Option<Layout>, Error> {
-        let volume = self.open()?;
-        match StoreHead::read(&volume) {
-            None if StoreHead::is_absent(&volume) => Err(Error::Store(Failure::NoStore)),
-            head => Ok(head.and_then(|head| head.layout())),
-        }
+        layout_of(&self.open()?)
     }
 
     /// Refuses a request that passes a fixed limit.
@@ -75,12 +72,7 @@ impl Volume {
 
     /// Like [`join`](Self::join), for requests that a store of format 1 does not know.
     pub(super) fn join_upgraded(&self) -> Result<Session, Stop> {
-        if self.layout()?.is_some_and(|layout| !layout.has_newest_format()) {
-            return Err(Stop::Because(
-                Exit::Refused,
-                format!("a store of format 1 cannot do this: {}", limits::UPGRADE),
-            ));
-        }
+        self.layout()?.map(demand_newest_format).transpose()?;
         self.join()
     }
 
@@ -99,6 +91,33 @@ impl Volume {
         listens.map_err(|error| Stop::failed("cannot listen to signals", &error))?;
         Ok(session)
     }
+}
+
+fn open(device: &Path) -> Result<offline::Volume, Error> {
+    offline::Volume::open(device, Access::Read).map_err(|error| Error::Volume(error.into()))
+}
+
+fn layout_of(volume: &offline::Volume) -> Result<Option<Layout>, Error> {
+    match StoreHead::read(volume) {
+        None if StoreHead::is_absent(volume) => Err(Error::Store(Failure::NoStore)),
+        head => Ok(head.and_then(|head| head.layout())),
+    }
+}
+
+pub(super) fn demand_newest_format(layout: Layout) -> Result<Layout, Stop> {
+    let why = || format!("a store of format 1 cannot do this: {}", limits::UPGRADE);
+    (layout.has_newest_format().then_some(layout)).ok_or_else(|| Stop::Because(Exit::Refused, why()))
+}
+
+/// The super block of a volume, and the layout of its store, which must have the newest format.
+/// Prints why not.
+pub(in crate::cli) fn newest_store(device: &Path) -> Result<(SuperBlock, Layout), Exit> {
+    let read = || {
+        let volume = open(device)?;
+        let layout = layout_of(&volume)?.ok_or(StoreError::NoLabel)?;
+        Ok((*volume.state(), demand_newest_format(layout)?))
+    };
+    read().map_err(Stop::exit)
 }
 
 fn obey_signals(connection: Arc<Connection>, takes: impl Fn(i32) -> bool + Send + 'static) -> io::Result<()> {

@@ -35,7 +35,7 @@ impl Cluster {
     pub(super) fn of(argument: &Path) -> Result<Self, Exit> {
         let (file, device) = ServiceFile::with_device(argument).map_err(|why| Exit::Usage.because(why))?;
         let orders = Orders::default();
-        let listens = node::obey_signals(orders.clone(), false, None);
+        let listens = node::obey_signals(orders.clone(), false, None, None);
         listens.map_err(|error| Exit::Failed.because(format_args!("cannot listen to signals: {error}")))?;
         Ok(Self {
             name: argument.display().to_string(),

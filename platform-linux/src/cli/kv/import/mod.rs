@@ -1,8 +1,10 @@
 //! `ostrakon kv import`.
 //!
 //! - `objects`, `reader`: the JSON of the input, and the keys in it.
+//! - `etcd`: a running etcd as input.
 //! - `spool`: keeps and sorts the keys.
 
+mod etcd;
 mod objects;
 mod reader;
 mod spool;
@@ -16,15 +18,16 @@ use ostrakon_core::store::tools::Packing;
 use ostrakon_core::store::{LIST_LENGTH_MAX, Layout};
 use serde_json::json;
 
-use super::session::{Stop, Target};
+use super::session::{Stop, Target, demand_newest_format};
 use super::{limits, progress};
 use crate::cli::Exit;
+use crate::cli::etcd::Source;
 use crate::cli::show::print_line;
 use crate::complain::complain;
 use crate::kv::{Connection, Control, Detail, Error, Failure, Keys, LeaseId, Op, Part, Range, Request};
 use crate::untrusted::printable;
 use reader::{Origin, Record};
-use spool::Spool;
+use spool::{Pair, Spool, Tenancy};
 
 /// A transaction of an import ends at this length, so that other clients get their turns.
 const BATCH_BYTES: usize = 256 * 1024;
@@ -41,11 +44,12 @@ const ALL_KEYS: Range<'static> = Range {
     ..Range::of(Keys::Prefix(b""))
 };
 
-/// Put keys from a file into an empty store.
+/// Put keys from a file, or from a running etcd, into an empty store.
 ///
 /// The file is an export, lines such as {"key":"a","value":"b"}, or the output of `etcdctl get -w
 /// json`. All of it is checked before the first change. Revisions, fencing tokens and the ids of
-/// leases then go on above those of the original. Keys that had a lease, such as locks, are left out.
+/// leases then go on above those of the original. Keys of a file that had a lease, such as locks, are
+/// left out.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
@@ -58,15 +62,21 @@ pub(in crate::cli) struct Args {
     /// Accept an export that you have changed, so that its checksum does not match
     #[arg(long)]
     edited: bool,
+    #[command(flatten)]
+    pub(in crate::cli) source: Source,
 }
 
 pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
+    args.source
+        .check()
+        .map_err(|why| Stop::Because(Exit::Usage, why))?;
     let layout = args
         .target
         .volume
         .layout()?
         .ok_or(Error::Store(Failure::NoStore))?;
-    let (spool, leased, origin) = read(args, layout)?;
+    let (input, origin) = read(args, layout)?;
+    let (spool, left_out) = (&input.spool, input.left_out);
     if origin.is_changed && !args.edited {
         let why = "the checksum does not match: the export was changed or damaged. If you have changed it, add --edited";
         return Err(Stop::Because(Exit::Failed, why.to_owned()));
@@ -90,7 +100,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
             "the store has keys, expected an empty one; --force imports all the same".to_owned(),
         ));
     } else if !is_empty {
-        check_room_beside_keys(&store, &spool)?;
+        check_room_beside_keys(&store, spool)?;
     }
     // A store with keys that has come as far is the original itself, and keeps its history.
     match origin
@@ -113,13 +123,15 @@ pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
         store: &store,
         may_compact: is_empty,
     };
-    putter
-        .put_all(spool, layout.request_bytes().min(BATCH_BYTES))
-        .inspect_err(|_| {
-            complain("the import is not complete: remove the cause, and repeat it with --force");
-        })?;
+    let ended = putter.put_all(input).inspect_err(|_| {
+        complain("the import is not complete: remove the cause, and repeat it with --force");
+    })?;
+    let (keys, leased) = (keys - ended, left_out + ended);
     Ok(print_line(&match args.target.json {
         true => json!({ "type": "imported", "keys": keys, "left_out": leased }).to_string(),
+        false if args.source.from_etcd.is_some() => {
+            format!("keys imported: {keys}; left out because their lease has ended: {leased}")
+        }
         false => format!("keys imported: {keys}; left out because they had a lease: {leased}"),
     }))
 }
@@ -135,40 +147,67 @@ fn spool_failed(error: io::Error) -> Stop {
     )
 }
 
-/// Reads the input, and checks it against an empty store. Also returns the number of keys with a lease.
-fn read(args: &Args, layout: Layout) -> Result<(Spool, u64, Origin), Stop> {
-    let input: Box<dyn BufRead> = match args.file.as_ref().filter(|path| path.as_os_str() != "-") {
+/// What was read, and checked against an empty store.
+struct Input {
+    layout: Layout,
+    spool: Spool,
+    so_far: Packing,
+    /// Keys that are left out, because their lease is not copied.
+    left_out: u64,
+    /// The leases to grant, with their times in milliseconds.
+    leases: Vec<(LeaseId, u64)>,
+}
+
+impl Input {
+    fn add(&mut self, Record { key, value, lease }: Record, tenancy: Option<Tenancy>) -> Result<(), Stop> {
+        self.so_far.add(key.len(), 0, value.len() as u32);
+        if self.so_far.bytes() > INPUT_PER_ROOM_MAX * self.layout.capacity_bytes() {
+            return check_room(self.so_far.bytes(), self.layout.capacity_bytes());
+        } else if lease != LeaseId::NONE && tenancy.is_none() {
+            self.left_out += 1;
+            return Ok(());
+        }
+        check_put(&key, &value, self.layout)?;
+        self.spool.add(key, &value, tenancy).map_err(spool_failed)
+    }
+}
+
+fn read(args: &Args, layout: Layout) -> Result<(Input, Origin), Stop> {
+    let mut input = Input {
+        layout,
+        spool: Spool::new().map_err(spool_failed)?,
+        so_far: Packing::default(),
+        left_out: 0,
+        leases: Vec::new(),
+    };
+    let origin = match args.source.from_etcd {
+        Some(_) => demand_newest_format(layout).and_then(|_| etcd::read(&mut input))?,
+        None => read_file(args, &mut input)?,
+    };
+    check_room(input.spool.packing(|_| true).bytes(), layout.capacity_bytes())?;
+    Ok((input, origin))
+}
+
+fn read_file(args: &Args, input: &mut Input) -> Result<Origin, Stop> {
+    let file: Box<dyn BufRead> = match args.file.as_ref().filter(|path| path.as_os_str() != "-") {
         Some(path) => Box::new(BufReader::new(
             File::open(path).map_err(|error| Stop::failed(&path.display().to_string(), &error))?,
         )),
         None => Box::new(io::stdin().lock()),
     };
-    let (mut spool, mut leased, mut so_far) = (Spool::new().map_err(spool_failed)?, 0, Packing::default());
-    let mut take = |Record { key, value, lease }| {
-        so_far.add(key.len(), 0, value.len() as u32);
-        if so_far.bytes() > INPUT_PER_ROOM_MAX * layout.capacity_bytes() {
-            return check_room(so_far.bytes(), layout.capacity_bytes());
-        } else if lease != LeaseId::NONE {
-            leased += 1;
-            return Ok(());
-        }
-        check_put(&key, &value, layout)?;
-        spool.add(key, &value).map_err(spool_failed)
-    };
     let mut stop = None;
-    let origin = reader::read(input, |record| {
-        take(record)
+    let origin = reader::read(file, |record| {
+        input
+            .add(record, None)
             .map_err(|why| stop = Some(why))
             .map_err(|()| String::new())
     });
-    let origin = origin.map_err(|why| {
+    origin.map_err(|why| {
         stop.unwrap_or(Stop::Because(
             Exit::Failed,
             format!("cannot read the keys: {}", printable(why)),
         ))
-    })?;
-    check_room(spool.packing(|_| true).bytes(), layout.capacity_bytes())?;
-    Ok((spool, leased, origin))
+    })
 }
 
 /// The length of a request that puts only this key.
@@ -232,37 +271,66 @@ struct Putter<'a> {
 }
 
 impl Putter<'_> {
-    fn put_all(&self, spool: Spool, batch_bytes: usize) -> Result<(), Stop> {
-        let (mut batch, mut bytes, count, mut progress) =
-            (Vec::new(), 0, spool.count(), progress::of("keys imported"));
-        for (pair, done) in spool.into_pairs().map_err(spool_failed)?.zip(0..) {
-            let (key, value) = pair.map_err(spool_failed)?;
-            if batch.len() == LIST_LENGTH_MAX || bytes + request_bytes(&key, &value) > batch_bytes {
-                self.put(&std::mem::take(&mut batch))?;
-                bytes = 0;
+    /// Returns the number of keys that were left out, because their lease had ended.
+    fn put_all(
+        &self,
+        Input {
+            spool,
+            mut leases,
+            layout,
+            ..
+        }: Input,
+    ) -> Result<u64, Stop> {
+        let (count, mut progress) = (spool.count(), progress::of("keys imported"));
+        let batch_bytes = layout.request_bytes().min(BATCH_BYTES);
+        let (mut batch, mut batch_lease, mut bytes, mut ended) = (Vec::new(), LeaseId::NONE, 0, 0);
+        for (next, done) in spool.into_pairs().map_err(spool_failed)?.zip(0..) {
+            let ((key, value), lease) = next.map_err(spool_failed)?;
+            // Keys of different leases get different revisions, so that no two hold one lock.
+            let is_full = batch.len() == LIST_LENGTH_MAX || bytes + request_bytes(&key, &value) > batch_bytes;
+            if is_full || lease != batch_lease {
+                ended += self.put(&std::mem::take(&mut batch), batch_lease)?;
+                (batch_lease, bytes) = (lease, 0);
                 progress(done, count);
+            }
+            if lease != LeaseId::NONE {
+                self.grant(&mut leases)?;
             }
             bytes += request_bytes(&key, &value);
             batch.push((key, value));
         }
-        Ok(self.put(&batch)?)
+        self.grant(&mut leases)?;
+        Ok(ended + self.put(&batch, batch_lease)?)
     }
 
-    fn put(&self, batch: &[(Vec<u8>, Vec<u8>)]) -> Result<(), Error> {
-        let puts = Vec::from_iter(batch.iter().map(|(key, value)| Op::put(key, value)));
+    fn grant(&self, leases: &mut Vec<(LeaseId, u64)>) -> Result<(), Error> {
+        leases
+            .drain(..)
+            .try_for_each(|(id, time_ms)| self.store.grant_as(id, time_ms).map(drop))
+    }
+
+    fn put(&self, batch: &[Pair], lease: LeaseId) -> Result<u64, Error> {
+        let previous = false;
+        let puts = Vec::from_iter(batch.iter().map(|(key, value)| Op::Put {
+            key,
+            value,
+            lease,
+            previous,
+        }));
         match (self.store.txn(&[], &puts, &[]), batch.split_at(batch.len() / 2)) {
+            (Err(Error::Store(Failure::NoSuchLease)), _) => Ok(batch.len() as u64),
             // The store reserves room for the worst case of each put, so fewer puts may still fit.
             (Err(Error::Store(Failure::Full)), (first @ [_, ..], second)) => {
-                self.put(first).and_then(|()| self.put(second))
+                Ok(self.put(first, lease)? + self.put(second, lease)?)
             }
             (Err(Error::Store(Failure::Full)), _) if self.may_compact => {
                 let compact = Control::Compact(self.store.txn(&[], &[], &[])?.revision);
                 self.store
                     .send(&Request::Control(compact))
                     .try_for_each(|part| part.map(drop))?;
-                self.store.txn(&[], &puts, &[]).map(drop)
+                self.store.txn(&[], &puts, &[]).map(|_| 0)
             }
-            (result, _) => result.map(drop),
+            (result, _) => result.map(|_| 0),
         }
     }
 }

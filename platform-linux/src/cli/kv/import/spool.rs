@@ -8,12 +8,25 @@ use std::os::unix::fs::FileExt;
 
 use ostrakon_core::store::tools::Packing;
 
+use crate::kv::LeaseId;
+
+/// A key that keeps its lease.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tenancy {
+    /// The revision that created the key in the original.
+    pub(super) created: u64,
+    pub(super) lease: LeaseId,
+}
+
+pub(super) type Pair = (Vec<u8>, Vec<u8>);
+
 /// The keys are in memory, and the values in a temporary file.
 pub(super) struct Spool {
     values: BufWriter<File>,
     length: u64,
     /// The offset and the length of each key's last value.
     keys: BTreeMap<Box<[u8]>, (u64, u32)>,
+    tenants: Vec<(Tenancy, Box<[u8]>)>,
 }
 
 impl Spool {
@@ -22,10 +35,13 @@ impl Spool {
             values: BufWriter::new(tempfile::tempfile()?),
             length: 0,
             keys: BTreeMap::new(),
+            tenants: Vec::new(),
         })
     }
 
-    pub(super) fn add(&mut self, key: Vec<u8>, value: &[u8]) -> io::Result<()> {
+    pub(super) fn add(&mut self, key: Vec<u8>, value: &[u8], tenancy: Option<Tenancy>) -> io::Result<()> {
+        self.tenants
+            .extend(tenancy.map(|tenancy| (tenancy, key[..].into())));
         self.keys.insert(key.into(), (self.length, value.len() as u32));
         self.length += value.len() as u64;
         self.values.write_all(value)
@@ -60,13 +76,19 @@ impl Spool {
         packing
     }
 
-    pub(super) fn into_pairs(self) -> io::Result<impl Iterator<Item = io::Result<(Vec<u8>, Vec<u8>)>>> {
+    /// Keys with a lease come last, in the order of their creation, which decides who holds a lock.
+    pub(super) fn into_pairs(mut self) -> io::Result<impl Iterator<Item = io::Result<(Pair, LeaseId)>>> {
         let values = self.values.into_inner()?;
-        Ok(self.keys.into_iter().map(move |(key, (offset, length))| {
+        self.tenants.sort_by_key(|(tenancy, _)| tenancy.created);
+        let take =
+            |(tenancy, key): (Tenancy, Box<[u8]>)| Some((self.keys.remove_entry(&key)?, tenancy.lease));
+        let leased = Vec::from_iter(self.tenants.into_iter().filter_map(take));
+        let plain = self.keys.into_iter().map(|entry| (entry, LeaseId::NONE));
+        Ok(plain.chain(leased).map(move |((key, (offset, length)), lease)| {
             let mut value = vec![0; length as usize];
             values
                 .read_exact_at(&mut value, offset)
-                .map(|()| (key.into(), value))
+                .map(|()| ((key.into(), value), lease))
         }))
     }
 }

@@ -1,12 +1,12 @@
 //! Turns the keys of one service file into settings.
 
 use std::path::Path;
-use std::time::Duration;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{DEVICE, PROGRAM, Setting};
+use crate::cli::time;
 use crate::text_file;
 use crate::untrusted::shell_line;
 
@@ -30,9 +30,6 @@ const TABLES: [(&str, &str, &str); 17] = [
     ("check", "timeout", "check-timeout-ms"),
     ("check", "fall", "check-fall"),
 ];
-
-/// The longest time that an option takes.
-const TIME_MAX: Duration = Duration::from_secs(86_400);
 
 pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
     let text = &text_file::decode(bytes).map_err(|why| format!("{}: {why}", path.display()))?;
@@ -88,24 +85,6 @@ fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
             }
             _ => None,
         })
-}
-
-/// A time as systemd writes it. A number alone is refused: systemd means seconds, and the options mean
-/// milliseconds.
-fn parse_time(text: &str) -> Result<Duration, String> {
-    let too_long = || format!("found {text:?}, expected a time of at most \"24h\"");
-    match humantime::parse_duration(text.trim()) {
-        Ok(time) if time <= TIME_MAX => Ok(time),
-        Ok(_) if text.contains('M') => Err(format!(
-            "in {text:?}, M means months; expected m for minutes: {:?}",
-            text.to_lowercase()
-        )),
-        Ok(_) => Err(too_long()),
-        Err(_) if text == "infinity" => Err(too_long()),
-        Err(_) => Err(format!(
-            "expected a time, such as \"5s\" or \"200ms\"; found {text:?}"
-        )),
-    }
 }
 
 /// A truth value as TOML or systemd writes it.
@@ -227,7 +206,7 @@ impl Parser<'_> {
             DeValue::Boolean(_) => self.push(option, None, value),
             word if truth(word).is_some() && is_switch(option) => self.push(option, None, value),
             _ if option.ends_with("-ms") => {
-                let time = parse_time(&self.text_of(value)?).map_err(|why| self.error(value, why))?;
+                let time = time::parse(&self.text_of(value)?).map_err(|why| self.error(value, why))?;
                 self.push(option, Some(time.as_millis().to_string()), value);
             }
             _ => self.push(option, Some(self.text_of(value)?), value),

@@ -1,0 +1,106 @@
+//! The service `Election`.
+
+use futures_util::StreamExt;
+
+use super::queue::{self, Queue};
+use super::{Caller, kv};
+use crate::error::{Error, Result};
+use crate::proto::{
+    AsLeader, CampaignResponse, Compare, CompareTarget, Done, Event, JoinRequest, KeyValue, LeaderKey,
+    LeaderRequest, LeaderResponse, PutRequest, RequestOp, TxnResponse,
+};
+use crate::store::Span;
+use crate::wire::{Inbound, Outbox};
+
+pub(crate) async fn campaign(caller: &Caller, request: JoinRequest) -> Result<CampaignResponse> {
+    let name = request.name.clone();
+    let head = queue::join(caller, request).await?.ok_or(Error::NotElected)?;
+    let leader = LeaderKey {
+        name,
+        key: head.key,
+        rev: head.created,
+        lease: head.lease,
+    };
+    Ok(CampaignResponse {
+        header: caller.header(head.revision),
+        leader: Some(leader),
+    })
+}
+
+/// Carries out an operation if the leader's key is still the one of its campaign.
+async fn as_leader(caller: &Caller, leader: LeaderKey, op: RequestOp) -> Result<TxnResponse> {
+    let target = CompareTarget::Create.into();
+    let is_same = Compare {
+        target,
+        create_revision: leader.rev,
+        key: leader.key,
+        ..Compare::default()
+    };
+    kv::txn(caller, queue::only_if(is_same, op)).await
+}
+
+pub(crate) async fn proclaim(caller: &Caller, request: AsLeader) -> Result<Done> {
+    let leader = request.leader.ok_or(Error::NoLeaderKey)?;
+    let put = PutRequest {
+        key: leader.key.clone(),
+        value: request.value,
+        lease: leader.lease,
+        ..PutRequest::default()
+    };
+    // A key without a lease would lead for ever.
+    let put = PutRequest {
+        ignore_lease: leader.lease == 0,
+        ..put
+    };
+    let response = as_leader(caller, leader, put.into()).await?;
+    response
+        .succeeded
+        .then_some(Done {
+            header: response.header,
+        })
+        .ok_or(Error::NotElected)
+}
+
+pub(crate) async fn resign(caller: &Caller, request: AsLeader) -> Result<Done> {
+    let leader = request.leader.ok_or(Error::NoLeaderKey)?;
+    let deletion = queue::deletion(leader.key.clone());
+    Ok(Done {
+        header: as_leader(caller, leader, deletion.into()).await?.header,
+    })
+}
+
+pub(crate) async fn leader(caller: &Caller, request: LeaderRequest) -> Result<LeaderResponse> {
+    let (revision, first) = Queue::named(&request.name).first(caller).await?;
+    Ok(LeaderResponse {
+        header: caller.header(revision),
+        kv: Some(first.ok_or(Error::NoElectedLeader)?),
+    })
+}
+
+/// Reports each new leader, and each of its proclamations.
+pub(crate) async fn observe(caller: &Caller, mut requests: Inbound, outbox: &Outbox) -> Result<()> {
+    let request: LeaderRequest = match requests.next().await {
+        Some(request) => request?.decode()?,
+        None => return Ok(()),
+    };
+    let queue = Queue::named(&request.name);
+    let (mut revision, mut leader) = queue.first(caller).await?;
+    let mut told: Option<KeyValue> = None;
+    loop {
+        if leader.is_some() && told != leader {
+            told.clone_from(&leader);
+            outbox
+                .send(LeaderResponse {
+                    header: caller.header(revision),
+                    kv: leader.clone(),
+                })
+                .await?;
+        }
+        let span = leader.map_or_else(|| queue.span(), |leader| Span::One(leader.key));
+        (revision, leader) = match caller.subscribe().until(&span, revision, Some::<Event>).await {
+            Ok(event) if !event.is_deletion() => (event.revision(), Some(event.kv)),
+            Ok(_) | Err(Error::Compacted(_)) => queue.first(caller).await?,
+            Err(error) => return Err(error),
+        };
+    }
+}

@@ -1,0 +1,188 @@
+//! Sends a transaction whose lists are decided, and builds etcd's response from the answer.
+
+use bytes::Bytes;
+use ostrakon_core::store::LIST_LENGTH_MAX;
+use ostrakon_linux::kv::{self, LeaseId, Op};
+
+use super::condition::Condition;
+use super::read::{Counting, Read};
+use super::request::{Delete, Put, Step};
+use crate::api::Caller;
+use crate::error::{Error, Result};
+use crate::proto::{DeleteResponse, Header, PutResponse, ResponseOp, TxnResponse};
+use crate::store::{Found, key_value};
+
+/// A step, with all that it depends on.
+pub(super) enum Action<'a> {
+    Read(&'a Read),
+    Put {
+        put: &'a Put,
+        value: Bytes,
+        lease: LeaseId,
+    },
+    Delete(&'a Delete),
+    /// Begins a nested transaction, whose list has so many steps.
+    Nested {
+        succeeded: bool,
+        steps: usize,
+    },
+}
+
+/// One list of a transaction, and the chosen lists of its nested transactions, in order.
+#[derive(Default)]
+pub(super) struct Plan<'a>(pub(super) Vec<Action<'a>>);
+
+impl<'a> Plan<'a> {
+    /// `None` if a step depends on what the store has.
+    pub(super) fn of_plain(steps: &'a [Step]) -> Option<Self> {
+        let action = |step: &'a Step| match step {
+            Step::Read(read) => Some(Action::Read(read)),
+            Step::Put(put) => Some(Action::Put {
+                put,
+                value: put.value.clone()?,
+                lease: put.lease?,
+            }),
+            Step::Delete(delete) => Some(Action::Delete(delete)),
+            Step::Txn(_) => None,
+        };
+        steps.iter().map(action).collect::<Option<_>>().map(Self)
+    }
+
+    pub(super) fn leases(&self) -> impl Iterator<Item = LeaseId> {
+        self.0.iter().filter_map(|action| match action {
+            Action::Put { lease, .. } => Some(*lease),
+            _ => None,
+        })
+    }
+
+    fn ops(&self) -> Result<(Vec<Op<'_>>, Counting)> {
+        for counting in [Counting::Apart, Counting::ByReading] {
+            let mut ops = Vec::with_capacity(self.0.len());
+            for action in &self.0 {
+                match action {
+                    Action::Read(read) => ops.extend(read.ops(counting)),
+                    Action::Put { put, value, lease } => ops.push(Op::Put {
+                        key: &put.key,
+                        value,
+                        lease: *lease,
+                        previous: put.previous,
+                    }),
+                    Action::Delete(delete) => ops.push(Op::Delete {
+                        keys: delete.span.keys(),
+                        previous: delete.previous,
+                    }),
+                    Action::Nested { .. } => {}
+                }
+            }
+            if ops.len() <= LIST_LENGTH_MAX {
+                return Ok((ops, counting));
+            }
+        }
+        Err(Error::TooManyOps)
+    }
+}
+
+pub(super) async fn run(
+    caller: &Caller,
+    conditions: &[Condition],
+    plans: [&Plan<'_>; 2],
+) -> Result<TxnResponse> {
+    if conditions.len() > LIST_LENGTH_MAX {
+        return Err(Error::TooManyOps);
+    }
+    let compares = Vec::from_iter(conditions.iter().map(Condition::in_store));
+    let lists = [plans[0].ops()?, plans[1].ops()?];
+    let reply = caller
+        .store()
+        .txn(&caller.account, &compares, [&lists[0].0, &lists[1].0])
+        .await?;
+    let chosen = usize::from(!reply.succeeded);
+    let (ops, counting) = &lists[chosen];
+    let has_changed = ops
+        .iter()
+        .zip(&reply.results)
+        .any(|(op, found)| !matches!(op, Op::Range(_)) && found.count > 0);
+    let mut responder = Responder {
+        actions: plans[chosen].0.iter(),
+        results: reply.results.into_iter(),
+        counting: *counting,
+        revision: reply.revision - u64::from(has_changed),
+        last_revision: reply.revision,
+    };
+    Ok(TxnResponse {
+        header: caller.header(reply.revision),
+        succeeded: reply.succeeded,
+        responses: responder.responses(usize::MAX).ok_or(kv::Error::BadAnswer)?,
+    })
+}
+
+struct Responder<'a> {
+    actions: std::slice::Iter<'a, Action<'a>>,
+    results: std::vec::IntoIter<Found>,
+    counting: Counting,
+    /// Each response has the revision that its operation has seen or made.
+    revision: u64,
+    last_revision: u64,
+}
+
+impl Responder<'_> {
+    fn responses(&mut self, steps: usize) -> Option<Vec<ResponseOp>> {
+        let mut responses = Vec::with_capacity(steps.min(self.actions.len()));
+        while responses.len() < steps
+            && let Some(action) = self.actions.next()
+        {
+            responses.push(self.response(action)?);
+        }
+        Some(responses)
+    }
+
+    fn response(&mut self, action: &Action<'_>) -> Option<ResponseOp> {
+        let mut response = ResponseOp::default();
+        match *action {
+            Action::Read(read) => {
+                let header = self.header();
+                response.response_range = Some(read.response(self.counting, &mut self.results, header)?);
+            }
+            Action::Put { .. } => {
+                let prev_kv = self.change()?.entries.pop().map(key_value);
+                response.response_put = Some(PutResponse {
+                    header: self.header(),
+                    prev_kv,
+                });
+            }
+            Action::Delete(_) => {
+                let Found { entries, count, .. } = self.change()?;
+                let prev_kvs = entries.into_iter().map(key_value).collect();
+                response.response_delete_range = Some(DeleteResponse {
+                    header: self.header(),
+                    deleted: count as i64,
+                    prev_kvs,
+                });
+            }
+            Action::Nested { succeeded, steps } => {
+                let (header, responses) = (Some(Header::default()), self.responses(steps)?);
+                response.response_txn = Some(TxnResponse {
+                    header,
+                    succeeded,
+                    responses,
+                });
+            }
+        }
+        Some(response)
+    }
+
+    fn change(&mut self) -> Option<Found> {
+        let found = self.results.next()?;
+        if found.count > 0 {
+            self.revision = self.last_revision;
+        }
+        Some(found)
+    }
+
+    fn header(&self) -> Option<Header> {
+        Some(Header {
+            revision: self.revision as i64,
+            ..Header::default()
+        })
+    }
+}

@@ -1,0 +1,172 @@
+//! Transactions that the store cannot carry out as they are.
+//!
+//! The front reads the keys on which the transaction depends, chooses the path, and sends that as
+//! one list. *Guards* assert all that the choice has relied on. If one fails, nothing has changed,
+//! and the front begins again. So the reads need not be of one revision.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use ostrakon_core::store::LIST_LENGTH_MAX;
+use ostrakon_linux::kv::{Detail, Entry, LeaseId, Op, Range, Relation};
+
+use super::condition::{Condition, Operand};
+use super::flat::{self, Action, Plan};
+use super::request::{Put, Step, Txn};
+use crate::api::{Caller, lease};
+use crate::error::{Error, Result};
+use crate::limits::Claim;
+use crate::proto::TxnResponse;
+use crate::store::Span;
+
+pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
+    let mut needed = HashMap::new();
+    note_needs(txn, &mut needed);
+    loop {
+        let (seen, _memory) = read(caller, &needed).await?;
+        let mut path = Path {
+            seen: &seen,
+            guards: Vec::new(),
+            plan: Plan::default(),
+        };
+        let followed = path.follow(txn);
+        let Path { guards, plan, .. } = path;
+        let nothing = Plan::default();
+        let then = if followed.is_ok() { &plan } else { &nothing };
+        let refusal = match (flat::run(caller, &guards, [then, &nothing]).await, followed) {
+            (Ok(response), _) if !response.succeeded => continue,
+            (Ok(mut response), Ok(())) => {
+                let outermost = response
+                    .responses
+                    .pop()
+                    .and_then(|only| only.response_txn)
+                    .unwrap_or_default();
+                return Ok(TxnResponse {
+                    header: response.header,
+                    ..outermost
+                });
+            }
+            (Ok(_), Err(refusal)) | (Err(refusal @ (Error::Compacted(_) | Error::FutureRevision)), _) => {
+                refusal
+            }
+            (Err(error), _) => return Err(error),
+        };
+        // etcd checks the puts in their order, and then the ranges.
+        for id in Vec::from_iter(plan.leases().filter(|&id| id != LeaseId::NONE)) {
+            lease::find(caller, id).await?.1.ok_or(Error::LeaseNotFound)?;
+        }
+        return Err(refusal);
+    }
+}
+
+/// Notes the keys on which any path depends, and whether their values are needed.
+fn note_needs(txn: &Txn, needed: &mut HashMap<Span, bool>) {
+    for condition in &txn.conditions {
+        *needed.entry(condition.span.clone()).or_default() |= matches!(condition.operand, Operand::Value(_));
+    }
+    for step in txn.success.iter().chain(&txn.failure) {
+        match step {
+            Step::Put(put) if put.keeps_something() => {
+                *needed.entry(Span::One(put.key.clone())).or_default() |= put.value.is_none()
+            }
+            Step::Txn(nested) => note_needs(nested, needed),
+            Step::Put(_) | Step::Read(_) | Step::Delete(_) => {}
+        }
+    }
+}
+
+type Seen<'a> = HashMap<&'a Span, Vec<Entry>>;
+
+async fn read<'a>(caller: &Caller, needed: &'a HashMap<Span, bool>) -> Result<(Seen<'a>, Vec<Claim>)> {
+    let (mut seen, mut memory) = (Seen::new(), Vec::new());
+    for part in Vec::from_iter(needed).chunks(LIST_LENGTH_MAX) {
+        let ops = Vec::from_iter(part.iter().map(|&(span, &with_values)| {
+            let detail = if with_values { Detail::Values } else { Detail::Keys };
+            Op::Range(Range {
+                detail,
+                ..Range::of(span.keys())
+            })
+        }));
+        let reply = caller.store().txn(&caller.account, &[], [&ops, &[]]).await?;
+        seen.extend(
+            part.iter()
+                .zip(reply.results)
+                .map(|(&(span, _), found)| (span, found.entries)),
+        );
+        memory.push(reply.claim);
+    }
+    Ok((seen, memory))
+}
+
+/// As in etcd, each compare sees the store as it was before the whole transaction.
+struct Path<'a> {
+    seen: &'a Seen<'a>,
+    guards: Vec<Condition>,
+    plan: Plan<'a>,
+}
+
+impl<'a> Path<'a> {
+    fn entries(&self, span: &Span) -> &'a [Entry] {
+        self.seen.get(span).map_or(&[], Vec::as_slice)
+    }
+
+    fn guard(&mut self, conditions: impl IntoIterator<Item = Condition>) {
+        for condition in conditions {
+            if !self.guards.contains(&condition) {
+                self.guards.push(condition);
+            }
+        }
+    }
+
+    /// A refusal counts only if the guards hold.
+    fn follow(&mut self, txn: &'a Txn) -> Result<()> {
+        let refutation = txn
+            .conditions
+            .iter()
+            .find_map(|condition| condition.refutation(self.entries(&condition.span)));
+        let succeeded = refutation.is_none();
+        self.guard(refutation.unwrap_or_else(|| txn.conditions.clone()));
+        let steps = if succeeded { &txn.success } else { &txn.failure };
+        self.plan.0.push(Action::Nested {
+            succeeded,
+            steps: steps.len(),
+        });
+        for step in steps {
+            match step {
+                Step::Read(read) => self.plan.0.push(Action::Read(read)),
+                Step::Put(put) => self.put(put)?,
+                Step::Delete(delete) => self.plan.0.push(Action::Delete(delete)),
+                Step::Txn(nested) => self.follow(nested)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, put: &'a Put) -> Result<()> {
+        let span = Span::One(put.key.clone());
+        let equals = |operand| Condition {
+            span: span.clone(),
+            relation: Relation::Equal,
+            operand,
+        };
+        let (value, lease) = match (&put.value, put.lease, self.entries(&span).first()) {
+            (Some(value), Some(lease), _) => (value.clone(), lease),
+            (_, _, None) => {
+                self.guard([Condition::is_empty(span)]);
+                return Err(Error::KeyNotFound);
+            }
+            (Some(value), None, Some(old)) => {
+                let has_lease = equals(Operand::Lease(old.lease));
+                let exists = (old.lease == LeaseId::NONE).then(|| Condition::exists(put.key.clone()));
+                self.guard([has_lease].into_iter().chain(exists));
+                (value.clone(), old.lease)
+            }
+            (None, lease, Some(old)) => {
+                self.guard([equals(Operand::Modified(old.modified))]);
+                (Bytes::copy_from_slice(&old.value), lease.unwrap_or(old.lease))
+            }
+        };
+        self.plan.0.push(Action::Put { put, value, lease });
+        Ok(())
+    }
+}

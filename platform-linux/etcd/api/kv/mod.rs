@@ -1,0 +1,107 @@
+//! The service `KV`. Each range, put and deletion runs as a transaction.
+//!
+//! - `request`, `condition`, `read`: a transaction that was checked.
+//! - `overlap`: etcd's rule against two changes of one key.
+//! - `flat`: what the store can carry out as it is.
+//! - `guarded`: nested transactions, and puts that keep a value or a lease.
+
+mod condition;
+mod flat;
+mod guarded;
+mod overlap;
+mod read;
+mod request;
+
+use ostrakon_linux::kv::{self, Control, LeaseId};
+use prost::Message;
+
+use super::{Caller, revision_of};
+use crate::error::{Error, Result};
+use crate::proto::{
+    AtRevision, DeleteRequest, DeleteResponse, Done, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    RequestOp, ResponseOp, TxnRequest, TxnResponse,
+};
+use crate::store::Lanes;
+use flat::Plan;
+use request::Txn;
+
+/// etcd's default. The store may allow less.
+pub(crate) const REQUEST_BYTES_MAX: usize = 1536 * 1024;
+
+pub(crate) async fn range(caller: &Caller, request: RangeRequest) -> Result<RangeResponse> {
+    let (revision, response) = alone(caller, request.into()).await?;
+    let header = caller.header(revision);
+    Ok(RangeResponse {
+        header,
+        ..response.response_range.unwrap_or_default()
+    })
+}
+
+pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<PutResponse> {
+    let (revision, response) = alone(caller, request.into()).await?;
+    let header = caller.header(revision);
+    Ok(PutResponse {
+        header,
+        ..response.response_put.unwrap_or_default()
+    })
+}
+
+pub(crate) async fn delete(caller: &Caller, request: DeleteRequest) -> Result<DeleteResponse> {
+    let (revision, response) = alone(caller, request.into()).await?;
+    let header = caller.header(revision);
+    Ok(DeleteResponse {
+        header,
+        ..response.response_delete_range.unwrap_or_default()
+    })
+}
+
+async fn alone(caller: &Caller, op: RequestOp) -> Result<(u64, ResponseOp)> {
+    let mut response = txn(
+        caller,
+        TxnRequest {
+            success: vec![op],
+            ..TxnRequest::default()
+        },
+    )
+    .await?;
+    let only = response.responses.pop().ok_or(kv::Error::BadAnswer)?;
+    Ok((revision_of(response.header.as_ref()), only))
+}
+
+pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnResponse> {
+    let is_too_large = request.encoded_len() > REQUEST_BYTES_MAX;
+    let txn = Txn::check(request)?;
+    if is_too_large {
+        return Err(Error::RequestTooLarge);
+    }
+    let (Some(success), Some(failure)) = (Plan::of_plain(&txn.success), Plan::of_plain(&txn.failure)) else {
+        return guarded::run(caller, &txn).await;
+    };
+    match flat::run(caller, &txn.conditions, [&success, &failure]).await {
+        // etcd names a missing lease first.
+        Err(Error::Compacted(_) | Error::FutureRevision)
+            if success
+                .leases()
+                .chain(failure.leases())
+                .any(|lease| lease != LeaseId::NONE) =>
+        {
+            guarded::run(caller, &txn).await
+        }
+        response => response,
+    }
+}
+
+pub(crate) async fn compact(caller: &Caller, request: AtRevision) -> Result<Done> {
+    let (newest, usage) = caller.store().usage(&caller.account).await?;
+    match u64::try_from(request.revision) {
+        // A new store counts as compacted at 1, but a new etcd does not.
+        Ok(0 | 1) if usage.oldest == 1 => Ok(caller.done(newest)),
+        Ok(revision) if revision > usage.oldest => {
+            let reply = caller
+                .store()
+                .control(&caller.account, Lanes::Ordinary, Control::Compact(revision));
+            Ok(caller.done(reply.await?.revision))
+        }
+        _ => Err(Error::Compacted(usage.oldest)),
+    }
+}

@@ -1,0 +1,55 @@
+//! etcd refuses a transaction that puts a key twice, or that puts and deletes it. The store would
+//! allow that. The two lists of one transaction exclude each other, so they may overlap.
+
+use std::collections::BTreeSet;
+
+use super::request::Step;
+use crate::error::{Error, Result};
+use crate::store::Span;
+
+#[derive(Default)]
+struct Changed<'a> {
+    put: BTreeSet<&'a [u8]>,
+    deleted: Vec<&'a Span>,
+}
+
+pub(super) fn check(steps: &[Step]) -> Result<()> {
+    match steps {
+        [] | [Step::Read(_) | Step::Put(_) | Step::Delete(_)] => Ok(()),
+        _ => changed_by(steps).map(drop),
+    }
+}
+
+/// etcd misses two overlaps, and clients may rely on that: a deletion without an end, and one in a
+/// later nested transaction than the put.
+fn changed_by(steps: &[Step]) -> Result<Changed<'_>> {
+    let mut all = Changed::default();
+    all.deleted.extend(steps.iter().filter_map(|step| match step {
+        Step::Delete(delete) if !matches!(delete.span, Span::From(_)) => Some(&delete.span),
+        _ => None,
+    }));
+    for step in steps {
+        if let Step::Txn(txn) = step {
+            let (success, failure) = (changed_by(&txn.success)?, changed_by(&txn.failure)?);
+            success
+                .put
+                .union(&failure.put)
+                .try_for_each(|key| all.add_put(key))?;
+            all.deleted
+                .extend(success.deleted.into_iter().chain(failure.deleted));
+        }
+    }
+    for step in steps {
+        if let Step::Put(put) = step {
+            all.add_put(&put.key)?;
+        }
+    }
+    Ok(all)
+}
+
+impl<'a> Changed<'a> {
+    fn add_put(&mut self, key: &'a [u8]) -> Result<()> {
+        let is_first = self.put.insert(key) && !self.deleted.iter().any(|span| span.keys().contains(key));
+        is_first.then_some(()).ok_or(Error::DuplicateKey)
+    }
+}

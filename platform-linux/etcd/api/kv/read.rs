@@ -1,0 +1,145 @@
+//! A range. The store reads in the order of the keys, and the front filters and sorts.
+
+use std::ops::RangeInclusive;
+
+use ostrakon_linux::kv::{Detail, Entry, Op, Range};
+
+use super::request::demand_key;
+use crate::error::{Error, Result};
+use crate::proto::{Header, RangeRequest, RangeResponse, SortOrder, SortTarget};
+use crate::store::{Found, Span, key_value};
+
+const ANY: RangeInclusive<i64> = i64::MIN..=i64::MAX;
+
+pub(super) struct Read {
+    span: Span,
+    revision: u64,
+    limit: Option<u64>,
+    detail: Detail,
+    order: SortOrder,
+    target: SortTarget,
+    created: RangeInclusive<i64>,
+    modified: RangeInclusive<i64>,
+}
+
+/// etcd counts all keys of a range, also those behind its limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Counting {
+    /// A second operation counts.
+    Apart,
+    /// The list has no room for more operations, so all keys are read.
+    ByReading,
+}
+
+/// 0 means no bound.
+fn bounds(min: i64, max: i64) -> RangeInclusive<i64> {
+    (if min == 0 { i64::MIN } else { min })..=(if max == 0 { i64::MAX } else { max })
+}
+
+impl Read {
+    pub(super) fn check(request: RangeRequest) -> Result<Self> {
+        demand_key(&request.key)?;
+        let unknown = |error| Error::Invalid(format!("the sorting has an {error}"));
+        Ok(Self {
+            revision: request.revision.try_into().unwrap_or(0),
+            limit: request.limit.try_into().ok().filter(|&limit| limit > 0),
+            detail: match (request.count_only, request.keys_only) {
+                (true, _) => Detail::Count,
+                (_, true) => Detail::Keys,
+                _ => Detail::Values,
+            },
+            order: request.sort_order.try_into().map_err(unknown)?,
+            target: request.sort_target.try_into().map_err(unknown)?,
+            created: bounds(request.min_create_revision, request.max_create_revision),
+            modified: bounds(request.min_mod_revision, request.max_mod_revision),
+            span: Span::new(request.key, request.range_end),
+        })
+    }
+
+    /// The number of keys from which the answer is chosen, unless that is all.
+    fn candidates(&self) -> Option<u64> {
+        let is_whole =
+            self.span.is_one() || self.detail == Detail::Count || self.created != ANY || self.modified != ANY;
+        match (self.limit.filter(|_| !is_whole)?, self.order, self.target) {
+            // Without an order, etcd sorts only the first keys.
+            (limit, SortOrder::None, _) | (limit, SortOrder::Ascend, SortTarget::Key) => Some(limit + 1),
+            _ => None,
+        }
+    }
+
+    pub(super) fn ops(&self, counting: Counting) -> impl Iterator<Item = Op<'_>> {
+        let all = Range {
+            revision: self.revision,
+            ..Range::of(self.span.keys())
+        };
+        let detail = match (self.detail, self.target) {
+            (Detail::Keys, SortTarget::Value) => Detail::Values,
+            (detail, _) => detail,
+        };
+        let limit = self.candidates().filter(|_| counting == Counting::Apart);
+        let count = limit.map(|_| Range {
+            detail: Detail::Count,
+            ..all
+        });
+        [Range {
+            limit: limit.unwrap_or(0),
+            detail,
+            ..all
+        }]
+        .into_iter()
+        .chain(count)
+        .map(Op::Range)
+    }
+
+    /// Takes one result for each of the operations.
+    pub(super) fn response(
+        &self,
+        counting: Counting,
+        results: &mut impl Iterator<Item = Found>,
+        header: Option<Header>,
+    ) -> Option<RangeResponse> {
+        let Found {
+            mut entries,
+            mut count,
+            ..
+        } = results.next()?;
+        if let Some(candidates) = self.candidates() {
+            entries.truncate(candidates as usize);
+            if counting == Counting::Apart {
+                count = results.next()?.count;
+            }
+        }
+        entries.retain(|entry| {
+            self.created.contains(&(entry.created as i64)) && self.modified.contains(&(entry.modified as i64))
+        });
+        self.sort(&mut entries);
+        let limit = self.limit.map_or(usize::MAX, |limit| limit as usize);
+        let more = entries.len() > limit;
+        entries.truncate(limit);
+        if self.detail == Detail::Keys {
+            entries.iter_mut().for_each(|entry| entry.value = Vec::new());
+        }
+        Some(RangeResponse {
+            header,
+            kvs: entries.into_iter().map(key_value).collect(),
+            more,
+            count: count as i64,
+        })
+    }
+
+    /// Equal ones stay in the order of their keys.
+    fn sort(&self, entries: &mut [Entry]) {
+        let ascending = |one: &Entry, other: &Entry| match self.target {
+            SortTarget::Key => one.key.cmp(&other.key),
+            SortTarget::Version => one.version.cmp(&other.version),
+            SortTarget::Create => one.created.cmp(&other.created),
+            SortTarget::Mod => one.modified.cmp(&other.modified),
+            SortTarget::Value => one.value.cmp(&other.value),
+        };
+        match (self.order, self.target) {
+            (SortOrder::Descend, _) => entries.sort_by(|one, other| ascending(other, one)),
+            (_, SortTarget::Key) => {}
+            _ => entries.sort_by(ascending),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The service `Lease`.
+
+use std::sync::atomic::Ordering;
+
+use futures_util::StreamExt;
+use futures_util::future::try_join_all;
+use ostrakon_linux::entropy;
+use ostrakon_linux::kv::{self, Control, Extension, Lease, LeaseId};
+
+use super::Caller;
+use crate::error::{Error, Result};
+use crate::limits::Resource;
+use crate::proto::{
+    Done, Empty, GrantRequest, LeaseName, LeaseResponse, LeasesResponse, TimeToLiveRequest,
+    TimeToLiveResponse,
+};
+use crate::store::{Lanes, lease_id};
+use crate::wire::{Inbound, Incoming, Outbox};
+
+const TTL_MIN_SECONDS: i64 = 1;
+const TTL_MAX_SECONDS: i64 = 9_000_000_000;
+
+/// The keep-alives of one stream that share a write of the log.
+const RENEWALS_AT_ONCE: usize = 16;
+
+/// The store would choose small ids, which clients like to choose too. So each front counts on
+/// from a random one between 2^61 and 2^62.
+pub(super) fn first_id() -> u64 {
+    u64::from_ne_bytes(entropy::bytes()) >> 3 | 1 << 61
+}
+
+fn seconds(time_ms: u64) -> i64 {
+    (time_ms / 1000) as i64
+}
+
+/// A lease that another command has granted may be shorter than a second. 0 would say that it has ended.
+fn granted_seconds(lease: &Lease) -> i64 {
+    seconds(lease.time_ms).max(TTL_MIN_SECONDS)
+}
+
+pub(crate) async fn grant(caller: &Caller, request: GrantRequest) -> Result<LeaseResponse> {
+    if request.ttl > TTL_MAX_SECONDS {
+        return Err(Error::TtlTooLarge);
+    }
+    let ttl = request.ttl.max(TTL_MIN_SECONDS);
+    loop {
+        let id = match request.id {
+            0 => LeaseId(caller.front.next_lease.fetch_add(1, Ordering::Relaxed)),
+            id => lease_id::chosen(id)?,
+        };
+        let grant = Extension::Grant {
+            id,
+            time_ms: ttl as u64 * 1000,
+        };
+        let reply = caller.store().extension(&caller.account, grant).await?;
+        if reply.succeeded {
+            return Ok(LeaseResponse {
+                header: caller.header(reply.revision),
+                id: lease_id::in_etcd(id),
+                ttl,
+            });
+        } else if request.id != 0 {
+            return Err(Error::LeaseExists);
+        }
+    }
+}
+
+pub(crate) async fn revoke(caller: &Caller, request: LeaseName) -> Result<Done> {
+    let revoke = Control::Revoke(lease_id::in_store(request.id));
+    Ok(caller.done(
+        caller
+            .store()
+            .control(&caller.account, Lanes::Ordinary, revoke)
+            .await?
+            .revision,
+    ))
+}
+
+pub(crate) async fn keep_alive(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
+    let mut requests = requests.ready_chunks(RENEWALS_AT_ONCE);
+    while let Some(batch) = requests.next().await {
+        // No lane is held while the client is slow to read.
+        for response in try_join_all(batch.into_iter().map(|request| renew(caller, request))).await? {
+            outbox.send(response).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn renew(caller: &Caller, request: Result<Incoming>) -> Result<LeaseResponse> {
+    let LeaseName { id } = request?.decode()?;
+    let keep_alive = Control::KeepAlive(lease_id::in_store(id));
+    let (revision, ttl) = match caller
+        .store()
+        .control(&caller.account, Lanes::Urgent, keep_alive)
+        .await
+    {
+        Ok(reply) => (
+            reply.revision,
+            granted_seconds(reply.leases.first().ok_or(kv::Error::BadAnswer)?),
+        ),
+        Err(Error::LeaseNotFound) => (caller.store().known_revision(), 0),
+        Err(error) => return Err(error),
+    };
+    Ok(LeaseResponse {
+        header: caller.header(revision),
+        id,
+        ttl,
+    })
+}
+
+/// The revision, and the lease if it lives.
+pub(super) async fn find(caller: &Caller, id: LeaseId) -> Result<(u64, Option<Lease>)> {
+    let from_there = Control::Leases(LeaseId(id.0.saturating_sub(1)));
+    let reply = caller
+        .store()
+        .control(&caller.account, Lanes::Ordinary, from_there)
+        .await?;
+    Ok((
+        reply.revision,
+        reply.leases.into_iter().find(|lease| lease.id == id),
+    ))
+}
+
+pub(crate) async fn time_to_live(caller: &Caller, request: TimeToLiveRequest) -> Result<TimeToLiveResponse> {
+    let (revision, found) = find(caller, lease_id::in_store(request.id)).await?;
+    let ended = TimeToLiveResponse {
+        header: caller.header(revision),
+        id: request.id,
+        ttl: -1,
+        ..TimeToLiveResponse::default()
+    };
+    let Some(lease) = found else { return Ok(ended) };
+    let (mut keys, mut has_more) = (Vec::<bytes::Bytes>::new(), request.keys);
+    let mut memory = caller.account.open(Resource::AnswerBytes);
+    while has_more {
+        let next = Extension::KeysOf {
+            lease: lease.id,
+            above: keys.last().map_or(&[], |key| key),
+        };
+        let reply = match caller.store().extension(&caller.account, next).await {
+            Err(Error::LeaseNotFound) => return Ok(ended),
+            reply => reply?,
+        };
+        has_more = reply.has_more();
+        for entry in reply.results.into_iter().flat_map(|found| found.entries) {
+            memory.grow(size_of::<bytes::Bytes>() + entry.key.len())?;
+            keys.push(entry.key.into());
+        }
+    }
+    Ok(TimeToLiveResponse {
+        ttl: seconds(lease.left_ms),
+        granted_ttl: granted_seconds(&lease),
+        keys,
+        ..ended
+    })
+}
+
+/// As in etcd, the lease that ends first comes first.
+pub(crate) async fn leases(caller: &Caller, _: Empty) -> Result<LeasesResponse> {
+    let (mut all, mut memory) = (Vec::<Lease>::new(), caller.account.open(Resource::AnswerBytes));
+    let revision = loop {
+        let next = Control::Leases(all.last().map_or(LeaseId::NONE, |last| last.id));
+        let reply = caller
+            .store()
+            .control(&caller.account, Lanes::Ordinary, next)
+            .await?;
+        memory.grow(size_of_val(&reply.leases[..]))?;
+        all.extend(&reply.leases);
+        if !reply.has_more() {
+            break reply.revision;
+        }
+    };
+    all.sort_by_key(|lease| lease.left_ms);
+    let leases = Vec::from_iter(all.iter().map(|lease| LeaseName {
+        id: lease_id::in_etcd(lease.id),
+    }));
+    Ok(LeasesResponse {
+        header: caller.header(revision),
+        leases,
+    })
+}

@@ -1,0 +1,183 @@
+//! The services `Cluster` and `Maintenance`, and the health of the store.
+//!
+//! Hosts have no list of members. So each front shows itself as the only member, which leads while
+//! any host does.
+
+use std::time::Duration;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_linux::cli::front::Url;
+use ostrakon_linux::kv::{Keys, Op, Part, Range, Request, Usage};
+
+use super::{Caller, VERSION};
+use crate::error::{Error, Result};
+use crate::proto::{
+    Alarm, AlarmAction, AlarmRequest, AlarmResponse, AlarmType, AtRevision, Done, Empty, HashResponse,
+    HealthResponse, Member, MembersResponse, Serving, StatusResponse,
+};
+use crate::store::Lanes;
+
+/// A status or a check of health waits this long for a leader.
+const HEALTH_TIME: Duration = Duration::from_secs(3);
+
+/// The store keeps this much room for the smallest put.
+const PUT_ROOM_BYTES: u64 = 2 * BLOCK_BYTES as u64;
+
+/// Why clients cannot use the store fully.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Ailment {
+    NoLeader,
+    /// An alarm ends with its cause.
+    Alarm(AlarmType),
+}
+
+async fn alarm_now(caller: &Caller) -> Result<Option<AlarmType>> {
+    let is_full = |usage: Usage| usage.used_bytes + PUT_ROOM_BYTES > usage.used_bytes_max;
+    match caller.store().usage(&caller.account).await {
+        Ok((_, usage)) => Ok(is_full(usage).then_some(AlarmType::NoSpace)),
+        Err(Error::Corrupt) => Ok(Some(AlarmType::Corrupt)),
+        Err(error) => Err(error),
+    }
+}
+
+/// Asks the leader, for a short time.
+pub(crate) async fn ailment(caller: &Caller) -> Option<Ailment> {
+    if caller.store().link.is_leaderless() {
+        return Some(Ailment::NoLeader);
+    }
+    match tokio::time::timeout(HEALTH_TIME, alarm_now(caller)).await {
+        Ok(Ok(alarm)) => alarm.map(Ailment::Alarm),
+        Ok(Err(_)) | Err(_) => Some(Ailment::NoLeader),
+    }
+}
+
+pub(crate) async fn members(caller: &Caller, _: Empty) -> Result<MembersResponse> {
+    let settings = &caller.front.settings;
+    let urls = match &settings.advertise_client_urls[..] {
+        [] => &settings.listen_client_urls,
+        advertised => advertised,
+    };
+    let reachable = |url: &Url| {
+        let mut url = url.clone();
+        if url.addr().is_some_and(|addr| addr.ip().is_unspecified()) {
+            url.host = caller.reached.to_canonical().to_string();
+        }
+        url.to_string()
+    };
+    let member = Member {
+        id: caller.front.member_id,
+        name: caller.front.name.clone(),
+        client_urls: urls.iter().map(reachable).collect(),
+    };
+    Ok(MembersResponse {
+        header: caller.header(0),
+        members: vec![member],
+    })
+}
+
+pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> {
+    let (ailment, store, member_id) = (ailment(caller).await, caller.store(), caller.front.member_id);
+    let error = |ailment| match ailment {
+        Ailment::NoLeader => Error::NoLeader.status().message().to_owned(),
+        Ailment::Alarm(alarm) => format!("memberID:{member_id} alarm:{} ", AlarmType::NAMES[alarm as usize]),
+    };
+    let (used, quota) = store
+        .known_usage()
+        .map_or((0, 0), |usage| (usage.used_bytes, usage.used_bytes_max));
+    let revision = store.known_revision();
+    Ok(StatusResponse {
+        header: caller.header(revision),
+        version: VERSION.to_owned(),
+        db_size: used as i64,
+        db_size_in_use: used as i64,
+        db_size_quota: quota as i64,
+        leader: if ailment == Some(Ailment::NoLeader) {
+            0
+        } else {
+            member_id
+        },
+        raft_index: revision,
+        raft_applied_index: revision,
+        raft_term: store.link.term(),
+        errors: ailment.into_iter().map(error).collect(),
+    })
+}
+
+pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<AlarmResponse> {
+    let found = match AlarmAction::try_from(request.action) {
+        Ok(AlarmAction::Get) => alarm_now(caller).await?,
+        Ok(AlarmAction::Deactivate) => None,
+        _ => {
+            return Err(Error::Unimplemented(
+                "an alarm cannot be set by hand. Stop the clients instead",
+            ));
+        }
+    };
+    let is_asked = |&alarm: &AlarmType| [AlarmType::None.into(), i32::from(alarm)].contains(&request.alarm);
+    let alarms = found.filter(is_asked).map(|alarm| Alarm {
+        member_id: caller.front.member_id,
+        alarm: alarm.into(),
+    });
+    Ok(AlarmResponse {
+        header: caller.header(caller.store().known_revision()),
+        alarms: Vec::from_iter(alarms),
+    })
+}
+
+/// The store uses freed pages again, so there is nothing to do.
+pub(crate) async fn defragment(caller: &Caller, _: Empty) -> Result<Done> {
+    Ok(caller.done(caller.store().known_revision()))
+}
+
+/// A checksum of the keys at one revision. It is the same on each front, but is not etcd's.
+pub(crate) async fn hash(caller: &Caller, request: AtRevision) -> Result<HashResponse> {
+    let (store, revision) = (caller.store(), request.revision.try_into().unwrap_or(0));
+    let (newest, usage) = store.usage(&caller.account).await?;
+    let all = [Op::Range(Range {
+        revision,
+        ..Range::of(Keys::From(b""))
+    })];
+    let mut asked = store
+        .begin(&caller.account, Lanes::Ordinary, |store| {
+            store.send(&Request::of(&all))
+        })
+        .await;
+    let (mut hash, mut newest) = (0, newest);
+    while let Some(part) = asked.next().await {
+        match part? {
+            Part::Outcome { revision, .. } => newest = revision,
+            Part::Entry(_, entry) => {
+                let numbers = [
+                    entry.key.len() as u64,
+                    entry.created,
+                    entry.modified,
+                    entry.version,
+                    entry.lease.0,
+                ];
+                let numbers = numbers.map(u64::to_le_bytes);
+                hash = [numbers.as_flattened(), &entry.key, &entry.value]
+                    .into_iter()
+                    .fold(hash, crc32c::crc32c_append);
+            }
+            _ => {}
+        }
+    }
+    let compact_revision = if usage.oldest > 1 { usage.oldest as i64 } else { -1 };
+    Ok(HashResponse {
+        header: caller.header(newest),
+        hash,
+        compact_revision,
+    })
+}
+
+/// The response has no field, which says that there are no users.
+pub(crate) async fn auth_status(caller: &Caller, _: Empty) -> Result<Done> {
+    Ok(caller.done(caller.store().known_revision()))
+}
+
+/// gRPC's own check. As in etcd, it only shows that the front answers.
+pub(crate) async fn serving(_: &Caller, _: Empty) -> Result<HealthResponse> {
+    Ok(HealthResponse {
+        status: Serving::Yes.into(),
+    })
+}

@@ -1,0 +1,93 @@
+//! The calls of etcd v3, one file or folder for each service. None of them knows the transport.
+
+pub(crate) mod election;
+pub(crate) mod kv;
+pub(crate) mod lease;
+pub(crate) mod lock;
+pub(crate) mod maintenance;
+mod queue;
+pub(crate) mod watch;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use ostrakon_linux::cli::front::{Settings, Target, number_of};
+
+use crate::limits::{Account, Ledger};
+use crate::proto::{Done, Header};
+use crate::store::{Link, Store};
+use crate::watch::{Feed, Subscription};
+
+/// The version of etcd whose answers the front gives. Clients choose their features by it.
+pub(crate) const VERSION: &str = "3.5.33";
+pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
+
+/// What all connections share.
+pub(crate) struct Front {
+    pub(crate) settings: Settings,
+    pub(crate) store: Arc<Store>,
+    pub(crate) ledger: Arc<Ledger>,
+    feed: Arc<Feed>,
+    name: String,
+    cluster_id: u64,
+    member_id: u64,
+    next_lease: AtomicU64,
+}
+
+/// One connection of a client.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) front: Arc<Front>,
+    pub(crate) account: Arc<Account>,
+    /// The address by which the client has reached this host.
+    pub(crate) reached: IpAddr,
+}
+
+impl Front {
+    pub(crate) fn new(settings: Settings, target: &Target, link: Link) -> Self {
+        let (store, ledger) = (Arc::new(Store::new(link)), Arc::<Ledger>::default());
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = settings.name.clone().unwrap_or_else(|| host.clone());
+        let urls = String::from_iter(settings.listen_client_urls.iter().map(ToString::to_string));
+        Self {
+            feed: Feed::new(Arc::clone(&store), Account::new(Arc::clone(&ledger))),
+            cluster_id: target.number,
+            member_id: number_of(format!("{} {host} {name} {urls}", target.number).as_bytes()),
+            next_lease: AtomicU64::new(lease::first_id()),
+            name,
+            settings,
+            store,
+            ledger,
+        }
+    }
+}
+
+impl Caller {
+    pub(crate) fn store(&self) -> &Store {
+        &self.front.store
+    }
+
+    fn subscribe(&self) -> Subscription {
+        Subscription::new(Arc::clone(&self.front.feed), Arc::clone(&self.account))
+    }
+
+    fn header(&self, revision: u64) -> Option<Header> {
+        Some(Header {
+            cluster_id: self.front.cluster_id,
+            member_id: self.front.member_id,
+            revision: revision as i64,
+            raft_term: self.store().link.term(),
+        })
+    }
+
+    fn done(&self, revision: u64) -> Done {
+        Done {
+            header: self.header(revision),
+        }
+    }
+}
+
+fn revision_of(header: Option<&Header>) -> u64 {
+    header.map_or(0, |header| header.revision as u64)
+}

@@ -1,0 +1,196 @@
+//! The queue behind a lock or an election, with the keys of etcd's own client library. Each member
+//! has the key `NAME/LEASE`, and the oldest key is first.
+
+use bytes::Bytes;
+
+use super::{Caller, kv, lease, revision_of};
+use crate::error::{Error, Result};
+use crate::limits::Resource;
+use crate::proto::{
+    Compare, CompareTarget, DeleteRequest, GrantRequest, JoinRequest, KeyValue, PutRequest, RangeRequest,
+    RequestOp, SortOrder, SortTarget, TxnRequest,
+};
+use crate::store::{Span, above_prefix};
+
+/// The lease of a client that names none. Nobody keeps it alive.
+const DEFAULT_TTL_SECONDS: i64 = 60;
+
+pub(super) struct Queue {
+    prefix: Bytes,
+    end: Bytes,
+}
+
+/// A member that is first.
+pub(super) struct Head {
+    pub(super) key: Bytes,
+    pub(super) lease: i64,
+    pub(super) created: i64,
+    /// A revision at which it was first.
+    pub(super) revision: u64,
+}
+
+/// The key of a member. If the call ends while the member waits, the key is deleted.
+struct Place {
+    caller: Caller,
+    key: Bytes,
+    created: i64,
+    modified: i64,
+    is_waiting: bool,
+}
+
+impl Queue {
+    pub(super) fn named(name: &[u8]) -> Self {
+        let prefix = Bytes::from([name, b"/"].concat());
+        Self {
+            end: above_prefix(&prefix).unwrap_or_default(),
+            prefix,
+        }
+    }
+
+    pub(super) fn span(&self) -> Span {
+        Span::new(self.prefix.clone(), self.end.clone())
+    }
+
+    fn one(&self, order: SortOrder) -> RangeRequest {
+        RangeRequest {
+            key: self.prefix.clone(),
+            range_end: self.end.clone(),
+            limit: 1,
+            sort_order: order.into(),
+            sort_target: SortTarget::Create.into(),
+            ..RangeRequest::default()
+        }
+    }
+
+    /// The revision, and the first member.
+    pub(super) async fn first(&self, caller: &Caller) -> Result<(u64, Option<KeyValue>)> {
+        let mut found = kv::range(caller, self.one(SortOrder::Ascend)).await?;
+        Ok((revision_of(found.header.as_ref()), found.kvs.pop()))
+    }
+}
+
+/// Joins a queue, and waits until the member is first. `None` if its key is deleted meanwhile.
+pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option<Head>> {
+    let queue = Queue::named(&request.name);
+    let lease = match request.lease {
+        0 => {
+            lease::grant(
+                caller,
+                GrantRequest {
+                    ttl: DEFAULT_TTL_SECONDS,
+                    id: 0,
+                },
+            )
+            .await?
+            .id
+        }
+        id => id,
+    };
+    let sign = if lease < 0 { "-" } else { "" };
+    let key = [
+        &queue.prefix,
+        format!("{sign}{:x}", lease.unsigned_abs()).as_bytes(),
+    ]
+    .concat();
+    let put = PutRequest {
+        key: key.into(),
+        value: request.value,
+        lease,
+        prev_kv: true,
+        ..PutRequest::default()
+    };
+    let mut place = Place::take(caller, put).await?;
+    loop {
+        // The member itself, or the one that it waits for.
+        let before = RangeRequest {
+            max_create_revision: place.created,
+            keys_only: true,
+            limit: 2,
+            ..queue.one(SortOrder::Descend)
+        };
+        let found = kv::range(caller, before).await?;
+        let revision = revision_of(found.header.as_ref());
+        let Some(ahead) = found.kvs.iter().find(|kv| kv.create_revision < place.created) else {
+            place.is_waiting = false;
+            let head = Head {
+                key: place.key.clone(),
+                lease,
+                created: place.created,
+                revision,
+            };
+            return Ok(found.kvs.iter().any(|kv| kv.key == place.key).then_some(head));
+        };
+        place.is_waiting = true;
+        let ahead = Span::One(ahead.key.clone());
+        match caller
+            .subscribe()
+            .until(&ahead, revision, |event| event.is_deletion().then_some(()))
+            .await
+        {
+            Ok(()) | Err(Error::Compacted(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+impl Place {
+    /// The key is put even if it exists. So a call that was cancelled cannot delete the key of the
+    /// client's next call.
+    async fn take(caller: &Caller, put: PutRequest) -> Result<Self> {
+        let (caller, claim) = (caller.clone(), caller.account.claim(Resource::Requests, 1)?);
+        // A task of its own learns the outcome even if the call is cancelled.
+        let taken = tokio::spawn(async move {
+            let (key, _claim) = (put.key.clone(), claim);
+            let response = kv::put(&caller, put).await?;
+            let modified = revision_of(response.header.as_ref()) as i64;
+            let created = response
+                .prev_kv
+                .map_or(modified, |earlier| earlier.create_revision);
+            // A member that was there before may hold the lock.
+            Ok(Self {
+                caller,
+                key,
+                created,
+                modified,
+                is_waiting: created == modified,
+            })
+        });
+        taken.await.unwrap_or(Err(Error::Stopped))
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        if self.is_waiting {
+            let is_unchanged = Compare {
+                target: CompareTarget::Mod.into(),
+                mod_revision: self.modified,
+                key: self.key.clone(),
+                ..Compare::default()
+            };
+            let (caller, leave) = (
+                self.caller.clone(),
+                only_if(is_unchanged, deletion(self.key.clone()).into()),
+            );
+            let mut claim = caller.account.open(Resource::Requests);
+            claim.overdraw(1);
+            // If this fails, the key ends with its lease.
+            tokio::spawn(async move { drop((kv::txn(&caller, leave).await, claim)) });
+        }
+    }
+}
+
+pub(super) fn deletion(key: Bytes) -> DeleteRequest {
+    DeleteRequest {
+        key,
+        ..DeleteRequest::default()
+    }
+}
+
+pub(super) fn only_if(compare: Compare, op: RequestOp) -> TxnRequest {
+    TxnRequest {
+        compare: vec![compare],
+        success: vec![op],
+        failure: Vec::new(),
+    }
+}

@@ -1,0 +1,277 @@
+//! The service `Watch`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use prost::Message;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::Caller;
+use crate::error::{Error, Result};
+use crate::proto::{Event, Filter, WatchCreate, WatchRequest, WatchResponse};
+use crate::store::{NO_END, Span};
+use crate::watch::{BatchSize, Subscription, WatchId};
+use crate::wire::{Inbound, Outbox};
+
+/// The id of a watch that was refused, and of a progress that concerns all watches.
+const NO_ID: WatchId = -1;
+
+/// A watch that begins in the past gets many revisions in one response, as from etcd.
+const BACKLOG: BatchSize = BatchSize {
+    bytes: 16 << 20,
+    ..BatchSize::USUAL
+};
+
+/// A fragment is longer only if it has a single event.
+const FRAGMENT_BYTES_MAX: usize = 1 << 20;
+
+struct Watch {
+    from: u64,
+    /// The revision of the store when the watch was created, while it has not read so far.
+    backlog_through: Option<u64>,
+    filters: Vec<Filter>,
+    fragments: bool,
+    wants_progress: bool,
+    /// No event was sent in this interval of progress.
+    is_quiet: bool,
+}
+
+struct Stream<'a> {
+    caller: &'a Caller,
+    outbox: &'a Outbox,
+    subscription: Subscription,
+    watches: BTreeMap<WatchId, Watch>,
+    next_id: WatchId,
+    owes_progress: bool,
+}
+
+/// Goes on after the client's last request, until the stream is dropped.
+pub(crate) async fn watch(caller: &Caller, mut requests: Inbound, outbox: &Outbox) -> Result<()> {
+    let interval = caller.front.settings.watch_progress_notify_interval;
+    let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut stream = Stream {
+        caller,
+        outbox,
+        subscription: caller.subscribe(),
+        watches: BTreeMap::new(),
+        next_id: 0,
+        owes_progress: false,
+    };
+    let mut has_requests = true;
+    loop {
+        tokio::select! {
+            request = requests.next(), if has_requests => match request {
+                Some(request) => stream.obey(request?.decode()?).await?,
+                None => has_requests = false,
+            },
+            () = stream.subscription.news() => {}
+            _ = ticks.tick() => stream.tell_quiet_watches().await?,
+        }
+        stream.deliver().await?;
+    }
+}
+
+impl Stream<'_> {
+    fn response(&self, watch_id: WatchId, revision: u64) -> WatchResponse {
+        WatchResponse {
+            header: self.caller.header(revision),
+            watch_id,
+            ..WatchResponse::default()
+        }
+    }
+
+    async fn obey(&mut self, request: WatchRequest) -> Result<()> {
+        if let Some(create) = request.create_request {
+            self.create(create).await?;
+        } else if let Some(cancel) = request.cancel_request {
+            self.cancel(cancel.watch_id, 0).await?;
+        } else if request.progress_request.is_some() && !self.watches.is_empty() {
+            // The progress must cover each write that was answered before, on any host.
+            let (revision, _) = self.caller.store().usage(&self.caller.account).await?;
+            self.subscription.reach(revision).await;
+            self.owes_progress = true;
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, request: WatchCreate) -> Result<()> {
+        let (revision, usage) = self.caller.store().usage(&self.caller.account).await?;
+        let (id, from) = match self.add(request, revision) {
+            Ok(added) => added,
+            Err(cancel_reason) => {
+                let refusal = WatchResponse {
+                    created: true,
+                    canceled: true,
+                    cancel_reason,
+                    ..self.response(NO_ID, revision)
+                };
+                return self.outbox.send(refusal).await;
+            }
+        };
+        self.outbox
+            .send(WatchResponse {
+                created: true,
+                ..self.response(id, revision)
+            })
+            .await?;
+        // The ring may still have revisions that were compacted.
+        if from < usage.oldest {
+            return self.cancel(id, usage.oldest).await;
+        } else if from <= revision {
+            self.subscription.reach(revision).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the id and the first revision, or etcd's reason to refuse the watch.
+    fn add(&mut self, request: WatchCreate, revision: u64) -> Result<(WatchId, u64), String> {
+        let reason = |error: Error| error.status().message().to_owned();
+        let key = if request.key.is_empty() {
+            Bytes::from_static(&[0])
+        } else {
+            request.key
+        };
+        let from = match u64::try_from(request.start_revision) {
+            Ok(0) => revision + 1,
+            Ok(from) => from,
+            Err(_) => return Err(reason(Error::Compacted(0))),
+        };
+        if !request.range_end.is_empty() && request.range_end != NO_END && key >= request.range_end {
+            return Err("mvcc: watcher range is empty".to_owned());
+        }
+        let id = match request.watch_id {
+            0 => self.unused_id(),
+            id if self.watches.contains_key(&id) => {
+                return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
+            }
+            id => id,
+        };
+        let span = Span::new(key, request.range_end);
+        self.subscription
+            .add(id, &span, from, request.prev_kv, revision)
+            .map_err(reason)?;
+        let is_asked = |&filter: &Filter| request.filters.contains(&filter.into());
+        let watch = Watch {
+            from,
+            backlog_through: (from <= revision).then_some(revision),
+            filters: [Filter::NoPut, Filter::NoDelete]
+                .into_iter()
+                .filter(is_asked)
+                .collect(),
+            fragments: request.fragment,
+            wants_progress: request.progress_notify,
+            is_quiet: true,
+        };
+        self.watches.insert(id, watch);
+        Ok((id, from))
+    }
+
+    fn unused_id(&mut self) -> WatchId {
+        while self.watches.contains_key(&self.next_id) {
+            self.next_id += 1;
+        }
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
+    /// `oldest` is 0, unless the watch needs a revision that was compacted.
+    async fn cancel(&mut self, id: WatchId, oldest: u64) -> Result<()> {
+        if self.watches.remove(&id).is_none() {
+            return Ok(());
+        }
+        self.subscription.remove(id);
+        let response = self.response(id, self.caller.store().known_revision());
+        self.outbox
+            .send(WatchResponse {
+                canceled: true,
+                compact_revision: oldest as i64,
+                ..response
+            })
+            .await
+    }
+
+    /// Gives one batch to each watch that is behind. No watch passes the horizon, because a client
+    /// goes on from the revision of a progress, and would get later events twice.
+    async fn deliver(&mut self) -> Result<()> {
+        let horizon = self.subscription.horizon();
+        for id in self.subscription.behind(horizon) {
+            match self.deliver_batch(id, horizon).await {
+                Err(Error::Compacted(oldest)) => self.cancel(id, oldest).await?,
+                delivered => delivered?,
+            }
+        }
+        self.owes_progress &= !self.watches.is_empty();
+        if self.owes_progress && self.subscription.behind(horizon).is_empty() {
+            self.owes_progress = false;
+            self.outbox.send(self.response(NO_ID, horizon)).await?;
+        }
+        Ok(())
+    }
+
+    async fn deliver_batch(&mut self, id: WatchId, horizon: u64) -> Result<()> {
+        let watch = self
+            .watches
+            .get_mut(&id)
+            .expect("only a watch that exists is behind");
+        let (is_backlog, fragments) = (watch.backlog_through.is_some(), watch.fragments);
+        let mut batch = self
+            .subscription
+            .read(id, horizon, if is_backlog { BACKLOG } else { BatchSize::USUAL })
+            .await?;
+        let filter_of = |event: &Event| {
+            if event.is_deletion() {
+                Filter::NoDelete
+            } else {
+                Filter::NoPut
+            }
+        };
+        batch
+            .events
+            .retain(|event| !watch.filters.contains(&filter_of(event)));
+        watch
+            .backlog_through
+            .take_if(|&mut revision| revision <= batch.through);
+        watch.is_quiet &= batch.events.is_empty();
+        let mut events = batch.events.into_iter().peekable();
+        while let Some(first) = events.peek() {
+            let revision = if is_backlog {
+                batch.through
+            } else {
+                first.revision()
+            };
+            let (mut response, mut bytes) = (self.response(id, revision), 0);
+            while let Some(event) = events.next_if(|event| event.revision() <= revision) {
+                let length = event.encoded_len();
+                if fragments && bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
+                    let full = std::mem::replace(&mut response, self.response(id, revision));
+                    self.outbox
+                        .send(WatchResponse {
+                            fragment: true,
+                            ..full
+                        })
+                        .await?;
+                    bytes = 0;
+                }
+                bytes += length;
+                response.events.push(event);
+            }
+            self.outbox.send(response).await?;
+        }
+        Ok(())
+    }
+
+    async fn tell_quiet_watches(&mut self) -> Result<()> {
+        let horizon = self.subscription.horizon();
+        let mut quiet = Vec::new();
+        for (&id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress) {
+            let is_level = watch.from <= horizon + 1 && !self.subscription.is_behind(id, horizon);
+            quiet.extend((std::mem::replace(&mut watch.is_quiet, true) && is_level).then_some(id));
+        }
+        for id in quiet {
+            self.outbox.send(self.response(id, horizon)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,206 @@
+//! Reads the keys and leases of a running etcd, and prints them for `ostrakon kv import`.
+
+use std::io::{BufWriter, Write};
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use ostrakon_linux::cli::front::{Copied, Source, Url};
+use ostrakon_linux::untrusted::printable;
+use tokio::net::TcpStream;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tonic::{Code, Status, Streaming};
+
+use crate::http::{Transport, Undecoded};
+use crate::proto::json::Message;
+use crate::proto::{
+    Empty, LeasesResponse, RangeRequest, RangeResponse, TimeToLiveRequest, TimeToLiveResponse,
+};
+use crate::store::{NO_END, lease_id};
+use crate::tls;
+use crate::wire::Wire;
+
+const CONNECT_TIME: Duration = Duration::from_secs(10);
+const CALL_TIME: Duration = Duration::from_secs(30);
+
+/// etcd counts the rest of the keys for each page, so pages grow while they are short.
+const FIRST_PAGE_KEYS: i64 = 64;
+const PAGE_KEYS_MAX: i64 = 16_384;
+const PAGE_BYTES: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
+struct Etcd {
+    url: Url,
+    calls: SendRequest<Full<Bytes>>,
+}
+
+pub(crate) async fn run(source: &Source, url: &Url) -> Result<(), String> {
+    let connected = tokio::time::timeout(CONNECT_TIME, Etcd::connect(source, url)).await;
+    let mut etcd = connected.map_err(|_| format!("{url} has not answered within {CONNECT_TIME:?}"))??;
+    let mut out = BufWriter::new(std::io::stdout().lock());
+    let mut print = |line: Copied| {
+        let written = serde_json::to_writer(&mut out, &line)
+            .map_err(Into::into)
+            .and_then(|()| out.write_all(b"\n"));
+        written.map_err(|error| Status::aborted(error.to_string()))
+    };
+    let copied = async {
+        let revision = etcd.keys(&mut print).await?;
+        let newest = etcd.leases(&mut print).await?;
+        print(Copied::End { revision, newest })
+    };
+    copied.await.map_err(|status| {
+        format!(
+            "cannot read {url}: {}{}",
+            printable(status.message()),
+            remedy(&status, source)
+        )
+    })?;
+    out.flush().map_err(|error| error.to_string())
+}
+
+fn remedy(status: &Status, source: &Source) -> &'static str {
+    match status.code() {
+        Code::OutOfRange => ". A client has compacted etcd during the copy: stop its clients, and copy again",
+        _ if status.message().contains("user name") || status.code() == Code::PermissionDenied => {
+            ". Show a certificate with the name of the user root, or run `etcdctl auth disable`"
+        }
+        Code::Aborted if source.cacert.is_none() => ". Is this the client port of etcd? Does it need https?",
+        Code::Aborted if source.cert.is_none() => ". Does this etcd need --cert and --key?",
+        _ => "",
+    }
+}
+
+fn broken(error: &(dyn std::error::Error + 'static)) -> Status {
+    Status::aborted(tls::explain(
+        std::iter::successors(Some(error), |error| error.source())
+            .last()
+            .unwrap_or(error),
+    ))
+}
+
+fn in_store(id: i64) -> Result<u64, Status> {
+    lease_id::chosen(id).map(|id| id.0).map_err(|_| {
+        Status::invalid_argument(format!(
+            "the store cannot keep the id of the lease {id:x}. Revoke it, and copy again"
+        ))
+    })
+}
+
+impl Etcd {
+    async fn connect(source: &Source, url: &Url) -> Result<Self, String> {
+        let failed = |error: &(dyn std::error::Error + 'static)| {
+            format!("cannot connect to {url}: {}", tls::explain(error))
+        };
+        let tls = tls::connector(source)?;
+        let socket = TcpStream::connect((url.host.as_str(), url.port))
+            .await
+            .map_err(|error| failed(&error))?;
+        socket.set_nodelay(true).map_err(|error| failed(&error))?;
+        let stream: Box<dyn Transport> = match tls {
+            None => Box::new(socket),
+            Some(tls) => {
+                let name = ServerName::try_from(url.host.clone()).map_err(|error| failed(&error))?;
+                Box::new(tls.connect(name, socket).await.map_err(|error| failed(&error))?)
+            }
+        };
+        let shaken = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+        let (calls, connection) = shaken.map_err(|error| failed(&error))?;
+        tokio::spawn(connection);
+        Ok(Self {
+            url: url.clone(),
+            calls,
+        })
+    }
+
+    async fn call<R: Message>(&mut self, method: &str, request: &impl Message) -> Result<R, Status> {
+        let request = hyper::Request::post(format!("{}/etcdserverpb.{method}", self.url))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers")
+            .body(Full::from(Wire::Grpc.encode(request)))
+            .map_err(|error| broken(&error))?;
+        let answered = async {
+            let response = self
+                .calls
+                .send_request(request)
+                .await
+                .map_err(|error| broken(&error))?;
+            if let Some(status) = Status::from_header_map(response.headers()) {
+                return Err(status);
+            }
+            let code = response.status();
+            let mut messages = Streaming::new_response(
+                Undecoded,
+                response.into_body(),
+                code,
+                None,
+                Some(RESPONSE_BYTES_MAX),
+            );
+            let bytes = messages
+                .message()
+                .await?
+                .ok_or_else(|| Status::aborted("the answer is empty"))?;
+            R::decode(bytes).map_err(|error| broken(&error))
+        };
+        let late = |_| Status::deadline_exceeded(format!("no answer within {CALL_TIME:?}"));
+        tokio::time::timeout(CALL_TIME, answered).await.map_err(late)?
+    }
+
+    /// Prints all keys of one revision, and returns it.
+    async fn keys(&mut self, print: &mut impl FnMut(Copied) -> Result<(), Status>) -> Result<u64, Status> {
+        let (key, range_end) = (Bytes::from_static(&[0]), Bytes::from_static(NO_END));
+        let mut next = RangeRequest {
+            key,
+            range_end,
+            limit: FIRST_PAGE_KEYS,
+            ..RangeRequest::default()
+        };
+        loop {
+            let page: RangeResponse = match self.call("KV/Range", &next).await {
+                Err(status) if status.message().contains("message length too large") && next.limit > 1 => {
+                    next.limit = (next.limit / 8).max(1);
+                    continue;
+                }
+                page => page?,
+            };
+            if next.revision == 0 {
+                next.revision = page.header.as_ref().map_or(0, |header| header.revision);
+            }
+            for kv in &page.kvs {
+                let (key, value) = (BASE64_STANDARD.encode(&kv.key), BASE64_STANDARD.encode(&kv.value));
+                print(Copied::Key {
+                    key,
+                    value,
+                    created: kv.create_revision as u64,
+                    lease: in_store(kv.lease)?,
+                })?;
+            }
+            let Some(last) = page.kvs.last().filter(|_| page.more) else {
+                return Ok(next.revision as u64);
+            };
+            next.key = [&last.key[..], &[0]].concat().into();
+            let is_short = prost::Message::encoded_len(&page) < PAGE_BYTES;
+            next.limit = if is_short { next.limit * 2 } else { next.limit / 2 }.clamp(1, PAGE_KEYS_MAX);
+        }
+    }
+
+    /// Prints each lease with its whole time, so that none ends early. Returns the newest revision.
+    async fn leases(&mut self, print: &mut impl FnMut(Copied) -> Result<(), Status>) -> Result<u64, Status> {
+        let list: LeasesResponse = self.call("Lease/LeaseLeases", &Empty {}).await?;
+        for id in list.leases.iter().map(|lease| lease.id) {
+            let lease: TimeToLiveResponse = self
+                .call("Lease/LeaseTimeToLive", &TimeToLiveRequest { id, keys: false })
+                .await?;
+            if let Ok(seconds @ 1..) = u64::try_from(lease.granted_ttl) {
+                print(Copied::Lease {
+                    id: in_store(id)?,
+                    time_ms: seconds.saturating_mul(1000),
+                })?;
+            }
+        }
+        Ok(list.header.map_or(0, |header| header.revision as u64))
+    }
+}

@@ -1,0 +1,130 @@
+//! Why a call fails. Clients match on etcd's codes and texts, so these are the same.
+
+use ostrakon_core::store::{Failure, KEY_BYTES_MAX};
+use ostrakon_linux::kv;
+use tonic::{Code, Status};
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Error {
+    EmptyKey,
+    KeyNotFound,
+    ValueProvided,
+    LeaseProvided,
+    TooManyOps,
+    DuplicateKey,
+    /// With the oldest revision that is left.
+    Compacted(u64),
+    FutureRevision,
+    NoSpace,
+    LeaseNotFound,
+    LeaseExists,
+    TtlTooLarge,
+    RequestTooLarge,
+    /// A message is longer than this many bytes, and was not read.
+    MessageTooLarge(usize),
+    TooManyRequests,
+    NoLeader,
+    TimedOut,
+    DeadlineExceeded,
+    /// The mount of the front has ended, so the outcome is unknown.
+    ConnectionLost,
+    Stopped,
+    Corrupt,
+    NoElectedLeader,
+    NotElected,
+    NoLeaderKey,
+    SessionExpired,
+    // etcd does not have the following ones.
+    /// With the length of the key.
+    KeyTooLong(usize),
+    /// A change was made, but its answer is too long or was compacted.
+    AnswerLost,
+    /// With what to use instead.
+    Unimplemented(&'static str),
+    Invalid(String),
+    Unavailable(String),
+    /// The transport has failed.
+    Transport(Status),
+}
+
+impl From<kv::Error> for Error {
+    fn from(error: kv::Error) -> Self {
+        match error {
+            kv::Error::Store(Failure::TooLong(_)) => Self::RequestTooLarge,
+            kv::Error::Store(Failure::Full) => Self::NoSpace,
+            kv::Error::Store(Failure::Compacted(oldest)) => Self::Compacted(oldest),
+            kv::Error::Store(Failure::Future(_)) => Self::FutureRevision,
+            kv::Error::Store(Failure::NoSuchLease) => Self::LeaseNotFound,
+            kv::Error::Store(Failure::TooManyWatches) => Self::TooManyRequests,
+            kv::Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }) => Self::Corrupt,
+            kv::Error::Store(Failure::Malformed) => Self::Invalid(error.to_string()),
+            kv::Error::Evicted => Self::ConnectionLost,
+            kv::Error::Closed => Self::Stopped,
+            error => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+impl Error {
+    pub(crate) fn status(&self) -> Status {
+        use Code::{
+            FailedPrecondition, InvalidArgument, OutOfRange, ResourceExhausted, Unavailable, Unknown,
+        };
+        let (code, text) = match self {
+            Self::EmptyKey => (InvalidArgument, "etcdserver: key is not provided"),
+            Self::KeyNotFound => (InvalidArgument, "etcdserver: key not found"),
+            Self::ValueProvided => (InvalidArgument, "etcdserver: value is provided"),
+            Self::LeaseProvided => (InvalidArgument, "etcdserver: lease is provided"),
+            Self::TooManyOps => (InvalidArgument, "etcdserver: too many operations in txn request"),
+            Self::DuplicateKey => (InvalidArgument, "etcdserver: duplicate key given in txn request"),
+            Self::Compacted(_) => (
+                OutOfRange,
+                "etcdserver: mvcc: required revision has been compacted",
+            ),
+            Self::FutureRevision => (
+                OutOfRange,
+                "etcdserver: mvcc: required revision is a future revision",
+            ),
+            Self::NoSpace => (ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
+            Self::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
+            Self::LeaseExists => (FailedPrecondition, "etcdserver: lease already exists"),
+            Self::TtlTooLarge => (OutOfRange, "etcdserver: too large lease TTL"),
+            Self::RequestTooLarge => (InvalidArgument, "etcdserver: request is too large"),
+            Self::TooManyRequests => (ResourceExhausted, "etcdserver: too many requests"),
+            Self::NoLeader => (Unavailable, "etcdserver: no leader"),
+            Self::TimedOut => (Unavailable, "etcdserver: request timed out"),
+            Self::DeadlineExceeded => (Code::DeadlineExceeded, "context deadline exceeded"),
+            Self::ConnectionLost => (
+                Unavailable,
+                "etcdserver: request timed out, possibly due to connection lost",
+            ),
+            Self::Stopped => (Unavailable, "etcdserver: server stopped"),
+            Self::Corrupt => (Code::DataLoss, "etcdserver: corrupt cluster"),
+            Self::NoElectedLeader => (Unknown, "election: no leader"),
+            Self::NotElected => (Unknown, "election: not leader"),
+            Self::NoLeaderKey => (Unknown, "\"leader\" field must be provided"),
+            Self::SessionExpired => (Unknown, "mutex: session is expired"),
+            Self::AnswerLost => (
+                Unknown,
+                "ostrakon: the change was made, but its answer is too long to be sent. Ask for fewer earlier values",
+            ),
+            Self::MessageTooLarge(max) => {
+                return Status::resource_exhausted(format!(
+                    "grpc: received message larger than max ({max} bytes)"
+                ));
+            }
+            Self::KeyTooLong(bytes) => {
+                return Status::invalid_argument(format!(
+                    "etcdserver: request is too large: found a key of {bytes} bytes, expected at most {KEY_BYTES_MAX}"
+                ));
+            }
+            Self::Unimplemented(remedy) => return Status::unimplemented(format!("ostrakon: {remedy}")),
+            Self::Invalid(why) => return Status::invalid_argument(format!("ostrakon: {why}")),
+            Self::Unavailable(why) => return Status::unavailable(format!("ostrakon: {why}")),
+            Self::Transport(status) => return status.clone(),
+        };
+        Status::new(code, text)
+    }
+}

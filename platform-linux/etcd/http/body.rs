@@ -1,0 +1,65 @@
+//! The bodies of requests and responses.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::StatusCode;
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use tonic::Status;
+
+use crate::error::{Error, Result};
+use crate::limits::{Account, Claim, Resource};
+
+pub(super) type Request = hyper::Request<Incoming>;
+pub(super) type Response = hyper::Response<UnsyncBoxBody<Bytes, Infallible>>;
+
+pub(super) const JSON: &str = "application/json";
+pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+
+pub(super) fn whole(status: StatusCode, kind: &'static str, bytes: impl Into<Bytes>) -> Response {
+    let mut response = Response::new(Full::new(bytes.into()).boxed_unsync());
+    *response.status_mut() = status;
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+}
+
+pub(super) fn in_frames(
+    kind: &'static str,
+    frames: impl Stream<Item = Frame<Bytes>> + Send + 'static,
+) -> Response {
+    let mut response = Response::new(BodyExt::boxed_unsync(StreamBody::new(frames.map(Ok))));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+}
+
+pub(super) fn broken(error: hyper::Error) -> Error {
+    Error::Transport(Status::from_error(error.into()))
+}
+
+/// Reads a whole body. Its bytes count from the moment in which they come.
+pub(super) async fn read(
+    mut body: Incoming,
+    bytes_max: usize,
+    account: &Arc<Account>,
+) -> Result<(Bytes, Claim)> {
+    let (mut bytes, mut claim) = (Vec::new(), account.open(Resource::RequestBytes));
+    while let Some(frame) = body.frame().await {
+        if let Some(data) = frame.map_err(broken)?.data_ref() {
+            if bytes.len() + data.len() > bytes_max {
+                return Err(Error::MessageTooLarge(bytes_max));
+            }
+            claim.grow(data.len())?;
+            bytes.extend_from_slice(data);
+        }
+    }
+    Ok((bytes.into(), claim))
+}

@@ -1,0 +1,120 @@
+//! Calls in JSON, as etcd's gateway takes them.
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use http_body_util::BodyExt;
+use hyper::StatusCode;
+use hyper::body::Frame;
+use serde_json::{Value, json};
+use tonic::Code;
+
+use super::body::{self, JSON, Request, Response};
+use super::call::Call;
+use super::grpc::STREAMED_BYTES_MAX;
+use super::routes::Handler;
+use crate::error::{Error, Result};
+use crate::wire::Incoming;
+
+/// The longest request of gRPC, in base64.
+const BODY_BYTES_MAX: usize = 3 << 20;
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
+        Code::FailedPrecondition => StatusCode::PRECONDITION_FAILED,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+pub(super) fn refusal(error: &Error) -> Response {
+    let status = error.status();
+    let object =
+        json!({ "error": status.message(), "code": status.code() as i32, "message": status.message() });
+    body::whole(http_status(status.code()), JSON, object.to_string())
+}
+
+/// An error of a stream has another form.
+fn last_line(error: &Error) -> Bytes {
+    let status = error.status();
+    let http = http_status(status.code());
+    let object = json!({ "error": {
+        "grpc_code": status.code() as i32,
+        "http_code": http.as_u16(),
+        "message": status.message(),
+        "http_status": http.canonical_reason(),
+    }});
+    format!("{object}\n").into()
+}
+
+fn no_json(error: serde_json::Error) -> Error {
+    Error::Invalid(format!("expected an object of JSON: {error}"))
+}
+
+fn unmarked(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes)
+}
+
+pub(super) async fn answer(call: Call, request: Request) -> Result<Response> {
+    match call.route.handler {
+        Handler::Unary(handler) => {
+            let read = async {
+                let (bytes, claim) =
+                    body::read(request.into_body(), BODY_BYTES_MAX, &call.caller.account).await?;
+                let object = match unmarked(&bytes).trim_ascii() {
+                    [] => json!({}),
+                    text => serde_json::from_slice(text).map_err(no_json)?,
+                };
+                Ok((Incoming::Json(object), claim))
+            };
+            Ok(body::whole(
+                StatusCode::OK,
+                JSON,
+                call.unary(handler, read).await?,
+            ))
+        }
+        Handler::Streaming(handler) => {
+            let mut responses = call.stream(handler, objects(request.into_body()).boxed())?;
+            // An error before the first response still gets a status of HTTP.
+            let first = responses.next().await.transpose()?;
+            let lines = stream::iter(first)
+                .chain(responses.map(|line| line.unwrap_or_else(|error| last_line(&error))));
+            Ok(body::in_frames(JSON, lines.map(Frame::data)))
+        }
+    }
+}
+
+/// The objects of a body, each as soon as it is complete.
+fn objects(body: hyper::body::Incoming) -> impl Stream<Item = Result<Incoming>> {
+    stream::try_unfold((body, Vec::new()), |(mut body, mut text)| async move {
+        loop {
+            let mut values = serde_json::Deserializer::from_slice(unmarked(&text)).into_iter::<Value>();
+            let incomplete = match values.next() {
+                Some(Ok(object)) => {
+                    let rest = unmarked(&text)[values.byte_offset()..].to_vec();
+                    return Ok(Some((Incoming::Json(object), (body, rest))));
+                }
+                Some(Err(error)) if !error.is_eof() => return Err(no_json(error)),
+                _ if text.len() > 2 * STREAMED_BYTES_MAX => {
+                    return Err(Error::MessageTooLarge(2 * STREAMED_BYTES_MAX));
+                }
+                Some(Err(error)) => Some(error),
+                None => None,
+            };
+            if incomplete.is_none() {
+                text.clear();
+            }
+            match body.frame().await.transpose().map_err(body::broken)? {
+                Some(frame) => text.extend(frame.data_ref().into_iter().flatten()),
+                None => return incomplete.map_or(Ok(None), |error| Err(no_json(error))),
+            }
+        }
+    })
+}

@@ -1,0 +1,110 @@
+//! `/version`, `/health`, `/readyz`, `/livez` and `/metrics`.
+
+use hyper::{StatusCode, Uri};
+use serde_json::json;
+
+use super::Server;
+use super::body::{self, JSON, Response, TEXT};
+use crate::api::maintenance::{self, Ailment};
+use crate::api::{CLUSTER_VERSION, Caller, VERSION};
+use crate::proto::AlarmType;
+
+/// A check of etcd, and the ailment that fails it.
+type Check = (&'static str, Option<Ailment>);
+
+/// A restart of the front brings no leader, so it counts as alive without one.
+const LIVE: &[Check] = &[("serializable_read", None)];
+const READY: &[Check] = &[
+    ("data_corruption", Some(Ailment::Alarm(AlarmType::Corrupt))),
+    ("serializable_read", None),
+    ("linearizable_read", Some(Ailment::NoLeader)),
+];
+
+/// `None` for any other path.
+pub(super) async fn answer(server: &Server, caller: &Caller, uri: &Uri) -> Option<Response> {
+    let query = Query(uri.query().unwrap_or_default());
+    let mut parts = uri.path().split('/').skip(1);
+    let (first, second) = (parts.next()?, parts.next());
+    Some(match (first, second, parts.next()) {
+        ("version", None, _) => {
+            let versions = json!({ "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION });
+            body::whole(StatusCode::OK, JSON, versions.to_string())
+        }
+        ("health", None, _) => health(caller, query).await,
+        ("livez", only, None) => check(caller, LIVE, only, query).await?,
+        ("readyz", only, None) => check(caller, READY, only, query).await?,
+        ("metrics", None, _) => body::whole(
+            StatusCode::OK,
+            "text/plain; version=0.0.4; charset=utf-8",
+            server.metrics.text(caller).await,
+        ),
+        _ => return None,
+    })
+}
+
+#[derive(Clone, Copy)]
+struct Query<'a>(&'a str);
+
+impl Query<'_> {
+    fn has(self, name: &str, value: Option<&str>) -> bool {
+        let mut pairs = self
+            .0
+            .split('&')
+            .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs.any(|pair| pair.0 == name && value.is_none_or(|value| value == pair.1))
+    }
+}
+
+fn reason(ailment: Ailment) -> String {
+    match ailment {
+        Ailment::NoLeader => "RAFT NO LEADER".to_owned(),
+        Ailment::Alarm(alarm) => format!("ALARM {}", AlarmType::NAMES[alarm as usize]),
+    }
+}
+
+const fn status(is_well: bool) -> StatusCode {
+    if is_well {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    }
+}
+
+async fn health(caller: &Caller, query: Query<'_>) -> Response {
+    let is_local = query.has("serializable", Some("true"));
+    let counts = |ailment: &Ailment| match *ailment {
+        Ailment::NoLeader => !is_local,
+        Ailment::Alarm(alarm) => !query.has("exclude", Some(AlarmType::NAMES[alarm as usize])),
+    };
+    let ailment = match is_local && !caller.store().link.has_leader() {
+        true => None,
+        false => maintenance::ailment(caller).await.filter(counts),
+    };
+    let object =
+        json!({ "health": ailment.is_none().to_string(), "reason": ailment.map(reason).unwrap_or_default() });
+    body::whole(status(ailment.is_none()), JSON, object.to_string())
+}
+
+async fn check(caller: &Caller, checks: &[Check], only: Option<&str>, query: Query<'_>) -> Option<Response> {
+    let is_asked = |&&(name, _): &&Check| only.map_or(!query.has("exclude", Some(name)), |only| only == name);
+    let checks = Vec::from_iter(checks.iter().filter(is_asked));
+    if only.is_some() && checks.is_empty() {
+        return None;
+    }
+    let found = match checks.iter().any(|(_, fails_by)| fails_by.is_some()) {
+        true => maintenance::ailment(caller).await,
+        false => None,
+    };
+    let failure = |&&(_, fails_by): &&Check| found.filter(|_| found == fails_by);
+    let lines = String::from_iter(checks.iter().map(|check| match failure(check) {
+        Some(ailment) => format!("[-]{} failed: {}\n", check.0, reason(ailment)),
+        None => format!("[+]{} ok\n", check.0),
+    }));
+    let is_well = checks.iter().all(|check| failure(check).is_none());
+    let text = match (is_well, query.has("verbose", None)) {
+        (true, true) => lines + "ok\n",
+        (true, false) => "ok\n".to_owned(),
+        (false, _) => lines,
+    };
+    Some(body::whole(status(is_well), TEXT, text))
+}

@@ -1,0 +1,137 @@
+//! The calls, with their paths in gRPC and in JSON.
+
+use futures_util::future::BoxFuture;
+
+use crate::api::{Caller, election, kv, lease, lock, maintenance, watch};
+use crate::error::Result;
+use crate::wire::{Inbound, Incoming, Outbox, Wire};
+
+pub(super) type Unary = for<'a> fn(&'a Caller, Incoming, Wire) -> BoxFuture<'a, Result<Vec<u8>>>;
+pub(super) type Streaming = for<'a> fn(&'a Caller, Inbound, &'a Outbox) -> BoxFuture<'a, Result<()>>;
+
+#[derive(Clone, Copy)]
+pub(super) enum Handler {
+    Unary(Unary),
+    Streaming(Streaming),
+}
+
+pub(super) struct Route {
+    pub(super) grpc: &'static str,
+    /// The paths behind `/v3`.
+    json: &'static [&'static str],
+    pub(super) handler: Handler,
+}
+
+macro_rules! unary {
+    ($call:path) => {
+        Handler::Unary(|caller, request, wire| {
+            Box::pin(async move { Ok(wire.encode(&$call(caller, request.decode()?).await?)) })
+        })
+    };
+}
+
+macro_rules! streaming {
+    ($call:path) => {
+        Handler::Streaming(|caller, requests, outbox| Box::pin($call(caller, requests, outbox)))
+    };
+}
+
+macro_rules! routes {
+    ($($grpc:literal $($json:literal)* => $handler:expr,)*) => {
+        &[$(Route { grpc: $grpc, json: &[$($json),*], handler: $handler },)*]
+    };
+}
+
+pub(super) const ROUTES: &[Route] = routes! {
+    "/etcdserverpb.KV/Range" "/kv/range" => unary!(kv::range),
+    "/etcdserverpb.KV/Put" "/kv/put" => unary!(kv::put),
+    "/etcdserverpb.KV/Txn" "/kv/txn" => unary!(kv::txn),
+    "/etcdserverpb.KV/DeleteRange" "/kv/deleterange" => unary!(kv::delete),
+    "/etcdserverpb.KV/Compact" "/kv/compaction" => unary!(kv::compact),
+    "/etcdserverpb.Watch/Watch" "/watch" => streaming!(watch::watch),
+    "/etcdserverpb.Lease/LeaseGrant" "/lease/grant" => unary!(lease::grant),
+    "/etcdserverpb.Lease/LeaseRevoke" "/lease/revoke" "/kv/lease/revoke" => unary!(lease::revoke),
+    "/etcdserverpb.Lease/LeaseKeepAlive" "/lease/keepalive" => streaming!(lease::keep_alive),
+    "/etcdserverpb.Lease/LeaseTimeToLive" "/lease/timetolive" "/kv/lease/timetolive"
+        => unary!(lease::time_to_live),
+    "/etcdserverpb.Lease/LeaseLeases" "/lease/leases" "/kv/lease/leases" => unary!(lease::leases),
+    "/v3lockpb.Lock/Lock" "/lock/lock" => unary!(lock::lock),
+    "/v3lockpb.Lock/Unlock" "/lock/unlock" => unary!(lock::unlock),
+    "/v3electionpb.Election/Campaign" "/election/campaign" => unary!(election::campaign),
+    "/v3electionpb.Election/Proclaim" "/election/proclaim" => unary!(election::proclaim),
+    "/v3electionpb.Election/Leader" "/election/leader" => unary!(election::leader),
+    "/v3electionpb.Election/Observe" "/election/observe" => streaming!(election::observe),
+    "/v3electionpb.Election/Resign" "/election/resign" => unary!(election::resign),
+    "/etcdserverpb.Cluster/MemberList" "/cluster/member/list" => unary!(maintenance::members),
+    "/etcdserverpb.Maintenance/Status" "/maintenance/status" => unary!(maintenance::status),
+    "/etcdserverpb.Maintenance/Alarm" "/maintenance/alarm" => unary!(maintenance::alarm),
+    "/etcdserverpb.Maintenance/Defragment" "/maintenance/defragment" => unary!(maintenance::defragment),
+    "/etcdserverpb.Maintenance/Hash" "/maintenance/hash" => unary!(maintenance::hash),
+    "/etcdserverpb.Maintenance/HashKV" "/maintenance/hashkv" => unary!(maintenance::hash),
+    "/etcdserverpb.Auth/AuthStatus" "/auth/status" => unary!(maintenance::auth_status),
+    "/grpc.health.v1.Health/Check" => unary!(maintenance::serving),
+};
+
+/// What is left out: the beginnings of its paths in gRPC and in JSON, and what to use instead.
+const LEFT_OUT: [(&str, &str, &str); 6] = [
+    (
+        "/etcdserverpb.Auth/",
+        "/auth/",
+        "the store has no users or roles. Use client certificates, with --trusted-ca-file",
+    ),
+    (
+        "/etcdserverpb.Cluster/",
+        "/cluster/member/",
+        "there is no list of members to change. Start or stop `ostrakon etcd` on a host that sees the device",
+    ),
+    (
+        "/etcdserverpb.Maintenance/Snapshot",
+        "/maintenance/snapshot",
+        "there are no snapshots. Make a backup with `ostrakon kv export DEVICE`",
+    ),
+    (
+        "/etcdserverpb.Maintenance/MoveLeader",
+        "/maintenance/transfer-leadership",
+        "a client cannot move the leader. Restart `ostrakon etcd` on the host that leads",
+    ),
+    (
+        "/etcdserverpb.Maintenance/Downgrade",
+        "/maintenance/downgrade",
+        "there is no version of etcd to go back to. See docs/upgrading.md",
+    ),
+    (
+        "/etcdserverpb.KV/RangeStream",
+        "/kv/rangestream",
+        "there is no RangeStream. Use Range with a limit",
+    ),
+];
+
+pub(super) enum Unrouted {
+    LeftOut(&'static str),
+    Unknown,
+}
+
+pub(super) fn find(wire: Wire, path: &str) -> Result<&'static Route, Unrouted> {
+    let path = match wire {
+        Wire::Grpc => path,
+        Wire::Json => {
+            let behind = ["/v3beta", "/v3alpha", "/v3"]
+                .into_iter()
+                .find_map(|version| path.strip_prefix(version));
+            behind.ok_or(Unrouted::Unknown)?
+        }
+    };
+    let is_route = |route: &&Route| {
+        if wire == Wire::Grpc {
+            route.grpc == path
+        } else {
+            route.json.contains(&path)
+        }
+    };
+    ROUTES.iter().find(is_route).ok_or_else(|| {
+        let left_out = LEFT_OUT
+            .iter()
+            .find(|(grpc, json, _)| path.starts_with(if wire == Wire::Grpc { grpc } else { json }));
+        left_out.map_or(Unrouted::Unknown, |&(_, _, remedy)| Unrouted::LeftOut(remedy))
+    })
+}

@@ -1,0 +1,60 @@
+//! The services `Cluster` and `Maintenance`, and gRPC's check of health.
+
+use super::Header;
+
+enumerations! {
+    enum AlarmAction { Get = 0 as "GET", Activate = 1 as "ACTIVATE", Deactivate = 2 as "DEACTIVATE", }
+    enum AlarmType { None = 0 as "NONE", NoSpace = 1 as "NOSPACE", Corrupt = 2 as "CORRUPT", }
+    enum Serving { Unknown = 0 as "UNKNOWN", Yes = 1 as "SERVING", }
+}
+
+messages! {
+    struct Member {
+        #[prost(uint64, tag = "1")] id as "ID": u64,
+        #[prost(string, tag = "2")] name: String,
+        #[prost(string, repeated, tag = "4")] client_urls as "clientURLs": Vec<String>,
+    }
+
+    struct MembersResponse {
+        #[prost(message, optional, tag = "1")] header: Option<Header>,
+        #[prost(message, repeated, tag = "2")] members: Vec<Member>,
+    }
+
+    struct StatusResponse {
+        #[prost(message, optional, tag = "1")] header: Option<Header>,
+        #[prost(string, tag = "2")] version: String,
+        #[prost(int64, tag = "3")] db_size as "dbSize": i64,
+        #[prost(uint64, tag = "4")] leader: u64,
+        #[prost(uint64, tag = "5")] raft_index as "raftIndex": u64,
+        #[prost(uint64, tag = "6")] raft_term as "raftTerm": u64,
+        #[prost(uint64, tag = "7")] raft_applied_index as "raftAppliedIndex": u64,
+        #[prost(string, repeated, tag = "8")] errors: Vec<String>,
+        #[prost(int64, tag = "9")] db_size_in_use as "dbSizeInUse": i64,
+        #[prost(int64, tag = "12")] db_size_quota as "dbSizeQuota": i64,
+    }
+
+    struct AlarmRequest {
+        #[prost(int32, tag = "1")] action in AlarmAction: i32,
+        #[prost(int32, tag = "3")] alarm in AlarmType: i32,
+    }
+
+    struct Alarm {
+        #[prost(uint64, tag = "1")] member_id as "memberID": u64,
+        #[prost(int32, tag = "2")] alarm in AlarmType: i32,
+    }
+
+    struct AlarmResponse {
+        #[prost(message, optional, tag = "1")] header: Option<Header>,
+        #[prost(message, repeated, tag = "2")] alarms: Vec<Alarm>,
+    }
+
+    struct HashResponse {
+        #[prost(message, optional, tag = "1")] header: Option<Header>,
+        #[prost(uint32, tag = "2")] hash: u32,
+        #[prost(int64, tag = "3")] compact_revision: i64,
+    }
+
+    struct HealthResponse {
+        #[prost(int32, tag = "1")] status in Serving: i32,
+    }
+}

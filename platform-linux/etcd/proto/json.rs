@@ -1,0 +1,271 @@
+//! Messages as JSON, in the way of etcd's gateway: bytes in base64, numbers of 64 bits in quotes,
+//! and no field that has its default.
+
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use serde_json::Value;
+
+/// The names of an enumeration's values. Empty for other fields.
+pub(crate) type Names = &'static [&'static str];
+
+const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
+    .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+    .with_decode_allow_trailing_bits(true);
+const ALPHABETS: [GeneralPurpose; 2] = [
+    GeneralPurpose::new(&base64::alphabet::STANDARD, LENIENT),
+    GeneralPurpose::new(&base64::alphabet::URL_SAFE, LENIENT),
+];
+
+/// An error shows at most this much of a wrong value.
+const SHOWN_CHARACTERS: usize = 40;
+
+pub(crate) trait Message: prost::Message + Default {
+    fn write_fields(&self, object: &mut Object<'_>);
+    /// An unknown field is ignored.
+    fn read_field(&mut self, name: &str, value: Value) -> Result<(), String>;
+}
+
+pub(crate) trait Field: Sized {
+    fn is_default(&self) -> bool;
+    fn write(&self, out: &mut String, names: Names);
+    fn read(value: Value, names: Names) -> Result<Self, String>;
+}
+
+/// An object that is being written.
+pub(crate) struct Object<'a> {
+    out: &'a mut String,
+    is_empty: bool,
+}
+
+impl Object<'_> {
+    pub(crate) fn field(&mut self, name: &str, value: &impl Field, names: Names) {
+        if !value.is_default() {
+            let opening = if std::mem::take(&mut self.is_empty) {
+                "\""
+            } else {
+                ",\""
+            };
+            self.out.extend([opening, name, "\":"]);
+            value.write(self.out, names);
+        }
+    }
+}
+
+/// Clients write `range_end` or `rangeEnd`.
+pub(crate) fn is_same_name(one: &str, other: &str) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = u8> {
+        name.bytes()
+            .filter(|&letter| letter != b'_')
+            .map(|letter| letter.to_ascii_lowercase())
+    }
+    letters(one).eq(letters(other))
+}
+
+fn unexpected(found: &Value, expected: &str) -> String {
+    format!(
+        "found {:.SHOWN_CHARACTERS$}, expected {expected}",
+        found.to_string()
+    )
+}
+
+impl<M: Message> Field for M {
+    fn is_default(&self) -> bool {
+        false
+    }
+
+    fn write(&self, out: &mut String, _: Names) {
+        out.push('{');
+        self.write_fields(&mut Object { out, is_empty: true });
+        out.push('}');
+    }
+
+    fn read(value: Value, _: Names) -> Result<Self, String> {
+        let Value::Object(fields) = value else {
+            return Err(unexpected(&value, "an object"));
+        };
+        let mut message = Self::default();
+        for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
+            message
+                .read_field(&name, value)
+                .map_err(|why| format!("{name:.SHOWN_CHARACTERS$}: {why}"))?;
+        }
+        Ok(message)
+    }
+}
+
+impl<M: Message> Message for Box<M> {
+    fn write_fields(&self, object: &mut Object<'_>) {
+        M::write_fields(self, object);
+    }
+
+    fn read_field(&mut self, name: &str, value: Value) -> Result<(), String> {
+        M::read_field(self, name, value)
+    }
+}
+
+impl<T: Field> Field for Option<T> {
+    fn is_default(&self) -> bool {
+        self.is_none()
+    }
+
+    fn write(&self, out: &mut String, names: Names) {
+        self.iter().for_each(|value| value.write(out, names));
+    }
+
+    fn read(value: Value, names: Names) -> Result<Self, String> {
+        T::read(value, names).map(Some)
+    }
+}
+
+impl<T: Field> Field for Vec<T> {
+    fn is_default(&self) -> bool {
+        self.is_empty()
+    }
+
+    fn write(&self, out: &mut String, names: Names) {
+        out.push('[');
+        for (index, item) in self.iter().enumerate() {
+            out.extend((index > 0).then_some(','));
+            item.write(out, names);
+        }
+        out.push(']');
+    }
+
+    fn read(value: Value, names: Names) -> Result<Self, String> {
+        match value {
+            Value::Array(items) => items.into_iter().map(|item| T::read(item, names)).collect(),
+            other => Err(unexpected(&other, "a list")),
+        }
+    }
+}
+
+/// Implements [`Field`] for a plain type. `read` gives `None` for a value that is not as `expected`.
+macro_rules! scalar {
+    ($type:ty, $expected:literal, write: $write:expr, read: $read:expr) => {
+        impl Field for $type {
+            fn is_default(&self) -> bool {
+                *self == Self::default()
+            }
+
+            fn write(&self, out: &mut String, _: Names) {
+                let write: fn(&Self) -> String = $write;
+                out.push_str(&write(self));
+            }
+
+            fn read(value: Value, _: Names) -> Result<Self, String> {
+                let read: fn(&Value) -> Option<Self> = $read;
+                read(&value).ok_or_else(|| unexpected(&value, $expected))
+            }
+        }
+    };
+}
+
+scalar!(bool, "true or false", write: bool::to_string, read: Value::as_bool);
+scalar!(u32, "a whole number", write: u32::to_string, read: whole_number);
+scalar!(u64, "a whole number", write: |number| format!("\"{number}\""), read: whole_number);
+scalar!(i64, "a whole number", write: |number| format!("\"{number}\""), read: whole_number);
+scalar!(
+    String, "a string",
+    write: |text| Value::from(text.as_str()).to_string(),
+    read: |value| value.as_str().map(str::to_owned)
+);
+scalar!(
+    Bytes, "a string in base64",
+    write: |bytes| format!("\"{}\"", BASE64_STANDARD.encode(bytes)),
+    read: base64
+);
+
+fn whole_number<N: std::str::FromStr>(value: &Value) -> Option<N> {
+    match value {
+        Value::String(text) => text.parse().ok(),
+        Value::Number(number) => number.to_string().parse().ok(),
+        _ => None,
+    }
+}
+
+fn base64(value: &Value) -> Option<Bytes> {
+    // The program `base64` breaks its lines.
+    let text = value.as_str()?.replace(['\r', '\n'], "");
+    ALPHABETS
+        .iter()
+        .find_map(|alphabet| alphabet.decode(&text).ok())
+        .map(Bytes::from)
+}
+
+/// Only enumerations have 32 bits and a sign.
+impl Field for i32 {
+    fn is_default(&self) -> bool {
+        *self == 0
+    }
+
+    fn write(&self, out: &mut String, names: Names) {
+        match names.get(*self as usize) {
+            Some(name) => out.extend(["\"", name, "\""]),
+            None => out.push_str(&self.to_string()),
+        }
+    }
+
+    fn read(value: Value, names: Names) -> Result<Self, String> {
+        let named = names
+            .iter()
+            .position(|name| value == *name)
+            .map(|index| index as Self);
+        let expected = || unexpected(&value, &format!("one of {}", names.join(", ")));
+        named.or_else(|| whole_number(&value)).ok_or_else(expected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::proto::{Event, KeyValue, RangeRequest, TxnRequest};
+
+    #[test]
+    fn each_spelling_of_a_request_gives_the_same_message() {
+        let expected = RangeRequest {
+            key: Bytes::from_static(b"\xfb"),
+            range_end: "b".into(),
+            limit: 5,
+            sort_order: 2,
+            ..RangeRequest::default()
+        };
+        for text in [
+            json!({"key": "+w==", "range_end": "Yg==", "limit": "5", "sort_order": "DESCEND"}),
+            json!({"key": "-w", "rangeEnd": "Yg==\n", "limit": 5, "sortOrder": 2, "revision": null, "new": 1}),
+        ] {
+            assert_eq!(RangeRequest::read(text, &[]), Ok(expected.clone()));
+        }
+    }
+
+    #[test]
+    fn a_wrong_value_is_named_with_its_place() {
+        let error = TxnRequest::read(json!({"success": [{"request_put": {"key": 1}}]}), &[]).unwrap_err();
+        assert_eq!(
+            error,
+            "success: request_put: key: found 1, expected a string in base64"
+        );
+    }
+
+    #[test]
+    fn defaults_are_left_out_and_numbers_are_quoted() {
+        let kv = KeyValue {
+            key: "a".into(),
+            mod_revision: 7,
+            ..KeyValue::default()
+        };
+        let mut text = String::new();
+        Event {
+            kind: 1,
+            kv,
+            prev_kv: None,
+        }
+        .write(&mut text, &[]);
+        assert_eq!(
+            text,
+            r#"{"type":"DELETE","kv":{"key":"YQ==","mod_revision":"7"}}"#
+        );
+    }
+}

@@ -1,0 +1,85 @@
+//! The messages of etcd v3, as protobuf and as JSON. They are declared here, so the build needs no
+//! `protoc`. Fields that the front neither reads nor writes are left out.
+//!
+//! Each member of a `oneof` is a field of its own, which gives the same bytes.
+
+/// Declares messages. `as` gives a field another name in JSON, and `in` names its enumeration.
+macro_rules! messages {
+    ($(
+        $(#[doc = $doc:literal])*
+        struct $name:ident {$(
+            #[prost($($wire:tt)*)]
+            $field:ident $(as $json:literal)? $(in $values:ident)?: $type:ty,
+        )*}
+    )*) => {$(
+        $(#[doc = $doc])*
+        #[derive(Clone, PartialEq, prost::Message)]
+        pub(crate) struct $name {$(
+            #[prost($($wire)*)]
+            pub(crate) $field: $type,
+        )*}
+
+        impl $crate::proto::json::Message for $name {
+            fn write_fields(&self, _object: &mut $crate::proto::json::Object<'_>) {
+                $(_object.field(
+                    [$($json,)? stringify!($field)][0],
+                    &self.$field,
+                    [$($values::NAMES,)? &[]][0],
+                );)*
+            }
+
+            fn read_field(&mut self, _name: &str, _value: serde_json::Value) -> Result<(), String> {
+                $(if $crate::proto::json::is_same_name(_name, stringify!($field)) {
+                    self.$field = $crate::proto::json::Field::read(_value, [$($values::NAMES,)? &[]][0])?;
+                    return Ok(());
+                })*
+                Ok(())
+            }
+        }
+    )*};
+}
+
+/// Declares enumerations. The values count from 0, and each has its name in JSON.
+macro_rules! enumerations {
+    ($(enum $name:ident { $($variant:ident = $number:literal as $json:literal,)* })*) => {$(
+        #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
+        #[repr(i32)]
+        pub(crate) enum $name {
+            $($variant = $number,)*
+        }
+
+        impl $name {
+            pub(crate) const NAMES: $crate::proto::json::Names = &[$($json),*];
+        }
+    )*};
+}
+
+mod cluster;
+pub(crate) mod json;
+mod kv;
+mod lease;
+mod lock;
+mod watch;
+
+pub(crate) use cluster::*;
+pub(crate) use kv::*;
+pub(crate) use lease::*;
+pub(crate) use lock::*;
+pub(crate) use watch::*;
+
+messages! {
+    /// Each request that has no field for the front.
+    struct Empty {}
+
+    struct Header {
+        #[prost(uint64, tag = "1")] cluster_id: u64,
+        #[prost(uint64, tag = "2")] member_id: u64,
+        #[prost(int64, tag = "3")] revision: i64,
+        #[prost(uint64, tag = "4")] raft_term: u64,
+    }
+
+    /// Each response that has only its header.
+    struct Done {
+        #[prost(message, optional, tag = "1")] header: Option<Header>,
+    }
+}

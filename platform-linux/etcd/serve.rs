@@ -1,0 +1,122 @@
+//! The life of the front: it listens, tells the voter that it is ready, and stops with the voter.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
+use futures_util::future::select_all;
+use ostrakon_linux::cli::front::{Scheme, Settings, Target, Url, ignores_hangups, log};
+use tokio::net::UnixStream;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::api::Front;
+use crate::http::{Port, Server};
+use crate::store::Link;
+use crate::tls::Acceptor;
+
+pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), String> {
+    let tls = Acceptor::new(&settings)?;
+    let mut ports = Vec::new();
+    for url in &mut settings.listen_client_urls {
+        ports.push(listen(url, tls.clone()).await?);
+    }
+    let mut stop = Stop::new().map_err(|error| format!("cannot listen to `ostrakon etcd`: {error}"))?;
+    let link = Link::open(target.device.clone(), target.term).map_err(|error| error.to_string())?;
+    let front = Arc::new(Front::new(settings, &target, link));
+    let server = Server::new(Arc::clone(&front));
+    for port in ports {
+        tokio::spawn(port.serve(Arc::clone(&server)));
+    }
+    greet(&front.settings, &target);
+    tokio::select! {
+        () = front.store.link.tend(front.settings.no_leader_timeout) => {}
+        () = stop.wait() => {}
+    }
+    server.stop().await;
+    front.store.link.close();
+    Ok(())
+}
+
+/// Port 0 in `url` is replaced by the port that the kernel has chosen.
+async fn listen(url: &mut Url, tls: Option<Arc<Acceptor>>) -> Result<Port, String> {
+    let addr = url.addr().expect("`ostrakon etcd` has checked the URL");
+    let failed = |error: io::Error| {
+        let remedy = match error.kind() {
+            io::ErrorKind::AddrInUse => {
+                ". Stop the program that has this port, such as etcd, or choose another"
+            }
+            io::ErrorKind::AddrNotAvailable => ". Choose an address from `ip address`",
+            _ => "",
+        };
+        format!("cannot listen at {url}: {error}{remedy}")
+    };
+    let port = Port::open(addr, tls.filter(|_| url.scheme == Scheme::Https))
+        .await
+        .map_err(failed)?;
+    url.port = port.number().map_err(failed)?;
+    Ok(port)
+}
+
+fn greet(settings: &Settings, target: &Target) {
+    for url in &settings.listen_client_urls {
+        let is_local = url
+            .addr()
+            .is_some_and(|addr| addr.ip().to_canonical().is_loopback());
+        let is_guarded = url.scheme == Scheme::Https && settings.trusted_ca_file.is_some();
+        let warning = if is_local || is_guarded {
+            ""
+        } else {
+            ". Without client certificates, all who reach it may change all keys"
+        };
+        log(format_args!("serving clients at {url}{warning}"));
+    }
+    let allowed = target.layout.request_bytes();
+    if allowed < crate::api::kv::REQUEST_BYTES_MAX {
+        log(format_args!(
+            "this store takes requests of {allowed} bytes, and etcd takes 1.5 MiB. `ostrakon grow` can raise that"
+        ));
+    }
+}
+
+/// The reasons to stop: the end of the line to `ostrakon etcd`, or a signal.
+struct Stop {
+    line: UnixStream,
+    signals: Vec<Signal>,
+}
+
+impl Stop {
+    fn new() -> io::Result<Self> {
+        let line = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+        line.set_nonblocking(true)?;
+        let kinds = [
+            SignalKind::terminate(),
+            SignalKind::interrupt(),
+            SignalKind::quit(),
+        ];
+        let kinds = kinds
+            .into_iter()
+            .chain((!ignores_hangups()).then(SignalKind::hangup));
+        Ok(Self {
+            signals: kinds.map(signal).collect::<io::Result<_>>()?,
+            line: UnixStream::from_std(line)?,
+        })
+    }
+
+    async fn wait(&mut self) {
+        let line_ends = async {
+            self.line.writable().await?;
+            self.line.try_write(&[1])?;
+            loop {
+                self.line.readable().await?;
+                match self.line.try_read(&mut [0]) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    ended => return ended,
+                }
+            }
+        };
+        tokio::select! {
+            _ = line_ends => {}
+            _ = select_all(self.signals.iter_mut().map(|signal| Box::pin(signal.recv()))) => {}
+        }
+    }
+}

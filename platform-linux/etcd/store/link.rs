@@ -1,0 +1,146 @@
+//! The mount of the front. It is made anew after an eviction, and knows whether a leader serves.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use ostrakon_linux::cli::front::log;
+use ostrakon_linux::kv::{self, Connection};
+use tokio::sync::watch;
+
+/// The mount never gives up by itself, so that each write happens once however long a pause is.
+const PATIENCE: Duration = Duration::MAX;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const REMOUNT_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    device: PathBuf,
+    connection: watch::Sender<Arc<Connection>>,
+    /// No leader was reached for the time of `--no-leader-timeout`.
+    is_leaderless: watch::Sender<bool>,
+    term: AtomicU64,
+}
+
+impl Link {
+    pub(crate) fn open(device: PathBuf, term: u64) -> Result<Self, kv::Error> {
+        Ok(Self {
+            connection: watch::Sender::new(Arc::new(Connection::open(&device, PATIENCE)?)),
+            device,
+            is_leaderless: watch::Sender::new(false),
+            term: AtomicU64::new(term),
+        })
+    }
+
+    fn current(&self) -> Arc<Connection> {
+        Arc::clone(&self.connection.borrow())
+    }
+
+    /// Waits while the front mounts again.
+    pub(super) async fn connection(&self) -> Arc<Connection> {
+        if self.current().ended().is_some() {
+            let _ = self
+                .connection
+                .subscribe()
+                .wait_for(|next| next.ended().is_none())
+                .await;
+        }
+        self.current()
+    }
+
+    pub(crate) fn has_leader(&self) -> bool {
+        self.connection.borrow().server().is_some()
+    }
+
+    /// The term of the last leader. It never falls, because Patroni takes that for a stale member.
+    pub(crate) fn term(&self) -> u64 {
+        let now = self
+            .connection
+            .borrow()
+            .server()
+            .map_or(0, |server| server.term.0);
+        self.term.fetch_max(now, Ordering::Relaxed).max(now)
+    }
+
+    pub(crate) fn is_leaderless(&self) -> bool {
+        *self.is_leaderless.borrow() && !self.has_leader()
+    }
+
+    /// Returns when the front has been without a leader for too long.
+    pub(crate) async fn leaderless(&self) {
+        let _ = self
+            .is_leaderless
+            .subscribe()
+            .wait_for(|&is| is && !self.has_leader())
+            .await;
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn tend(&self, no_leader_time: Duration) {
+        let (mut seen_at, mut remount_at) = (Instant::now(), Instant::now());
+        let mut told = String::new();
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            if self.has_leader() {
+                seen_at = Instant::now();
+            }
+            self.tell_leaderless(seen_at.elapsed() >= no_leader_time, no_leader_time);
+            let Some(ended) = self
+                .current()
+                .ended()
+                .cloned()
+                .filter(|_| Instant::now() >= remount_at)
+            else {
+                continue;
+            };
+            // A device that hangs must not keep clients from hearing that there is no leader.
+            let mut remount = std::pin::pin!(self.remount());
+            let remounted = loop {
+                match tokio::time::timeout(LOOK_INTERVAL, &mut remount).await {
+                    Ok(remounted) => break remounted,
+                    Err(_) => self.tell_leaderless(seen_at.elapsed() >= no_leader_time, no_leader_time),
+                }
+            };
+            let news = match remounted {
+                Ok(()) => format!("the front has mounted again, because {ended}"),
+                Err(error) => format!("the front cannot mount again, and goes on trying: {error}"),
+            };
+            if news != told || remount_at.elapsed() > no_leader_time {
+                log(&news);
+            }
+            (told, remount_at) = (news, Instant::now() + REMOUNT_PAUSE);
+        }
+    }
+
+    fn tell_leaderless(&self, is_leaderless: bool, time: Duration) {
+        if self
+            .is_leaderless
+            .send_if_modified(|was| std::mem::replace(was, is_leaderless) != is_leaderless)
+        {
+            match is_leaderless {
+                true => log(format_args!(
+                    "no leader has answered for {time:?}: see `ostrakon status`"
+                )),
+                false => log("a leader answers again"),
+            }
+        }
+    }
+
+    async fn remount(&self) -> Result<(), kv::Error> {
+        let (old, device) = (self.current(), self.device.clone());
+        let opened = tokio::task::spawn_blocking(move || {
+            old.close();
+            Connection::open(&device, PATIENCE)
+        });
+        let new = opened.await.unwrap_or(Err(kv::Error::Closed))?;
+        self.connection.send_replace(Arc::new(new));
+        Ok(())
+    }
+
+    /// Leaves the cluster. This blocks for up to a second.
+    pub(crate) fn close(&self) {
+        self.current().close();
+    }
+}

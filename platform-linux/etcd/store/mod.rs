@@ -1,0 +1,258 @@
+//! The store, as the front uses it: one mount whose lanes all clients share.
+//!
+//! - `link`: the mount.
+//! - `span`, `lease_id`: etcd's keys and leases in the store's terms.
+
+pub(crate) mod lease_id;
+mod link;
+mod span;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+pub(crate) use link::Link;
+use ostrakon_core::store::LANES_MAX;
+use ostrakon_linux::kv::{
+    self, Answer, Connection, Control, Entry, Extension, Lease, Op, Part, Request, Usage,
+};
+pub(crate) use span::{NO_END, Span, above_prefix};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::error::{Error, Result};
+use crate::limits::{Account, Claim, ORDINARY_LANES, Resource};
+use crate::proto::KeyValue;
+
+const URGENT_LANES: usize = 7;
+const CATCH_UP_LANES: usize = 8;
+
+// The last lane is that of the feed.
+const _: () = assert!(ORDINARY_LANES + URGENT_LANES + CATCH_UP_LANES + 1 == LANES_MAX);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Lanes {
+    Ordinary,
+    /// For keep-alives and checks of health, which must not wait behind a backlog.
+    Urgent,
+    /// For watches that are behind the feed.
+    CatchUp,
+    Feed,
+}
+
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) link: Link,
+    ordinary: Semaphore,
+    urgent: Semaphore,
+    catch_up: Semaphore,
+    revision: AtomicU64,
+    usage: Mutex<Option<Usage>>,
+}
+
+/// A request under way, with its lane.
+pub(crate) struct Asked<'a> {
+    answer: Answer,
+    _lanes: [Option<SemaphorePermit<'a>>; 2],
+}
+
+/// A whole answer.
+pub(crate) struct Reply {
+    pub(crate) revision: u64,
+    pub(crate) succeeded: bool,
+    /// One for each operation, or for a list.
+    pub(crate) results: Vec<Found>,
+    pub(crate) leases: Vec<Lease>,
+    usage: Option<Usage>,
+    /// The memory of `results`.
+    pub(crate) claim: Claim,
+}
+
+#[derive(Default)]
+pub(crate) struct Found {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) count: u64,
+    pub(crate) more: bool,
+}
+
+pub(crate) fn key_value(entry: Entry) -> KeyValue {
+    KeyValue {
+        key: entry.key.into(),
+        create_revision: entry.created as i64,
+        mod_revision: entry.modified as i64,
+        version: entry.version as i64,
+        value: entry.value.into(),
+        lease: lease_id::in_etcd(entry.lease),
+    }
+}
+
+impl Asked<'_> {
+    pub(crate) async fn next(&mut self) -> Option<Result<Part, kv::Error>> {
+        // A long answer lets other tasks run.
+        tokio::task::consume_budget().await;
+        self.answer.next_part().await
+    }
+}
+
+impl Store {
+    pub(crate) fn new(link: Link) -> Self {
+        Self {
+            link,
+            ordinary: Semaphore::new(ORDINARY_LANES),
+            urgent: Semaphore::new(URGENT_LANES),
+            catch_up: Semaphore::new(CATCH_UP_LANES),
+            revision: AtomicU64::new(0),
+            usage: Mutex::new(None),
+        }
+    }
+
+    /// The newest revision that an answer has shown.
+    pub(crate) fn known_revision(&self) -> u64 {
+        self.revision.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_revision(&self, revision: u64) {
+        self.revision.fetch_max(revision, Ordering::Relaxed);
+    }
+
+    /// The use of space, as the leader has told it last.
+    pub(crate) fn known_usage(&self) -> Option<Usage> {
+        *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for a lane, and sends a request.
+    pub(crate) async fn begin<'a>(
+        &'a self,
+        account: &'a Account,
+        lanes: Lanes,
+        send: impl FnOnce(&Connection) -> Answer,
+    ) -> Asked<'a> {
+        let lanes = match lanes {
+            Lanes::Ordinary => [
+                account.lanes.acquire().await.ok(),
+                self.ordinary.acquire().await.ok(),
+            ],
+            Lanes::Urgent => match self.ordinary.try_acquire() {
+                Ok(spare) => [Some(spare), None],
+                Err(_) => [self.urgent.acquire().await.ok(), None],
+            },
+            Lanes::CatchUp => [self.catch_up.acquire().await.ok(), None],
+            Lanes::Feed => [None, None],
+        };
+        let answer = send(&*self.link.connection().await);
+        Asked {
+            answer,
+            _lanes: lanes,
+        }
+    }
+
+    pub(crate) async fn txn(
+        &self,
+        account: &Arc<Account>,
+        compares: &[kv::Compare<'_>],
+        lists: [&[Op<'_>]; 2],
+    ) -> Result<Reply> {
+        let [then, otherwise] = lists;
+        let request = Request::Txn {
+            compares,
+            then,
+            otherwise,
+        };
+        let asked = self
+            .begin(account, Lanes::Ordinary, |store| store.send(&request))
+            .await;
+        let changes = |succeeded: bool| {
+            lists[usize::from(!succeeded)]
+                .iter()
+                .any(|op| !matches!(op, Op::Range(_)))
+        };
+        self.collect(account, asked, changes).await
+    }
+
+    pub(crate) async fn control(
+        &self,
+        account: &Arc<Account>,
+        lanes: Lanes,
+        control: Control,
+    ) -> Result<Reply> {
+        let asked = self
+            .begin(account, lanes, |store| store.send(&Request::Control(control)))
+            .await;
+        self.collect(account, asked, |_| false).await
+    }
+
+    pub(crate) async fn extension(&self, account: &Arc<Account>, extension: Extension<'_>) -> Result<Reply> {
+        let asked = self
+            .begin(account, Lanes::Ordinary, |store| store.send_extension(&extension))
+            .await;
+        self.collect(account, asked, |_| false).await
+    }
+
+    /// Asks the leader for the revision and the use of space.
+    pub(crate) async fn usage(&self, account: &Arc<Account>) -> Result<(u64, Usage)> {
+        let reply = self.control(account, Lanes::Urgent, Control::Usage).await?;
+        let usage = reply.usage.ok_or(kv::Error::BadAnswer)?;
+        *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = Some(usage);
+        Ok((reply.revision, usage))
+    }
+
+    /// `changes` says whether the request makes a change if it has this outcome.
+    async fn collect(
+        &self,
+        account: &Arc<Account>,
+        mut asked: Asked<'_>,
+        changes: impl Fn(bool) -> bool,
+    ) -> Result<Reply> {
+        let mut reply = Reply {
+            revision: 0,
+            succeeded: false,
+            results: Vec::new(),
+            leases: Vec::new(),
+            usage: None,
+            claim: account.open(Resource::AnswerBytes),
+        };
+        let mut entries = Vec::new();
+        while let Some(part) = asked.next().await {
+            let taken = part
+                .map_err(Error::from)
+                .and_then(|part| reply.take(part, &mut entries));
+            match taken {
+                // These errors would say that nothing has changed.
+                Err(Error::TooManyRequests | Error::Compacted(_))
+                    if reply.revision > 0 && changes(reply.succeeded) =>
+                {
+                    return Err(Error::AnswerLost);
+                }
+                taken => taken?,
+            }
+        }
+        self.note_revision(reply.revision);
+        Ok(reply)
+    }
+}
+
+impl Reply {
+    /// `entries` are those of the operation that has not ended.
+    fn take(&mut self, part: Part, entries: &mut Vec<Entry>) -> Result<()> {
+        match part {
+            Part::Outcome { revision, succeeded } => (self.revision, self.succeeded) = (revision, succeeded),
+            Part::Entry(_, entry) => {
+                self.claim
+                    .grow(size_of::<Entry>() + entry.key.len() + entry.value.len())?;
+                entries.push(entry);
+            }
+            Part::Done { count, more } => self.results.push(Found {
+                entries: std::mem::take(entries),
+                count,
+                more,
+            }),
+            Part::Lease(lease) => self.leases.push(lease),
+            Part::Usage(usage) => self.usage = Some(usage),
+            Part::Lost { .. } | Part::Through(_) => return Err(kv::Error::BadAnswer.into()),
+        }
+        Ok(())
+    }
+
+    /// Whether a list goes on.
+    pub(crate) fn has_more(&self) -> bool {
+        self.results.last().is_some_and(|found| found.more)
+    }
+}

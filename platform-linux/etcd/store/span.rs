@@ -1,0 +1,122 @@
+//! etcd's `key` and `range_end`, as a set of the store's keys.
+
+use bytes::Bytes;
+use ostrakon_core::store::KEY_BYTES_MAX;
+use ostrakon_linux::kv::Keys;
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Span {
+    One(Bytes),
+    Between(Bytes, Bytes),
+    From(Bytes),
+}
+
+/// As `range_end`, this means all keys from `key` on.
+pub(crate) const NO_END: &[u8] = &[0];
+
+impl Span {
+    const NONE: Self = Self::Between(Bytes::new(), Bytes::new());
+
+    /// The bounds may be longer than any key of the store.
+    pub(crate) fn new(key: Bytes, range_end: Bytes) -> Self {
+        if range_end.is_empty() {
+            return if key.len() <= KEY_BYTES_MAX {
+                Self::One(key)
+            } else {
+                Self::NONE
+            };
+        }
+        match (
+            shorten(key),
+            Some(range_end).filter(|end| end != NO_END).and_then(shorten),
+        ) {
+            (None, _) => Self::NONE,
+            (Some(start), None) => Self::From(start),
+            (Some(start), Some(end)) => Self::Between(start, end),
+        }
+    }
+
+    pub(crate) fn keys(&self) -> Keys<'_> {
+        match self {
+            Self::One(key) => Keys::One(key),
+            Self::Between(start, end) => Keys::Between(start, end),
+            Self::From(start) => Keys::From(start),
+        }
+    }
+
+    /// The same span in memory of its own.
+    pub(crate) fn copied(&self) -> Self {
+        let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
+        match self {
+            Self::One(key) => Self::One(copy(key)),
+            Self::Between(start, end) => Self::Between(copy(start), copy(end)),
+            Self::From(start) => Self::From(copy(start)),
+        }
+    }
+
+    pub(crate) const fn is_one(&self) -> bool {
+        matches!(self, Self::One(_))
+    }
+
+    /// The bytes with which each key of the set begins.
+    pub(crate) fn stem(&self) -> &[u8] {
+        match self {
+            Self::One(key) => key,
+            Self::Between(start, end) if above_prefix(start).is_some_and(|above| above == end) => start,
+            Self::Between(start, end) => {
+                &start[..start
+                    .iter()
+                    .zip(end)
+                    .take_while(|(one, other)| one == other)
+                    .count()]
+            }
+            Self::From(_) => &[],
+        }
+    }
+}
+
+/// A bound that the store takes, and that has the same keys on each side. `None` is above all keys.
+fn shorten(bound: Bytes) -> Option<Bytes> {
+    match bound.len() {
+        ..=KEY_BYTES_MAX => Some(bound),
+        _ => above_prefix(&bound[..KEY_BYTES_MAX]),
+    }
+}
+
+/// The lowest key above all that begin with `prefix`.
+pub(crate) fn above_prefix(prefix: &[u8]) -> Option<Bytes> {
+    let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
+    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_span_has_the_keys_that_etcd_means_and_each_begins_with_its_stem() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut word = |extra: usize| {
+            let (filler, long) = (random.choice([b'a', u8::MAX]).unwrap(), random.bool());
+            let mut word = vec![filler; if long { KEY_BYTES_MAX - 2 } else { 0 }];
+            word.extend(
+                (0..random.usize(1..=2 + extra)).map(|_| random.choice([0, b'a', b'b', u8::MAX]).unwrap()),
+            );
+            Bytes::from(word)
+        };
+        for _ in 0..20_000 {
+            let (start, end, key) = (word(2), word(2), word(0));
+            let span = Span::new(start.clone(), end.clone());
+            assert!(span.keys().longest_bytes() <= KEY_BYTES_MAX);
+            assert_eq!(
+                span.keys().contains(&key),
+                key >= start && (end == NO_END || key < end)
+            );
+            assert!(!span.keys().contains(&key) || key.starts_with(span.stem()));
+            assert_eq!(
+                Span::new(start.clone(), Bytes::new()).keys().contains(&key),
+                key == start
+            );
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! A watch of the store, as etcd's events.
+
+use ostrakon_linux::kv::{self, Keys, Part, Request, Role, Watch};
+
+use crate::limits::Account;
+use crate::proto::{Event, EventType, KeyValue};
+use crate::store::{Asked, Lanes, Store, key_value};
+
+#[allow(clippy::large_enum_variant)]
+pub(super) enum Change {
+    Event(Event),
+    /// Each event up to this revision has come.
+    Through(u64),
+}
+
+pub(super) struct Changes<'a>(Asked<'a>);
+
+impl<'a> Changes<'a> {
+    pub(super) async fn begin(
+        store: &'a Store,
+        account: &'a Account,
+        lanes: Lanes,
+        watch: Watch<'_>,
+    ) -> Self {
+        Self(
+            store
+                .begin(account, lanes, |store| store.send(&Request::Watch(watch)))
+                .await,
+        )
+    }
+
+    pub(super) async fn of_all_keys(store: &'a Store, account: &'a Account, from: u64) -> Self {
+        let watch = Watch {
+            keys: Keys::From(b""),
+            from,
+            previous: true,
+        };
+        Self::begin(store, account, Lanes::Feed, watch).await
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Change, kv::Error> {
+        let mut prev_kv: Option<KeyValue> = None;
+        loop {
+            let (kind, entry) = match self.0.next().await.ok_or(kv::Error::BadAnswer)?? {
+                Part::Through(revision) => return Ok(Change::Through(revision)),
+                Part::Entry(Role::Previous, entry) => {
+                    prev_kv = Some(key_value(entry));
+                    continue;
+                }
+                Part::Entry(Role::Put, entry) => (EventType::Put, entry),
+                Part::Entry(Role::Deleted, entry) => (EventType::Delete, entry),
+                _ => return Err(kv::Error::BadAnswer),
+            };
+            return Ok(Change::Event(Event {
+                kind: kind.into(),
+                kv: key_value(entry),
+                prev_kv,
+            }));
+        }
+    }
+}

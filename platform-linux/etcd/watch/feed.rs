@@ -1,0 +1,292 @@
+//! The ring of the newest events. It is filled only while a client watches.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ostrakon_linux::kv::{self, Failure};
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+
+use super::WatchId;
+use super::changes::{Change, Changes};
+use super::index::{Index, Serial};
+use crate::limits::Account;
+use crate::proto::Event;
+use crate::store::{Span, Store};
+
+const RING_BYTES_MAX: usize = 4 << 20;
+
+/// The pause before a watch of the store that has failed begins again.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// What the feed tells one stream.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    /// For each watch that may have news, the first revision that it has not read. Each other watch
+    /// has read all that the feed has.
+    due: Mutex<BTreeMap<WatchId, u64>>,
+    pub(super) bell: Notify,
+    is_waiting: AtomicBool,
+}
+
+impl Inbox {
+    pub(super) fn due(&self) -> MutexGuard<'_, BTreeMap<WatchId, u64>> {
+        self.due.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Interest {
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) id: WatchId,
+    /// Earlier revisions do not concern this watch.
+    pub(super) from: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Feed {
+    pub(super) store: Arc<Store>,
+    account: Arc<Account>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    ring: VecDeque<Event>,
+    ring_bytes: usize,
+    /// The ring has each event from this revision on, up to `through`.
+    first: u64,
+    pub(super) through: u64,
+    /// The revision of the last event. It is above `through` while that revision is not complete.
+    newest: u64,
+    index: Index<Interest>,
+    /// Their bells ring when `through` grows.
+    waiting: Vec<Arc<Inbox>>,
+    filler: Option<AbortHandle>,
+}
+
+impl Feed {
+    pub(crate) fn new(store: Arc<Store>, account: Arc<Account>) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            account,
+            state: Mutex::default(),
+        })
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `revision` is one that the store has reached.
+    pub(super) fn add(self: &Arc<Self>, span: &Span, interest: Interest, revision: u64) -> Serial {
+        let mut state = self.state();
+        if state.filler.is_none() {
+            state.skip_to(revision);
+            state.filler = Some(tokio::spawn(Arc::clone(self).fill()).abort_handle());
+        }
+        state.settle(&interest.inbox, interest.id, interest.from);
+        state.index.add(span, interest)
+    }
+
+    pub(super) fn remove(&self, span: &Span, serial: Serial) {
+        let mut state = self.state();
+        state.index.remove(span, serial);
+        if state.index.is_empty() {
+            state.filler.iter().for_each(AbortHandle::abort);
+            state.ring_bells();
+            *state = State::default();
+        }
+    }
+
+    async fn fill(self: Arc<Self>) {
+        loop {
+            let from = self.state().drop_incomplete();
+            let mut changes = Changes::of_all_keys(&self.store, &self.account, from).await;
+            let error = loop {
+                match changes.next().await {
+                    Ok(Change::Event(event)) => self.state().push(event),
+                    Ok(Change::Through(revision)) => {
+                        self.store.note_revision(revision);
+                        self.state().advance(revision);
+                    }
+                    Err(error) => break error,
+                }
+            };
+            // After a gap, each watch asks the store itself, and is told if its history is gone.
+            let is_gap = matches!(
+                error,
+                kv::Error::Store(Failure::Compacted(_) | Failure::Damaged(_) | Failure::Stuck { .. })
+            );
+            match (is_gap, self.store.usage(&self.account).await) {
+                (true, Ok((revision, _))) if revision >= from => self.state().skip_to(revision),
+                _ => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+}
+
+impl State {
+    fn push(&mut self, event: Event) {
+        let revision = event.revision();
+        self.advance(revision - 1);
+        self.newest = revision;
+        for interest in self
+            .index
+            .concerned_by(&event.kv.key)
+            .filter(|interest| interest.from <= revision)
+        {
+            interest.inbox.due().entry(interest.id).or_insert(revision);
+            enlist(&mut self.waiting, &interest.inbox);
+        }
+        self.ring_bytes += event.bytes();
+        self.ring.push_back(event);
+        while self.ring_bytes > RING_BYTES_MAX
+            && let Some(oldest) = self.ring.pop_front()
+        {
+            self.ring_bytes -= oldest.bytes();
+            self.first = self.first.max(oldest.revision() + 1);
+        }
+    }
+
+    fn advance(&mut self, revision: u64) {
+        if revision > self.through {
+            (self.through, self.newest) = (revision, self.newest.max(revision));
+            self.ring_bells();
+        }
+    }
+
+    fn ring_bells(&mut self) {
+        for inbox in self.waiting.drain(..) {
+            inbox.is_waiting.store(false, Ordering::Relaxed);
+            inbox.bell.notify_one();
+        }
+    }
+
+    /// Returns the revision from which the ring must be filled again.
+    fn drop_incomplete(&mut self) -> u64 {
+        while self
+            .ring
+            .back()
+            .is_some_and(|last| last.revision() > self.through)
+        {
+            self.ring_bytes -= self.ring.pop_back().map_or(0, |last| last.bytes());
+        }
+        self.through + 1
+    }
+
+    /// Goes on behind this revision, without the events up to there.
+    fn skip_to(&mut self, revision: u64) {
+        for interest in self.index.all().filter(|interest| interest.from <= revision) {
+            interest
+                .inbox
+                .due()
+                .entry(interest.id)
+                .or_insert(interest.from.max(self.through + 1));
+            enlist(&mut self.waiting, &interest.inbox);
+        }
+        (self.ring, self.ring_bytes, self.first) = (VecDeque::new(), 0, revision + 1);
+        self.advance(revision);
+    }
+
+    /// Notes that a watch has read all below `next`.
+    pub(super) fn settle(&self, inbox: &Inbox, id: WatchId, next: u64) {
+        match next > self.newest {
+            true => inbox.due().remove(&id),
+            false => inbox.due().insert(id, next),
+        };
+    }
+
+    pub(super) fn ring_at_next_revision(&mut self, inbox: &Arc<Inbox>) {
+        enlist(&mut self.waiting, inbox);
+    }
+
+    /// The events from this revision on, unless the ring has lost some.
+    pub(super) fn events_from(&self, revision: u64) -> Option<impl Iterator<Item = &Event>> {
+        let start = self.ring.partition_point(|event| event.revision() < revision);
+        (revision >= self.first).then(|| self.ring.range(start..))
+    }
+
+    /// Forgets a stream that has ended.
+    pub(super) fn dismiss(&mut self, inbox: &Arc<Inbox>) {
+        if inbox.is_waiting.load(Ordering::Relaxed) {
+            self.waiting.retain(|other| !Arc::ptr_eq(other, inbox));
+        }
+    }
+}
+
+fn enlist(waiting: &mut Vec<Arc<Inbox>>, inbox: &Arc<Inbox>) {
+    if !inbox.is_waiting.swap(true, Ordering::Relaxed) {
+        waiting.push(Arc::clone(inbox));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::KeyValue;
+
+    fn put(key: &'static str, revision: i64, value_bytes: usize) -> Event {
+        let kv = KeyValue {
+            key: key.into(),
+            mod_revision: revision,
+            value: vec![0; value_bytes].into(),
+            ..KeyValue::default()
+        };
+        Event {
+            kind: 0,
+            kv,
+            prev_kv: None,
+        }
+    }
+
+    /// A feed at revision 1, with a watch of the key `a` from each of these revisions.
+    fn feed(starts: &[u64]) -> (State, Arc<Inbox>) {
+        let (mut state, inbox) = (State::default(), Arc::<Inbox>::default());
+        state.skip_to(1);
+        for (&from, id) in starts.iter().zip(0..) {
+            state.index.add(
+                &Span::One("a".into()),
+                Interest {
+                    inbox: Arc::clone(&inbox),
+                    id,
+                    from,
+                },
+            );
+        }
+        (state, inbox)
+    }
+
+    #[test]
+    fn a_revision_counts_only_when_it_is_complete_and_comes_once_after_a_new_mount() {
+        let (mut state, inbox) = feed(&[2, 3]);
+        state.push(put("a", 2, 0));
+        assert_eq!((state.through, &*inbox.due()), (1, &BTreeMap::from([(0, 2)])));
+        assert_eq!(state.drop_incomplete(), 2);
+        [put("a", 2, 0), put("b", 2, 0), put("b", 3, 0)]
+            .into_iter()
+            .for_each(|event| state.push(event));
+        assert_eq!((state.through, state.events_from(2).unwrap().count()), (2, 3));
+        assert!(!inbox.due().contains_key(&1));
+    }
+
+    #[test]
+    fn a_revision_that_the_ring_has_lost_in_part_is_not_read_there() {
+        let (mut state, _) = feed(&[2]);
+        [2, 2, 3]
+            .into_iter()
+            .for_each(|revision| state.push(put("a", revision, RING_BYTES_MAX * 2 / 5)));
+        assert!(state.events_from(2).is_none());
+        assert_eq!(state.events_from(3).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_gap_sends_each_watch_that_it_may_concern_to_the_store() {
+        let (mut state, inbox) = feed(&[2, 5, 10]);
+        state.skip_to(9);
+        assert_eq!(*inbox.due(), BTreeMap::from([(0, 2), (1, 5)]));
+        assert!(state.events_from(9).is_none());
+    }
+}

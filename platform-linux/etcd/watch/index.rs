@@ -1,0 +1,109 @@
+//! Finds the watches that a key concerns, without a visit to the others.
+
+use std::collections::{BTreeMap, HashMap};
+
+use crate::store::Span;
+
+/// The place of a watch in the index.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Serial(u64);
+
+type Shelf<T> = HashMap<Serial, (Span, T)>;
+
+/// Each watch stands under the stem of its span.
+#[derive(Debug)]
+pub(super) struct Index<T> {
+    by_length: BTreeMap<usize, HashMap<Box<[u8]>, Shelf<T>>>,
+    added: u64,
+}
+
+impl<T> Default for Index<T> {
+    fn default() -> Self {
+        Self {
+            by_length: BTreeMap::new(),
+            added: 0,
+        }
+    }
+}
+
+impl<T> Index<T> {
+    pub(super) fn add(&mut self, span: &Span, watch: T) -> Serial {
+        self.added += 1;
+        let shelves = self.by_length.entry(span.stem().len()).or_default();
+        shelves
+            .entry(span.stem().into())
+            .or_default()
+            .insert(Serial(self.added), (span.clone(), watch));
+        Serial(self.added)
+    }
+
+    pub(super) fn remove(&mut self, span: &Span, serial: Serial) {
+        let stem = span.stem();
+        let Some(shelves) = self.by_length.get_mut(&stem.len()) else {
+            return;
+        };
+        if shelves
+            .get_mut(stem)
+            .is_some_and(|shelf| shelf.remove(&serial).is_some() && shelf.is_empty())
+        {
+            shelves.remove(stem);
+        }
+        if shelves.is_empty() {
+            self.by_length.remove(&stem.len());
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_length.is_empty()
+    }
+
+    pub(super) fn concerned_by<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a T> {
+        let shelves = self
+            .by_length
+            .range(..=key.len())
+            .filter_map(|(&length, shelves)| shelves.get(&key[..length]));
+        let watches = shelves.flat_map(HashMap::values);
+        watches
+            .filter(|(span, _)| span.keys().contains(key))
+            .map(|(_, watch)| watch)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &T> {
+        let shelves = self.by_length.values().flat_map(HashMap::values);
+        shelves.flat_map(HashMap::values).map(|(_, watch)| watch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_finds_exactly_its_watches() {
+        let spans = [("ab", ""), ("a", "b"), ("ab", "ad"), ("ac", "\0"), ("ab", "")];
+        let spans = spans.map(|(key, end)| Span::new(key.into(), end.into()));
+        let mut index = Index::default();
+        let serials = Vec::from_iter(
+            spans
+                .iter()
+                .zip(0..)
+                .map(|(span, number)| index.add(span, number)),
+        );
+        for (key, expected) in [
+            ("ab", &[0, 1, 2, 4][..]),
+            ("abc", &[1, 2]),
+            ("ad", &[1, 3]),
+            ("b", &[3]),
+            ("A", &[]),
+        ] {
+            let mut found = Vec::from_iter(index.concerned_by(key.as_bytes()).copied());
+            found.sort_unstable();
+            assert_eq!(found, expected, "{key}");
+        }
+        for (span, serial) in spans.iter().zip(serials) {
+            assert!(!index.is_empty());
+            index.remove(span, serial);
+        }
+        assert!(index.is_empty());
+    }
+}

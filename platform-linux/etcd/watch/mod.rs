@@ -1,0 +1,20 @@
+//! Watches. One watch of all keys, the *feed*, fills a ring, and the watches of all clients read it.
+//!
+//! A watch is only a position. So a slow client costs no queue: when it has fallen behind the ring,
+//! it reads the history of the store.
+//!
+//! - `changes`: a watch of the store, as etcd's events.
+//! - `index`: finds the watches that a key concerns.
+//! - `feed`: the ring.
+//! - `subscription`: the watches of one stream.
+
+mod changes;
+mod feed;
+mod index;
+mod subscription;
+
+pub(crate) use feed::Feed;
+pub(crate) use subscription::{BatchSize, Subscription};
+
+/// The name of a watch within its stream.
+pub(crate) type WatchId = i64;

@@ -1,0 +1,116 @@
+//! Messages on their way: in protobuf for gRPC, or in JSON.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+use futures_util::stream::BoxStream;
+use tokio::sync::{Semaphore, mpsc};
+
+use crate::error::{Error, Result};
+use crate::limits::{Account, Resource};
+use crate::proto::json::{Field, Message};
+
+/// A stream waits while its client has left this many bytes unread. A longer message goes alone.
+const UNSENT_BYTES_MAX: usize = 256 * 1024;
+
+/// What a message costs beside its bytes.
+const OVERHEAD_BYTES: usize = 256;
+
+/// The flag of compression, and the length.
+pub(crate) const GRPC_PREFIX_BYTES: usize = 5;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Wire {
+    Grpc,
+    Json,
+}
+
+/// A request that is not decoded yet.
+pub(crate) enum Incoming {
+    Protobuf(Bytes),
+    Json(serde_json::Value),
+}
+
+pub(crate) type Inbound = BoxStream<'static, Result<Incoming>>;
+
+impl Incoming {
+    pub(crate) fn decode<M: Message>(self) -> Result<M> {
+        match self {
+            Self::Protobuf(bytes) => M::decode(bytes).map_err(|error| Error::Invalid(error.to_string())),
+            Self::Json(value) => M::read(value, &[]).map_err(Error::Invalid),
+        }
+    }
+}
+
+impl Wire {
+    /// Each message gets a buffer of its own, so that its bytes count until they are sent.
+    pub(crate) fn encode(self, message: &impl Message) -> Vec<u8> {
+        match self {
+            Self::Grpc => {
+                let length = message.encoded_len();
+                let mut bytes = Vec::with_capacity(GRPC_PREFIX_BYTES + length);
+                bytes.put_u8(0);
+                bytes.put_u32(length as u32);
+                message.encode(&mut bytes).expect("a vector grows");
+                bytes
+            }
+            Self::Json => {
+                let mut text = String::new();
+                message.write(&mut text, &[]);
+                text.into_bytes()
+            }
+        }
+    }
+}
+
+/// Bytes that keep `held` until they are sent or dropped.
+pub(crate) fn holding(bytes: Vec<u8>, held: impl Send + 'static) -> Bytes {
+    struct Holding<T>(Vec<u8>, #[allow(dead_code)] T);
+    impl<T> AsRef<[u8]> for Holding<T> {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    Bytes::from_owner(Holding(bytes, held))
+}
+
+/// Takes the responses of one stream.
+pub(crate) struct Outbox {
+    wire: Wire,
+    account: Arc<Account>,
+    room: Arc<Semaphore>,
+    queue: mpsc::UnboundedSender<Result<Bytes>>,
+}
+
+impl Outbox {
+    pub(crate) fn new(
+        wire: Wire,
+        account: Arc<Account>,
+        queue: mpsc::UnboundedSender<Result<Bytes>>,
+    ) -> Self {
+        let room = Arc::new(Semaphore::new(UNSENT_BYTES_MAX));
+        Self {
+            wire,
+            account,
+            room,
+            queue,
+        }
+    }
+
+    /// Waits while the client is slow.
+    pub(crate) async fn send(&self, response: impl Message) -> Result<()> {
+        let bytes = match self.wire {
+            Wire::Grpc => self.wire.encode(&response),
+            Wire::Json => [&b"{\"result\":"[..], &self.wire.encode(&response), b"}\n"].concat(),
+        };
+        drop(response);
+        let cost = bytes.len() + OVERHEAD_BYTES;
+        let claim = self.account.claim(Resource::AnswerBytes, cost)?;
+        let room = Arc::clone(&self.room)
+            .acquire_many_owned(cost.min(UNSENT_BYTES_MAX) as u32)
+            .await;
+        self.queue
+            .send(Ok(holding(bytes, (claim, room))))
+            .map_err(|_| Error::Stopped)
+    }
+}

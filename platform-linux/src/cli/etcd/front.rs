@@ -1,0 +1,139 @@
+//! What the program `ostrakon-etcd` gets from this library. Nothing here is for other programs.
+//!
+//! `ostrakon` starts that program with its own command line, so both read the same options.
+
+use std::fmt::Display;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::FromArgMatches;
+use ostrakon_core::store::Layout;
+use serde::{Deserialize, Serialize};
+
+pub use super::args::{Settings, Source};
+pub use super::url::{Scheme, Url};
+use crate::cli::{self, Cli, Command, Exit, kv};
+use crate::complain::complain;
+use crate::{machine, node, text_file};
+
+/// No file of certificates is longer.
+const TEXT_BYTES_MAX: u64 = 4 << 20;
+
+/// What the program is to do.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant)]
+pub enum Job {
+    /// Serve etcd clients.
+    Serve(Settings, Target),
+    /// Print the content of an etcd, one [`Copied`] a line.
+    Copy(Source, Url),
+}
+
+/// The store that a front serves.
+#[derive(Debug)]
+#[non_exhaustive]
+#[allow(missing_docs)]
+pub struct Target {
+    pub device: PathBuf,
+    /// A number that stands for the volume's id.
+    pub number: u64,
+    /// The term of the last leader.
+    pub term: u64,
+    pub layout: Layout,
+}
+
+/// A line of JSON from `ostrakon-etcd` to `ostrakon kv import`. Keys and values are in base64, and
+/// leases have their ids in the store.
+#[derive(Serialize, Deserialize, Debug)]
+#[allow(missing_docs)]
+pub enum Copied {
+    Key {
+        key: String,
+        value: String,
+        created: u64,
+        lease: u64,
+    },
+    Lease {
+        id: u64,
+        time_ms: u64,
+    },
+    /// All keys of `revision` were printed. Meanwhile, etcd has reached `newest`.
+    End {
+        revision: u64,
+        newest: u64,
+    },
+}
+
+/// Prepares this process, and returns its job.
+///
+/// # Errors
+/// The exit code. The reason was printed.
+pub fn begin() -> Result<Job, Exit> {
+    cli::prepare_process();
+    cli::forbid_core_dumps()?;
+    let by_hand =
+        || Exit::Usage.because("this program is a part of `ostrakon etcd`: see `ostrakon etcd --help`");
+    let pause_ms = std::env::var(node::PAUSE_VARIABLE)
+        .ok()
+        .and_then(|text| text.parse().ok());
+    std::thread::sleep(Duration::from_millis(pause_ms.ok_or_else(by_hand)?));
+    let parsed = cli::command()
+        .try_get_matches()
+        .and_then(|matches| Cli::from_arg_matches(&matches));
+    match parsed.map_err(|error| Exit::Usage.because(error))?.command {
+        Command::Etcd(args) => {
+            node::raise_file_limit();
+            // A unit protects the voter from a lack of memory. The front should be killed first.
+            let _ = std::fs::write("/proc/self/oom_score_adj", "0");
+            let device = args.mount.options().device;
+            let (state, layout) = kv::newest_store(&device)?;
+            let target = Target {
+                device,
+                number: number_of(&state.volume.0),
+                term: state.server.map_or(0, |server| server.term.0),
+                layout,
+            };
+            Ok(Job::Serve(args.front, target))
+        }
+        Command::Kv(kv::Command::Import(args)) => {
+            let url = args.source.from_etcd.clone().ok_or_else(by_hand)?;
+            Ok(Job::Copy(args.source, url))
+        }
+        _ => Err(by_hand()),
+    }
+}
+
+/// Prints a line on stderr, and never waits.
+pub fn log(text: impl Display) {
+    complain(format_args!("etcd: {text}"));
+}
+
+/// Whether this process was started with `nohup`.
+pub fn ignores_hangups() -> bool {
+    node::ignores_hangups().unwrap_or(false)
+}
+
+/// A hash that is the same in every build.
+pub fn number_of(bytes: &[u8]) -> u64 {
+    machine::fnv1a(bytes)
+}
+
+/// The text of a file, however an editor has saved it. `None` if the file is no text.
+///
+/// # Errors
+/// If the file cannot be read, or is too long.
+pub fn read_text(path: &Path) -> std::io::Result<Option<String>> {
+    let mut bytes = Vec::new();
+    if std::fs::File::open(path)?
+        .take(TEXT_BYTES_MAX)
+        .read_to_end(&mut bytes)? as u64
+        == TEXT_BYTES_MAX
+    {
+        return Err(std::io::Error::other(format!(
+            "expected less than {} MiB",
+            TEXT_BYTES_MAX >> 20
+        )));
+    }
+    Ok(text_file::decode(&bytes).ok())
+}

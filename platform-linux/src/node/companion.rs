@@ -1,0 +1,152 @@
+//! A second process that lives as long as this one: the etcd front.
+//!
+//! Its standard input is a socket. The companion sends one byte there when it is ready, and stops
+//! at the end of that input. So it also stops if this process is killed. Exit code 0 means that
+//! somebody has stopped it, and then this process stops too. After any other end it is started again.
+
+use std::io::{self, Read};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+
+use crate::complain::complain;
+use crate::sys::child::{describe, wait_for_end};
+
+/// The companion waits for this many milliseconds before it begins. This process must not wait,
+/// because the same thread obeys its signals.
+pub(crate) const PAUSE_VARIABLE: &str = "OSTRAKON_START_PAUSE_MS";
+
+/// The pause doubles with each death, unless the companion has lived for `STEADY_TIME`.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+const STEADY_TIME: Duration = Duration::from_secs(10);
+
+/// A companion that needs longer to stop is killed.
+const STOP_TIME: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Companion(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct State {
+    command: Command,
+    running: Option<Running>,
+    is_wanted: bool,
+    pause: Duration,
+    is_lost: bool,
+}
+
+#[derive(Debug)]
+struct Running {
+    process: Child,
+    line: UnixStream,
+    since: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) enum NoCompanion {
+    CannotStart(io::Error),
+    /// It has ended before it was ready, and has said why.
+    Ended(ExitStatus),
+}
+
+impl Running {
+    fn start(command: &mut Command) -> io::Result<Self> {
+        let (line, other_end) = UnixStream::pair()?;
+        let process = command.stdin(OwnedFd::from(other_end)).spawn();
+        // The command would keep the other end open.
+        command.stdin(Stdio::null());
+        Ok(Self {
+            process: process?,
+            line,
+            since: Instant::now(),
+        })
+    }
+}
+
+impl Companion {
+    /// Starts the process, and waits until it is ready.
+    pub(crate) fn start(mut command: Command) -> Result<Self, NoCompanion> {
+        let mut running =
+            Running::start(command.env(PAUSE_VARIABLE, "0")).map_err(NoCompanion::CannotStart)?;
+        if running.line.read_exact(&mut [0]).is_err() {
+            let ended = running.process.wait();
+            return Err(ended.map_or_else(NoCompanion::CannotStart, NoCompanion::Ended));
+        }
+        Ok(Self(Arc::new(Mutex::new(State {
+            command,
+            running: Some(running),
+            is_wanted: true,
+            pause: Duration::ZERO,
+            is_lost: false,
+        }))))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts the companion again if it has died. Returns whether it runs.
+    pub(crate) fn revive(&self) -> bool {
+        let state = &mut *self.state();
+        let Some(running) = &mut state.running else {
+            return false;
+        };
+        let Ok(Some(status)) = running.process.try_wait() else {
+            return true;
+        };
+        state.pause = match running.since.elapsed() < STEADY_TIME {
+            true => (state.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
+            false => Duration::ZERO,
+        };
+        state.running = None;
+        if status.success() || !state.is_wanted {
+            return false;
+        }
+        complain(format_args!(
+            "the etcd front has ended ({}), and starts again",
+            describe(status)
+        ));
+        match Running::start(
+            state
+                .command
+                .env(PAUSE_VARIABLE, state.pause.as_millis().to_string()),
+        ) {
+            Ok(running) => state.running = Some(running),
+            Err(error) => {
+                state.is_lost = true;
+                complain(format_args!("the etcd front cannot start again: {error}"));
+            }
+        }
+        !state.is_lost
+    }
+
+    /// Tells the companion to stop, and does not wait.
+    pub(crate) fn dismiss(&self) {
+        let mut state = self.state();
+        state.is_wanted = false;
+        if let Some(running) = &state.running {
+            // This fails only if the companion has ended already.
+            let _ = running.line.shutdown(Shutdown::Write);
+        }
+    }
+
+    /// Stops the companion, and waits for its end. Returns `false` if it could not be started again.
+    pub(crate) fn finish(&self) -> bool {
+        self.dismiss();
+        let running = self.state().running.take();
+        if let Some(Running { mut process, .. }) = running {
+            let handle = pidfd_open(Pid::from_child(&process), PidfdFlags::empty());
+            if !handle.is_ok_and(|handle| wait_for_end(&handle, STOP_TIME).unwrap_or(false)) {
+                let _ = process.kill();
+            }
+            let _ = process.wait();
+        }
+        !self.state().is_lost
+    }
+}
