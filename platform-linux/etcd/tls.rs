@@ -26,6 +26,8 @@ const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 static OLD_VERSION: Seldom = Seldom::new();
 static NO_HANDSHAKE: Seldom = Seldom::new();
 
+// rustls prefers aws-lc for its post-quantum key exchange. ring builds faster, and with fewer tools.
+#[allow(deprecated)]
 fn ciphers() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::Server;
+use super::authority::AnyAuthority;
 use crate::api::Caller;
 use crate::limits::{Account, CONNECTIONS_MAX};
 use crate::log::Seldom;
@@ -153,7 +154,8 @@ async fn serve_socket(
             .answer(caller.clone(), request)
             .map(Ok::<_, Infallible>)
     });
-    let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut connection =
+        std::pin::pin!(builder.serve_connection(TokioIo::new(AnyAuthority::new(stream)), service));
     tokio::select! {
         biased;
         ended = &mut connection => return ended.ok(),

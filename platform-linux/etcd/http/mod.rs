@@ -1,10 +1,11 @@
 //! The port of the front: gRPC, JSON and the probes, over HTTP/1 or HTTP/2.
 //!
-//! - `connection`: listens, and serves each connection.
+//! - `connection`, `authority`: listen, and serve each connection.
 //! - `routes`, `call`: which call a path means, and its limits.
 //! - `grpc`, `gateway`, `body`: the two forms of a call.
 //! - `probes`, `metrics`: the other paths.
 
+mod authority;
 mod body;
 mod call;
 mod connection;
