@@ -110,7 +110,7 @@ async fn renew(caller: &Caller, request: Result<Incoming>) -> Result<LeaseRespon
 }
 
 /// The revision, and the lease if it lives.
-pub(super) async fn find(caller: &Caller, id: LeaseId) -> Result<(u64, Option<Lease>)> {
+async fn find(caller: &Caller, id: LeaseId) -> Result<(u64, Option<Lease>)> {
     let from_there = Control::Leases(LeaseId(id.0.saturating_sub(1)));
     let reply = caller
         .store()
@@ -120,6 +120,11 @@ pub(super) async fn find(caller: &Caller, id: LeaseId) -> Result<(u64, Option<Le
         reply.revision,
         reply.leases.into_iter().find(|lease| lease.id == id),
     ))
+}
+
+/// Fails unless the lease lives.
+pub(super) async fn demand(caller: &Caller, id: LeaseId) -> Result<()> {
+    find(caller, id).await?.1.map(drop).ok_or(Error::LeaseNotFound)
 }
 
 pub(crate) async fn time_to_live(caller: &Caller, request: TimeToLiveRequest) -> Result<TimeToLiveResponse> {

@@ -33,6 +33,8 @@ pub(crate) struct Front {
     cluster_id: u64,
     member_id: u64,
     next_lease: AtomicU64,
+    /// A new store counts as compacted at 1, but a new etcd takes a compaction at 0 and at 1 once.
+    compacted_below: AtomicU64,
 }
 
 /// One connection of a client.
@@ -55,6 +57,7 @@ impl Front {
             cluster_id: target.number,
             member_id: number_of(format!("{} {host} {name} {urls}", target.number).as_bytes()),
             next_lease: AtomicU64::new(lease::first_id()),
+            compacted_below: AtomicU64::new(0),
             name,
             settings,
             store,

@@ -53,7 +53,7 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
         };
         // etcd checks the puts in their order, and then the ranges.
         for id in Vec::from_iter(plan.leases().filter(|&id| id != LeaseId::NONE)) {
-            lease::find(caller, id).await?.1.ok_or(Error::LeaseNotFound)?;
+            lease::demand(caller, id).await?;
         }
         return Err(refusal);
     }

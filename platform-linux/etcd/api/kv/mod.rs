@@ -12,16 +12,18 @@ mod overlap;
 mod read;
 mod request;
 
+use std::sync::atomic::Ordering;
+
 use ostrakon_linux::kv::{self, Control, LeaseId};
 use prost::Message;
 
-use super::{Caller, revision_of};
+use super::{Caller, lease, revision_of};
 use crate::error::{Error, Result};
 use crate::proto::{
     AtRevision, DeleteRequest, DeleteResponse, Done, PutRequest, PutResponse, RangeRequest, RangeResponse,
     RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
-use crate::store::Lanes;
+use crate::store::{Lanes, lease_id};
 use flat::Plan;
 use request::Txn;
 
@@ -38,7 +40,13 @@ pub(crate) async fn range(caller: &Caller, request: RangeRequest) -> Result<Rang
 }
 
 pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<PutResponse> {
-    let (revision, response) = alone(caller, request.into()).await?;
+    let id = request.lease;
+    let answered = alone(caller, request.into()).await;
+    // Outside a transaction, etcd names a missing lease first.
+    if id != 0 && matches!(answered, Err(Error::KeyNotFound)) {
+        lease::demand(caller, lease_id::in_store(id)).await?;
+    }
+    let (revision, response) = answered?;
     let header = caller.header(revision);
     Ok(PutResponse {
         header,
@@ -93,9 +101,15 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
 
 pub(crate) async fn compact(caller: &Caller, request: AtRevision) -> Result<Done> {
     let (newest, usage) = caller.store().usage(&caller.account).await?;
+    let is_first = |revision| {
+        caller
+            .front
+            .compacted_below
+            .fetch_max(revision + 1, Ordering::Relaxed)
+            <= revision
+    };
     match u64::try_from(request.revision) {
-        // A new store counts as compacted at 1, but a new etcd does not.
-        Ok(0 | 1) if usage.oldest == 1 => Ok(caller.done(newest)),
+        Ok(revision @ (0 | 1)) if usage.oldest == 1 && is_first(revision) => Ok(caller.done(newest)),
         Ok(revision) if revision > usage.oldest => {
             let reply = caller
                 .store()

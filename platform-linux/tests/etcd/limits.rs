@@ -1,0 +1,99 @@
+//! A client that passes a limit, or reads nothing, disturbs no other.
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use crate::client::{encoded, number, text};
+use crate::front::{Front, store};
+
+const TOO_MANY: &str = "etcdserver: too many requests";
+
+#[tokio::test]
+async fn the_request_after_the_last_one_is_refused_at_once_and_the_others_are_carried_out() {
+    let bench = store("8M");
+    let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
+    let (greedy, other) = (front.client().await, front.client().await);
+    let (revisions, _voter) = tokio::join!(join_all((0..2_000).map(|_| greedy.put("a", "1"))), async {
+        other
+            .wait_for_metric("ostrakon_etcd_requests", |open| open == 2_001)
+            .await;
+        let (status, refusal) = greedy.try_call("kv/put", json!({ "key": encoded("a") })).await;
+        assert_eq!((status, &refusal["message"]), (429, &json!(TOO_MANY)));
+        let (revision, voter) = tokio::join!(other.put("b", "1"), async { bench.voter(&[]) });
+        assert!(
+            revision < 1_000,
+            "the other client has waited behind the backlog: {revision}"
+        );
+        voter
+    });
+    assert_eq!(revisions.into_iter().max(), Some(2_002));
+    assert_eq!(number(&other.read("a").await["version"]), 2_000);
+}
+
+#[tokio::test]
+async fn streams_are_bounded_and_end_with_their_client() {
+    let bench = store("8M");
+    let front = Front::with_voter(&bench, &[]);
+    let (greedy, other) = (front.client().await, front.client().await);
+    let mut watches =
+        join_all((0..2_000).map(|key| greedy.watch(json!({ "key": encoded(key.to_string()) })))).await;
+    assert_eq!(greedy.try_call("watch", "{}").await.1["message"], TOO_MANY);
+    let mut watch = other.watch(json!({ "key": encoded("7") })).await;
+    greedy.put("7", "1").await;
+    assert_eq!(watch.next().await, watches[7].next().await);
+    drop(watches);
+    other
+        .wait_for_metric("etcd_debugging_mvcc_watcher_total", |watches| watches == 1)
+        .await;
+    assert_eq!(other.metric("ostrakon_etcd_streams").await, 1);
+}
+
+fn revisions(line: &Value) -> Vec<i64> {
+    let events = line["result"]["events"]
+        .as_array()
+        .unwrap_or_else(|| panic!("{line}"));
+    events
+        .iter()
+        .map(|event| number(&event["kv"]["mod_revision"]))
+        .collect()
+}
+
+#[tokio::test]
+async fn a_watcher_that_reads_nothing_costs_little_and_misses_nothing() {
+    const PUTS: i64 = 60;
+    let bench = store("256M");
+    let front = Front::with_voter(&bench, &[]);
+    let (slow, other) = (front.client().await, front.client().await);
+    let create = json!({ "key": encoded("big"), "range_end": encoded("bih"), "prev_kv": true });
+    // More than the lanes for watches that are behind.
+    let mut stalled = join_all((0..10).map(|_| slow.watch(create.clone()))).await;
+    let mut live = other.watch(json!({ "key": encoded("small") })).await;
+    for round in 0..PUTS {
+        other.put(&format!("big{round}"), vec![b'v'; 100_000]).await;
+    }
+    let held = other.metric("ostrakon_etcd_answer_bytes").await;
+    assert!((1..20 << 20).contains(&held), "{held}");
+    let newest = other.put("small", "1").await;
+    assert_eq!(revisions(&live.next().await), [newest]);
+    let mut late = other
+        .watch(json!({ "key": encoded("big0"), "start_revision": 1 }))
+        .await;
+    assert_eq!(revisions(&late.next().await), [2]);
+    for revision in 2..2 + PUTS {
+        assert_eq!(revisions(&stalled[0].next().await), [revision]);
+    }
+}
+
+#[tokio::test]
+async fn an_answer_counts_until_it_is_read() {
+    let bench = store("64M");
+    let front = Front::with_voter(&bench, &[]);
+    let (slow, other) = (front.client().await, front.client().await);
+    other.put("a", vec![b'v'; 600_000]).await;
+    let unread = slow.post("kv/range", json!({ "key": encoded("a") })).await;
+    assert!(other.metric("ostrakon_etcd_answer_bytes").await > 800_000);
+    assert!(text(unread).await.1.len() > 800_000);
+    other
+        .wait_for_metric("ostrakon_etcd_answer_bytes", |held| held == 0)
+        .await;
+}
