@@ -1,6 +1,6 @@
 #!/bin/sh
 # build-deb.sh [FOLDER [PROGRAM]]: makes a Debian package in FOLDER (target/debian unless given).
-# Without PROGRAM, makes a release build and packs it.
+# Without PROGRAM, makes a release build and packs it. ostrakon-etcd must lie beside PROGRAM.
 set -eu
 case ${1:-} in
     -h | --help) sed -n 's/^# //p;4q' "$0"; exit ;;
@@ -22,7 +22,9 @@ root=$out/root
 rm -rf "$root"
 mkdir -p "$root/usr/bin" "$root/etc/ostrakon" "$root/usr/share/doc/ostrakon" "$root/DEBIAN"
 chmod 700 "$root/etc/ostrakon" # Fence maps and unit files may hold passwords.
-install -s -m 755 "$program" "$root/usr/bin/ostrakon" # Nine tenths of it are for debuggers.
+# Nine tenths of a program are for debuggers.
+install -s -m 755 "$program" "$root/usr/bin/ostrakon"
+install -s -m 755 "$(dirname "$program")/ostrakon-etcd" "$root/usr/bin/"
 "$program" generate "$root"
 install -D -m 644 -t "$root/usr/share/doc/ostrakon/examples" platform-linux/examples/*.toml platform-linux/examples/smb.conf \
     platform-linux/packaging/alerts.yml
@@ -53,7 +55,7 @@ else
 fi
 gzip -9n "$notices" "$root"/usr/share/man/man1/*.1
 # The newest version of a symbol that the program needs.
-glibc=$(objdump --dynamic-syms "$root/usr/bin/ostrakon" | sed -n 's/.*GLIBC_\([0-9.]*\).*/\1/p' | sort --version-sort | tail -n 1)
+glibc=$(objdump --dynamic-syms "$root"/usr/bin/* | sed -n 's/.*GLIBC_\([0-9.]*\).*/\1/p' | sort --version-sort | tail -n 1)
 # After an upgrade of a library, needrestart would restart the leader.
 mkdir -p "$root/etc/needrestart/conf.d"
 echo '$nrconf{override_rc}{qr(^ostrakon)} = 0;' >"$root/etc/needrestart/conf.d/ostrakon.conf"
@@ -63,7 +65,7 @@ cat >"$root/DEBIAN/prerm" <<'PRERM'
 # A mount must not outlive its unit. An upgrade leaves it running.
 set -e
 if [ "$1" = remove ] && [ -d /run/systemd/system ]; then
-    systemctl stop 'ostrakon@*.service' 'ostrakon-run@*.service'
+    systemctl stop 'ostrakon@*.service' 'ostrakon-run@*.service' 'ostrakon-etcd@*.service'
 fi
 PRERM
 chmod 755 "$root/DEBIAN/prerm"

@@ -9,8 +9,8 @@ use clap_complete::Shell;
 
 use super::Exit;
 
-/// The systemd units for `mount` and `run`, with one instance for each file in /etc/ostrakon.
-const UNITS: [(&str, &str); 2] = [
+/// The systemd units for `mount`, `run` and `etcd`, with one instance for each file in /etc/ostrakon.
+const UNITS: [(&str, &str); 3] = [
     (
         "ostrakon@.service",
         include_str!("../../packaging/ostrakon@.service"),
@@ -18,6 +18,10 @@ const UNITS: [(&str, &str); 2] = [
     (
         "ostrakon-run@.service",
         include_str!("../../packaging/ostrakon-run@.service"),
+    ),
+    (
+        "ostrakon-etcd@.service",
+        include_str!("../../packaging/ostrakon-etcd@.service"),
     ),
 ];
 
@@ -91,7 +95,7 @@ mod tests {
         assert!(read("usr/share/man/man1/ostrakon-kv-lease-grant.1").contains("Exit codes"));
         assert!(read("usr/share/zsh/vendor-completions/_ostrakon").starts_with("#compdef"));
         assert!(read("usr/share/fish/vendor_completions.d/ostrakon.fish").contains("server-addr"));
-        for (name, command) in [("ostrakon@", "mount"), ("ostrakon-run@", "run")] {
+        for (name, command) in [("ostrakon@", "mount"), ("ostrakon-run@", "run"), ("ostrakon-etcd@", "etcd")] {
             let unit = read(&format!("usr/lib/systemd/system/{name}.service"));
             let start = format!("ExecStart=/usr/bin/ostrakon {command} $OSTRAKON_ARGS\n");
             assert!(unit.contains(&start), "{unit}");

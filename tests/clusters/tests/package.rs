@@ -8,15 +8,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use common::{Bench, Mount, free_addr};
-use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::cargo::{binary_under_test, build};
 use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 
 /// All files with their modes, except the man pages and the manual.
-const FILES: [&str; 20] = [
+const FILES: [&str; 22] = [
     "drwx------ ./etc/ostrakon/",
     "-rw-r--r-- ./etc/needrestart/conf.d/ostrakon.conf",
     "-rwxr-xr-x ./usr/bin/ostrakon",
+    "-rwxr-xr-x ./usr/bin/ostrakon-etcd",
+    "-rw-r--r-- ./usr/lib/systemd/system/ostrakon-etcd@.service",
     "-rw-r--r-- ./usr/share/doc/ostrakon/README.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/CHANGELOG.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/alerts.yml",
@@ -57,6 +59,7 @@ fn subcommands(bench: &Bench, above: &[&str]) -> Vec<String> {
 
 fn package(folder: &Path) -> PathBuf {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../platform-linux/packaging/build-deb.sh");
+    build("ostrakon-etcd", !cfg!(debug_assertions)).unwrap();
     let program = binary_under_test().to_str().unwrap();
     said_by(Command::new("sh").arg(script).arg(folder).arg(program));
     let built = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
@@ -136,7 +139,7 @@ fn the_debian_package_holds_the_program_and_all_that_belongs_beside_it() {
 }
 
 /// The units in the package, and the subcommands that they run.
-const UNITS: [(&str, &str); 2] = [
+const UNITS: [(&str, &str); 3] = [
     (
         "mount",
         include_str!("../../../platform-linux/packaging/ostrakon@.service"),
@@ -144,6 +147,10 @@ const UNITS: [(&str, &str); 2] = [
     (
         "run",
         include_str!("../../../platform-linux/packaging/ostrakon-run@.service"),
+    ),
+    (
+        "etcd",
+        include_str!("../../../platform-linux/packaging/ostrakon-etcd@.service"),
     ),
 ];
 
@@ -172,11 +179,13 @@ fn a_mount_as_a_service_may_do_little_beyond_its_work() {
     let bench = Bench::empty();
     let folder = bench.image().with_file_name("root");
     bench.expect(0, &["generate", folder.to_str().unwrap()]);
-    let unit = folder.join("usr/lib/systemd/system/ostrakon@x.service");
-    fs::rename(unit.with_file_name("ostrakon@.service"), &unit).unwrap();
-    let mut judge = Command::new("systemd-analyze");
-    judge.args(["security", "--no-pager", "--offline=true", EXPOSURE_MAX]);
-    said_by(judge.arg(&unit));
+    for name in ["ostrakon", "ostrakon-etcd"] {
+        let unit = folder.join(format!("usr/lib/systemd/system/{name}@x.service"));
+        fs::rename(unit.with_file_name(format!("{name}@.service")), &unit).unwrap();
+        let mut judge = Command::new("systemd-analyze");
+        judge.args(["security", "--no-pager", "--offline=true", EXPOSURE_MAX]);
+        said_by(judge.arg(&unit));
+    }
 }
 
 /// Any user can take a port from 1024 on before the service starts, and so keep the host from
