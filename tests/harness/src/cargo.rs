@@ -53,3 +53,9 @@ pub fn binary_under_test() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| build("ostrakon", !cfg!(debug_assertions)).expect("ostrakon builds"))
 }
+
+/// Builds `ostrakon`, and beside it the program that `ostrakon etcd` starts. Returns the first.
+pub fn build_with_front(release: bool) -> Result<PathBuf> {
+    build("ostrakon-etcd", release)?;
+    build("ostrakon", release)
+}

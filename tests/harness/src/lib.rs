@@ -4,6 +4,8 @@
 //! - [`cluster`]: formats an image, runs mounts of it as processes, follows their events, and reads
 //!   the device through `ostrakon status` and `ostrakon dump`.
 //! - [`failure`]: the error type, a sentence for people.
+//! - [`fronts`]: hosts that serve etcd's protocol from one volume, and their fail-overs.
+//! - [`http`]: one plain HTTP request.
 //! - [`lan`]: hosts as network namespaces.
 //! - [`loop_device`]: a file as a block device.
 //! - [`processes`]: runs other programs, and finds their children.
@@ -16,6 +18,8 @@
 pub mod cargo;
 pub mod cluster;
 pub mod failure;
+pub mod fronts;
+pub mod http;
 pub mod lan;
 pub mod loop_device;
 pub mod processes;

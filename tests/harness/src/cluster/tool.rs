@@ -1,6 +1,7 @@
 //! Runs the commands of the `ostrakon` binary. No other file of this harness spells out their
 //! arguments.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
@@ -73,6 +74,12 @@ impl Tool {
             .map(drop)
     }
 
+    /// Makes and formats an image with a store, for two voters of which one is enough.
+    pub fn format_store(&self, size: &str) -> Result<()> {
+        self.succeed("format", &["--quorum-count", "1", "--store", "--size", size])
+            .map(drop)
+    }
+
     fn succeed(&self, verb: &str, arguments: &[&str]) -> Result<String> {
         output(self.command(&[verb]).arg(&self.image).args(arguments))
     }
@@ -94,7 +101,18 @@ impl Tool {
 
     /// `ostrakon mount` with these options.
     pub fn mount_command(&self, options: &Options) -> Command {
-        let mut command = self.command(&["mount", "--json"]);
+        self.mounting("mount", options)
+    }
+
+    /// `ostrakon etcd` with the options of a mount. Its front listens at `clients`.
+    pub fn etcd_command(&self, options: &Options, clients: SocketAddr) -> Command {
+        let mut command = self.mounting("etcd", options);
+        command.args(["--listen-client-urls", &format!("http://{clients}")]);
+        command
+    }
+
+    fn mounting(&self, verb: &str, options: &Options) -> Command {
+        let mut command = self.command(&[verb, "--json"]);
         if let Some(addr) = options.server_addr {
             command.arg("--server-addr").arg(addr.to_string());
         }

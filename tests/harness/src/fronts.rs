@@ -1,0 +1,206 @@
+//! Hosts that serve etcd's protocol from one volume, and their fail-overs.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crate::cargo::target_folder;
+use crate::cluster::event::Kind;
+use crate::cluster::log::Mark;
+use crate::cluster::{Cluster, MountId, Options, PATIENCE};
+use crate::failure::{Failure, Result};
+use crate::http;
+
+/// Time between two attempts of [`until`].
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(10);
+
+/// What a host runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// `ostrakon etcd` with a voter. Its front ends with the voter.
+    Both,
+    /// `ostrakon etcd` without a voter. It survives each fail-over.
+    Front,
+    /// `ostrakon mount`.
+    Voter,
+}
+
+/// What happens to a voter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fault {
+    /// SIGKILL.
+    Kill,
+    /// SIGSTOP. The voter must lead, so that the fence of its successor kills it.
+    Freeze,
+}
+
+struct Host {
+    role: Role,
+    clients: SocketAddr,
+    arguments: Vec<String>,
+    mount: Option<MountId>,
+}
+
+/// A volume with a store, and its hosts. Hosts have numbers, in the order in which they were added.
+pub struct Fronts {
+    /// The volume and all processes.
+    pub cluster: Cluster,
+    hosts: Vec<Host>,
+}
+
+impl Fronts {
+    /// Hosts for the image of this cluster, which must be formatted before the first one starts.
+    pub fn on(cluster: Cluster) -> Self {
+        let hosts = Vec::new();
+        Self { cluster, hosts }
+    }
+
+    /// Formats a volume of a size such as `64M`, starts these hosts, and waits until they serve.
+    pub fn start(binary: &Path, size: &str, roles: &[Role]) -> Result<Self> {
+        let mut fronts = Self::on(Cluster::unformatted(binary, &target_folder(), "fronts")?);
+        fronts.cluster.tool().format_store(size)?;
+        for &role in roles {
+            fronts.add(role, &[])?;
+        }
+        Ok(fronts)
+    }
+
+    /// Starts a host with further arguments, and waits until it serves. A voter must come first.
+    pub fn add(&mut self, role: Role, arguments: &[&str]) -> Result<usize> {
+        self.hosts.push(Host {
+            role,
+            clients: self.cluster.free_addr()?,
+            arguments: arguments.iter().map(|&word| word.to_owned()).collect(),
+            mount: None,
+        });
+        let host = self.hosts.len() - 1;
+        self.boot(host).map(|()| host)
+    }
+
+    /// Where the front of a host listens. A restart keeps the address.
+    pub fn addr(&self, host: usize) -> SocketAddr {
+        self.hosts[host].clients
+    }
+
+    /// The same as a URL.
+    pub fn url(&self, host: usize) -> String {
+        format!("http://{}", self.addr(host))
+    }
+
+    /// The newest process of a host.
+    pub fn mount(&self, host: usize) -> MountId {
+        self.hosts[host].mount.expect("`add` has started the host")
+    }
+
+    /// The host that the device names as server.
+    pub fn leader(&self) -> Result<usize> {
+        until("a leader", || {
+            let status = self.cluster.status()?;
+            let mount = status
+                .server
+                .as_ref()
+                .and_then(|one| self.cluster.by_rid(&one.rid));
+            let host = self
+                .hosts
+                .iter()
+                .position(|host| mount.is_some() && host.mount == mount);
+            host.ok_or_else(|| Failure::new(format!("the device shows {status:?}")))
+        })
+    }
+
+    /// Starts a host that does not run, and waits until it serves.
+    pub fn boot(&mut self, host: usize) -> Result<()> {
+        let Host { role, clients, .. } = self.hosts[host];
+        let mut options = match role {
+            Role::Front => Options::client(),
+            Role::Both | Role::Voter => Options::voter(self.cluster.free_addr()?),
+        };
+        options.more.clone_from(&self.hosts[host].arguments);
+        let command = match role {
+            Role::Voter => self.cluster.tool().mount_command(&options),
+            Role::Both | Role::Front => self.cluster.tool().etcd_command(&options, clients),
+        };
+        let mount = self.cluster.start(&format!("host{host}"), options, command)?;
+        self.hosts[host].mount = Some(mount);
+        if role != Role::Front {
+            self.cluster.wait_event(mount, Kind::Connected, Mark::START)?;
+        }
+        if role != Role::Voter {
+            self.explain(wait_healthy(clients))?;
+        }
+        Ok(())
+    }
+
+    /// Sends the signal of a fault to the voter of a host.
+    pub fn strike(&mut self, host: usize, fault: Fault) -> Result<()> {
+        let mount = self.mount(host);
+        match fault {
+            Fault::Kill => self.cluster.get_mut(mount).kill(),
+            Fault::Freeze => self.cluster.get_mut(mount).freeze(),
+        }
+    }
+
+    /// Waits until the voter of a host has ended, and its front listens no more.
+    pub fn wait_down(&mut self, host: usize) -> Result<()> {
+        let (mount, clients) = (self.mount(host), self.addr(host));
+        let ended = self.cluster.get_mut(mount).wait_exit(PATIENCE);
+        self.explain(ended)?;
+        self.explain(until("the end of a front", || {
+            TcpListener::bind(clients).map_err(|error| Failure::new(error.to_string()))
+        }))
+        .map(drop)
+    }
+
+    /// Strikes the leader, waits until its successor serves, and starts the host again.
+    pub fn fail_over(&mut self, fault: Fault) -> Result<()> {
+        let (leader, mark) = (self.leader()?, self.cluster.log().mark());
+        let victim = self.mount(leader);
+        self.strike(leader, fault)?;
+        self.cluster.wait(mark, PATIENCE, "a successor", |record| {
+            (record.mount != victim && record.event.kind == Kind::Serving).then_some(())
+        })?;
+        self.revive(leader)
+    }
+
+    /// Waits for the end of a host that was struck, and starts it again.
+    pub fn revive(&mut self, host: usize) -> Result<()> {
+        self.wait_down(host)?;
+        self.boot(host)
+    }
+
+    /// Adds the last output of all hosts to a failure.
+    pub fn explain<T>(&self, result: Result<T>) -> Result<T> {
+        result.map_err(|failure| self.cluster.failed(&failure.to_string()))
+    }
+}
+
+/// Whether `/health` of a front or of etcd says that a leader answers.
+pub fn is_healthy(addr: SocketAddr) -> Result<bool> {
+    let (status, body) = http::get(addr, "/health", PATIENCE)?;
+    Ok(status == 200 && body.contains("true"))
+}
+
+/// Waits until [`is_healthy`].
+pub fn wait_healthy(addr: SocketAddr) -> Result<()> {
+    until("a healthy server", || match is_healthy(addr)? {
+        true => Ok(()),
+        false => Err(Failure::new(format!("{addr} has no leader"))),
+    })
+}
+
+/// Repeats an attempt until it succeeds. After [`PATIENCE`], returns its last failure.
+pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let started = Instant::now();
+    loop {
+        match attempt() {
+            Err(failure) if started.elapsed() > PATIENCE => {
+                let seconds = PATIENCE.as_secs();
+                return Err(Failure::new(format!(
+                    "waited {seconds} s for {what}, in vain: {failure}"
+                )));
+            }
+            Err(_) => std::thread::sleep(ATTEMPT_INTERVAL),
+            found => return found,
+        }
+    }
+}
