@@ -42,29 +42,35 @@ pub(crate) struct Usage {
 
 impl Usage {
     pub(crate) fn of(cluster: &Cluster, id: MountId) -> Result<Self> {
-        let read = |name: &str| {
-            let path = format!("/proc/{}/{name}", cluster.get(id).pid());
-            std::fs::read_to_string(&path).during(format!("reading {path}"))
-        };
-        let (stat, status) = (read("stat")?, read("status")?);
-        // Processor time in ticks, in the 12th and 13th field after the name in brackets.
-        let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
-        let ticks: u64 = fields
-            .skip(11)
-            .take(2)
-            .filter_map(|field| field.parse::<u64>().ok())
-            .sum();
-        let resident = status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next());
-        let kib: Option<f64> = resident.and_then(|text| text.parse().ok());
         let (read_bytes, written) = cluster.get(id).storage_bytes()?;
-        Ok(Self {
-            cpu: Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64),
-            storage: read_bytes + written,
-            memory: kib.ok_or_else(|| Failure::new(format!("{} has ended", cluster.name(id))))? / 1024.0,
-        })
+        let (cpu, memory) = cpu_and_memory(cluster.get(id).pid()).during(cluster.name(id))?;
+        let storage = read_bytes + written;
+        Ok(Self { cpu, storage, memory })
     }
+}
+
+/// The processor time of one process, and its resident memory in MiB.
+pub(crate) fn cpu_and_memory(pid: u32) -> Result<(Duration, f64)> {
+    let read = |name: &str| {
+        let path = format!("/proc/{pid}/{name}");
+        std::fs::read_to_string(&path).during(format!("reading {path}"))
+    };
+    let (stat, status) = (read("stat")?, read("status")?);
+    // Processor time in ticks, in the 12th and 13th field after the name in brackets.
+    let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
+    let ticks: u64 = fields
+        .skip(11)
+        .take(2)
+        .filter_map(|field| field.parse::<u64>().ok())
+        .sum();
+    let resident = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next());
+    let kib: Option<f64> = resident.and_then(|text| text.parse().ok());
+    Ok((
+        Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64),
+        kib.ok_or_else(|| Failure::new(format!("process {pid} has ended")))? / 1024.0,
+    ))
 }
 
 /// Hosts of one kind, and their shared device if it is counted.

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod failover;
+mod front;
 mod frozen;
 mod idle;
 mod peers;
@@ -24,7 +25,7 @@ use report::Report;
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 8] = [
+const PARTS: [Part; 9] = [
     ("failover", failover::run),
     ("frozen", frozen::run),
     ("idle", idle::run),
@@ -32,6 +33,7 @@ const PARTS: [Part; 8] = [
     ("service", service::run),
     ("service-pacemaker", service::pacemaker::run),
     ("store", store::run),
+    ("etcd", front::run),
     ("one-writer", service::overlap),
 ];
 

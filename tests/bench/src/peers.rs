@@ -115,13 +115,24 @@ impl Etcd {
         format!("http://{}", self.addrs[number])
     }
 
-    fn leader(&self) -> Option<usize> {
+    pub(crate) fn leader(&self) -> Option<usize> {
         self.addrs.iter().position(|&addr| {
             let status = post(addr, "/v3/maintenance/status", "{}");
             status.is_some_and(|status| {
                 status["leader"] == status["header"]["member_id"] && status["leader"].is_string()
             })
         })
+    }
+
+    /// Starts a killed member again. Returns the time until it answers.
+    pub(crate) fn restart(&mut self, number: usize) -> Result<Duration> {
+        self.cluster.kill(self.members[number])?;
+        let started = Instant::now();
+        self.members[number] = self.launch(number)?;
+        // A read that a quorum confirms.
+        let read = || post(self.addrs[number], "/v3/kv/range", r#"{"key":"YmVuY2g="}"#);
+        until("a member to return", read)?;
+        Ok(started.elapsed())
     }
 
     /// Times from a signal to the leader until another member accepts a write.
@@ -142,13 +153,7 @@ impl Etcd {
                 member.kill()?;
                 first_put(&others)?;
                 times.killed.push(started.elapsed());
-                self.cluster.kill(self.members[leader])?;
-                let started = Instant::now();
-                self.members[leader] = self.launch(leader)?;
-                // A read that a quorum confirms.
-                let read = || post(self.addrs[leader], "/v3/kv/range", r#"{"key":"YmVuY2g="}"#);
-                until("a member to return", read)?;
-                times.join.push(started.elapsed());
+                times.join.push(self.restart(leader)?);
             } else {
                 member.freeze()?;
                 first_put(&others)?;

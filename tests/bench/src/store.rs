@@ -2,7 +2,7 @@
 
 mod ceilings;
 mod embedded;
-mod etcd;
+pub(crate) mod etcd;
 mod reads;
 mod soak;
 
@@ -278,7 +278,7 @@ fn watch(cluster: &Cluster, rounds: usize) -> Result<Vec<Duration>> {
 }
 
 /// Gives each client a thread, in which it repeats its request. Returns the time of each request.
-fn repeat<F: FnMut() -> io::Result<()>>(
+pub(crate) fn repeat<F: FnMut() -> io::Result<()>>(
     clients: usize,
     time: Duration,
     client: impl Fn() -> io::Result<F> + Sync,
@@ -303,7 +303,7 @@ fn repeat<F: FnMut() -> io::Result<()>>(
 }
 
 /// These percentiles in milliseconds, with slashes between them.
-fn percentiles(times: &mut [Duration], percents: &[usize]) -> String {
+pub(crate) fn percentiles(times: &mut [Duration], percents: &[usize]) -> String {
     times.sort_unstable();
     let at = |percent: usize| times.get((times.len() * percent).div_ceil(100).checked_sub(1)?);
     let found = percents.iter().copied().filter_map(at);

@@ -1,4 +1,4 @@
-//! Puts and watches in etcd's own protocol, gRPC. This is only as much HTTP/2 as a client needs
+//! Puts, reads and watches in etcd's own protocol, gRPC. This is only as much HTTP/2 as a client needs
 //! that has one short call at a time.
 
 use std::io::{BufReader, Error, Read, Result, Write};
@@ -29,7 +29,7 @@ const WINDOW_BYTES: u32 = 1 << 30;
 const LONG_BYTES: usize = 1 << 16;
 
 /// The time of each put that these clients make within `time`.
-pub(super) fn puts(addr: SocketAddr, clients: usize, time: Duration) -> Result<Vec<Duration>> {
+pub(crate) fn puts(addr: SocketAddr, clients: usize, time: Duration) -> Result<Vec<Duration>> {
     repeat(clients, time, || {
         let mut connection = Connection::open(addr)?;
         Ok(move || connection.put(&key(fastrand::u64(..SMALL.keys)), &[b'v'; SMALL.value_bytes]))
@@ -37,7 +37,7 @@ pub(super) fn puts(addr: SocketAddr, clients: usize, time: Duration) -> Result<V
 }
 
 /// For each of these puts, the time until the last watcher has its event.
-pub(super) fn watch(addr: SocketAddr, rounds: usize) -> Result<Vec<Duration>> {
+pub(crate) fn watch(addr: SocketAddr, rounds: usize) -> Result<Vec<Duration>> {
     let (key, mut watchers) = (key(0), Vec::new());
     for _ in 0..WATCHERS {
         let mut watcher = Connection::open(addr)?;
@@ -77,18 +77,44 @@ fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
     [vec![number << 3 | 2], counted(bytes)].concat()
 }
 
+/// A field of Protocol Buffers that has a number.
+fn number_field(number: u8, mut value: u64) -> Vec<u8> {
+    let mut bytes = vec![number << 3];
+    while value >= 0x80 {
+        bytes.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    bytes.push(value as u8);
+    bytes
+}
+
+/// The revision in the header with which an answer begins. All fields of a header are numbers.
+fn revision(answer: &[u8]) -> Option<u64> {
+    // Five bytes of gRPC come first, and then the tag and the length of the header.
+    let header = answer.get(7..7 + usize::from(*answer.get(6)?))?;
+    let value = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .rfold(0, |high, byte| high << 7 | u64::from(byte & 0x7f))
+    };
+    let numbers = Vec::from_iter(header.split_inclusive(|byte| *byte < 0x80).map(value));
+    numbers
+        .chunks_exact(2)
+        .find_map(|field| (field[0] == 3 << 3).then_some(field[1]))
+}
+
 fn frame(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
     let length = (body.len() as u32).to_be_bytes();
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), body].concat()
 }
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     socket: BufReader<TcpStream>,
     calls: u32,
 }
 
 impl Connection {
-    pub(super) fn open(addr: SocketAddr) -> Result<Self> {
+    pub(crate) fn open(addr: SocketAddr) -> Result<Self> {
         let (mut socket, window) = (TcpStream::connect(addr)?, WINDOW_BYTES.to_be_bytes());
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
@@ -99,6 +125,11 @@ impl Connection {
         Ok(Self { socket, calls: 0 })
     }
 
+    /// Makes each call fail if the server is silent for this long. The connection is useless then.
+    pub(crate) fn set_patience(&mut self, patience: Duration) -> Result<()> {
+        self.socket.get_ref().set_read_timeout(Some(patience))
+    }
+
     fn begin_put(&mut self, key: &str, value: &[u8]) -> Result<()> {
         self.begin_call(
             "KV/Put",
@@ -107,7 +138,7 @@ impl Connection {
         )
     }
 
-    pub(super) fn put(&mut self, key: &str, value: &[u8]) -> Result<()> {
+    pub(crate) fn put(&mut self, key: &str, value: &[u8]) -> Result<()> {
         self.begin_put(key, value)
             .and_then(|()| self.end_call())
             .map(drop)
@@ -115,14 +146,29 @@ impl Connection {
 
     /// Reads the keys from one on and below another, and returns the bytes of the answer.
     /// Without `below` it reads one key. An empty end would mean all keys.
-    pub(super) fn range(&mut self, from: &str, below: Option<&str>) -> Result<usize> {
+    pub(crate) fn range(&mut self, from: &str, below: Option<&str>) -> Result<usize> {
         let end = below.map(|below| field(2, below.as_bytes()));
         self.begin_call(
             "KV/Range",
             &[field(1, from.as_bytes()), end.unwrap_or_default()].concat(),
             END_STREAM,
         )?;
-        self.end_call()
+        self.end_call().map(|(_, length)| length)
+    }
+
+    /// Reads at most `limit` keys at a revision, or with 0 at the newest one. Returns the bytes of
+    /// the answer, and the revision for the next page.
+    pub(crate) fn page(&mut self, from: &str, below: &str, limit: u64, at: u64) -> Result<(usize, u64)> {
+        let fields = [
+            field(1, from.as_bytes()),
+            field(2, below.as_bytes()),
+            number_field(3, limit),
+            number_field(4, at),
+        ];
+        self.begin_call("KV/Range", &fields.concat(), END_STREAM)?;
+        let (start, length) = self.end_call()?;
+        let newest = revision(&start).ok_or_else(|| Error::other("an answer has no revision"))?;
+        Ok((length, if at == 0 { newest } else { at }))
     }
 
     fn begin_call(&mut self, method: &str, message: &[u8], flags: u8) -> Result<()> {
@@ -152,9 +198,11 @@ impl Connection {
         self.socket.get_mut().write_all(&frames.concat())
     }
 
-    /// Waits for the only message of an answer, and for the end of the call. Returns its length.
-    fn end_call(&mut self) -> Result<usize> {
-        let mut length = self.message()?.len();
+    /// Waits for the only message of an answer, and for the end of the call. Returns its first
+    /// frame and its length.
+    fn end_call(&mut self) -> Result<(Vec<u8>, usize)> {
+        let start = self.message()?;
+        let mut length = start.len();
         while let Some(more) = self.next()? {
             length += more.len();
         }
@@ -163,7 +211,7 @@ impl Connection {
                 .get_mut()
                 .write_all(&frame(WINDOW_UPDATE, 0, 0, &(length as u32).to_be_bytes()))?;
         }
-        Ok(length)
+        Ok((start, length))
     }
 
     /// A call that fails ends without a message.

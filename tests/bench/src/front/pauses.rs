@@ -1,0 +1,101 @@
+//! How long clients on another host wait when the leader's process is killed.
+
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::failure::{Result, ensure};
+
+use super::system::System;
+use super::{Column, VALUE_BYTES};
+use crate::report::spread;
+use crate::store::etcd::Connection;
+
+/// etcd loses a put that it has passed to a dead leader, and says so only after 7 s. So a second
+/// client gives each put up after this time, and sends the next.
+const HASTE: Duration = Duration::from_millis(100);
+
+/// Bounds the attempts while a server refuses at once.
+const RETRY_PAUSE: Duration = Duration::from_millis(1);
+
+pub(super) fn measure(system: &mut System, kills: usize) -> Result<Column> {
+    let (mut patient, mut hasty, mut failed) = (Vec::new(), Vec::new(), 0);
+    for _ in 0..kills {
+        let leader = system.leader()?;
+        let (addr, killed) = (system.addr((leader + 1) % system.hosts()), &OnceLock::new());
+        let (signal, [first, second]) = std::thread::scope(|scope| {
+            let clients =
+                [PATIENCE, HASTE].map(|patience| scope.spawn(move || put_through(addr, patience, killed)));
+            std::thread::sleep(Duration::from_millis(fastrand::u64(500..1000)));
+            let signal = system.kill(leader);
+            killed.get_or_init(Instant::now);
+            (
+                signal,
+                clients.map(|client| client.join().expect("no client panics")),
+            )
+        });
+        signal?;
+        let (wait, errors) = first?;
+        patient.push(wait);
+        failed += errors;
+        hasty.push(second?.0);
+        system.restart(leader)?;
+    }
+    let rows = [
+        ("longest wait, ms".to_owned(), spread(&patient)),
+        (format!("failed puts in {kills} kills"), failed.to_string()),
+        (
+            format!("longest wait with a new put after {HASTE:?}, ms"),
+            spread(&hasty),
+        ),
+    ];
+    Ok(rows
+        .map(|(what, value)| (format!("leader killed: {what}"), value))
+        .into())
+}
+
+/// Puts until some puts that began after the kill are answered. Returns the longest time between
+/// two answers, and the number of failed puts.
+fn put_through(
+    addr: SocketAddr,
+    patience: Duration,
+    killed: &OnceLock<Instant>,
+) -> Result<(Duration, usize)> {
+    // A dying leader may still answer the first ones.
+    const ANSWERS_AFTER_KILL: usize = 20;
+    let (mut answered, mut longest) = (Instant::now(), Duration::ZERO);
+    let (mut connection, mut answers, mut failed) = (None, 0, 0);
+    while answers < ANSWERS_AFTER_KILL {
+        let is_after_kill = killed.get().is_some();
+        let put = connection
+            .take()
+            .map_or_else(|| open(addr, patience), Ok)
+            .and_then(|mut open| {
+                open.put("pause", &[b'v'; VALUE_BYTES])?;
+                Ok(open)
+            });
+        match put {
+            Ok(open) => {
+                connection = Some(open);
+                longest = longest.max(answered.elapsed());
+                answered = Instant::now();
+                answers += usize::from(is_after_kill);
+            }
+            Err(error) => {
+                ensure(answered.elapsed() < PATIENCE, || {
+                    format!("{addr} answers no put: {error}")
+                })?;
+                failed += 1;
+                std::thread::sleep(RETRY_PAUSE);
+            }
+        }
+    }
+    Ok((longest, failed))
+}
+
+fn open(addr: SocketAddr, patience: Duration) -> std::io::Result<Connection> {
+    let mut connection = Connection::open(addr)?;
+    connection.set_patience(patience)?;
+    Ok(connection)
+}

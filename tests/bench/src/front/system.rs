@@ -1,0 +1,86 @@
+//! The servers under test: two hosts with a front, or members of etcd.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::fronts::{Fault, Fronts, Role};
+use ostrakon_harness::processes::{children, output};
+
+use crate::Bench;
+use crate::idle::cpu_and_memory;
+use crate::peers::{Etcd, fill, until};
+
+const FRONT_HOSTS: usize = 2;
+
+pub(super) enum System {
+    Fronts(Fronts),
+    Etcd(Etcd),
+}
+
+impl System {
+    pub(super) fn fronts(bench: &Bench) -> Result<Self> {
+        let cluster = bench.sandbox("front")?;
+        // A write to a hole of a file also waits for the journal of its filesystem.
+        fill(cluster.image(), if bench.quick { 256 } else { 1024 })?;
+        let mut format = cluster.tool().command(&["format", "--store", "--quorum-count=1"]);
+        output(format.arg(cluster.image()))?;
+        let mut fronts = Fronts::on(cluster);
+        for _ in 0..FRONT_HOSTS {
+            fronts.add(Role::Both, &[])?;
+        }
+        Ok(Self::Fronts(fronts))
+    }
+
+    pub(super) fn hosts(&self) -> usize {
+        match self {
+            Self::Fronts(_) => FRONT_HOSTS,
+            Self::Etcd(etcd) => etcd.members.len(),
+        }
+    }
+
+    pub(super) fn addr(&self, host: usize) -> SocketAddr {
+        match self {
+            Self::Fronts(fronts) => fronts.addr(host),
+            Self::Etcd(etcd) => etcd.addrs[host],
+        }
+    }
+
+    pub(super) fn leader(&self) -> Result<usize> {
+        match self {
+            Self::Fronts(fronts) => fronts.leader(),
+            Self::Etcd(etcd) => until("etcd to have a leader", || etcd.leader()),
+        }
+    }
+
+    pub(super) fn kill(&mut self, host: usize) -> Result<()> {
+        match self {
+            Self::Fronts(fronts) => fronts.strike(host, Fault::Kill),
+            Self::Etcd(etcd) => etcd.cluster.get_mut(etcd.members[host]).kill(),
+        }
+    }
+
+    /// Starts a killed host again, and waits until it answers.
+    pub(super) fn restart(&mut self, host: usize) -> Result<()> {
+        match self {
+            Self::Fronts(fronts) => fronts.revive(host),
+            Self::Etcd(etcd) => etcd.restart(host).map(drop),
+        }
+    }
+
+    /// The processor time of all processes of a host, and their resident memory in MiB.
+    pub(super) fn usage(&self, host: usize) -> (Duration, f64) {
+        family_usage(match self {
+            Self::Fronts(fronts) => fronts.cluster.get(fronts.mount(host)).pid(),
+            Self::Etcd(etcd) => etcd.cluster.get(etcd.members[host]).pid(),
+        })
+    }
+}
+
+fn family_usage(pid: u32) -> (Duration, f64) {
+    // A child may end meanwhile. It then uses nothing.
+    let own = cpu_and_memory(pid).unwrap_or_default();
+    let children = children(pid).into_iter();
+    let usages = children.map(|child| family_usage(child.as_raw_pid().unsigned_abs()));
+    usages.fold(own, |sum, usage| (sum.0 + usage.0, sum.1 + usage.1))
+}
