@@ -28,6 +28,7 @@ Search for faults, for as long as you like:
   model     every interleaving of small worlds
   fuzz      inputs that break parsers or state machines
   torture   many faults of real hosts and filesystems
+  etcd      the etcd front: against real etcd, through fail-overs, under Kubernetes and Patroni
 
 Measure:
   bench     fail-over, idle cost and scale, beside etcd and sanlock
@@ -82,6 +83,7 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
         "bench" => Command::new(build("ostrakon-bench", !wants_help)?),
         // In the build of the tests: what has grown there has grown in every build.
         "counts" | "size" => Command::new(build(&format!("ostrakon-{name}"), false)?),
+        "etcd" => Command::new(build("ostrakon-etcd-tests", false)?),
         "release" => Command::new(build("ostrakon-released", false)?),
         "fuzz" => script("tests/fuzz/search.sh"),
         "package" => script("platform-linux/packaging/build-deb.sh"),

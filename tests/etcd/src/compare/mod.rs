@@ -1,0 +1,244 @@
+//! Sends the same random requests to real etcd and to the front. Their answers must be equal.
+//!
+//! A seed is one round, which begins and ends without keys and leases. Its first half compacts, and
+//! its second half watches. etcd reads previous values late, so a compaction could take them from
+//! an open watch.
+
+mod answer;
+mod random;
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use bytes::Bytes;
+use ostrakon_harness::cluster::{Cluster, Options};
+use ostrakon_harness::failure::{Failure, Result, ensure};
+use ostrakon_harness::fronts::{Fronts, Role, wait_healthy};
+
+use crate::client::{Client, Error, Watcher};
+use crate::messages::{Compact, Delete, Event, Filter, Op, Put, RangeAnswer, Revoke, Watch, WatchAnswer};
+use crate::requests::{UNBOUNDED, bytes, delete, get_all, put_together};
+use answer::{ask, brief};
+pub use random::Mix;
+use random::{KEYS, LEASES, Random, Request};
+
+/// Random requests in each half of a round.
+const HALF_REQUESTS: usize = 50;
+
+/// After this many seeds with a difference, a run ends.
+const FAILURES_MAX: usize = 10;
+
+/// What a run has compared.
+#[derive(Default, Debug)]
+pub struct Tally {
+    /// Requests that both servers have answered.
+    pub answers: usize,
+    /// Requests that both have refused, by the text of the error.
+    pub refusals: BTreeMap<String, usize>,
+    /// Events of watches.
+    pub events: usize,
+}
+
+/// Plays these seeds. The failure has the first difference of each seed, the shortest one first.
+pub fn run(binary: &Path, seeds: std::ops::Range<u64>, mix: Mix) -> Result<Tally> {
+    let (mut tally, mut failures) = (Tally::default(), Vec::new());
+    let mut servers = Servers::start(binary)?;
+    for seed in seeds {
+        let round = Round {
+            clients: [
+                Client::connect(servers.etcd)?,
+                Client::connect(servers.fronts.addr(0))?,
+            ],
+            random: Random::new(seed, mix),
+            keys: RangeAnswer::default(),
+            compacted: 0,
+            tally: &mut tally,
+        };
+        if let Err(failure) = round.play() {
+            let mix = format!("{mix:?}").to_lowercase();
+            let stderr = servers.fronts.cluster.get(servers.fronts.mount(0)).stderr_tail(3);
+            failures.push(format!(
+                "{failure}\n{stderr}replay: cargo xtask etcd compare --mix {mix} --seed {seed} --seeds 1"
+            ));
+            if failures.len() == FAILURES_MAX {
+                break;
+            }
+            // The two stores may differ now.
+            servers = Servers::start(binary)?;
+        }
+    }
+    failures.sort_by_key(String::len);
+    ensure(failures.is_empty(), || failures.join("\n\n")).map(|()| tally)
+}
+
+struct Servers {
+    fronts: Fronts,
+    etcd: SocketAddr,
+}
+
+impl Servers {
+    fn start(binary: &Path) -> Result<Self> {
+        let mut fronts = Fronts::start(binary, "64M", &[Role::Both])?;
+        let etcd = start_etcd(&mut fronts.cluster)?;
+        Ok(Self { fronts, etcd })
+    }
+}
+
+/// Starts one member, which ends with the cluster.
+fn start_etcd(cluster: &mut Cluster) -> Result<SocketAddr> {
+    let addr = cluster.free_addr()?;
+    let (clients, peers) = (
+        format!("http://{addr}"),
+        format!("http://{}", cluster.free_addr()?),
+    );
+    let mut command = Command::new("etcd");
+    command
+        .args([
+            "--listen-client-urls",
+            &clients,
+            "--advertise-client-urls",
+            &clients,
+        ])
+        .args([
+            "--listen-peer-urls",
+            &peers,
+            "--initial-advertise-peer-urls",
+            &peers,
+        ])
+        .args(["--initial-cluster", &format!("default={peers}")])
+        // Even a lone member waits for an election.
+        .args(["--heartbeat-interval", "10", "--election-timeout", "100"])
+        .arg("--data-dir")
+        .arg(cluster.folder().join("etcd"))
+        .stdin(Stdio::null())
+        .stdout(Stdio::null());
+    cluster.start("etcd", Options::default(), command)?;
+    wait_healthy(addr).map_err(|failure| cluster.failed(&failure.to_string()))?;
+    Ok(addr)
+}
+
+/// Each pair has etcd first, and the front second.
+struct Round<'a> {
+    clients: [Client; 2],
+    random: Random,
+    /// All keys after the last request.
+    keys: RangeAnswer,
+    compacted: i64,
+    tally: &'a mut Tally,
+}
+
+impl Round<'_> {
+    fn play(mut self) -> Result<()> {
+        self.random.now = self.clients[0].call(&get_all())?.header.revision;
+        let mut watches = Vec::new();
+        for number in 0..2 * HALF_REQUESTS {
+            let may_compact = number < HALF_REQUESTS;
+            if !may_compact && self.random.one_in(10) {
+                watches.extend(self.begin_watch()?);
+            }
+            let request = self.random.request(may_compact);
+            self.send(&request)?;
+        }
+        // Each watch gets an event of one of the last two changes, and so knows its end.
+        let puts = KEYS.map(|key| Put {
+            key: Bytes::from_static(key),
+            ..Put::default()
+        });
+        self.send(&Request::Op(Op::Range(get_all())))?;
+        self.send(&Request::Op(Op::Txn(put_together(puts))))?;
+        self.send(&Request::Op(Op::Delete(Delete {
+            range_end: bytes(UNBOUNDED),
+            ..delete(UNBOUNDED)
+        })))?;
+        for (watch, watchers) in watches {
+            self.end_watch(&watch, watchers)?;
+        }
+        for id in LEASES {
+            self.send(&Request::Revoke(Revoke { id }))?;
+        }
+        self.send(&Request::Compact(Compact {
+            revision: self.random.now,
+            physical: true,
+        }))
+    }
+
+    fn send(&mut self, request: &Request) -> Result<()> {
+        let answers = self.clients.each_ref().map(|client| ask(client, request));
+        equal(request, &answers).map_err(|failure| {
+            let (keys, compacted) = (brief(&self.keys), self.compacted);
+            Failure::new(format!("{failure}\n  before: {keys}, compacted at {compacted}"))
+        })?;
+        match &answers[0] {
+            Ok(_) => self.tally.answers += 1,
+            Err(Error::Status(_, text)) => *self.tally.refusals.entry(text.clone()).or_default() += 1,
+            Err(broken) => return Err(broken.clone().into()),
+        }
+        if let (Request::Compact(compact), Ok(_)) = (request, &answers[0]) {
+            self.compacted = compact.revision;
+        }
+        // An equal answer may hide a different effect.
+        let after = self.clients.each_ref().map(|client| client.call(&get_all()));
+        equal(&("all keys after", request), &after)?;
+        let [after, _] = after;
+        self.keys = after?;
+        self.random.now = self.keys.header.revision;
+        Ok(())
+    }
+
+    /// Returns `None` if the watch begins at a compacted revision.
+    fn begin_watch(&mut self) -> Result<Option<(Watch, [Watcher; 2])>> {
+        if self.compacted == 0 {
+            // Some watches begin just before and just after the compacted revision, so it must be known.
+            let (revision, physical) = (self.random.now, true);
+            self.send(&Request::Compact(Compact { revision, physical }))?;
+            self.compacted = revision;
+        }
+        let watch = self.random.watch(self.compacted);
+        let [theirs, ours] = self.clients.each_ref().map(|client| client.watch(watch.clone()));
+        let (theirs, ours) = (theirs?, ours?);
+        equal(&watch, &[theirs.1, ours.1])?;
+        let mut watchers = [theirs.0, ours.0];
+        if !(1..self.compacted).contains(&watch.start_revision) {
+            return Ok(Some((watch, watchers)));
+        }
+        // etcd leaves the revision out of this header.
+        let without_header = |answer| WatchAnswer {
+            header: Default::default(),
+            ..answer
+        };
+        let ends = watchers
+            .each_mut()
+            .map(|watcher| watcher.answer().map(without_header));
+        equal(&watch, &ends).map(|()| None)
+    }
+
+    fn end_watch(&mut self, watch: &Watch, watchers: [Watcher; 2]) -> Result<()> {
+        let last = self.random.now - i64::from(watch.filters.contains(&Filter::NoDelete.into()));
+        let [theirs, ours] = watchers.map(|watcher| events_through(watcher, last));
+        let (theirs, ours) = (theirs?, ours?);
+        for index in 0..theirs.len().max(ours.len()) {
+            equal(watch, &[theirs.get(index), ours.get(index)])?;
+        }
+        self.tally.events += theirs.len();
+        Ok(())
+    }
+}
+
+/// Servers may group the events differently, so the answers are joined.
+fn events_through(mut watcher: Watcher, revision: i64) -> Result<Vec<Event>> {
+    let mut events: Vec<Event> = Vec::new();
+    while events.last().is_none_or(|event| event.kv.mod_revision < revision) {
+        events.extend(watcher.events()?);
+    }
+    Ok(events)
+}
+
+fn equal<T: PartialEq + Debug>(request: &impl Debug, [theirs, ours]: &[T; 2]) -> Result<()> {
+    ensure(theirs == ours, || {
+        let (request, theirs, ours) = (brief(request), brief(theirs), brief(ours));
+        format!("the answers differ\n  request: {request}\n  etcd:   {theirs}\n  front:  {ours}")
+    })
+}

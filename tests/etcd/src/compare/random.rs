@@ -1,0 +1,273 @@
+//! Random requests. Few keys, values and leases make most of them meet earlier ones.
+
+use bytes::Bytes;
+use fastrand::Rng;
+
+use crate::messages::{
+    Compact, Compare, Delete, Filter, Grant, KeepAlive, Op, Operand, Put, Range, Relation, Revoke, SortOrder,
+    SortTarget, Step, TimeToLive, Txn, Watch,
+};
+use crate::requests::{UNBOUNDED, bytes, compare, steps};
+
+/// In ascending order. Go sorts up to 12 items stably, so etcd's order of ties is known.
+pub(super) const KEYS: [&[u8]; 10] = [
+    b"a",
+    b"a\0",
+    b"a/1",
+    b"a/2",
+    b"ab",
+    b"b",
+    b"b/1",
+    b"c",
+    b"\xfe",
+    b"\xff\xff",
+];
+
+/// The ids of all leases that are granted.
+pub(super) const LEASES: [i64; 3] = [1, 0x7587_0000_0000_0002, i64::MAX];
+
+const VALUES: [&str; 5] = ["", "1", "10", "2", "x"];
+
+/// No lease ends by itself during a run.
+const TTL_SECONDS: std::ops::Range<i64> = 3000..4000;
+
+/// One more than etcd grants.
+const TTL_TOO_LONG_SECONDS: i64 = 9_000_000_001;
+
+const DEPTH_MAX: usize = 3;
+
+/// The kinds of requests in a run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub enum Mix {
+    /// Every kind
+    All,
+    /// Mostly transactions that have transactions inside
+    Nested,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Request {
+    Op(Op),
+    Compact(Compact),
+    Grant(Grant),
+    Revoke(Revoke),
+    KeepAlive(KeepAlive),
+    TimeToLive(TimeToLive),
+    Leases,
+}
+
+pub(super) struct Random {
+    rng: Rng,
+    mix: Mix,
+    /// The store's revision. Requests name revisions near it.
+    pub(super) now: i64,
+}
+
+impl Random {
+    pub(super) fn new(seed: u64, mix: Mix) -> Self {
+        let rng = Rng::with_seed(seed);
+        Self { rng, mix, now: 0 }
+    }
+
+    pub(super) fn one_in(&mut self, times: u32) -> bool {
+        self.rng.u32(..times) == 0
+    }
+
+    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.rng.usize(..items.len())]
+    }
+
+    /// A value once in so many times, or else the default.
+    fn rarely<T: Default>(&mut self, times: u32, value: impl FnOnce(&mut Self) -> T) -> T {
+        if self.one_in(times) {
+            value(self)
+        } else {
+            T::default()
+        }
+    }
+
+    pub(super) fn request(&mut self, may_compact: bool) -> Request {
+        if self.mix == Mix::Nested && !self.one_in(3) {
+            return Request::Op(Op::Txn(self.txn(1)));
+        }
+        let id = self.pick(&LEASES);
+        match self.rng.u32(..100) {
+            0..4 if may_compact => Request::Compact(Compact {
+                revision: self.revision(),
+                physical: true,
+            }),
+            4..10 => Request::Grant(Grant {
+                id,
+                ttl: match self.one_in(20) {
+                    true => TTL_TOO_LONG_SECONDS,
+                    false => self.rng.i64(TTL_SECONDS),
+                },
+            }),
+            10..12 => Request::Revoke(Revoke { id }),
+            12..14 => Request::KeepAlive(KeepAlive { id }),
+            14..17 => Request::TimeToLive(TimeToLive {
+                id,
+                keys: self.rng.bool(),
+            }),
+            17 => Request::Leases,
+            18..40 => Request::Op(Op::Txn(self.txn(1))),
+            _ => Request::Op(self.plain_op()),
+        }
+    }
+
+    fn plain_op(&mut self) -> Op {
+        match self.rng.u32(..10) {
+            0..5 => Op::Put(self.put()),
+            5..9 => Op::Range(self.range()),
+            _ => {
+                let (key, range_end) = self.keys(3);
+                let prev_kv = self.rng.bool();
+                Op::Delete(Delete {
+                    key,
+                    range_end,
+                    prev_kv,
+                })
+            }
+        }
+    }
+
+    /// Sometimes empty, which is an error.
+    fn key(&mut self) -> Bytes {
+        match self.one_in(200) {
+            true => Bytes::new(),
+            false => Bytes::from_static(self.pick(&KEYS)),
+        }
+    }
+
+    /// One key, or once in so many times a range. The range may be empty or reversed.
+    fn keys(&mut self, times: u32) -> (Bytes, Bytes) {
+        if !self.one_in(times) {
+            return (self.key(), Bytes::new());
+        }
+        match self.rng.u32(..6) {
+            0 | 1 => (bytes(UNBOUNDED), bytes(UNBOUNDED)),
+            2 => (self.key(), bytes(UNBOUNDED)),
+            3 => (bytes("a"), bytes("b")),
+            _ => (self.key(), self.key()),
+        }
+    }
+
+    /// Mostly a recent revision, and sometimes a future one.
+    fn revision(&mut self) -> i64 {
+        (self.now + 2 - self.rng.i64(0..16)).max(1)
+    }
+
+    fn put(&mut self) -> Put {
+        let (ignore_value, ignore_lease) = (self.one_in(12), self.one_in(12));
+        // A value beside `ignore_value` is an error, and so is a lease beside `ignore_lease`.
+        Put {
+            key: self.key(),
+            value: self.rarely(if ignore_value { 10 } else { 1 }, |this| {
+                bytes(this.pick(&VALUES))
+            }),
+            lease: self.rarely(if ignore_lease { 10 } else { 5 }, |this| this.pick(&LEASES)),
+            prev_kv: self.rng.bool(),
+            ignore_value,
+            ignore_lease,
+        }
+    }
+
+    fn range(&mut self) -> Range {
+        use SortTarget::{Create, Key, Mod, Value, Version};
+        let times = self.pick(&[1, 2]);
+        let (key, range_end) = self.keys(times);
+        let order = self.pick(&[SortOrder::None, SortOrder::Ascend, SortOrder::Descend]);
+        let target = self.pick(&[Key, Version, Create, Mod, Value]);
+        let (sort_order, sort_target) = self.rarely(2, |_| (order.into(), target.into()));
+        Range {
+            key,
+            range_end,
+            limit: self.rarely(2, |this| this.rng.i64(-1..6)),
+            revision: self.rarely(5, |this| if this.one_in(20) { -1 } else { this.revision() }),
+            sort_order,
+            sort_target,
+            serializable: self.one_in(8),
+            keys_only: self.one_in(5),
+            count_only: self.one_in(8),
+            min_mod_revision: self.rarely(10, Self::revision),
+            max_mod_revision: self.rarely(10, Self::revision),
+            min_create_revision: self.rarely(10, Self::revision),
+            max_create_revision: self.rarely(10, Self::revision),
+        }
+    }
+
+    fn compare(&mut self) -> Compare {
+        let revision = match self.rng.u32(..8) {
+            0 => -1,
+            1 | 2 => 0,
+            _ => self.revision(),
+        };
+        let operand = match self.rng.u32(..5) {
+            0 => Operand::Version(self.rng.i64(-1..4)),
+            1 => Operand::Create(revision),
+            2 => Operand::Mod(revision),
+            3 => Operand::Value(bytes(self.pick(&VALUES))),
+            _ => Operand::Lease(self.pick(&[-1, 0, 0, LEASES[0], LEASES[1], LEASES[2]])),
+        };
+        let relation = self.pick(&[
+            Relation::Equal,
+            Relation::Greater,
+            Relation::Less,
+            Relation::NotEqual,
+        ]);
+        let (key, range_end) = self.keys(4);
+        Compare {
+            key,
+            range_end,
+            ..compare("", relation, operand)
+        }
+    }
+
+    fn txn(&mut self, depth: usize) -> Txn {
+        let compares = self.pick(&[0, 1, 1, 1, 2, 3]);
+        Txn {
+            compare: (0..compares).map(|_| self.compare()).collect(),
+            success: self.steps(depth),
+            failure: self.steps(depth),
+        }
+    }
+
+    fn steps(&mut self, depth: usize) -> Vec<Step> {
+        let (count, times) = (
+            self.pick(&[0, 1, 1, 2, 2, 3]),
+            if self.mix == Mix::Nested { 3 } else { 8 },
+        );
+        steps((0..count).map(|_| match depth < DEPTH_MAX && self.one_in(times) {
+            true => Op::Txn(self.txn(depth + 1)),
+            false => self.plain_op(),
+        }))
+    }
+
+    /// A watch of at least one of [`KEYS`], which filters at most one kind of event.
+    pub(super) fn watch(&mut self, compacted: i64) -> Watch {
+        let first = self.rng.usize(..KEYS.len() - 1);
+        let (key, range_end) = match self.rng.u32(..4) {
+            0 => (KEYS[first], &[][..]),
+            1 => (KEYS[first], UNBOUNDED.as_bytes()),
+            2 => (KEYS[first], self.pick(&KEYS[first + 1..])),
+            _ => (UNBOUNDED.as_bytes(), UNBOUNDED.as_bytes()),
+        };
+        let start_revision = match self.rng.u32(..6) {
+            0 => 0,
+            1 => compacted - 1,
+            2 => compacted + 1,
+            // At the compacted revision itself, etcd 3.4 loses deletions.
+            _ => self.revision().min(self.now + 1).max(compacted + 1),
+        };
+        Watch {
+            key: Bytes::from_static(key),
+            range_end: Bytes::from_static(range_end),
+            start_revision,
+            filters: self.rarely(3, |this| {
+                vec![this.pick(&[Filter::NoPut, Filter::NoDelete]).into()]
+            }),
+            prev_kv: self.rng.bool(),
+            progress_notify: false,
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Records concurrent clients through fail-overs, and checks what they saw.
+//!
+//! Two hosts have a voter and a front. A third has only a front, and so survives each fail-over.
+
+mod check;
+mod clients;
+mod record;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
+use std::sync::{Mutex, PoisonError};
+use std::thread::{self, ScopedJoinHandle};
+use std::time::{Duration, Instant};
+
+use fastrand::Rng;
+use ostrakon_harness::failure::{Failure, Result, ensure};
+use ostrakon_harness::fronts::{Fault, Fronts, Role, until};
+
+use crate::client::Client;
+use crate::requests::get_all;
+use clients::{Front, Shared};
+use record::{Action, History, KEYS, Operation};
+
+const ROLES: [Role; 3] = [Role::Both, Role::Both, Role::Front];
+const SURVIVOR: usize = 2;
+
+/// Each front gives this many answers between two fail-overs, and up to as many more.
+const ANSWERS_BETWEEN: u64 = 30;
+
+/// The clients and the faults of a run.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// Decides the requests. The timing is real, so a seed does not repeat a run.
+    pub seed: u64,
+    /// What happens to the leader, in order.
+    pub faults: Vec<Fault>,
+    /// Clients of each front that read and write.
+    pub workers: usize,
+    /// Clients of each front that begin watches at old revisions.
+    pub late_watchers: usize,
+}
+
+/// What a run has checked.
+#[derive(Clone, Debug)]
+pub struct Tally {
+    /// Requests with an answer.
+    pub answered: usize,
+    /// Requests without one.
+    pub failed: usize,
+    /// Requests, watches and connections that failed on a front whose host was not struck.
+    pub failed_on_survivors: usize,
+    /// Watches, without the one that is the log.
+    pub watches: usize,
+    /// Their events.
+    pub events: usize,
+    /// The longest time until an answer.
+    pub longest_wait: Duration,
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} requests answered, {} failed, {} errors on surviving fronts, {} watches with {} events, \
+             longest wait {:.0?}",
+            self.answered,
+            self.failed,
+            self.failed_on_survivors,
+            self.watches,
+            self.events,
+            self.longest_wait
+        )
+    }
+}
+
+/// Plays a plan. Fails if the history breaks a rule, or if a surviving front gave an error.
+pub fn run(binary: &Path, plan: &Plan) -> Result<Tally> {
+    let mut hosts = Fronts::start(binary, "256M", &ROLES)?;
+    let fronts = [0, 1, 2].map(|host| Front {
+        addr: hosts.addr(host),
+        life: AtomicU64::new(0),
+        answers: AtomicU64::new(0),
+    });
+    let first = Client::connect(fronts[SURVIVOR].addr)?
+        .call(&get_all())?
+        .header
+        .revision;
+    let shared = Shared {
+        started: Instant::now(),
+        first,
+        newest: AtomicI64::new(first),
+        last: AtomicI64::new(i64::MAX),
+        stops: AtomicBool::new(false),
+        values: AtomicU64::new(0),
+        errors: Mutex::default(),
+    };
+    let (history, played) = record(&mut hosts, &fronts, &shared, plan);
+    let errors = shared.errors.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let tally = tally(&history, errors.len());
+    let mut complaints = Vec::from_iter(played.err().map(|failure| failure.to_string()));
+    complaints.extend(errors.into_iter().take(10));
+    if let Err((rule, evidence)) = check::check(&history) {
+        complaints.push(format!("the history breaks the rule {rule:?}: {evidence}"));
+    }
+    hosts.explain(ensure(complaints.is_empty(), || {
+        format!("seed {}: {tally}\n{}", plan.seed, complaints.join("\n"))
+    }))?;
+    Ok(tally)
+}
+
+/// Runs the clients beside the faults. Also returns whether the plan was played to its end.
+fn record(hosts: &mut Fronts, fronts: &[Front; 3], shared: &Shared, plan: &Plan) -> (History, Result<()>) {
+    let mut rng = Rng::with_seed(plan.seed);
+    thread::scope(|scope| {
+        let log = scope.spawn(|| shared.watch_all(&fronts[SURVIVOR]));
+        let (mut workers, mut watchers) = (Vec::new(), Vec::new());
+        for front in fronts {
+            watchers.push(scope.spawn(|| vec![shared.watch_all(front)]));
+            for _ in 0..plan.workers {
+                let rng = rng.fork();
+                workers.push(scope.spawn(|| shared.work(front, rng)));
+            }
+            for _ in 0..plan.late_watchers {
+                let rng = rng.fork();
+                watchers.push(scope.spawn(|| shared.watch_late(front, rng)));
+            }
+        }
+        let played = strike_leaders(hosts, fronts, &plan.faults, &mut rng);
+        shared.stops.store(true, SeqCst);
+        let mut operations = Vec::from_iter(workers.into_iter().flat_map(join));
+        let ended = write_last(shared, &fronts[SURVIVOR], &mut operations);
+        let history = History {
+            first: shared.first,
+            operations,
+            log: join(log).answers.concat(),
+            watches: watchers.into_iter().flat_map(join).collect(),
+        };
+        (history, played.and(ended))
+    })
+}
+
+fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn strike_leaders(hosts: &mut Fronts, fronts: &[Front], faults: &[Fault], rng: &mut Rng) -> Result<()> {
+    let mut wait_for_answers = || {
+        let more = ANSWERS_BETWEEN + rng.u64(..ANSWERS_BETWEEN);
+        let goals = Vec::from_iter(fronts.iter().map(|front| front.answers.load(SeqCst) + more));
+        fronts.iter().zip(goals).try_for_each(|(front, goal)| {
+            until("answers", || {
+                ensure(front.answers.load(SeqCst) >= goal, || {
+                    format!("{} gives too few", front.addr)
+                })
+            })
+        })
+    };
+    for (number, &fault) in (1..).zip(faults) {
+        wait_for_answers()?;
+        let life = &fronts[hosts.leader()?].life;
+        life.fetch_add(1, SeqCst);
+        let outcome = hosts.fail_over(fault);
+        outcome.map_err(|failure| Failure::new(format!("fail-over {number} ({fault:?}): {failure}")))?;
+        life.fetch_add(1, SeqCst);
+    }
+    wait_for_answers()
+}
+
+/// Puts each key once more, so that each watch gets an event that it knows as its last.
+fn write_last(shared: &Shared, front: &Front, operations: &mut Vec<Operation>) -> Result<()> {
+    let client = Client::connect(front.addr)?;
+    let now = shared.perform(&client, Action::List, operations)?.revision;
+    shared.last.store(now + KEYS as i64, SeqCst);
+    for key in 0..KEYS {
+        let value = shared.values.fetch_add(1, SeqCst);
+        shared.perform(&client, Action::Put { key, value }, operations)?;
+    }
+    Ok(())
+}
+
+fn tally(history: &History, failed_on_survivors: usize) -> Tally {
+    let wait = |operation: &Operation| Some(operation.answer.as_ref()?.ended - operation.begun);
+    let waits = Vec::from_iter(history.operations.iter().filter_map(wait));
+    Tally {
+        answered: waits.len(),
+        failed: history.operations.len() - waits.len(),
+        failed_on_survivors,
+        watches: history.watches.len(),
+        events: history
+            .watches
+            .iter()
+            .flat_map(|watched| &watched.answers)
+            .map(Vec::len)
+            .sum(),
+        longest_wait: waits.into_iter().max().unwrap_or_default(),
+    }
+}

@@ -1,0 +1,197 @@
+//! The checker accepts a correct history, and rejects each way to spoil it.
+
+use std::time::Duration;
+
+use super::check::{Rule, apply, check};
+use super::record::{Action, Answer, Change, History, KEYS, Operation, State, Watched};
+
+const PUT: Action = Action::Put { key: 0, value: 1 };
+const PUT_AGAIN: Action = Action::Put { key: 0, value: 2 };
+const PUT_TWO: Action = Action::PutTwo { key: 0, value: 3 };
+const GET: Action = Action::Get { key: 0 };
+const DELETE: Action = Action::Delete { key: 0 };
+
+const fn update(modified: i64, value: u64) -> Action {
+    Action::Update {
+        key: 0,
+        modified,
+        value,
+    }
+}
+
+/// These requests one after the other from revision 1 on, and a watch of all keys.
+fn serial(actions: &[Action]) -> History {
+    let (mut state, mut revision): (State, i64) = ([None; KEYS], 1);
+    let (mut operations, mut answers) = (Vec::new(), Vec::new());
+    for (second, &action) in (0..).step_by(2).zip(actions) {
+        let (found, changes) = apply(action, &state, revision + 1);
+        let wrote = !changes.is_empty();
+        revision += i64::from(wrote);
+        changes.iter().for_each(|change| state[change.key] = change.after);
+        answers.extend(wrote.then_some(changes));
+        let (begun, ended) = (Duration::from_secs(second), Duration::from_secs(second + 1));
+        let answer = Some(Answer {
+            ended,
+            revision,
+            wrote,
+            found,
+        });
+        operations.push(Operation {
+            action,
+            begun,
+            answer,
+        });
+    }
+    History {
+        first: 1,
+        operations,
+        log: answers.concat(),
+        watches: vec![Watched {
+            key: None,
+            from: 2,
+            answers,
+        }],
+    }
+}
+
+/// The rule that the history of these requests breaks after it was spoiled.
+fn broken(actions: &[Action], spoil: impl FnOnce(&mut History)) -> Option<Rule> {
+    let mut history = serial(actions);
+    spoil(&mut history);
+    check(&history).err().map(|(rule, _)| rule)
+}
+
+fn answer(history: &mut History, index: usize) -> &mut Answer {
+    history.operations[index].answer.as_mut().unwrap()
+}
+
+fn begin_last(history: &mut History, index: usize) {
+    history.operations[index].begun = Duration::from_secs(100);
+    if let Some(answer) = &mut history.operations[index].answer {
+        answer.ended = Duration::from_secs(101);
+    }
+}
+
+#[test]
+fn a_correct_history_passes_whichever_answer_is_lost() {
+    let actions = [
+        GET,
+        PUT,
+        update(2, 7),
+        update(2, 8),
+        PUT_TWO,
+        DELETE,
+        DELETE,
+        Action::List,
+    ];
+    assert_eq!(serial(&actions).log.len(), 5);
+    assert_eq!(broken(&actions, |_| ()), None);
+    for index in 0..actions.len() {
+        assert_eq!(
+            broken(&actions, |history| history.operations[index].answer = None),
+            None
+        );
+    }
+}
+
+#[test]
+fn an_old_value_may_be_read_only_during_the_write() {
+    let during = |history: &mut History| {
+        begin_last(history, 1);
+        answer(history, 2).ended = Duration::from_secs(102);
+    };
+    assert_eq!(broken(&[PUT, GET, PUT_AGAIN], during), None);
+    let after = |history: &mut History| begin_last(history, 1);
+    assert_eq!(broken(&[PUT, GET, PUT_AGAIN], after), Some(Rule::RealTime));
+}
+
+#[test]
+fn writes_in_the_wrong_order_are_rejected() {
+    assert_eq!(
+        broken(&[PUT, PUT_AGAIN], |history| begin_last(history, 0)),
+        Some(Rule::RealTime)
+    );
+}
+
+#[test]
+fn a_value_that_is_read_before_its_failed_write_began_is_rejected() {
+    let spoil = |history: &mut History| {
+        history.operations[0].answer = None;
+        begin_last(history, 0);
+    };
+    assert_eq!(broken(&[PUT, GET], spoil), Some(Rule::RealTime));
+}
+
+#[test]
+fn an_old_value_under_a_new_revision_is_rejected() {
+    let spoil = |history: &mut History| answer(history, 3).found = answer(history, 1).found.clone();
+    assert_eq!(broken(&[PUT, GET, PUT_AGAIN, GET], spoil), Some(Rule::Answer));
+}
+
+#[test]
+fn a_lost_write_and_half_a_transaction_are_rejected() {
+    for last in [PUT_AGAIN, PUT_TWO, DELETE] {
+        let spoil = |history: &mut History| history.log.truncate(history.log.len() - 1);
+        assert_eq!(broken(&[PUT, last], spoil), Some(Rule::Answer));
+    }
+}
+
+#[test]
+fn an_update_that_ignores_its_condition_is_rejected() {
+    let spoil = |history: &mut History| history.operations[2].action = update(2, 8);
+    assert_eq!(
+        broken(&[PUT, update(2, 7), update(3, 8)], spoil),
+        Some(Rule::Answer)
+    );
+}
+
+#[test]
+fn a_write_that_happens_twice_is_rejected() {
+    for is_answered in [true, false] {
+        let spoil = |history: &mut History| {
+            history.operations.remove(0);
+            history.operations[1].begun = Duration::ZERO;
+            history.operations[1].answer.take_if(|_| !is_answered);
+        };
+        assert_eq!(broken(&[PUT, PUT_AGAIN, PUT], spoil), Some(Rule::Once));
+    }
+}
+
+#[test]
+fn two_deletions_of_one_value_are_rejected() {
+    let spoil = |history: &mut History| history.operations.push(history.operations[1].clone());
+    assert_eq!(broken(&[PUT, DELETE], spoil), Some(Rule::Once));
+}
+
+#[test]
+fn a_log_with_a_gap_or_a_wrong_previous_value_is_rejected() {
+    let actions = [PUT, Action::Put { key: 1, value: 9 }, PUT_AGAIN];
+    assert_eq!(
+        broken(&actions, |history| _ = history.log.remove(1)),
+        Some(Rule::Log)
+    );
+    assert_eq!(
+        broken(&actions, |history| history.log[2].before = None),
+        Some(Rule::Log)
+    );
+}
+
+#[test]
+fn a_watch_that_skips_repeats_reorders_or_splits_is_rejected() {
+    let spoilers: [fn(&mut Vec<Vec<Change>>); 5] = [
+        |answers| _ = answers.remove(0),
+        |answers| _ = answers.remove(1),
+        |answers| answers.insert(1, answers[0].clone()),
+        |answers| answers.swap(0, 1),
+        |answers| {
+            let half = answers[2].split_off(1);
+            answers.push(half);
+        },
+    ];
+    for spoil in spoilers {
+        let rule = broken(&[PUT, PUT_AGAIN, PUT_TWO], |history| {
+            spoil(&mut history.watches[0].answers)
+        });
+        assert_eq!(rule, Some(Rule::Watch));
+    }
+}

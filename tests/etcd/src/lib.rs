@@ -1,0 +1,13 @@
+//! Tests of the etcd front as a black box. `docs/internals/testing.md#the-etcd-front` has the methods.
+//!
+//! - [`client`], [`messages`] and [`requests`]: a small blocking client of etcd v3.
+//! - [`compare`]: sends random requests to real etcd and to the front.
+//! - [`history`]: records concurrent clients through fail-overs, and checks what they saw.
+
+#![forbid(unsafe_code)]
+
+pub mod client;
+pub mod compare;
+pub mod history;
+pub mod messages;
+pub mod requests;

@@ -1,0 +1,129 @@
+//! `cargo xtask etcd`: the long tests of the etcd front.
+
+#![forbid(unsafe_code)]
+
+mod install;
+mod kubernetes;
+mod patroni;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use ostrakon_etcd_tests::compare::{self, Mix};
+use ostrakon_etcd_tests::history::{self, Plan};
+use ostrakon_harness::cargo::build_with_front;
+use ostrakon_harness::failure::{During, Result, exit};
+use ostrakon_harness::fronts::Fault;
+
+/// Tests the etcd front as a black box. All servers listen on loopback addresses.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask etcd")]
+struct Arguments {
+    /// Test this build, and do not build the program. ostrakon-etcd must lie beside it
+    #[arg(long, global = true, value_name = "BINARY")]
+    program: Option<PathBuf>,
+    #[command(subcommand)]
+    test: Test,
+}
+
+#[derive(Subcommand)]
+enum Test {
+    /// Send random requests to the front and to the etcd in PATH, and compare the answers
+    Compare {
+        /// The first seed
+        #[arg(long, default_value_t = 0)]
+        seed: u64,
+        /// The number of seeds. Each has 100 random requests
+        #[arg(long, default_value_t = 500)]
+        seeds: u64,
+        /// The kinds of requests
+        #[arg(long, value_enum, default_value_t = Mix::All)]
+        mix: Mix,
+    },
+    /// Check concurrent clients and watches through fail-overs, and count failed requests
+    History {
+        /// The number of fail-overs
+        #[arg(long, value_name = "N", default_value_t = 200)]
+        fail_overs: usize,
+        /// Freeze each Nth leader, and kill the others. With 0, kill all
+        #[arg(long, value_name = "N", default_value_t = 4)]
+        freeze_every: usize,
+        /// Decides the requests [default: a random one]
+        #[arg(long)]
+        seed: Option<u64>,
+    },
+    /// Run an API server of Kubernetes on each of two hosts, and kubectl through fail-overs
+    ///
+    /// Needs openssl. Takes kube-apiserver and kubectl from PATH, or else installs version 1.34
+    /// below the target folder with micromamba.
+    Kubernetes {
+        /// The folder of kube-apiserver and kubectl
+        #[arg(long, value_name = "FOLDER")]
+        bin: Option<PathBuf>,
+    },
+    /// Run Patroni with PostgreSQL on each of two hosts, through fail-overs and the loss of a host
+    ///
+    /// Needs PostgreSQL. Takes patroni from PATH, or else installs it below the target folder with
+    /// pip. If root runs this command, the user postgres runs both, and must be able to read them.
+    Patroni {
+        /// The folder of patroni
+        #[arg(long, value_name = "FOLDER")]
+        bin: Option<PathBuf>,
+        /// The folder of postgres, pg_ctl and psql [default: the one that pg_config names]
+        #[arg(long, value_name = "FOLDER")]
+        postgres_bin: Option<PathBuf>,
+    },
+}
+
+fn main() -> ExitCode {
+    exit(run(Arguments::parse()))
+}
+
+fn run(arguments: Arguments) -> Result<()> {
+    let binary = match &arguments.program {
+        Some(program) => std::path::absolute(program).during(program.display())?,
+        None => build_with_front(!cfg!(debug_assertions))?,
+    };
+    match arguments.test {
+        Test::Compare { seed, seeds, mix } => {
+            let tally = compare::run(&binary, seed..seed.saturating_add(seeds), mix)?;
+            println!(
+                "equal: {} answers, {} events, and these errors:",
+                tally.answers, tally.events
+            );
+            for (text, count) in tally.refusals {
+                println!("{count:8}  {text}");
+            }
+        }
+        Test::History {
+            fail_overs,
+            freeze_every,
+            seed,
+        } => {
+            let fault = |number: usize| match number.is_multiple_of(freeze_every) {
+                true => Fault::Freeze,
+                false => Fault::Kill,
+            };
+            let plan = Plan {
+                seed: seed.unwrap_or_else(|| fastrand::u64(..)),
+                faults: (1..=fail_overs).map(fault).collect(),
+                workers: 3,
+                late_watchers: 1,
+            };
+            println!(
+                "linearizable through {fail_overs} fail-overs: {}",
+                history::run(&binary, &plan)?
+            );
+        }
+        Test::Kubernetes { bin } => kubernetes::run(&binary, &install::kubernetes(bin)?)?,
+        Test::Patroni { bin, postgres_bin } => {
+            patroni::run(
+                &binary,
+                &install::patroni(bin)?,
+                &install::postgres(postgres_bin)?,
+            )?;
+        }
+    }
+    Ok(())
+}

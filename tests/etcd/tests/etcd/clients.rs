@@ -1,0 +1,127 @@
+//! Unchanged clients of etcd, through a killed and a frozen leader.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use ostrakon_etcd_tests::client::Client;
+use ostrakon_etcd_tests::requests::{get, put};
+use ostrakon_harness::cargo::{cargo, target_folder};
+use ostrakon_harness::cluster::Options;
+use ostrakon_harness::failure::{During, Result, ensure};
+use ostrakon_harness::fronts::{Fault, Fronts, Role, until};
+use ostrakon_harness::processes::output;
+
+use crate::has;
+use crate::reports::on;
+
+/// etcdctl with arguments that blanks separate, and without the user's settings.
+fn etcdctl(url: &str, arguments: &str) -> Command {
+    let mut command = Command::new("etcdctl");
+    command
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    command.args(["--endpoints", url, "--dial-timeout=60s", "--command-timeout=60s"]);
+    command.args(arguments.split(' ')).stdin(Stdio::null());
+    command
+}
+
+/// Starts a command. Returns the file of its output.
+fn start(fronts: &mut Fronts, name: &str, mut command: Command) -> Result<PathBuf> {
+    let file = fronts.cluster.folder().join(name);
+    command.stdout(File::create(&file).during(name)?);
+    fronts.cluster.start(name, Options::default(), command)?;
+    Ok(file)
+}
+
+fn wait_for(file: &Path, is_expected: impl Fn(&str) -> bool) -> Result<()> {
+    until("the output of etcdctl", || {
+        let text = fs::read_to_string(file).during(file.display())?;
+        ensure(is_expected(&text), || format!("{} has {text:?}", file.display()))
+    })
+}
+
+#[test]
+fn etcdctl_writes_watches_and_keeps_its_lease_and_lock_through_fail_overs() -> Result<()> {
+    if !has("etcdctl", "version", "etcd-client") {
+        return Ok(());
+    }
+    on(&[Role::Both, Role::Both], |fronts| {
+        for fault in [Fault::Kill, Fault::Freeze] {
+            let (leader, key) = (fronts.leader()?, format!("{fault:?}"));
+            let url = fronts.url(1 - leader);
+            let says = |arguments: &str| output(&mut etcdctl(&url, arguments));
+            let granted = says("lease grant 600")?;
+            let lease = granted.split(' ').nth(1).unwrap_or_default();
+            says(&format!("put {key} before --lease {lease}"))?;
+            let watch = start(
+                fronts,
+                &format!("watch{key}"),
+                etcdctl(&url, &format!("watch {key} --rev 1")),
+            )?;
+            let lock = start(
+                fronts,
+                &format!("lock{key}"),
+                etcdctl(&url, &format!("lock lock{key}")),
+            )?;
+            wait_for(&watch, |text| text.contains("before"))?;
+            wait_for(&lock, |text| text.starts_with("lock"))?;
+            let list_holders = format!("get lock{key} --prefix --keys-only");
+            let holder = says(&list_holders)?;
+
+            fronts.strike(leader, fault)?;
+            let replaced = says(&format!("put {key} during --ignore-lease --prev-kv"))?;
+            assert_eq!(replaced, format!("OK\n{key}\nbefore"));
+            assert_eq!(says(&format!("get {key} --print-value-only"))?, "during");
+            assert!(says(&format!("lease keep-alive --once {lease}"))?.ends_with("TTL(600)"));
+            assert!(
+                holder.starts_with("lock") && says(&list_holders)? == holder,
+                "{holder}"
+            );
+            says(&format!("lease revoke {lease}"))?;
+            let events = format!("PUT\n{key}\nbefore\nPUT\n{key}\nduring\nDELETE\n{key}\n\n");
+            wait_for(&watch, |text| text == events)?;
+            fronts.revive(leader)?;
+        }
+        Ok(())
+    })
+}
+
+/// `tests/etcd/client` is the program, and checks each answer.
+#[test]
+fn the_crate_etcd_client_counts_through_fail_overs() -> Result<()> {
+    if !has("protoc", "--version", "protobuf-compiler") {
+        return Ok(());
+    }
+    let folder = target_folder().join("etcd-client");
+    output(cargo("build --locked --manifest-path tests/etcd/client/Cargo.toml --target-dir").arg(&folder))?;
+    on(&[Role::Voter, Role::Voter, Role::Front], |fronts| {
+        let mut command = Command::new(folder.join("debug/ostrakon-etcd-client"));
+        command
+            .arg(fronts.url(2))
+            .stdin(Stdio::null())
+            .stdout(Stdio::null());
+        let program = fronts.cluster.start("etcd-client", Options::default(), command)?;
+        let client = Client::connect(fronts.addr(2))?;
+        let count = || -> Result<i64> {
+            Ok(client
+                .call(&get("counter"))?
+                .kvs
+                .first()
+                .map_or(0, |kv| kv.version))
+        };
+        let wait_for_progress = || {
+            let goal = count()? + 10;
+            until("the counter", || {
+                ensure(count()? >= goal, || format!("it is below {goal}"))
+            })
+        };
+        for fault in [Fault::Kill, Fault::Freeze] {
+            wait_for_progress()?;
+            fronts.fail_over(fault)?;
+        }
+        wait_for_progress()?;
+        client.call(&put("stop", ""))?;
+        fronts.cluster.wait_clean_exit(program)
+    })
+}

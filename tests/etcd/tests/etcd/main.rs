@@ -1,0 +1,60 @@
+//! The part of the etcd front's tests that CI runs. `cargo xtask etcd` has the long runs.
+
+mod clients;
+mod reports;
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use ostrakon_etcd_tests::compare::{self, Mix, Tally};
+use ostrakon_etcd_tests::history::{self, Plan};
+use ostrakon_harness::cargo::build_with_front;
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::fronts::Fault;
+use ostrakon_harness::{processes, skipped};
+
+/// The program `ostrakon`, with the front beside it.
+fn binary() -> &'static Path {
+    static BINARY: OnceLock<PathBuf> = OnceLock::new();
+    BINARY.get_or_init(|| build_with_front(!cfg!(debug_assertions)).expect("ostrakon builds"))
+}
+
+/// Whether a program runs with this argument. Otherwise notes that the test is skipped.
+fn has(program: &str, argument: &str, package: &str) -> bool {
+    let has = processes::run(program, &[argument]).is_ok();
+    if !has {
+        let reason = format!("{program} is not there; the package {package} brings it");
+        skipped::note("the etcd front", &reason);
+    }
+    has
+}
+
+/// Compares a few fixed seeds. `None` if etcd is missing.
+fn compare_with_etcd(mix: Mix) -> Result<Option<Tally>> {
+    let has_etcd = has("etcd", "--version", "etcd-server");
+    has_etcd.then(|| compare::run(binary(), 0..4, mix)).transpose()
+}
+
+#[test]
+fn random_requests_and_watches_get_the_answers_of_etcd() -> Result<()> {
+    if let Some(tally) = compare_with_etcd(Mix::All)? {
+        assert!(
+            tally.answers > 250 && tally.events > 50 && tally.refusals.len() > 4,
+            "{tally:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn clients_are_linearizable_through_killed_and_frozen_leaders() -> Result<()> {
+    let plan = Plan {
+        seed: 1,
+        faults: vec![Fault::Kill, Fault::Freeze, Fault::Kill, Fault::Kill],
+        workers: 3,
+        late_watchers: 0,
+    };
+    let tally = history::run(binary(), &plan)?;
+    assert!(tally.answered > 400 && tally.events > 100, "{tally}");
+    Ok(())
+}

@@ -1,0 +1,264 @@
+//! Faults that users have reported of etcd, or of other fronts. Each test names its report.
+
+use std::io::Read;
+
+use ostrakon_etcd_tests::client::{Client, Error, NOT_FOUND, OUT_OF_RANGE, UNAVAILABLE};
+use ostrakon_etcd_tests::compare::Mix;
+use ostrakon_etcd_tests::history::{self, Plan};
+use ostrakon_etcd_tests::messages::{EventKind, Grant, KeepAlive, Put, Range, Revoke, Watch};
+use ostrakon_etcd_tests::requests::{get, get_all, put, put_together, update, watch, watch_all};
+use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::failure::{During, Result, ensure};
+use ostrakon_harness::fronts::{Fault, Fronts, Role, is_healthy, until};
+use ostrakon_harness::http;
+use ostrakon_harness::processes::output;
+
+use crate::{binary, compare_with_etcd};
+
+const HOUR: Grant = Grant { ttl: 3600, id: 0 };
+
+/// Runs a test on a new volume. A failure has the last output of the hosts.
+pub(crate) fn on(roles: &[Role], test: impl FnOnce(&mut Fronts) -> Result<()>) -> Result<()> {
+    let mut fronts = Fronts::start(binary(), "64M", roles)?;
+    let outcome = test(&mut fronts);
+    fronts.explain(outcome)
+}
+
+/// <https://github.com/k3s-io/k3s/issues/5969>. `cargo xtask etcd kubernetes` does this with kubectl.
+#[test]
+fn either_of_two_hosts_may_die_without_an_error_on_the_other() -> Result<()> {
+    on(&[Role::Both, Role::Both], |fronts| {
+        let mut modified = 0;
+        for strikes_leader in [true, false] {
+            let leader = fronts.leader()?;
+            let victim = if strikes_leader { leader } else { 1 - leader };
+            let client = Client::connect(fronts.addr(1 - victim))?;
+            let (mut watcher, _) = client.watch(watch("pod", 0))?;
+            for step in 0..4 {
+                if step == 1 {
+                    fronts.strike(victim, Fault::Kill)?;
+                }
+                let updated = client.call(&update("pod", modified, "running"))?;
+                assert!(updated.succeeded, "{updated:?}");
+                modified = updated.header.revision;
+                let (events, listed) = (watcher.events()?, client.call(&get_all())?.kvs);
+                assert_eq!(Vec::from_iter(events.into_iter().map(|event| event.kv)), listed);
+                assert_eq!(listed[0].mod_revision, modified);
+            }
+            fronts.revive(victim)?;
+        }
+        Ok(())
+    })
+}
+
+/// <https://github.com/openshift/enhancements/pull/1675>
+#[test]
+fn one_host_alone_has_every_answered_write_after_both_died() -> Result<()> {
+    on(&[Role::Both, Role::Both], |fronts| {
+        let clients = [Client::connect(fronts.addr(0))?, Client::connect(fronts.addr(1))?];
+        let mut written = Vec::new();
+        for number in 0..40 {
+            let request = put(&format!("key{number:02}"), &number.to_string());
+            let revision = clients[number % 2].call(&request)?.header.revision;
+            written.push((request.key, request.value, revision));
+        }
+        // The follower dies first, so that it has never led.
+        let leader = fronts.leader()?;
+        for host in [1 - leader, leader] {
+            fronts.strike(host, Fault::Kill)?;
+        }
+        fronts.wait_down(leader)?;
+        fronts.revive(1 - leader)?;
+        let client = Client::connect(fronts.addr(1 - leader))?;
+        let found = client.call(&get_all())?.kvs.into_iter();
+        assert_eq!(
+            Vec::from_iter(found.map(|kv| (kv.key, kv.value, kv.mod_revision))),
+            written
+        );
+        assert_eq!(client.call(&put("next", ""))?.header.revision, written[39].2 + 1);
+        Ok(())
+    })
+}
+
+/// <https://github.com/k3s-io/kine/pull/568>
+#[test]
+fn a_quiet_watch_reports_the_revision_of_other_keys() -> Result<()> {
+    on(&[], |fronts| {
+        let host = fronts.add(Role::Both, &["--watch-progress-notify-interval", "1s"])?;
+        let client = Client::connect(fronts.addr(host))?;
+        for is_periodic in [true, false] {
+            let (mut watcher, created) = client.watch(Watch {
+                progress_notify: is_periodic,
+                ..watch("quiet", 0)
+            })?;
+            let (mut reported, written) = (created.header.revision, client.call(&put("other", ""))?);
+            assert!(reported > 0, "{created:?}");
+            until("a report of progress", || {
+                if !is_periodic {
+                    watcher.ask_progress()?;
+                }
+                let answer = watcher.answer()?;
+                assert!(answer.events.is_empty() && !answer.canceled, "{answer:?}");
+                assert!(
+                    (reported..=written.header.revision).contains(&answer.header.revision),
+                    "{answer:?}"
+                );
+                reported = answer.header.revision;
+                ensure(reported == written.header.revision, || format!("{answer:?}"))
+            })?;
+        }
+        Ok(())
+    })
+}
+
+/// <https://github.com/xline-kv/Xline/issues/677>
+#[test]
+fn watches_from_old_revisions_lose_no_event_during_writes_and_fail_overs() -> Result<()> {
+    let plan = Plan {
+        seed: 2,
+        faults: vec![Fault::Kill; 3],
+        workers: 1,
+        late_watchers: 3,
+    };
+    let tally = history::run(binary(), &plan)?;
+    assert!(tally.watches > 12 && tally.events > 100, "{tally}");
+    Ok(())
+}
+
+/// <https://github.com/xline-kv/Xline/issues/471> and <https://github.com/xline-kv/Xline/issues/410>
+#[test]
+fn nested_transactions_get_the_answers_of_etcd() -> Result<()> {
+    if let Some(tally) = compare_with_etcd(Mix::Nested)? {
+        let has_duplicates = tally.refusals.keys().any(|text| text.contains("duplicate key"));
+        assert!(tally.answers > 200 && has_duplicates, "{tally:?}");
+    }
+    Ok(())
+}
+
+/// <https://github.com/patroni/patroni/issues/2180>. Patroni trusts its cache while its watch is open.
+#[test]
+fn watches_end_when_all_voters_have_stopped() -> Result<()> {
+    const NO_LEADER: &str = "etcdserver: no leader";
+    on(&[Role::Voter], |fronts| {
+        let front = fronts.add(Role::Front, &["--no-leader-timeout", "2s"])?;
+        let addr = fronts.addr(front);
+        let (mut needy, _) = Client::connect(addr)?.needing_leader().watch(watch("key", 0))?;
+        let (mut patient, _) = Client::connect(addr)?.watch(watch("key", 0))?;
+        let mut json = http::send(
+            addr,
+            "POST /v3/watch",
+            r#"{"create_request":{"key":"a2V5"}}"#,
+            PATIENCE,
+        )?;
+        let mut text = Vec::new();
+        while !text.ends_with(b"\"created\"") {
+            let mut byte = [0];
+            json.read_exact(&mut byte).during(text.escape_ascii())?;
+            text.extend(byte);
+        }
+
+        fronts.strike(0, Fault::Kill)?;
+        assert_eq!(
+            needy.answer(),
+            Err(Error::Status(UNAVAILABLE, NO_LEADER.to_owned()))
+        );
+        let mut rest = String::new();
+        json.read_to_string(&mut rest)
+            .during("waiting for the end of the JSON watch")?;
+        assert!(rest.contains(NO_LEADER), "{rest}");
+        assert!(!is_healthy(addr)?);
+
+        // A stream without `hasleader` waits, as in etcd.
+        fronts.revive(0)?;
+        let revision = Client::connect(addr)?.call(&put("key", ""))?.header.revision;
+        assert_eq!(patient.events()?[0].kv.mod_revision, revision);
+        Ok(())
+    })
+}
+
+/// <https://github.com/kubernetes/kubernetes/issues/110210>
+#[test]
+fn the_end_of_a_lease_with_1000_keys_is_one_answer_of_a_watch() -> Result<()> {
+    on(&[Role::Both], |fronts| {
+        let client = Client::connect(fronts.addr(0))?;
+        let lease = client.call(&HOUR)?.id;
+        let keys = Vec::from_iter((0..1000).map(|number| format!("event{number:04}")));
+        for some in keys.chunks(100) {
+            client.call(&put_together(some.iter().map(|key| Put {
+                lease,
+                ..put(key, "happened")
+            })))?;
+        }
+        let (live, _) = client.watch(watch_all(0))?;
+        let revision = client.call(&Revoke { id: lease })?.header.revision;
+        let (late, _) = client.watch(watch_all(revision))?;
+        for mut watcher in [live, late] {
+            let events = watcher.events()?;
+            assert_eq!(events.len(), keys.len());
+            for (event, key) in events.iter().zip(&keys) {
+                assert_eq!(
+                    (event.kind(), event.kv.mod_revision),
+                    (EventKind::Delete, revision)
+                );
+                assert_eq!(event.kv.key, key);
+                assert!(
+                    event.prev_kv.as_ref().is_some_and(|kv| kv.value == "happened"),
+                    "{event:?}"
+                );
+            }
+        }
+        Ok(())
+    })
+}
+
+/// <https://github.com/etcd-io/etcd/issues/16028>
+#[test]
+fn a_restored_store_refuses_old_watches_and_old_leases() -> Result<()> {
+    let kv = |fronts: &Fronts, verb: &str| {
+        let mut command = fronts.cluster.tool().command(&["kv", verb]);
+        command.arg(fronts.cluster.image());
+        command
+    };
+    on(&[Role::Both], |old| {
+        let client = Client::connect(old.addr(0))?;
+        let lease = client.call(&HOUR)?.id;
+        client.call(&put("town", "Delphi"))?;
+        let file = old.cluster.folder().join("export");
+        std::fs::write(&file, output(&mut kv(old, "export"))? + "\n").during("saving the export")?;
+        // The clients of the old store know a revision that the export lacks.
+        let known = client.call(&put("town", "Athens"))?.header.revision;
+
+        on(&[Role::Both], |new| {
+            output(kv(new, "import").arg(&file))?;
+            let client = Client::connect(new.addr(0))?;
+            let found = client.call(&get("town"))?;
+            assert!(
+                found.header.revision > known && found.kvs[0].value == "Delphi",
+                "{found:?}"
+            );
+
+            let end = client.watch(watch("town", known + 1))?.0.answer()?;
+            assert!(
+                end.canceled && end.compact_revision > known && end.events.is_empty(),
+                "{end:?}"
+            );
+            let read = client.call(&Range {
+                revision: known,
+                ..get("town")
+            });
+            assert!(matches!(read, Err(Error::Status(OUT_OF_RANGE, _))), "{read:?}");
+
+            assert_ne!(client.call(&HOUR)?.id, lease);
+            assert_eq!(client.call(&KeepAlive { id: lease })?.ttl, 0);
+            let not_found = Error::Status(NOT_FOUND, "etcdserver: requested lease not found".to_owned());
+            assert_eq!(
+                client.call(&Put {
+                    lease,
+                    ..put("lock", "")
+                }),
+                Err(not_found)
+            );
+            Ok(())
+        })
+    })
+}
