@@ -5,6 +5,7 @@
 //! an open watch.
 
 mod answer;
+mod duplicates;
 mod random;
 
 use std::collections::BTreeMap;
@@ -132,7 +133,7 @@ struct Round<'a> {
 
 impl Round<'_> {
     fn play(mut self) -> Result<()> {
-        self.random.now = self.clients[0].call(&get_all())?.header.revision;
+        self.send(&Request::Op(Op::Range(get_all())))?;
         let mut watches = Vec::new();
         for number in 0..2 * HALF_REQUESTS {
             let may_compact = number < HALF_REQUESTS;
@@ -169,7 +170,9 @@ impl Round<'_> {
         let answers = self.clients.each_ref().map(|client| ask(client, request));
         equal(request, &answers).map_err(|failure| {
             let (keys, compacted) = (brief(&self.keys), self.compacted);
-            Failure::new(format!("{failure}\n  before: {keys}, compacted at {compacted}"))
+            Failure::new(format!(
+                "{failure}\n  before: {keys}, compacted in this round at {compacted}"
+            ))
         })?;
         match &answers[0] {
             Ok(_) => self.tally.answers += 1,

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use fastrand::Rng;
 
+use super::duplicates::escapes_etcd;
 use crate::messages::{
     Compact, Compare, Delete, Filter, Grant, KeepAlive, Op, Operand, Put, Range, Relation, Revoke, SortOrder,
     SortTarget, Step, TimeToLive, Txn, Watch,
@@ -88,7 +89,7 @@ impl Random {
 
     pub(super) fn request(&mut self, may_compact: bool) -> Request {
         if self.mix == Mix::Nested && !self.one_in(3) {
-            return Request::Op(Op::Txn(self.txn(1)));
+            return Request::Op(Op::Txn(self.outer_txn()));
         }
         let id = self.pick(&LEASES);
         match self.rng.u32(..100) {
@@ -110,7 +111,12 @@ impl Random {
                 keys: self.rng.bool(),
             }),
             17 => Request::Leases,
-            18..40 => Request::Op(Op::Txn(self.txn(1))),
+            18..40 => Request::Op(Op::Txn(self.outer_txn())),
+            // Inside a transaction, etcd wrongly takes a negative revision for a compacted one.
+            40 => Request::Op(Op::Range(Range {
+                revision: -1,
+                ..self.range()
+            })),
             _ => Request::Op(self.plain_op()),
         }
     }
@@ -183,7 +189,7 @@ impl Random {
             key,
             range_end,
             limit: self.rarely(2, |this| this.rng.i64(-1..6)),
-            revision: self.rarely(5, |this| if this.one_in(20) { -1 } else { this.revision() }),
+            revision: self.rarely(5, Self::revision),
             sort_order,
             sort_target,
             serializable: self.one_in(8),
@@ -220,6 +226,15 @@ impl Random {
             key,
             range_end,
             ..compare("", relation, operand)
+        }
+    }
+
+    fn outer_txn(&mut self) -> Txn {
+        loop {
+            let txn = self.txn(1);
+            if !escapes_etcd(&txn) {
+                return txn;
+            }
         }
     }
 
