@@ -25,6 +25,17 @@ pub fn target_folder() -> PathBuf {
 pub fn cargo(arguments: &str) -> Command {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(program);
+    // Cargo has described the calling package in these variables. The build script of ring watches
+    // them, so each caller would build ring and all that depends on it again.
+    for (name, _) in std::env::vars_os() {
+        let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
+        if prefixes
+            .iter()
+            .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+        {
+            command.env_remove(name);
+        }
+    }
     command
         .current_dir(workspace())
         .args(arguments.split_whitespace());
