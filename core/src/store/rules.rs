@@ -1,5 +1,5 @@
-//! The decisions that the store's safety rests on, without I/O. `docs/internals/store.md` has the rules S1 to
-//! S6, and the reasons.
+//! The decisions that the store's safety rests on, without I/O. `docs/internals/store.md` has the
+//! rules S1 to S8, and the reasons.
 
 /// Sets of places that successive generations use in turn.
 pub const TURNS: u64 = 4;
@@ -38,10 +38,26 @@ pub enum Rule {
     LookForSuccessor,
     /// S6: the result of a request is kept with its changes.
     KeepResult,
+    /// S3: the recovery takes either copy of a log block.
+    EitherLogCopy,
+    /// S5: a log block is durable only when both copies are.
+    BothLogCopies,
+    /// S7: damage is reported only after a look that began after the read.
+    DoubtDamage,
+    /// S7: a log that seems to end early is read again, because it may have grown.
+    ReadLogAgain,
+    /// S8: a change is refused unless the store has its session.
+    CheckSession,
+    /// S8: each session has another number.
+    NumberSessions,
+    /// S8: a client keeps the first number that it gets.
+    FirstSessionNumber,
+    /// S8: a client whose session has ended gives up all its open requests.
+    EndCallsWithSession,
 }
 
 impl Rule {
-    /// All rules.
+    /// The rules that the store asks [`Rules`] about.
     pub const ALL: [Self; 14] = [
         Self::OwnTurn,
         Self::KeepZones,
@@ -57,6 +73,18 @@ impl Rule {
         Self::AnswerDurable,
         Self::LookForSuccessor,
         Self::KeepResult,
+    ];
+
+    /// The rules that the store follows without asking. Only the model can leave one out.
+    pub const BUILT_IN: [Self; 8] = [
+        Self::EitherLogCopy,
+        Self::BothLogCopies,
+        Self::DoubtDamage,
+        Self::ReadLogAgain,
+        Self::CheckSession,
+        Self::NumberSessions,
+        Self::FirstSessionNumber,
+        Self::EndCallsWithSession,
     ];
 }
 

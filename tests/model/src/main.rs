@@ -124,10 +124,7 @@ fn explore_store(options: &Options) -> ExitCode {
     }
     let mut code = ExitCode::SUCCESS;
     for case in cases {
-        let report = store::search(
-            &case.config,
-            options.states.map_or(usize::MAX, |max| max as usize),
-        );
+        let report = (case.world).search(options.states.map_or(usize::MAX, |max| max as usize));
         println!("{}: {report}", case.name);
         let (found, steps) = report.violation.unzip();
         if found != case.expected {

@@ -1,8 +1,11 @@
 //! The blocks of the store, reduced to what the rules depend on.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use ostrakon_core::store::rules::{Generation, LogName, RootName, SLOTS, TURNS};
+
+use super::search::hash;
 
 /// Blocks in the longest ring.
 pub(super) const RING_MAX: usize = 3;
@@ -14,6 +17,7 @@ const ROOTS: usize = TURNS as usize;
 const MAPS: usize = ROOTS + (TURNS * SLOTS) as usize;
 const RINGS: usize = MAPS + (TURNS * SLOTS) as usize;
 const PAGES: usize = RINGS + TURNS as usize * RING_MAX;
+const BLOCKS: usize = PAGES + PLACES as usize;
 
 /// The requests that were carried out, in order: up to five octal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -106,11 +110,77 @@ pub(super) enum Block {
     Page(Name, History),
 }
 
+/// The kinds of blocks that have two copies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// A root.
+    Root,
+    /// A block of the log.
+    Log,
+}
+
+/// Some copies of a block.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Copies {
+    Both,
+    First,
+    Second,
+}
+
+impl Copies {
+    const fn indices(self) -> std::ops::Range<usize> {
+        match self {
+            Self::Both => 0..2,
+            Self::First => 0..1,
+            Self::Second => 1..2,
+        }
+    }
+
+    /// The copy that is left without `part`.
+    pub(super) const fn without(self, part: Self) -> Option<Self> {
+        match (self, part) {
+            (Self::Both, Self::First) => Some(Self::Second),
+            (Self::Both, Self::Second) => Some(Self::First),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Hash, Debug)]
+pub(super) struct Write {
+    pub(super) at: At,
+    pub(super) copies: Copies,
+    pub(super) block: Block,
+}
+
+impl Write {
+    pub(super) const fn new(at: At, block: Block) -> Self {
+        let copies = Copies::Both;
+        Self { at, copies, block }
+    }
+
+    pub(super) const fn only(self, copies: Copies) -> Self {
+        Self { copies, ..self }
+    }
+}
+
 /// The number of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct At(u8);
 
 impl At {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        (0..BLOCKS as u8).map(Self)
+    }
+
+    pub(super) const fn kind(self) -> Option<Kind> {
+        match self.0 as usize {
+            ROOTS..MAPS => Some(Kind::Root),
+            RINGS..PAGES => Some(Kind::Log),
+            _ => None,
+        }
+    }
+
     pub(super) const fn marker(generation: u8) -> Self {
         Self(generation % TURNS as u8)
     }
@@ -145,28 +215,68 @@ impl fmt::Debug for At {
     }
 }
 
-/// What a read of each block returns.
-#[derive(Clone, Hash, Debug)]
-pub(super) struct Device([Block; PAGES + PLACES as usize]);
+/// What a read of each copy returns. A block with one copy has two equal ones here.
+#[derive(Clone, Debug)]
+pub(super) struct Device {
+    blocks: [[Block; 2]; BLOCKS],
+    /// A hash of the blocks, which each write updates. Most steps write nothing.
+    digest: u64,
+}
+
+impl Hash for Device {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        hasher.write_u64(self.digest);
+    }
+}
+
+impl PartialEq for Device {
+    fn eq(&self, other: &Self) -> bool {
+        self.digest == other.digest
+    }
+}
 
 impl Device {
     /// An empty store, as `NewStore` lays it out.
     pub(super) fn new() -> Self {
-        let (mut device, mut root) = (Self([Block::Invalid; _]), Root::default());
+        let (blocks, mut root) = ([[Block::Invalid; 2]; BLOCKS], Root::default());
+        let mut device = Self { blocks, digest: 0 };
         root.tree.place = 1;
-        device.0[..ROOTS].fill(Block::Marker(0));
-        device.write(At::root(0, 0), Block::Root(root));
-        device.write(At::map(0, 0), Block::Map(root.name, Zones::default()));
-        device.write(At::page(1), Block::Page(root.name, History::default()));
+        let markers = (0..TURNS as u8).map(|turn| (At::marker(turn), Block::Marker(0)));
+        for (at, block) in markers.chain([
+            (At::root(0, 0), Block::Root(root)),
+            (At::map(0, 0), Block::Map(root.name, Zones::default())),
+            (At::page(1), Block::Page(root.name, History::default())),
+        ]) {
+            device.write(Write::new(at, block));
+        }
         device
     }
 
+    /// The first copy.
     pub(super) const fn read(&self, at: At) -> Block {
-        self.0[at.0 as usize]
+        self.blocks[at.0 as usize][0]
     }
 
-    pub(super) const fn write(&mut self, at: At, block: Block) {
-        self.0[at.0 as usize] = block;
+    pub(super) const fn copies(&self, at: At) -> &[Block; 2] {
+        &self.blocks[at.0 as usize]
+    }
+
+    pub(super) fn write(&mut self, write: Write) {
+        self.change(write, |_| write.block);
+    }
+
+    /// A torn block has old and new sectors. So it is whole if both are the same.
+    pub(super) fn tear(&mut self, write: Write) {
+        self.change(write, |old| if old == write.block { old } else { Block::Invalid });
+    }
+
+    fn change(&mut self, Write { at, copies, .. }: Write, change: impl Fn(Block) -> Block) {
+        let pair = &mut self.blocks[at.0 as usize];
+        self.digest ^= hash::<32>(&(at, &*pair));
+        for block in &mut pair[copies.indices()] {
+            *block = change(*block);
+        }
+        self.digest ^= hash::<32>(&(at, &*pair));
     }
 
     pub(super) const fn marker(&self, generation: u8) -> Option<u8> {
@@ -177,9 +287,20 @@ impl Device {
     }
 
     pub(super) fn roots(&self) -> impl Iterator<Item = Root> {
-        self.0[ROOTS..MAPS].iter().filter_map(|block| match block {
+        let copies = self.blocks[ROOTS..MAPS].as_flattened().iter();
+        copies.filter_map(|block| match block {
             Block::Root(root) => Some(*root),
             _ => None,
         })
+    }
+
+    /// The names of all valid maps.
+    pub(super) fn maps(&self) -> impl Iterator<Item = Name> {
+        self.blocks[MAPS..RINGS]
+            .iter()
+            .filter_map(|[block, _]| match block {
+                Block::Map(name, _) => Some(*name),
+                _ => None,
+            })
     }
 }

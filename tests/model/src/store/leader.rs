@@ -2,9 +2,9 @@
 
 use ostrakon_core::store::rules::{Rule, TURNS};
 
-use super::device::{At, Block, Device, History, Link, Name, PLACES, RING_MAX, Root, Zones};
-use super::world::Violation;
-use super::worlds::Config;
+use super::Violation;
+use super::config::Config;
+use super::device::{At, Block, Copies, Device, History, Link, Name, PLACES, RING_MAX, Root, Write, Zones};
 
 /// The most log blocks in one write.
 const BATCH: u8 = 2;
@@ -36,8 +36,6 @@ pub(super) enum Checkpoint {
     Durable,
 }
 
-pub(super) type Write = (At, Block);
-
 #[derive(Clone, Copy, Hash, Debug, Default)]
 pub(super) struct Leader {
     pub(super) term: u8,
@@ -56,6 +54,8 @@ pub(super) struct Leader {
     applied: u8,
     pub(super) end: u8,
     buffer: [History; RING_MAX],
+    /// This block of the old log seemed to be damaged, and is read a second time.
+    doubted: Option<u8>,
 }
 
 impl Leader {
@@ -96,6 +96,11 @@ impl Leader {
     fn root_slot(&self, config: &Config) -> (u64, u64) {
         let (rules, name) = (config.rules, self.root.name);
         (rules.turn(name.generation.into()), rules.slot(name.count.into()))
+    }
+
+    pub(super) fn look_succeeds(&self, config: &Config, device: &Device) -> bool {
+        let marker = device.marker(self.number + 1);
+        (config.rules).look_succeeds(self.number.into(), marker.map(u64::from))
     }
 
     /// Whether the recovery can read on.
@@ -147,7 +152,10 @@ impl Leader {
     }
 
     fn take_map(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
-        let (turn, slot) = self.root_slot(config);
+        let ((turn, slot), root) = (self.root_slot(config), self.root.name);
+        if (device.maps()).any(|map| map.generation > root.generation && map.count >= root.count + 2) {
+            return Err(Violation::NoRoot);
+        }
         self.zones = match device.read(At::map(turn, slot)) {
             Block::Map(name, _) if name != self.root.name => return Err(Violation::NoMap),
             Block::Map(_, zones) if config.rules.hold(Rule::KeepZones) => zones,
@@ -158,8 +166,8 @@ impl Leader {
         Ok(())
     }
 
-    fn old_log(&self, config: &Config, device: &Device, number: u8) -> Block {
-        device.read(At::log(self.root_slot(config).0, number % config.ring))
+    fn old_log(&self, config: &Config, number: u8) -> At {
+        At::log(self.root_slot(config).0, number % config.ring)
     }
 
     fn take_log(&mut self, config: &Config, device: &Device, count: u8) {
@@ -167,11 +175,12 @@ impl Leader {
             count,
             ..self.root.name
         };
-        self.stage = match self.old_log(config, device, count) {
-            Block::Log { name, record, .. }
-                if self.has_room(config) && config.rules.continues_log(expected.of_log(), name.of_log()) =>
-            {
+        let found = log_copies(config, device, self.old_log(config, count))
+            .find(|(name, ..)| config.rules.continues_log(expected.of_log(), name.of_log()));
+        self.stage = match found {
+            Some((.., record)) if self.has_room(config) => {
                 self.append(config, record);
+                self.doubted = None;
                 Stage::Copy(count + 1)
             }
             _ => Stage::BehindEnd(count),
@@ -179,16 +188,25 @@ impl Leader {
     }
 
     fn check_end(&mut self, config: &Config, device: &Device, end: u8) -> Result<(), Violation> {
-        let known_durable = |number| match self.old_log(config, device, number) {
-            Block::Log { name, durable, .. } if name.writer() == self.root.name.writer() => durable,
-            _ => 0,
-        };
-        if end < self.root.log_until || (end + 1..=end + BATCH).any(|number| end < known_durable(number)) {
+        let ends_early = end < self.root.log_until
+            || (end + 1..=end + BATCH)
+                .flat_map(|number| log_copies(config, device, self.old_log(config, number)))
+                .any(|(name, durable, _)| name.writer() == self.root.name.writer() && end < durable);
+        if !ends_early {
+            self.begin_checkpoint(config, 0);
+            (self.stage, self.doubted) = (Stage::FirstRoot, None);
+        } else if config.rules.hold(Rule::ReadLogAgain) && self.doubted.replace(end) != Some(end) {
+            self.stage = Stage::Copy(end);
+        } else {
             return Err(Violation::LogEndsEarly);
         }
-        self.begin_checkpoint(config, 0);
-        self.stage = Stage::FirstRoot;
         Ok(())
+    }
+
+    /// Whether a request or the patrol would find the page damaged, if it read the device now.
+    pub(super) fn misses_page(&self, device: &Device) -> bool {
+        let is_frozen = matches!(self.checkpoint, Checkpoint::Pages(Some(_), _) | Checkpoint::Flush);
+        self.stage == Stage::Serving && !self.is_dirty() && !is_frozen && self.read_tree(device).is_err()
     }
 
     fn read_tree(&self, device: &Device) -> Result<History, Violation> {
@@ -199,13 +217,11 @@ impl Leader {
     }
 
     fn replay_block(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
-        match device.read(At::log(self.turn(config), self.applied % config.ring)) {
-            Block::Log { name, record, .. } if name == self.name(self.applied) => {
-                self.apply(config, replay(self.history, record)?);
-                Ok(())
-            }
-            _ => Err(Violation::LogEndsEarly),
-        }
+        let at = At::log(self.turn(config), self.applied % config.ring);
+        let found = log_copies(config, device, at).find(|(name, ..)| *name == self.name(self.applied));
+        let (.., record) = found.ok_or(Violation::LogEndsEarly)?;
+        self.apply(config, replay(self.history, record)?);
+        Ok(())
     }
 
     pub(super) const fn has_room(&self, config: &Config) -> bool {
@@ -263,7 +279,8 @@ impl Leader {
     }
 
     pub(super) fn marker_write(&self) -> Option<Write> {
-        (self.stage == Stage::Marker).then_some((At::marker(self.number), Block::Marker(self.number)))
+        (self.stage == Stage::Marker)
+            .then_some(Write::new(At::marker(self.number), Block::Marker(self.number)))
     }
 
     /// The blocks of the next write of the log.
@@ -274,7 +291,11 @@ impl Leader {
                 durable: self.durable,
                 record: self.buffer[usize::from(number % config.ring)],
             };
-            (At::log(self.turn(config), number % config.ring), block)
+            let write = Write::new(At::log(self.turn(config), number % config.ring), block);
+            match config.rules.hold(Rule::BothLogCopies) {
+                true => write,
+                false => write.only(Copies::First),
+            }
         })
     }
 
@@ -284,8 +305,8 @@ impl Leader {
             return Vec::new();
         };
         let ((turn, slot), tree) = (self.root_slot(config), self.root.tree);
-        let page = page.map(|page| (At::page(tree.place), Block::Page(tree.birth, page)));
-        let map = (At::map(turn, slot), Block::Map(self.root.name, zones));
+        let page = page.map(|page| Write::new(At::page(tree.place), Block::Page(tree.birth, page)));
+        let map = Write::new(At::map(turn, slot), Block::Map(self.root.name, zones));
         page.into_iter().chain([map]).collect()
     }
 
@@ -294,7 +315,13 @@ impl Leader {
         let may_write = matches!(self.checkpoint, Checkpoint::Flush | Checkpoint::Root)
             && (config.rules).may_write_root(self.checkpoint == Checkpoint::Root, durable, until);
         let (turn, slot) = self.root_slot(config);
-        may_write.then_some((At::root(turn, slot), Block::Root(self.root)))
+        may_write.then_some(Write::new(At::root(turn, slot), Block::Root(self.root)))
+    }
+
+    /// All writes that may be under way.
+    pub(super) fn open_writes(&self, config: &Config) -> impl Iterator<Item = Write> {
+        let writes = self.log_writes(config).chain(self.page_writes(config));
+        writes.chain(self.marker_write()).chain(self.root_write(config))
     }
 
     /// The write of this block has completed.
@@ -318,6 +345,25 @@ impl Leader {
             (self.checkpoint, self.from) = (Checkpoint::Settled, self.root.log_from);
         }
     }
+}
+
+/// The name, the count of durable blocks, and the record in each valid copy of a log block.
+fn log_copies(config: &Config, device: &Device, at: At) -> impl Iterator<Item = (Name, u8, History)> {
+    let count = if config.rules.hold(Rule::EitherLogCopy) {
+        2
+    } else {
+        1
+    };
+    device.copies(at)[..count]
+        .iter()
+        .filter_map(|block| match *block {
+            Block::Log {
+                name,
+                durable,
+                record,
+            } => Some((name, durable, record)),
+            _ => None,
+        })
 }
 
 /// Applies a record, unless the tree has it. Core knows only the index of a record, so it would not

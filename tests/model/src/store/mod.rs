@@ -1,4 +1,4 @@
-//! An exhaustive search over the store's use of the device. `docs/internals/store.md` has the rules.
+//! An exhaustive search over the store. `docs/internals/store.md` has the rules.
 //!
 //! The model follows `core/src/store/disk/` step by step, and core's
 //! [`Rules`](ostrakon_core::store::rules::Rules) make the decisions. After every step, a recovery
@@ -6,17 +6,50 @@
 //!
 //! - `device`: the blocks.
 //! - `leader`: one generation.
-//! - `world`: elections, faults and checks.
+//! - `world`, `step`: elections, faults and checks, and the names of the steps.
+//! - `config`: the limits of a world.
 //! - [`worlds`]: the worlds to explore, and for each rule a world that needs it.
 //!
-//! The tree is one page, a zone is one place, and a record is one log block. A root has one copy.
-//! The model has no damaged media.
+//! The tree is one page, a zone is one place, and a record is one log block.
+//!
+//! These worlds show that the store acts like one durable log, which only its newest leader
+//! extends. `sessions` builds on that result, and needs no blocks.
 
+mod config;
 mod device;
 mod leader;
 mod search;
+mod sessions;
+mod step;
 mod world;
 pub mod worlds;
 
-pub use search::{Report, search};
-pub use world::{Step, Violation};
+pub use config::{Config, Predecessor};
+pub use device::Kind;
+pub use search::Report;
+pub use sessions::Sessions;
+
+/// What must never happen.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Violation {
+    /// A recovery does not find a request that was answered.
+    Lost,
+    /// An answer lacks a request that was answered before.
+    Stale,
+    /// A request was carried out twice.
+    Twice,
+    /// A recovery applies a record to a state on which it was not decided.
+    Mixture,
+    /// A recovery is stuck: it finds no root, or a map shows that a root is lost.
+    NoRoot,
+    /// A recovery is stuck: the map of the newest root is gone.
+    NoMap,
+    /// A recovery is stuck: the page of the newest root is gone.
+    NoPage,
+    /// A recovery is stuck: the log ends before a block that is known to be durable.
+    LogEndsEarly,
+    /// A recovery is stuck: a record is missing between two others.
+    Gap,
+    /// A leader reports damage, although the store is whole.
+    FalseDamage,
+}

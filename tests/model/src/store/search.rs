@@ -6,9 +6,29 @@ use std::hash::{Hash, Hasher};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::world::{State, Step, Violation};
-use super::worlds::Config;
+use super::Violation;
 use crate::search::Seen;
+
+/// The steps that a state allows, each with the state or the violation that it leads to.
+pub(super) type Successors<M> = Vec<(<M as Model>::Step, Result<<M as Model>::State, Violation>)>;
+
+/// A world that can be searched.
+pub(super) trait Model {
+    type State: Hash;
+    type Step: fmt::Display;
+
+    fn first(&self) -> Self::State;
+
+    fn successors(&self, state: &Self::State, out: &mut Successors<Self>);
+
+    /// Checks a new state. `before` has passed this check, and leads to `state` in one step.
+    fn check(&self, _before: &Self::State, _state: &Self::State) -> Result<(), Violation> {
+        Ok(())
+    }
+}
+
+/// The most bytes of a state that are hashed.
+const STATE_BYTES_MAX: usize = 768;
 
 /// Result of a search.
 #[derive(Clone, Debug)]
@@ -18,7 +38,7 @@ pub struct Report {
     /// Whether all reachable states were seen.
     pub complete: bool,
     /// The violation, and the steps that lead to it.
-    pub violation: Option<(Violation, Vec<Step>)>,
+    pub violation: Option<(Violation, Vec<String>)>,
 }
 
 impl fmt::Display for Report {
@@ -33,29 +53,45 @@ impl fmt::Display for Report {
 }
 
 /// Collects the bytes of a state, because one long input is hashed faster than many short ones.
-struct Bytes(Vec<u8>);
+struct Bytes<const MAX: usize> {
+    bytes: [u8; MAX],
+    length: usize,
+}
 
-impl Hasher for Bytes {
+impl<const MAX: usize> Hasher for Bytes<MAX> {
     fn finish(&self) -> u64 {
-        xxh3_64(&self.0)
+        xxh3_64(&self.bytes[..self.length])
     }
+
     #[inline]
     fn write(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
+        self.bytes[self.length..][..bytes.len()].copy_from_slice(bytes);
+        self.length += bytes.len();
+    }
+
+    /// Takes a length, or the tag of an enum.
+    #[inline]
+    fn write_usize(&mut self, number: usize) {
+        self.write_u8(number.try_into().expect("lengths and tags are small"));
     }
 }
 
-fn hash(state: &State) -> u64 {
-    let mut bytes = Bytes(Vec::with_capacity(1000));
-    state.hash(&mut bytes);
-    bytes.finish()
+/// Hashes a value of at most `MAX` bytes.
+pub(super) fn hash<const MAX: usize>(value: &impl Hash) -> u64 {
+    let (bytes, length) = ([0; MAX], 0);
+    let mut hasher = Bytes { bytes, length };
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
-/// Explores `config` until it finds a violation, has seen all states, or has seen `states_max`.
-pub fn search(config: &Config, states_max: usize) -> Report {
+fn name(state: &impl Hash) -> u64 {
+    hash::<STATE_BYTES_MAX>(state)
+}
+
+pub(super) fn search(model: &impl Model, states_max: usize) -> Report {
     let mut seen = Seen::default();
-    seen.insert(hash(&State::new()), 0);
-    let (mut level, mut successors) = (vec![State::new()], Vec::new());
+    seen.insert(name(&model.first()), 0);
+    let (mut level, mut successors) = (vec![model.first()], Vec::new());
     let report = |seen: &Seen, complete, violation| Report {
         states: seen.len(),
         complete,
@@ -63,20 +99,20 @@ pub fn search(config: &Config, states_max: usize) -> Report {
     };
     while !level.is_empty() {
         for state in std::mem::take(&mut level) {
-            let from = hash(&state);
-            state.successors(config, &mut successors);
+            let from = name(&state);
+            model.successors(&state, &mut successors);
             for (step, next) in successors.drain(..) {
                 let checked = next.and_then(|next| {
-                    if let Entry::Vacant(entry) = seen.entry(hash(&next)) {
+                    if let Entry::Vacant(entry) = seen.entry(name(&next)) {
                         entry.insert(from);
-                        next.check(config)?;
+                        model.check(&state, &next)?;
                         level.push(next);
                     }
                     Ok(())
                 });
                 if let Err(violation) = checked {
-                    let mut steps = trace(config, &seen, from);
-                    steps.push(step);
+                    let mut steps = trace(model, &seen, from);
+                    steps.push(step.to_string());
                     return report(&seen, false, Some((violation, steps)));
                 }
             }
@@ -89,16 +125,16 @@ pub fn search(config: &Config, states_max: usize) -> Report {
 }
 
 /// The steps from the first state to the state with this hash.
-fn trace(config: &Config, seen: &Seen, last: u64) -> Vec<Step> {
+fn trace(model: &impl Model, seen: &Seen, last: u64) -> Vec<String> {
     let before = |at: &u64| Some(seen[at]).filter(|&before| before != 0);
     let path: Vec<u64> = std::iter::successors(Some(last), before).collect();
-    let (mut state, mut steps, mut successors) = (State::new(), Vec::new(), Vec::new());
+    let (mut state, mut steps, mut successors) = (model.first(), Vec::new(), Vec::new());
     for &wanted in path.iter().rev().skip(1) {
-        state.successors(config, &mut successors);
+        model.successors(&state, &mut successors);
         let found = (successors.drain(..))
-            .find_map(|(step, next)| Some((step, next.ok().filter(|next| hash(next) == wanted)?)));
+            .find_map(|(step, next)| Some((step, next.ok().filter(|next| name(next) == wanted)?)));
         let (step, next) = found.expect("a state leads to what it led to before");
-        steps.push(step);
+        steps.push(step.to_string());
         state = next;
     }
     steps

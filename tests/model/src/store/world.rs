@@ -5,80 +5,17 @@
 //! - The write of a running leader is one step. When a successor is elected, all writes that the
 //!   leader could have under way become *late*. Each may land at any time, be torn, or never land.
 //! - A look is one step, together with the request before it and the answer after it. An earlier
-//!   request or a later answer would demand less.
-
-use std::fmt;
+//!   request or a later answer would demand less. For the same reason, a read that finds damage is
+//!   one step with its look.
 
 use ostrakon_core::store::rules::Rule;
 
-use super::device::{At, Block, Device, History};
-use super::leader::{Checkpoint, Leader, Stage, Write};
-use super::worlds::{Config, Predecessor};
-
-/// What must never happen.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Violation {
-    /// A recovery does not find a request that was answered.
-    Lost,
-    /// An answer lacks a request that was answered before.
-    Stale,
-    /// A request was carried out twice.
-    Twice,
-    /// A recovery applies a record to a state on which it was not decided.
-    Mixture,
-    /// A recovery is stuck: it finds no root.
-    NoRoot,
-    /// A recovery is stuck: the map of the newest root is gone.
-    NoMap,
-    /// A recovery is stuck: the page of the newest root is gone.
-    NoPage,
-    /// A recovery is stuck: the log ends before a block that is known to be durable.
-    LogEndsEarly,
-    /// A recovery is stuck: a record is missing between two others.
-    Gap,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Act {
-    Elected,
-    Reads(Stage),
-    Writes(At),
-    WritesPages,
-    Flushes,
-    CarriesOut(u8),
-    BeginsCheckpoint,
-    /// The look confirms this many requests, if it confirms an answer.
-    Looks(Option<u8>),
-    Lands(At),
-    LandsTorn(At),
-    LandsInCache(At),
-    LostFromCache(At),
-}
-
-/// One event, with the term of the leader that causes it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Step(u8, Act);
-
-impl fmt::Display for Step {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "leader {}: ", self.0)?;
-        match self.1 {
-            Act::Elected => write!(out, "is elected"),
-            Act::Reads(stage) => write!(out, "reads, in stage {stage:?}"),
-            Act::Writes(at) => write!(out, "writes {at:?}"),
-            Act::WritesPages => write!(out, "writes its page and its map"),
-            Act::Flushes => write!(out, "flushes"),
-            Act::CarriesOut(request) => write!(out, "carries out request {request}"),
-            Act::BeginsCheckpoint => write!(out, "begins a checkpoint"),
-            Act::Looks(None) => write!(out, "looks"),
-            Act::Looks(Some(requests)) => write!(out, "looks, and answers with {requests} requests"),
-            Act::Lands(at) => write!(out, "its late write lands on {at:?}"),
-            Act::LandsTorn(at) => write!(out, "its late write tears {at:?}"),
-            Act::LandsInCache(at) => write!(out, "its late write of {at:?} reaches only the cache"),
-            Act::LostFromCache(at) => write!(out, "the cache loses its write of {at:?}"),
-        }
-    }
-}
+use super::Violation;
+use super::config::{Config, Predecessor};
+use super::device::{At, Block, Copies, Device, History, Write};
+use super::leader::{Checkpoint, Leader, Stage};
+use super::search::{Model, Successors};
+use super::step::{Act, Step};
 
 /// A late write with its block, or a write in the cache with the block that the medium has.
 #[derive(Clone, Copy, Hash, Debug)]
@@ -102,15 +39,17 @@ pub(super) struct State {
     requests: u8,
     checkpoints: u8,
     landings: u8,
+    damaged: u8,
 }
 
-pub(super) type Successor = (Step, Result<State, Violation>);
+impl Model for Config {
+    type State = State;
+    type Step = Step;
 
-impl State {
-    pub(super) fn new() -> Self {
-        Self {
+    fn first(&self) -> State {
+        State {
             device: Device::new(),
-            leaders: [None; 2],
+            leaders: [None; _],
             late: Vec::new(),
             cached: Vec::new(),
             answered: History::default(),
@@ -118,47 +57,55 @@ impl State {
             requests: 0,
             checkpoints: 0,
             landings: 0,
+            damaged: 0,
         }
     }
 
     /// A recovery must find all that was answered.
-    pub(super) fn check(&self, config: &Config) -> Result<(), Violation> {
-        match Leader::recover(config, &self.device)? {
-            found if found.has_repeat() => Err(Violation::Twice),
-            found if found.begins_with(self.answered) => Ok(()),
-            _ => Err(Violation::Lost),
+    fn check(&self, before: &State, state: &State) -> Result<(), Violation> {
+        if state.device == before.device && state.answered == before.answered {
+            return Ok(());
+        }
+        match Leader::recover(self, &state.device) {
+            Ok(found) if found.has_repeat() => Err(Violation::Twice),
+            Ok(found) if found.begins_with(state.answered) => Ok(()),
+            Ok(_) => Err(Violation::Lost),
+            Err(Violation::NoRoot) if self.may_lose_root => Ok(()),
+            Err(stuck) => Err(stuck),
         }
     }
 
-    pub(super) fn successors(&self, config: &Config, out: &mut Vec<Successor>) {
+    fn successors(&self, state: &State, out: &mut Successors<Self>) {
         let mut world = World {
-            config,
-            state: self,
+            config: self,
+            state,
             out,
         };
         world.elections();
-        for (index, leader) in self.leaders.iter().enumerate() {
+        for (index, leader) in state.leaders.iter().enumerate() {
             let Some(leader) = leader else { continue };
             world.reads(index, leader);
             world.looks(index, leader);
-            if index == 0 || config.predecessor != Predecessor::Thawed {
+            if index == 0 || self.predecessor != Predecessor::Thawed {
                 world.requests(index, leader);
                 world.writes(index, leader);
             }
         }
         world.faults();
     }
+}
 
-    fn write_durably(&mut self, (at, block): Write) {
-        self.cached.retain(|cached| cached.write.0 != at);
-        self.device.write(at, block);
+impl State {
+    fn write_durably(&mut self, write: Write) {
+        self.cached.retain(|cached| cached.write.at != write.at);
+        self.device.write(write);
     }
 
     fn write_to_cache(&mut self, mut loose: Loose) {
-        let (at, block) = loose.write;
-        let earlier = self.cached.iter().find(|cached| cached.write.0 == at);
-        loose.write.1 = earlier.map_or(self.device.read(at), |cached| cached.write.1);
-        self.write_durably((at, block));
+        let write = loose.write;
+        let earlier = self.cached.iter().find(|cached| cached.write.at == write.at);
+        loose.write.block = earlier.map_or(self.device.read(write.at), |cached| cached.write.block);
+        self.write_durably(write);
         self.cached.push(loose);
     }
 
@@ -173,16 +120,17 @@ impl State {
     /// All writes that this leader may have under way become late.
     fn fence(&mut self, config: &Config, leader: &Leader) {
         if self.landings < config.late {
-            let writes = leader.log_writes(config).chain(leader.page_writes(config));
-            let writes = writes
-                .chain(leader.marker_write())
-                .chain(leader.root_write(config));
+            let writes = leader.open_writes(config);
             self.late.extend(writes.map(|write| loose(leader, write)));
         }
     }
 
-    fn take_late(&mut self, config: &Config, index: usize) {
-        self.late.remove(index);
+    /// `rest` is the copy of this late write that may still land.
+    fn take_late(&mut self, config: &Config, index: usize, rest: Option<Copies>) {
+        match rest {
+            Some(rest) => self.late[index].write.copies = rest,
+            None => _ = self.late.remove(index),
+        }
         self.landings += 1;
         if self.landings == config.late {
             self.late.clear();
@@ -211,7 +159,7 @@ const fn loose(leader: &Leader, write: Write) -> Loose {
 struct World<'a> {
     config: &'a Config,
     state: &'a State,
-    out: &'a mut Vec<Successor>,
+    out: &'a mut Successors<Config>,
 }
 
 impl World<'_> {
@@ -264,6 +212,14 @@ impl World<'_> {
     }
 
     fn reads(&mut self, index: usize, leader: &Leader) {
+        let reports = || {
+            leader.look_succeeds(self.config, &self.state.device)
+                || !self.config.rules.hold(Rule::DoubtDamage)
+        };
+        if leader.misses_page(&self.state.device) && reports() {
+            self.out
+                .push((Step(leader.term, Act::ReportsPage), Err(Violation::FalseDamage)));
+        }
         let is_fleeting = (2..2 + self.config.fleeting).contains(&leader.term);
         if !leader.may_read(self.config) || is_fleeting && leader.stage == Stage::Roots {
             return;
@@ -271,9 +227,8 @@ impl World<'_> {
         let (mut next, step) = (*leader, Step(leader.term, Act::Reads(leader.stage)));
         match next.read(self.config, &self.state.device) {
             Ok(()) => self.step(step, |state| state.leaders[index] = Some(next)),
-            // A leader that is stuck writes nothing more, as if it had died.
-            Err(Violation::LogEndsEarly) if self.config.may_get_stuck => {}
-            Err(violation) if index == 0 => self.out.push((step, Err(violation))),
+            Err(Violation::NoRoot) if self.config.may_lose_root => {}
+            Err(_) if reports() => self.out.push((step, Err(Violation::FalseDamage))),
             Err(_) => {}
         }
     }
@@ -281,8 +236,7 @@ impl World<'_> {
     /// A look that fails ends the leader. That needs no step, because any leader may do nothing.
     fn looks(&mut self, index: usize, leader: &Leader) {
         let (config, rules) = (self.config, self.config.rules);
-        let marker = self.state.device.marker(leader.number + 1);
-        if !rules.look_succeeds(leader.number.into(), marker.map(u64::from)) {
+        if !leader.look_succeeds(config, &self.state.device) {
             return;
         }
         if leader.checkpoint == Checkpoint::Durable {
@@ -326,14 +280,14 @@ impl World<'_> {
     fn writes(&mut self, index: usize, leader: &Leader) {
         let config = self.config;
         let log = leader.log_writes(config).next();
-        for (at, block) in [leader.marker_write(), log, leader.root_write(config)]
+        for write in [leader.marker_write(), log, leader.root_write(config)]
             .into_iter()
             .flatten()
         {
-            self.act(index, Act::Writes(at), |state, leader| {
-                state.write_durably((at, block));
-                leader.wrote(config, block);
-                if let Block::Marker(number) = block {
+            self.act(index, Act::Writes(write.at), |state, leader| {
+                state.write_durably(write);
+                leader.wrote(config, write.block);
+                if let Block::Marker(number) = write.block {
                     state.end_old_generations(config, number);
                 }
             });
@@ -363,37 +317,59 @@ impl World<'_> {
     fn faults(&mut self) {
         let state = self.state;
         for (index, late) in state.late.iter().enumerate() {
-            self.land(index, late);
+            for &copies in self.config.parts(late.write) {
+                self.land(index, late, copies);
+            }
         }
         let runs = |term| state.leaders.iter().flatten().any(|leader| leader.term == term);
         for cached in state.cached.iter().filter(|cached| !runs(cached.term)) {
-            let step = Step(cached.term, Act::LostFromCache(cached.write.0));
+            let step = Step(cached.term, Act::LostFromCache(cached.write.at));
             self.step(step, |state| state.write_durably(cached.write));
+        }
+        if state.damaged < self.config.damage {
+            let config = self.config;
+            At::all()
+                .filter(|at| config.splits(at.kind()))
+                .for_each(|at| self.damage(at));
         }
     }
 
-    fn land(&mut self, index: usize, late: &Loose) {
-        let (config, (at, block)) = (self.config, late.write);
-        self.step(Step(late.term, Act::Lands(at)), |state| {
-            state.take_late(config, index);
-            state.write_durably(late.write);
-            if let Some(thawed) = state.leaders[1]
-                .as_mut()
-                .filter(|leader| leader.term == late.term)
-            {
-                thawed.wrote(config, block);
+    fn damage(&mut self, at: At) {
+        for (copies, block) in [Copies::First, Copies::Second]
+            .into_iter()
+            .zip(self.state.device.copies(at))
+        {
+            if *block != Block::Invalid {
+                self.step(Step(0, Act::Damaged(at, copies)), |state| {
+                    state.device.write(Write::new(at, Block::Invalid).only(copies));
+                    state.damaged += 1;
+                });
+            }
+        }
+    }
+
+    fn land(&mut self, index: usize, late: &Loose, copies: Copies) {
+        let (config, write) = (self.config, late.write.only(copies));
+        let (at, rest) = (write.at, late.write.copies.without(copies));
+        self.step(Step(late.term, Act::Lands(at, copies)), |state| {
+            state.take_late(config, index, rest);
+            state.write_durably(write);
+            let completes = |leader: &&mut Leader| leader.term == late.term && rest.is_none();
+            if let Some(thawed) = state.leaders[1].as_mut().filter(completes) {
+                thawed.wrote(config, write.block);
             }
         });
-        // A torn block has old and new sectors. So it is whole if both are the same.
-        if config.tears_equal_bytes || self.state.device.read(at) != block {
-            self.step(Step(late.term, Act::LandsTorn(at)), |state| {
-                state.take_late(config, index);
-                state.write_durably((at, Block::Invalid));
+        self.step(Step(late.term, Act::LandsTorn(at, copies)), |state| {
+            state.take_late(config, index, None);
+            state.cached.retain(|cached| cached.write.at != at);
+            state.device.tear(match config.tears_equal_bytes {
+                true => Write::new(at, Block::Invalid).only(copies),
+                false => write,
             });
-        }
+        });
         if config.caches_durable_writes {
             self.step(Step(late.term, Act::LandsInCache(at)), |state| {
-                state.take_late(config, index);
+                state.take_late(config, index, None);
                 state.write_to_cache(*late);
             });
         }

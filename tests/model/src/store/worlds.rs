@@ -2,113 +2,54 @@
 
 use ostrakon_core::store::rules::{Rule, Rules, TURNS};
 
-use super::Violation;
+use super::config::world;
+use super::search::search;
+use super::{Config, Kind, Predecessor, Report, Sessions, Violation};
 
-/// What a leader can still do when its successor is elected. It may also die.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Predecessor {
-    /// Nothing. Its outstanding writes may still land.
-    Dead,
-    /// It issues no more writes. But it sees its outstanding writes complete, looks, and answers.
-    Thawed,
-    /// Everything, if it has read the old log before the election.
-    Unfenced,
-    /// Everything, if it has taken its final number before the election.
-    UnfencedFromRoots,
-    /// Everything, whenever the election happens.
-    UnfencedFromStart,
-}
-
-/// A world and its limits.
+/// A world of any kind.
 #[derive(Clone, Copy, Debug)]
-pub struct Config {
-    /// The rules in force.
-    pub rules: Rules,
-    /// Leaders, one after the other.
-    pub leaders: u8,
-    /// This many leaders after the first one write no more than their marker.
-    pub fleeting: u8,
-    /// Requests that change something: up to 5.
-    pub requests: u8,
-    /// Checkpoints, besides the first root of each generation.
-    pub checkpoints: u8,
-    /// Blocks in each ring: 2 or 3.
-    pub ring: u8,
-    /// Blocks that land late, whole or torn. Any number may be lost.
-    pub late: u8,
-    /// See [`Predecessor`].
-    pub predecessor: Predecessor,
-    /// Pages and maps stay in a volatile cache until their writer flushes.
-    pub cache: bool,
-    /// A durable write that never completed may be read, and be lost afterwards. A2 excludes this.
-    pub caches_durable_writes: bool,
-    /// A torn write spoils its block even if the bytes are the same. A1 excludes this.
-    pub tears_equal_bytes: bool,
-    /// A recovery may take a log that is still growing for a damaged one.
-    pub may_get_stuck: bool,
-    /// A generation is quiet when a marker is durable whose number is higher by this much.
-    pub quiet_after: u8,
+pub enum World {
+    /// The store's use of the device.
+    Blocks(Config),
+    /// One mount and its sessions.
+    Sessions(Sessions),
 }
 
-const fn world(leaders: u8, requests: u8, checkpoints: u8, late: u8) -> Config {
-    Config {
-        rules: Rules::ALL,
+impl World {
+    /// Explores the world until it finds a violation, has seen all states, or has seen `states_max`.
+    pub fn search(&self, states_max: usize) -> Report {
+        match self {
+            Self::Blocks(config) => search(config, states_max),
+            Self::Sessions(config) => search(config, states_max),
+        }
+    }
+
+    const fn without(mut self, rule: Rule) -> Self {
+        let (Self::Blocks(Config { rules, .. }) | Self::Sessions(Sessions { rules, .. })) = &mut self;
+        *rules = Rules::without(rule);
+        self
+    }
+}
+
+const fn sessions(leaders: u8, requests: u8) -> World {
+    let rules = Rules::ALL;
+    World::Sessions(Sessions {
+        rules,
         leaders,
-        fleeting: 0,
         requests,
-        checkpoints,
-        ring: 2,
-        late,
-        predecessor: Predecessor::Dead,
-        cache: false,
-        caches_durable_writes: false,
-        tears_equal_bytes: false,
-        may_get_stuck: false,
-        quiet_after: TURNS as u8,
-    }
-}
-
-impl Config {
-    const fn cached(mut self) -> Self {
-        self.cache = true;
-        self
-    }
-
-    const fn caching_all(mut self) -> Self {
-        self.caches_durable_writes = true;
-        self
-    }
-
-    const fn long_ring(mut self) -> Self {
-        self.ring = 3;
-        self
-    }
-
-    const fn with_fleeting(mut self, leaders: u8) -> Self {
-        self.fleeting = leaders;
-        self
-    }
-
-    const fn thawed(mut self) -> Self {
-        self.predecessor = Predecessor::Thawed;
-        self
-    }
-
-    const fn unfenced(mut self) -> Self {
-        (self.predecessor, self.may_get_stuck) = (Predecessor::Unfenced, true);
-        self
-    }
+    })
 }
 
 /// Safe worlds that take a moment.
-pub const SMALL: &[(&str, Config)] = &[
+const SMALL: &[(&str, Config)] = &[
     ("small, thawed, cache", world(2, 3, 1, 2).thawed().cached()),
     ("small, unfenced", world(2, 2, 2, 1).unfenced()),
     ("small, the turns wrap", world(4, 1, 0, 1)),
+    ("small, a damaged log block", world(2, 2, 1, 1).damaging(1)),
 ];
 
-/// Safe worlds that take about a minute together.
-pub const LARGE: &[(&str, Config)] = &[
+/// Safe worlds that take minutes together.
+const LARGE: &[(&str, Config)] = &[
     ("the ring wraps", world(2, 4, 2, 2).thawed().cached().long_ring()),
     ("thawed, cache", world(3, 2, 1, 2).thawed().cached()),
     ("unfenced, the ring wraps", world(2, 4, 3, 1).unfenced()),
@@ -120,11 +61,35 @@ pub const LARGE: &[(&str, Config)] = &[
     ),
     ("the turns wrap", world(5, 1, 0, 1).thawed()),
     ("the turns wrap, checkpoints", world(5, 1, 1, 2).with_fleeting(2)),
+    (
+        "a damaged log block, the ring wraps",
+        world(2, 3, 1, 2).thawed().damaging(1),
+    ),
+    (
+        "a damaged log block, three leaders",
+        world(3, 2, 1, 1).thawed().damaging(1),
+    ),
+    (
+        "a damaged log block, unfenced",
+        world(2, 3, 2, 1).unfenced().damaging(1),
+    ),
+    (
+        "a damaged log block, the turns wrap",
+        world(5, 1, 0, 1).with_fleeting(1).damaging(1),
+    ),
+    (
+        "a damaged root",
+        world(3, 2, 2, 0).thawed().splitting(&[Kind::Root]).damaging(1),
+    ),
+    (
+        "the copies of a root land apart",
+        world(3, 1, 1, 2).thawed().splitting(&[Kind::Root]),
+    ),
 ];
 
 /// A world that is safe with all rules and not without this one, and what happens then.
-pub const fn needing(rule: Rule) -> (Config, Violation) {
-    match rule {
+pub const fn needing(rule: Rule) -> (World, Violation) {
+    let (config, violation) = match rule {
         Rule::OwnTurn => (world(2, 1, 0, 0), Violation::Lost),
         Rule::KeepZones => (world(2, 1, 2, 1), Violation::NoPage),
         Rule::SkipTurn => (world(5, 1, 0, 0).with_fleeting(3), Violation::Lost),
@@ -135,15 +100,22 @@ pub const fn needing(rule: Rule) -> (Config, Violation) {
         Rule::RootAfterPages => (world(2, 0, 0, 0).cached(), Violation::NoMap),
         Rule::RootAfterLog => (world(1, 1, 1, 0), Violation::LogEndsEarly),
         Rule::TwoSlots => (world(1, 1, 1, 0), Violation::NoMap),
-        Rule::SettleAfterLook => (world(2, 2, 2, 0).unfenced(), Violation::NoMap),
+        Rule::SettleAfterLook => (world(2, 2, 2, 0).unfenced(), Violation::FalseDamage),
         Rule::AnswerDurable => (world(1, 1, 0, 0), Violation::Lost),
         Rule::LookForSuccessor => (world(2, 1, 0, 1).thawed(), Violation::Lost),
         Rule::KeepResult => (world(1, 2, 0, 0), Violation::Twice),
-    }
+        Rule::EitherLogCopy | Rule::BothLogCopies => (world(1, 1, 0, 0).damaging(1), Violation::Lost),
+        Rule::DoubtDamage => (world(2, 2, 2, 0).thawed(), Violation::FalseDamage),
+        Rule::ReadLogAgain => (world(2, 2, 0, 0).unfenced(), Violation::FalseDamage),
+        Rule::CheckSession | Rule::NumberSessions | Rule::FirstSessionNumber | Rule::EndCallsWithSession => {
+            return (sessions(2, 2), Violation::Twice);
+        }
+    };
+    (World::Blocks(config), violation)
 }
 
 /// Worlds that break an assumption of the design. Each has this violation, although all rules hold.
-pub const BEYOND: &[(&str, Config, Violation)] = &[
+const BEYOND: &[(&str, Config, Violation)] = &[
     (
         "a write lands after its turn has come again",
         Config {
@@ -153,12 +125,23 @@ pub const BEYOND: &[(&str, Config, Violation)] = &[
         Violation::NoMap,
     ),
     (
-        "a predecessor writes on while its log is copied",
-        Config {
-            may_get_stuck: false,
-            ..world(2, 2, 0, 0).unfenced()
-        },
-        Violation::LogEndsEarly,
+        "both copies of a log block are damaged",
+        world(1, 1, 0, 0).damaging(2),
+        Violation::Lost,
+    ),
+    (
+        "a root lands with one copy, which is damaged later",
+        world(2, 0, 0, 1).splitting(&[Kind::Root]).damaging(1),
+        Violation::NoRoot,
+    ),
+    (
+        "the only copy of a root is damaged while the turn before it is reused",
+        world(5, 1, 0, 1)
+            .with_fleeting(2)
+            .splitting(&[Kind::Root])
+            .damaging(1)
+            .losing_roots(),
+        Violation::Lost,
     ),
     (
         "a predecessor is not fenced before it has read the old log",
@@ -187,11 +170,11 @@ pub const BEYOND: &[(&str, Config, Violation)] = &[
     (
         "a root is read from the cache, and then lost",
         world(4, 1, 0, 1).caching_all(),
-        Violation::NoMap,
+        Violation::NoRoot,
     ),
     (
         "a marker is read from the cache, and lost before a predecessor thaws",
-        world(3, 1, 0, 1).thawed().caching_all(),
+        world(3, 1, 0, 1).thawed().caching_all().losing_roots(),
         Violation::Stale,
     ),
 ];
@@ -202,29 +185,31 @@ pub struct Case {
     /// The name for `--world`.
     pub name: String,
     /// The world.
-    pub config: Config,
+    pub world: World,
     /// `None` if the world is safe.
     pub expected: Option<Violation>,
 }
 
+/// All rules that the model can leave out.
+pub fn rules() -> impl Iterator<Item = Rule> {
+    Rule::ALL.into_iter().chain(Rule::BUILT_IN)
+}
+
 /// Each rule left out, each assumption broken, and the safe worlds.
 pub fn cases() -> Vec<Case> {
-    let without = Rule::ALL.map(|rule| {
-        let ((config, violation), rules) = (needing(rule), Rules::without(rule));
-        (
-            format!("without {rule:?}"),
-            Config { rules, ..config },
-            Some(violation),
-        )
-    });
-    let beyond =
-        (BEYOND.iter()).map(|&(name, config, found)| (format!("beyond: {name}"), config, Some(found)));
-    let safe = (SMALL.iter().chain(LARGE)).map(|&(name, config)| (format!("safe: {name}"), config, None));
-    let all = without.into_iter().chain(beyond).chain(safe);
-    all.map(|(name, config, expected)| Case {
+    let case = |name: String, world: World, expected: Option<Violation>| Case {
         name,
-        config,
+        world,
         expected,
-    })
-    .collect()
+    };
+    let without = rules().map(|rule| {
+        let (world, violation) = needing(rule);
+        case(format!("without {rule:?}"), world.without(rule), Some(violation))
+    });
+    let beyond = (BEYOND.iter())
+        .map(|&(name, config, found)| case(format!("beyond: {name}"), World::Blocks(config), Some(found)));
+    let blocks = (SMALL.iter().chain(LARGE)).map(|&(name, config)| (name, World::Blocks(config)));
+    let safe = (blocks.chain([("sessions", sessions(3, 4))]))
+        .map(|(name, world)| case(format!("safe: {name}"), world, None));
+    without.chain(beyond).chain(safe).collect()
 }

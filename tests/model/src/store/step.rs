@@ -1,0 +1,62 @@
+//! The names of the steps on the device.
+
+use std::fmt;
+
+use super::device::{At, Copies};
+use super::leader::Stage;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Act {
+    Elected,
+    Reads(Stage),
+    Writes(At),
+    WritesPages,
+    Flushes,
+    CarriesOut(u8),
+    BeginsCheckpoint,
+    /// The look confirms this many requests, if it confirms an answer.
+    Looks(Option<u8>),
+    ReportsPage,
+    Lands(At, Copies),
+    LandsTorn(At, Copies),
+    LandsInCache(At),
+    LostFromCache(At),
+    Damaged(At, Copies),
+}
+
+/// One event, with the term of the leader that causes it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Step(pub(super) u8, pub(super) Act);
+
+impl fmt::Display for Step {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0 > 0 {
+            write!(out, "leader {}: ", self.0)?;
+        }
+        match self.1 {
+            Act::Elected => write!(out, "is elected"),
+            Act::Reads(stage) => write!(out, "reads, in stage {stage:?}"),
+            Act::Writes(at) => write!(out, "writes {at:?}"),
+            Act::WritesPages => write!(out, "writes its page and its map"),
+            Act::Flushes => write!(out, "flushes"),
+            Act::CarriesOut(request) => write!(out, "carries out request {request}"),
+            Act::BeginsCheckpoint => write!(out, "begins a checkpoint"),
+            Act::Looks(None) => write!(out, "looks"),
+            Act::Looks(Some(requests)) => write!(out, "looks, and answers with {requests} requests"),
+            Act::ReportsPage => write!(out, "reads its page, and reports damage"),
+            Act::Lands(at, copies) => write!(out, "its late write lands on {}{at:?}", of(copies)),
+            Act::LandsTorn(at, copies) => write!(out, "its late write tears {}{at:?}", of(copies)),
+            Act::Damaged(at, copies) => write!(out, "the medium damages {}{at:?}", of(copies)),
+            Act::LandsInCache(at) => write!(out, "its late write of {at:?} reaches only the cache"),
+            Act::LostFromCache(at) => write!(out, "the cache loses its write of {at:?}"),
+        }
+    }
+}
+
+const fn of(copies: Copies) -> &'static str {
+    match copies {
+        Copies::Both => "",
+        Copies::First => "the first copy of ",
+        Copies::Second => "the second copy of ",
+    }
+}
