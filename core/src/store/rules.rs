@@ -1,5 +1,8 @@
 //! The decisions that the store's safety rests on, without I/O. `docs/internals/store.md` has the
 //! rules S1 to S8, and the reasons.
+//!
+//! The rules F1 to F8 of `docs/internals/store-without-fence.md` are a design. Only the model calls
+//! their decisions, which stand last in this file.
 
 /// Sets of places that successive generations use in turn.
 pub const TURNS: u64 = 4;
@@ -54,6 +57,46 @@ pub enum Rule {
     FirstSessionNumber,
     /// S8: a client whose session has ended gives up all its open requests.
     EndCallsWithSession,
+    /// The clock of leases: a keep-alive is a record.
+    RecordRenewal,
+    /// The clock of leases: a leader goes on from the time in the last record.
+    ClockFromLog,
+    /// The clock of leases, and F8: the end of a lease does not depend on a term.
+    NoTerm,
+    /// F1: a host uses only the two turns of its seat.
+    OwnSeat,
+    /// F1: a generation whose turn holds the newest root takes the other turn of its seat.
+    OtherTurn,
+    /// F1: while the newest root has only one copy, the turn of the root before is not used.
+    SpareFallback,
+    /// F1: a host refuses a seat whose markers name another host.
+    OwnHost,
+    /// F1: a host refuses a seat whose markers name no host.
+    NamedSeat,
+    /// F1: the hand-over of a seat keeps the numbers in its markers.
+    KeepNumbers,
+    /// F2: a host runs one process for its seat.
+    LockSeat,
+    /// F2: a host takes a turn only when its earlier writes to that turn have ended.
+    WaitForOwnWrites,
+    /// F2: a hand-over begins only when the writes of the old host have ended.
+    WaitForOldHost,
+    /// F3: a look reads all markers.
+    LookAtAll,
+    /// F3: a marker has the highest number in its valid copies.
+    EitherMarkerCopy,
+    /// F3: a marker is durable only when both copies are.
+    BothMarkerCopies,
+    /// F3: the copies of a marker are written one after the other.
+    OneCopyAtATime,
+    /// F3: an invalid copy of a marker is written first.
+    InvalidCopyFirst,
+    /// F3: a marker without a valid copy stops every generation.
+    DoubtMarker,
+    /// F4: a generation looks after it has read the roots, and before it writes on.
+    LookBeforeCopy,
+    /// F5: a generation looks after it has read the old log, and before its first checkpoint.
+    LookBeforeRoot,
 }
 
 impl Rule {
@@ -76,7 +119,7 @@ impl Rule {
     ];
 
     /// The rules that the store follows without asking. Only the model can leave one out.
-    pub const BUILT_IN: [Self; 8] = [
+    pub const BUILT_IN: [Self; 11] = [
         Self::EitherLogCopy,
         Self::BothLogCopies,
         Self::DoubtDamage,
@@ -85,6 +128,30 @@ impl Rule {
         Self::NumberSessions,
         Self::FirstSessionNumber,
         Self::EndCallsWithSession,
+        Self::RecordRenewal,
+        Self::ClockFromLog,
+        Self::NoTerm,
+    ];
+
+    /// The further rules of a store without a fence.
+    pub const OF_SEATS: [Self; 17] = [
+        Self::OwnSeat,
+        Self::OtherTurn,
+        Self::SpareFallback,
+        Self::OwnHost,
+        Self::NamedSeat,
+        Self::KeepNumbers,
+        Self::LockSeat,
+        Self::WaitForOwnWrites,
+        Self::WaitForOldHost,
+        Self::LookAtAll,
+        Self::EitherMarkerCopy,
+        Self::BothMarkerCopies,
+        Self::OneCopyAtATime,
+        Self::InvalidCopyFirst,
+        Self::DoubtMarker,
+        Self::LookBeforeCopy,
+        Self::LookBeforeRoot,
     ];
 }
 
@@ -209,5 +276,155 @@ impl Rules {
     /// next turn, or `None` if that block is invalid.
     pub fn look_succeeds(self, own: u64, marker: Option<u64>) -> bool {
         marker.is_some_and(|marker| marker <= own) || !self.hold(Rule::LookForSuccessor)
+    }
+}
+
+/// Turns of each seat, in a store without a fence. Seat 0 owns turns 0 and 1, and seat 1 the
+/// others.
+pub const SEAT_TURNS: u64 = 2;
+
+/// A valid copy of a marker, in a store without a fence.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Marker {
+    /// The last generation that took this turn.
+    pub number: u64,
+    /// The host that has the seat, if the operator has named one.
+    pub host: Option<u64>,
+}
+
+/// The two copies of a marker. An invalid copy is `None`.
+pub type MarkerCopies = [Option<Marker>; 2];
+
+/// The markers of all turns.
+pub type Markers = [MarkerCopies; TURNS as usize];
+
+/// The writes that make a marker durable. Each begins when the one before has completed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MarkerWrites {
+    /// The first copy, and then the second.
+    Forward,
+    /// The second copy, and then the first.
+    Backward,
+    /// Both copies in one write. This breaks [`Rule::OneCopyAtATime`].
+    Together,
+    /// The first copy alone. This breaks [`Rule::BothMarkerCopies`].
+    FirstOnly,
+}
+
+/// What a generation has found in the root slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FoundRoots {
+    /// The generation of the newest root.
+    pub newest: u64,
+    /// If that root has only one valid copy: the generation of the root that would count without
+    /// it.
+    pub fallback: Option<u64>,
+}
+
+/// How a generation with a seat goes on after it has read the roots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AfterRoots {
+    /// It copies the log of the newest root.
+    CopyLog,
+    /// It begins again, in the other turn of its seat.
+    OtherTurn,
+    /// It writes the newest root again, which is of its own seat, and reads the roots again.
+    CompleteRoot,
+    /// It has a successor.
+    Stop,
+}
+
+/// The decisions of a store without a fence. `seat` is 0 or 1.
+impl Rules {
+    /// The number in a marker, or `None` if it is unknown (F3).
+    pub fn marker_number(self, copies: &MarkerCopies) -> Option<u64> {
+        let count = if self.hold(Rule::EitherMarkerCopy) { 2 } else { 1 };
+        let highest = copies[..count].iter().flatten().map(|copy| copy.number).max();
+        highest.or((!self.hold(Rule::DoubtMarker)).then_some(0))
+    }
+
+    /// How to replace a marker, so that a torn write leaves a valid copy (F3).
+    pub fn marker_writes(self, old: &MarkerCopies) -> MarkerWrites {
+        if !self.hold(Rule::BothMarkerCopies) {
+            MarkerWrites::FirstOnly
+        } else if !self.hold(Rule::OneCopyAtATime) {
+            MarkerWrites::Together
+        } else if old[1].is_none() && self.hold(Rule::InvalidCopyFirst) {
+            MarkerWrites::Backward
+        } else {
+            MarkerWrites::Forward
+        }
+    }
+
+    /// Whether this host may use the seat (F1).
+    pub fn has_seat(self, seat: u64, host: u64, markers: &Markers) -> bool {
+        let of_seat = &markers[(seat * SEAT_TURNS) as usize..][..SEAT_TURNS as usize];
+        of_seat.iter().flatten().flatten().all(|copy| match copy.host {
+            Some(named) => named == host || !self.hold(Rule::OwnHost),
+            None => !self.hold(Rule::NamedSeat),
+        })
+    }
+
+    /// The number of a new generation, or `None` if a marker is unknown (F1, F3). `before` is its
+    /// number so far, after [`AfterRoots::OtherTurn`].
+    pub fn seat_number(self, seat: u64, markers: &Markers, before: Option<u64>) -> Option<u64> {
+        let number = |turn: u64| self.marker_number(&markers[turn as usize]);
+        let next = (0..TURNS).try_fold(0, |highest, turn| Some(number(turn)?.max(highest)))? + 1;
+        let first = seat * SEAT_TURNS;
+        let turn = match before {
+            _ if !self.hold(Rule::OwnSeat) => next % TURNS,
+            Some(before) => first + (before + 1) % SEAT_TURNS,
+            // The turn with the lower marker seldom holds the newest root.
+            None => first + u64::from(number(first + 1) <= number(first)),
+        };
+        Some(next + (turn + TURNS - next % TURNS) % TURNS)
+    }
+
+    /// Whether a host may read the markers from which it takes a turn (F2).
+    pub fn may_take_turn(self, own_writes_have_ended: bool) -> bool {
+        own_writes_have_ended || !self.hold(Rule::WaitForOwnWrites)
+    }
+
+    /// Whether a look lets this generation go on (F3).
+    pub fn seat_look_succeeds(self, own: u64, markers: &Markers) -> bool {
+        (0..TURNS)
+            .filter(|&turn| turn == (own + 1) % TURNS || self.hold(Rule::LookAtAll))
+            .all(|turn| self.look_succeeds(own, self.marker_number(&markers[turn as usize])))
+    }
+
+    /// The next step of generation `own` (F1, F4). The look began after the roots were read.
+    pub fn after_roots(self, own: u64, found: FoundRoots, look_has_succeeded: bool) -> AfterRoots {
+        let (turn, newest) = (own % TURNS, found.newest % TURNS);
+        let holds_fallback = found.fallback.is_some_and(|fallback| fallback % TURNS == turn);
+        if found.newest >= own || !look_has_succeeded && self.hold(Rule::LookBeforeCopy) {
+            AfterRoots::Stop
+        } else if newest == turn && self.hold(Rule::OtherTurn) {
+            AfterRoots::OtherTurn
+        } else if !holds_fallback || !self.hold(Rule::SpareFallback) {
+            AfterRoots::CopyLog
+        } else if newest / SEAT_TURNS == turn / SEAT_TURNS {
+            AfterRoots::CompleteRoot
+        } else {
+            AfterRoots::OtherTurn
+        }
+    }
+
+    /// Whether the first checkpoint may begin (F5). The look began after the old log was read.
+    pub fn may_begin_first_root(self, look_has_succeeded: bool) -> bool {
+        look_has_succeeded || !self.hold(Rule::LookBeforeRoot)
+    }
+
+    /// Whether the hand-over of a seat may read the markers (F2).
+    pub fn may_hand_over(self, old_writes_have_ended: bool) -> bool {
+        old_writes_have_ended || !self.hold(Rule::WaitForOldHost)
+    }
+
+    /// The marker that gives a turn to this host, or `None` if the old one is unknown (F1).
+    pub fn handed_over(self, old: &MarkerCopies, host: u64) -> Option<Marker> {
+        let number = self.marker_number(old)?;
+        Some(Marker {
+            number: if self.hold(Rule::KeepNumbers) { number } else { 0 },
+            host: Some(host),
+        })
     }
 }

@@ -19,12 +19,67 @@ pub enum Predecessor {
     UnfencedFromStart,
 }
 
+/// A host of a store without a fence.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Host {
+    /// Has seat 0.
+    A,
+    /// Has seat 1.
+    B,
+    /// Wants seat 0.
+    C,
+}
+
+impl Host {
+    pub(super) const fn id(self) -> u64 {
+        self as u64 + 1
+    }
+
+    pub(super) const fn seat(self) -> u64 {
+        match self {
+            Self::A | Self::C => 0,
+            Self::B => 1,
+        }
+    }
+}
+
+/// What host C does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Spare {
+    /// It does not exist.
+    Absent,
+    /// It begins generations, although the markers name host A.
+    Mistaken,
+    /// As `Heir`, but at first the markers of seat 0 name no host.
+    Unnamed,
+    /// It also runs the hand-over. Host A is off until one run of that command has completed.
+    Heir,
+    /// As `Heir`, but host A is only paused.
+    HastyHeir,
+}
+
+/// A store without a fence. Any host begins a generation at any time, and no other host stops it.
+#[derive(Clone, Copy, Debug)]
+pub struct Seats {
+    /// The host of each process. If this is empty, all orders are searched.
+    pub order: &'static [Host],
+    /// See [`Spare`].
+    pub spare: Spare,
+    /// The roots are read turn by turn, and not in one step.
+    pub reads_roots_apart: bool,
+    /// From each state, the host of each seat must get to serve alone.
+    pub checks_progress: bool,
+}
+
 /// A world and its limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
     /// The rules in force.
     pub rules: Rules,
-    /// Leaders, one after the other.
+    /// `None` for the store with a fence. With seats, `fleeting`, `predecessor` and `quiet_after`
+    /// are not used.
+    pub seats: Option<Seats>,
+    /// Leaders, one after the other. Each run of a hand-over counts as one.
     pub leaders: u8,
     /// This many leaders after the first one write no more than their marker.
     pub fleeting: u8,
@@ -34,7 +89,8 @@ pub struct Config {
     pub checkpoints: u8,
     /// Blocks in each ring: 2 or 3.
     pub ring: u8,
-    /// Blocks that land late, whole or torn. Any number may be lost.
+    /// Blocks that land late, whole or torn. Any number may be lost. With seats, each write of a
+    /// running leader that lands in part counts too.
     pub late: u8,
     /// The copies of these blocks may land apart. Those of other blocks always agree.
     pub split: &'static [Kind],
@@ -57,6 +113,7 @@ pub struct Config {
 pub(super) const fn world(leaders: u8, requests: u8, checkpoints: u8, late: u8) -> Config {
     Config {
         rules: Rules::ALL,
+        seats: None,
         leaders,
         fleeting: 0,
         requests,
@@ -87,6 +144,13 @@ impl Config {
             Copies::First => &[Copies::First],
             Copies::Second => &[Copies::Second],
         }
+    }
+
+    /// Whether a write can leave this block invalid. Two copies of a marker that always agree stand
+    /// for a marker that does not tear.
+    pub(super) fn tears(&self, write: Write) -> bool {
+        let kind = write.at.kind();
+        self.seats.is_none() || kind != Some(Kind::Marker) || self.splits(kind)
     }
 
     pub(super) const fn splitting(mut self, kinds: &'static [Kind]) -> Self {

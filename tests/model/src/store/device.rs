@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::ops::Range;
 
-use ostrakon_core::store::rules::{Generation, LogName, RootName, SLOTS, TURNS};
+use ostrakon_core::store::rules::{Generation, LogName, Marker, Markers, RootName, SLOTS, TURNS};
 
+use super::config::Host;
 use super::search::hash;
 
 /// Blocks in the longest ring.
@@ -98,7 +100,8 @@ pub(super) type Zones = [u8; TURNS as usize];
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Block {
     Invalid,
-    Marker(u8),
+    /// Only a marker of a seat names a host.
+    Marker(u8, Option<Host>),
     Root(Root),
     Map(Name, Zones),
     /// `record` is the history up to and with the request of this block.
@@ -113,6 +116,8 @@ pub(super) enum Block {
 /// The kinds of blocks that have two copies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
+    /// A marker of a seat.
+    Marker,
     /// A root.
     Root,
     /// A block of the log.
@@ -128,7 +133,7 @@ pub(super) enum Copies {
 }
 
 impl Copies {
-    const fn indices(self) -> std::ops::Range<usize> {
+    const fn indices(self) -> Range<usize> {
         match self {
             Self::Both => 0..2,
             Self::First => 0..1,
@@ -175,8 +180,18 @@ impl At {
 
     pub(super) const fn kind(self) -> Option<Kind> {
         match self.0 as usize {
+            ..ROOTS => Some(Kind::Marker),
             ROOTS..MAPS => Some(Kind::Root),
             RINGS..PAGES => Some(Kind::Log),
+            _ => None,
+        }
+    }
+
+    /// The turn of a marker or of a root.
+    pub(super) const fn turn(self) -> Option<u8> {
+        match self.0 as usize {
+            ..ROOTS => Some(self.0),
+            ROOTS..MAPS => Some((self.0 - ROOTS as u8) / SLOTS as u8),
             _ => None,
         }
     }
@@ -236,12 +251,12 @@ impl PartialEq for Device {
 }
 
 impl Device {
-    /// An empty store, as `NewStore` lays it out.
-    pub(super) fn new() -> Self {
+    /// An empty store, as `NewStore` lays it out. `host` gives the name in the marker of a turn.
+    pub(super) fn new(host: impl Fn(u8) -> Option<Host>) -> Self {
         let (blocks, mut root) = ([[Block::Invalid; 2]; BLOCKS], Root::default());
         let mut device = Self { blocks, digest: 0 };
         root.tree.place = 1;
-        let markers = (0..TURNS as u8).map(|turn| (At::marker(turn), Block::Marker(0)));
+        let markers = (0..TURNS as u8).map(|turn| (At::marker(turn), Block::Marker(0, host(turn))));
         for (at, block) in markers.chain([
             (At::root(0, 0), Block::Root(root)),
             (At::map(0, 0), Block::Map(root.name, Zones::default())),
@@ -281,13 +296,29 @@ impl Device {
 
     pub(super) const fn marker(&self, generation: u8) -> Option<u8> {
         match self.read(At::marker(generation)) {
-            Block::Marker(number) => Some(number),
+            Block::Marker(number, _) => Some(number),
             _ => None,
         }
     }
 
-    pub(super) fn roots(&self) -> impl Iterator<Item = Root> {
-        let copies = self.blocks[ROOTS..MAPS].as_flattened().iter();
+    pub(super) fn markers(&self) -> Markers {
+        std::array::from_fn(|turn| {
+            self.blocks[turn].map(|block| match block {
+                Block::Marker(number, host) => Some(Marker {
+                    number: number.into(),
+                    host: host.map(Host::id),
+                }),
+                _ => None,
+            })
+        })
+    }
+
+    /// The root in each valid copy, in these turns.
+    pub(super) fn roots(&self, turns: Range<u8>) -> impl Iterator<Item = Root> {
+        let first = |turn: u8| ROOTS + usize::from(turn) * SLOTS as usize;
+        let copies = self.blocks[first(turns.start)..first(turns.end)]
+            .as_flattened()
+            .iter();
         copies.filter_map(|block| match block {
             Block::Root(root) => Some(*root),
             _ => None,

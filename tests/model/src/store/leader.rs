@@ -3,7 +3,7 @@
 use ostrakon_core::store::rules::{Rule, TURNS};
 
 use super::Violation;
-use super::config::Config;
+use super::config::{Config, Host};
 use super::device::{At, Block, Copies, Device, History, Link, Name, PLACES, RING_MAX, Root, Write, Zones};
 
 /// The most log blocks in one write.
@@ -13,8 +13,14 @@ const BATCH: u8 = 2;
 pub(super) enum Stage {
     #[default]
     Opening,
-    Marker,
-    Roots,
+    /// Writes `copies` of the marker of this turn, and `then` the rest.
+    Marker {
+        turn: u8,
+        copies: Copies,
+        then: Option<Copies>,
+    },
+    /// Reads the roots from this turn on.
+    Roots(u8),
     Map,
     /// Reads this block of the old log next.
     Copy(u8),
@@ -23,6 +29,25 @@ pub(super) enum Stage {
     FirstRoot,
     Replay,
     Serving,
+    // The further stages occur only with seats.
+    LookBeforeCopy,
+    CompleteRoot,
+    LookBeforeRoot,
+    /// The hand-over reads the marker of this turn.
+    HandOver(u8),
+    HandedOver,
+    Stopped,
+}
+
+impl Stage {
+    const fn marker(number: u8) -> Self {
+        let (turn, copies) = (number % TURNS as u8, Copies::Both);
+        Self::Marker {
+            turn,
+            copies,
+            then: None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -38,14 +63,22 @@ pub(super) enum Checkpoint {
 
 #[derive(Clone, Copy, Hash, Debug, Default)]
 pub(super) struct Leader {
+    /// With seats, all leaders have the same term, because their election may repeat one.
     pub(super) term: u8,
+    /// `None` without seats.
+    pub(super) host: Option<Host>,
+    pub(super) hands_over: bool,
     pub(super) number: u8,
     pub(super) stage: Stage,
     pub(super) checkpoint: Checkpoint,
     /// The newest root, or the one that is being written.
-    root: Root,
+    pub(super) root: Root,
+    /// While a leader with a seat reads the roots: the valid copies of `root`, and the highest
+    /// generation of another root.
+    pub(super) root_copies: u8,
+    pub(super) fallback: Option<u8>,
     zones: Zones,
-    tree: Link,
+    pub(super) tree: Link,
     /// The content of the tree in the cache.
     pub(super) history: History,
     /// Numbers of log blocks: needed from, durable below, applied below, and existing below.
@@ -64,6 +97,11 @@ impl Leader {
             term,
             ..Self::default()
         }
+    }
+
+    /// Tells the writes of this leader from those of others. The leaders of a seat's host share it.
+    pub(super) fn id(&self) -> u8 {
+        self.host.map_or(self.term, |host| host.id() as u8)
     }
 
     /// The history that a new leader would find, if nothing were written meanwhile.
@@ -99,6 +137,11 @@ impl Leader {
     }
 
     pub(super) fn look_succeeds(&self, config: &Config, device: &Device) -> bool {
+        if self.host.is_some() {
+            return config
+                .rules
+                .seat_look_succeeds(self.number.into(), &device.markers());
+        }
         let marker = device.marker(self.number + 1);
         (config.rules).look_succeeds(self.number.into(), marker.map(u64::from))
     }
@@ -106,7 +149,11 @@ impl Leader {
     /// Whether the recovery can read on.
     pub(super) fn may_read(&self, config: &Config) -> bool {
         match self.stage {
-            Stage::Marker | Stage::Serving => false,
+            Stage::Marker { .. }
+            | Stage::CompleteRoot
+            | Stage::Serving
+            | Stage::HandedOver
+            | Stage::Stopped => false,
             Stage::FirstRoot => {
                 self.durable == self.end && config.rules.may_serve(self.checkpoint == Checkpoint::Settled)
             }
@@ -116,25 +163,27 @@ impl Leader {
 
     /// One read of the recovery.
     pub(super) fn read(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
-        match self.stage {
-            Stage::Opening => {
+        match (self.stage, self.host) {
+            (Stage::Opening, None) => {
                 let highest = (0..TURNS as u8).filter_map(|turn| device.marker(turn)).max();
-                (self.number, self.stage) = (highest.unwrap_or(0) + 1, Stage::Marker);
+                (self.number, self.stage) =
+                    (highest.unwrap_or(0) + 1, Stage::marker(highest.unwrap_or(0) + 1));
             }
-            Stage::Roots => {
+            (Stage::Roots(_), None) => {
                 self.take_root(config, device)?;
                 let newest = self.root.name.generation.into();
                 if let Some(number) = config.rules.renumber(self.number.into(), newest) {
                     *self = Self::new(self.term);
-                    (self.number, self.stage) = (number as u8, Stage::Marker);
+                    (self.number, self.stage) = (number as u8, Stage::marker(number as u8));
                 }
             }
-            Stage::Map => self.take_map(config, device)?,
-            Stage::Copy(number) => self.take_log(config, device, number),
-            Stage::BehindEnd(end) => self.check_end(config, device, end)?,
-            Stage::FirstRoot => (self.history, self.stage) = (self.read_tree(device)?, Stage::Replay),
-            Stage::Replay => self.replay_block(config, device)?,
-            Stage::Marker | Stage::Serving => unreachable!("nothing to read"),
+            (Stage::Map, _) => self.take_map(config, device)?,
+            (Stage::Copy(number), _) => self.take_log(config, device, number),
+            (Stage::BehindEnd(end), _) => self.check_end(config, device, end)?,
+            (Stage::FirstRoot, _) => (self.history, self.stage) = (self.read_tree(device)?, Stage::Replay),
+            (Stage::Replay, _) => self.replay_block(config, device)?,
+            (_, Some(host)) => self.read_with_seat(config, device, host)?,
+            (_, None) => unreachable!("nothing to read"),
         }
         if self.stage == Stage::Replay && self.applied == self.end {
             self.stage = Stage::Serving;
@@ -146,7 +195,10 @@ impl Leader {
         let is_newer =
             |one: Root, other: Root| config.rules.is_newer(one.name.of_root(), other.name.of_root());
         let newer = |newest, root| if is_newer(root, newest) { root } else { newest };
-        self.root = device.roots().reduce(newer).ok_or(Violation::NoRoot)?;
+        self.root = device
+            .roots(0..TURNS as u8)
+            .reduce(newer)
+            .ok_or(Violation::NoRoot)?;
         (self.tree, self.stage) = (self.root.tree, Stage::Map);
         Ok(())
     }
@@ -192,7 +244,9 @@ impl Leader {
             || (end + 1..=end + BATCH)
                 .flat_map(|number| log_copies(config, device, self.old_log(config, number)))
                 .any(|(name, durable, _)| name.writer() == self.root.name.writer() && end < durable);
-        if !ends_early {
+        if !ends_early && self.host.is_some() {
+            (self.stage, self.doubted) = (Stage::LookBeforeRoot, None);
+        } else if !ends_early {
             self.begin_checkpoint(config, 0);
             (self.stage, self.doubted) = (Stage::FirstRoot, None);
         } else if config.rules.hold(Rule::ReadLogAgain) && self.doubted.replace(end) != Some(end) {
@@ -279,8 +333,10 @@ impl Leader {
     }
 
     pub(super) fn marker_write(&self) -> Option<Write> {
-        (self.stage == Stage::Marker)
-            .then_some(Write::new(At::marker(self.number), Block::Marker(self.number)))
+        let Stage::Marker { turn, copies, .. } = self.stage else {
+            return None;
+        };
+        Some(Write::new(At::marker(turn), Block::Marker(self.number, self.host)).only(copies))
     }
 
     /// The blocks of the next write of the log.
@@ -315,7 +371,16 @@ impl Leader {
         let may_write = matches!(self.checkpoint, Checkpoint::Flush | Checkpoint::Root)
             && (config.rules).may_write_root(self.checkpoint == Checkpoint::Root, durable, until);
         let (turn, slot) = self.root_slot(config);
-        may_write.then_some(Write::new(At::root(turn, slot), Block::Root(self.root)))
+        (may_write || self.stage == Stage::CompleteRoot)
+            .then_some(Write::new(At::root(turn, slot), Block::Root(self.root)))
+    }
+
+    /// The writes of single blocks that can complete next.
+    pub(super) fn next_writes(&self, config: &Config) -> impl Iterator<Item = Write> + use<> {
+        let log = self.log_writes(config).next();
+        [self.marker_write(), log, self.root_write(config)]
+            .into_iter()
+            .flatten()
     }
 
     /// All writes that may be under way.
@@ -327,7 +392,10 @@ impl Leader {
     /// The write of this block has completed.
     pub(super) fn wrote(&mut self, config: &Config, block: Block) {
         match block {
-            Block::Marker(_) => self.stage = Stage::Roots,
+            Block::Marker(..) => self.wrote_marker(),
+            Block::Root(_) if self.stage == Stage::CompleteRoot => {
+                (self.root, self.stage) = (Root::default(), Stage::Roots(0));
+            }
             Block::Log { name, .. } if name.count == self.durable => {
                 self.buffer[usize::from(self.durable % config.ring)] = History::default();
                 self.durable += 1;
@@ -338,6 +406,23 @@ impl Leader {
             }
             _ => {}
         }
+    }
+
+    fn wrote_marker(&mut self) {
+        self.stage = match self.stage {
+            Stage::Marker {
+                turn,
+                then: Some(copies),
+                ..
+            } => Stage::Marker {
+                turn,
+                copies,
+                then: None,
+            },
+            Stage::Marker { turn: 0, .. } if self.hands_over => Stage::HandOver(1),
+            _ if self.hands_over => Stage::HandedOver,
+            _ => Stage::Roots(0),
+        };
     }
 
     pub(super) fn settle(&mut self, config: &Config, has_looked: bool) {

@@ -7,25 +7,33 @@
 //! - `device`: the blocks.
 //! - `leader`: one generation.
 //! - `world`, `step`: elections, faults and checks, and the names of the steps.
+//! - `seat`, `hosts`: what `leader` and `world` do differently without a fence. See
+//!   `docs/internals/store-without-fence.md`.
 //! - `config`: the limits of a world.
-//! - [`worlds`]: the worlds to explore, and for each rule a world that needs it.
+//! - [`worlds`]: the worlds to explore, and for each rule a world that needs it. `seat_worlds` has
+//!   those without a fence.
 //!
 //! The tree is one page, a zone is one place, and a record is one log block.
 //!
 //! These worlds show that the store acts like one durable log, which only its newest leader
-//! extends. `sessions` builds on that result, and needs no blocks.
+//! extends. `sessions` and `leases` build on that result, and need no blocks.
 
 mod config;
 mod device;
+mod hosts;
 mod leader;
+mod leases;
 mod search;
+mod seat;
+mod seat_worlds;
 mod sessions;
 mod step;
 mod world;
 pub mod worlds;
 
-pub use config::{Config, Predecessor};
+pub use config::{Config, Host, Predecessor, Seats, Spare};
 pub use device::Kind;
+pub use leases::Leases;
 pub use search::Report;
 pub use sessions::Sessions;
 
@@ -52,4 +60,10 @@ pub enum Violation {
     Gap,
     /// A leader reports damage, although the store is whole.
     FalseDamage,
+    /// A host does not get to serve, although all others are paused.
+    NoProgress,
+    /// A lease has ended before the time that its holder was promised.
+    EndsEarly,
+    /// A lease has more time left than it was granted.
+    EndsLate,
 }

@@ -1,9 +1,9 @@
 //! One mount with two lanes, and its sessions (S6, S8). The steps follow `core/src/store/client.rs`
 //! and `core/src/store/data/decide.rs`.
 //!
-//! Each new leader admits the mount, also after an eviction. So the world covers a lost block of the
-//! client table, and an old table. Only the newest leader changes the store and confirms answers,
-//! but an answer may arrive after the next election.
+//! Each new leader admits the mount, also after an eviction. So the world covers a lost block of
+//! the client table, and an old table. Only the newest leader changes the store and confirms
+//! answers, but an answer may arrive after the next election.
 
 use std::fmt;
 

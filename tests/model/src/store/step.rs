@@ -8,8 +8,12 @@ use super::leader::Stage;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Act {
     Elected,
+    Begins,
+    BeginsHandOver,
     Reads(Stage),
-    Writes(At),
+    Writes(At, Copies),
+    WritesPart(At, Copies),
+    Tears(At, Copies),
     WritesPages,
     Flushes,
     CarriesOut(u8),
@@ -24,7 +28,8 @@ pub(super) enum Act {
     Damaged(At, Copies),
 }
 
-/// One event, with the term of the leader that causes it.
+/// One event, with the id of the leader that causes it, or 0. With seats, that is the id of its
+/// host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Step(pub(super) u8, pub(super) Act);
 
@@ -36,7 +41,11 @@ impl fmt::Display for Step {
         match self.1 {
             Act::Elected => write!(out, "is elected"),
             Act::Reads(stage) => write!(out, "reads, in stage {stage:?}"),
-            Act::Writes(at) => write!(out, "writes {at:?}"),
+            Act::Begins => write!(out, "begins anew, and reads the markers"),
+            Act::BeginsHandOver => write!(out, "begins the hand-over of seat 0"),
+            Act::Writes(at, copies) => write!(out, "writes {}{at:?}", of(copies)),
+            Act::WritesPart(at, copies) => write!(out, "its open write lands on {}{at:?}", of(copies)),
+            Act::Tears(at, copies) => write!(out, "its open write tears {}{at:?}", of(copies)),
             Act::WritesPages => write!(out, "writes its page and its map"),
             Act::Flushes => write!(out, "flushes"),
             Act::CarriesOut(request) => write!(out, "carries out request {request}"),

@@ -8,37 +8,41 @@
 //!   request or a later answer would demand less. For the same reason, a read that finds damage is
 //!   one step with its look.
 
-use ostrakon_core::store::rules::Rule;
+use ostrakon_core::store::rules::{Rule, TURNS};
 
 use super::Violation;
 use super::config::{Config, Predecessor};
 use super::device::{At, Block, Copies, Device, History, Write};
+use super::hosts::{self, Move};
 use super::leader::{Checkpoint, Leader, Stage};
 use super::search::{Model, Successors};
 use super::step::{Act, Step};
 
 /// A late write with its block, or a write in the cache with the block that the medium has.
 #[derive(Clone, Copy, Hash, Debug)]
-struct Loose {
-    term: u8,
+pub(super) struct Loose {
+    /// The id of the leader.
+    pub(super) writer: u8,
     generation: u8,
     write: Write,
 }
 
 #[derive(Clone, Hash, Debug)]
 pub(super) struct State {
-    device: Device,
-    /// The newest leader, and one earlier leader that still runs.
-    leaders: [Option<Leader>; 2],
-    late: Vec<Loose>,
-    cached: Vec<Loose>,
+    pub(super) device: Device,
+    /// The newest leader, and one earlier leader that still runs. With seats, the process of each
+    /// host.
+    pub(super) leaders: [Option<Leader>; 3],
+    pub(super) late: Vec<Loose>,
+    pub(super) cached: Vec<Loose>,
+    pub(super) moved: Move,
     /// The longest history that an answer has shown.
-    answered: History,
+    pub(super) answered: History,
     /// Counters for the limits of the world.
-    terms: u8,
+    pub(super) terms: u8,
     requests: u8,
     checkpoints: u8,
-    landings: u8,
+    pub(super) landings: u8,
     damaged: u8,
 }
 
@@ -48,7 +52,8 @@ impl Model for Config {
 
     fn first(&self) -> State {
         State {
-            device: Device::new(),
+            device: Device::new(|turn| hosts::first_host(self, turn)),
+            moved: Move::NotBegun,
             leaders: [None; _],
             late: Vec::new(),
             cached: Vec::new(),
@@ -63,12 +68,12 @@ impl Model for Config {
 
     /// A recovery must find all that was answered.
     fn check(&self, before: &State, state: &State) -> Result<(), Violation> {
-        if state.device == before.device && state.answered == before.answered {
+        if state.device == before.device && (state.answered, state.moved) == (before.answered, before.moved) {
             return Ok(());
         }
         match Leader::recover(self, &state.device) {
             Ok(found) if found.has_repeat() => Err(Violation::Twice),
-            Ok(found) if found.begins_with(state.answered) => Ok(()),
+            Ok(found) if found.begins_with(state.answered) => hosts::check_progress(self, state),
             Ok(_) => Err(Violation::Lost),
             Err(Violation::NoRoot) if self.may_lose_root => Ok(()),
             Err(stuck) => Err(stuck),
@@ -81,12 +86,15 @@ impl Model for Config {
             state,
             out,
         };
-        world.elections();
+        match self.seats {
+            None => world.elections(),
+            Some(seats) => world.hosts(seats),
+        }
         for (index, leader) in state.leaders.iter().enumerate() {
             let Some(leader) = leader else { continue };
             world.reads(index, leader);
             world.looks(index, leader);
-            if index == 0 || self.predecessor != Predecessor::Thawed {
+            if index == 0 || self.seats.is_some() || self.predecessor != Predecessor::Thawed {
                 world.requests(index, leader);
                 world.writes(index, leader);
             }
@@ -96,9 +104,14 @@ impl Model for Config {
 }
 
 impl State {
-    fn write_durably(&mut self, write: Write) {
+    pub(super) fn write_durably(&mut self, write: Write) {
         self.cached.retain(|cached| cached.write.at != write.at);
         self.device.write(write);
+    }
+
+    pub(super) fn tear(&mut self, write: Write) {
+        self.cached.retain(|cached| cached.write.at != write.at);
+        self.device.tear(write);
     }
 
     fn write_to_cache(&mut self, mut loose: Loose) {
@@ -118,7 +131,7 @@ impl State {
     }
 
     /// All writes that this leader may have under way become late.
-    fn fence(&mut self, config: &Config, leader: &Leader) {
+    pub(super) fn fence(&mut self, config: &Config, leader: &Leader) {
         if self.landings < config.late {
             let writes = leader.open_writes(config);
             self.late.extend(writes.map(|write| loose(leader, write)));
@@ -131,6 +144,10 @@ impl State {
             Some(rest) => self.late[index].write.copies = rest,
             None => _ = self.late.remove(index),
         }
+        self.count_landing(config);
+    }
+
+    pub(super) fn count_landing(&mut self, config: &Config) {
         self.landings += 1;
         if self.landings == config.late {
             self.late.clear();
@@ -147,23 +164,29 @@ impl State {
     }
 }
 
-const fn loose(leader: &Leader, write: Write) -> Loose {
+impl Loose {
+    pub(super) fn turn(&self) -> u8 {
+        self.write.at.turn().unwrap_or(self.generation % TURNS as u8)
+    }
+}
+
+fn loose(leader: &Leader, write: Write) -> Loose {
     Loose {
-        term: leader.term,
+        writer: leader.id(),
         generation: leader.number,
         write,
     }
 }
 
 /// Collects the successors of one state.
-struct World<'a> {
-    config: &'a Config,
-    state: &'a State,
+pub(super) struct World<'a> {
+    pub(super) config: &'a Config,
+    pub(super) state: &'a State,
     out: &'a mut Successors<Config>,
 }
 
 impl World<'_> {
-    fn step(&mut self, step: Step, change: impl FnOnce(&mut State)) {
+    pub(super) fn step(&mut self, step: Step, change: impl FnOnce(&mut State)) {
         let mut next = self.state.clone();
         change(&mut next);
         self.out.push((step, Ok(next)));
@@ -171,7 +194,7 @@ impl World<'_> {
 
     fn act(&mut self, index: usize, act: Act, change: impl FnOnce(&mut State, &mut Leader)) {
         let mut leader = self.state.leaders[index].expect("the leader runs");
-        self.step(Step(leader.term, act), |state| {
+        self.step(Step(leader.id(), act), |state| {
             change(state, &mut leader);
             state.leaders[index] = Some(leader);
         });
@@ -179,7 +202,7 @@ impl World<'_> {
 
     /// A new leader begins at any moment. Either of the two earlier ones may run on.
     fn elections(&mut self) {
-        let (config, [newest, earlier]) = (self.config, self.state.leaders);
+        let (config, [newest, earlier, _]) = (self.config, self.state.leaders);
         if self.state.terms == config.leaders {
             return;
         }
@@ -188,9 +211,10 @@ impl World<'_> {
             Predecessor::Thawed | Predecessor::Unfenced => {
                 matches!(leader.stage, Stage::FirstRoot | Stage::Replay | Stage::Serving)
             }
-            Predecessor::UnfencedFromRoots => {
-                !matches!(leader.stage, Stage::Opening | Stage::Marker | Stage::Roots)
-            }
+            Predecessor::UnfencedFromRoots => !matches!(
+                leader.stage,
+                Stage::Opening | Stage::Marker { .. } | Stage::Roots(_)
+            ),
             Predecessor::UnfencedFromStart => true,
         };
         let survivors = [newest.filter(runs_on), earlier].into_iter().flatten();
@@ -206,7 +230,7 @@ impl World<'_> {
                     state.fence(config, leader);
                 }
                 state.terms += 1;
-                state.leaders = [Some(Leader::new(state.terms)), survivor];
+                state.leaders = [Some(Leader::new(state.terms)), survivor, None];
             });
         }
     }
@@ -218,15 +242,18 @@ impl World<'_> {
         };
         if leader.misses_page(&self.state.device) && reports() {
             self.out
-                .push((Step(leader.term, Act::ReportsPage), Err(Violation::FalseDamage)));
+                .push((Step(leader.id(), Act::ReportsPage), Err(Violation::FalseDamage)));
         }
         let is_fleeting = (2..2 + self.config.fleeting).contains(&leader.term);
-        if !leader.may_read(self.config) || is_fleeting && leader.stage == Stage::Roots {
+        if !leader.may_read(self.config) || is_fleeting && leader.stage == Stage::Roots(0) {
             return;
         }
-        let (mut next, step) = (*leader, Step(leader.term, Act::Reads(leader.stage)));
-        match next.read(self.config, &self.state.device) {
-            Ok(()) => self.step(step, |state| state.leaders[index] = Some(next)),
+        let (mut next, step) = (*leader, Step(leader.id(), Act::Reads(leader.stage)));
+        let config = self.config;
+        match next.read_and_look(config, &self.state.device) {
+            // A leader that stops needs no step, because any leader may do nothing.
+            Ok(()) if next.stage == Stage::Stopped => {}
+            Ok(()) => self.step(step, |state| state.set_reader(config, index, next)),
             Err(Violation::NoRoot) if self.config.may_lose_root => {}
             Err(_) if reports() => self.out.push((step, Err(Violation::FalseDamage))),
             Err(_) => {}
@@ -250,7 +277,7 @@ impl World<'_> {
             return;
         };
         let (mut next, shown) = (self.state.clone(), leader.history.without_last(back));
-        let step = Step(leader.term, Act::Looks(Some(shown.length())));
+        let step = Step(leader.id(), Act::Looks(Some(shown.length())));
         self.out
             .push((step, next.answer(shown, back == 0).map(|()| next)));
     }
@@ -279,16 +306,14 @@ impl World<'_> {
 
     fn writes(&mut self, index: usize, leader: &Leader) {
         let config = self.config;
-        let log = leader.log_writes(config).next();
-        for write in [leader.marker_write(), log, leader.root_write(config)]
-            .into_iter()
-            .flatten()
-        {
-            self.act(index, Act::Writes(write.at), |state, leader| {
+        for write in leader.next_writes(config) {
+            self.act(index, Act::Writes(write.at, write.copies), |state, leader| {
                 state.write_durably(write);
                 leader.wrote(config, write.block);
-                if let Block::Marker(number) = write.block {
+                if let Block::Marker(number, None) = write.block {
                     state.end_old_generations(config, number);
+                } else if leader.stage == Stage::HandedOver {
+                    state.moved = Move::Done;
                 }
             });
         }
@@ -307,7 +332,7 @@ impl World<'_> {
             }),
             // A flush covers only the writes of its own host.
             Checkpoint::Flush => self.act(index, Act::Flushes, |state, leader| {
-                state.cached.retain(|cached| cached.term != leader.term);
+                state.cached.retain(|cached| cached.writer != leader.id());
                 leader.checkpoint = Checkpoint::Root;
             }),
             _ => {}
@@ -321,9 +346,9 @@ impl World<'_> {
                 self.land(index, late, copies);
             }
         }
-        let runs = |term| state.leaders.iter().flatten().any(|leader| leader.term == term);
-        for cached in state.cached.iter().filter(|cached| !runs(cached.term)) {
-            let step = Step(cached.term, Act::LostFromCache(cached.write.at));
+        let runs = |id| state.leaders.iter().flatten().any(|leader| leader.id() == id);
+        for cached in state.cached.iter().filter(|cached| !runs(cached.writer)) {
+            let step = Step(cached.writer, Act::LostFromCache(cached.write.at));
             self.step(step, |state| state.write_durably(cached.write));
         }
         if state.damaged < self.config.damage {
@@ -351,26 +376,31 @@ impl World<'_> {
     fn land(&mut self, index: usize, late: &Loose, copies: Copies) {
         let (config, write) = (self.config, late.write.only(copies));
         let (at, rest) = (write.at, late.write.copies.without(copies));
-        self.step(Step(late.term, Act::Lands(at, copies)), |state| {
+        self.step(Step(late.writer, Act::Lands(at, copies)), |state| {
             state.take_late(config, index, rest);
             state.write_durably(write);
-            let completes = |leader: &&mut Leader| leader.term == late.term && rest.is_none();
+            let completes =
+                |leader: &&mut Leader| leader.host.is_none() && leader.term == late.writer && rest.is_none();
             if let Some(thawed) = state.leaders[1].as_mut().filter(completes) {
                 thawed.wrote(config, write.block);
             }
         });
-        self.step(Step(late.term, Act::LandsTorn(at, copies)), |state| {
+        if !config.tears(write) {
+            return;
+        }
+        self.step(Step(late.writer, Act::LandsTorn(at, copies)), |state| {
             state.take_late(config, index, None);
-            state.cached.retain(|cached| cached.write.at != at);
-            state.device.tear(match config.tears_equal_bytes {
+            state.tear(match config.tears_equal_bytes {
                 true => Write::new(at, Block::Invalid).only(copies),
                 false => write,
             });
         });
         if config.caches_durable_writes {
-            self.step(Step(late.term, Act::LandsInCache(at)), |state| {
+            self.step(Step(late.writer, Act::LandsInCache(at)), |state| {
                 state.take_late(config, index, None);
-                state.write_to_cache(*late);
+                // The next process of a host has the same id, but did not issue this write.
+                let writer = if config.seats.is_some() { 0 } else { late.writer };
+                state.write_to_cache(Loose { writer, ..*late });
             });
         }
     }

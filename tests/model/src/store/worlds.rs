@@ -4,7 +4,7 @@ use ostrakon_core::store::rules::{Rule, Rules, TURNS};
 
 use super::config::world;
 use super::search::search;
-use super::{Config, Kind, Predecessor, Report, Sessions, Violation};
+use super::{Config, Kind, Leases, Predecessor, Report, Sessions, Violation, seat_worlds};
 
 /// A world of any kind.
 #[derive(Clone, Copy, Debug)]
@@ -13,19 +13,25 @@ pub enum World {
     Blocks(Config),
     /// One mount and its sessions.
     Sessions(Sessions),
+    /// One lease, and the clocks of two hosts.
+    Leases(Leases),
 }
 
 impl World {
-    /// Explores the world until it finds a violation, has seen all states, or has seen `states_max`.
+    /// Explores the world until it finds a violation, has seen all states, or has seen
+    /// `states_max`.
     pub fn search(&self, states_max: usize) -> Report {
         match self {
             Self::Blocks(config) => search(config, states_max),
             Self::Sessions(config) => search(config, states_max),
+            Self::Leases(config) => search(config, states_max),
         }
     }
 
     const fn without(mut self, rule: Rule) -> Self {
-        let (Self::Blocks(Config { rules, .. }) | Self::Sessions(Sessions { rules, .. })) = &mut self;
+        let (Self::Blocks(Config { rules, .. })
+        | Self::Sessions(Sessions { rules, .. })
+        | Self::Leases(Leases { rules, .. })) = &mut self;
         *rules = Rules::without(rule);
         self
     }
@@ -37,6 +43,15 @@ const fn sessions(leaders: u8, requests: u8) -> World {
         rules,
         leaders,
         requests,
+    })
+}
+
+const fn leases(leaders: u8, ticks: u8) -> World {
+    let rules = Rules::ALL;
+    World::Leases(Leases {
+        rules,
+        leaders,
+        ticks,
     })
 }
 
@@ -110,6 +125,9 @@ pub const fn needing(rule: Rule) -> (World, Violation) {
         Rule::CheckSession | Rule::NumberSessions | Rule::FirstSessionNumber | Rule::EndCallsWithSession => {
             return (sessions(2, 2), Violation::Twice);
         }
+        Rule::RecordRenewal | Rule::ClockFromLog => return (leases(2, 3), Violation::EndsEarly),
+        Rule::NoTerm => return (leases(2, 3), Violation::EndsLate),
+        _ => seat_worlds::needing(rule),
     };
     (World::Blocks(config), violation)
 }
@@ -192,7 +210,7 @@ pub struct Case {
 
 /// All rules that the model can leave out.
 pub fn rules() -> impl Iterator<Item = Rule> {
-    Rule::ALL.into_iter().chain(Rule::BUILT_IN)
+    Rule::ALL.into_iter().chain(Rule::BUILT_IN).chain(Rule::OF_SEATS)
 }
 
 /// Each rule left out, each assumption broken, and the safe worlds.
@@ -206,10 +224,20 @@ pub fn cases() -> Vec<Case> {
         let (world, violation) = needing(rule);
         case(format!("without {rule:?}"), world.without(rule), Some(violation))
     });
-    let beyond = (BEYOND.iter())
+    let beyond = (BEYOND.iter().chain(seat_worlds::BEYOND))
         .map(|&(name, config, found)| case(format!("beyond: {name}"), World::Blocks(config), Some(found)));
-    let blocks = (SMALL.iter().chain(LARGE)).map(|&(name, config)| (name, World::Blocks(config)));
-    let safe = (blocks.chain([("sessions", sessions(3, 4))]))
+    let blocks = ([SMALL, LARGE, seat_worlds::SMALL, seat_worlds::LARGE]
+        .into_iter()
+        .flatten())
+    .map(|&(name, config)| (name, World::Blocks(config)));
+    let safe = (blocks.chain([("sessions", sessions(3, 4)), ("leases", leases(3, 4))]))
         .map(|(name, world)| case(format!("safe: {name}"), world, None));
-    without.chain(beyond).chain(safe).collect()
+    let shared = seat_worlds::SHARED.iter().map(|&(rule, config, found)| {
+        case(
+            format!("without {rule:?}, with seats"),
+            World::Blocks(config).without(rule),
+            Some(found),
+        )
+    });
+    without.chain(shared).chain(beyond).chain(safe).collect()
 }
