@@ -79,6 +79,7 @@ pub(super) const NONE: u32 = u32::MAX;
 pub type Block = [u8; BLOCK_BYTES];
 
 const _: () = assert!(REQUEST_BYTES_LIMIT / CHUNK_BYTES < u16::MAX as usize);
+const _: () = assert!(2 * READS_LIMIT <= u8::MAX as usize);
 const _: () = assert!(LIST_LENGTH_MAX <= u8::MAX as usize && LANES_MAX <= u64::BITS as usize);
 const _: () = assert!(
     CACHE_PAGES_MIN > 3 * DEPTH_LIMIT,

@@ -4,6 +4,7 @@
 //! with the history. So an answer is only a position, however long it is and however slowly it is
 //! taken.
 
+use super::ahead::Lookout;
 use super::rows::{self, Change, Stamp, Table, Version};
 use super::{Data, Halt};
 use crate::store::protocol::answer::{Failure, Piece, Role};
@@ -59,6 +60,8 @@ pub(in crate::store) struct Answer {
     count: u64,
     /// The items of the row at the cursor that were given.
     items: u8,
+    /// The frames until the next pages are read ahead. 0 if no page was missing.
+    ahead_in: u8,
     /// The history above this revision is needed, besides that of the outcome.
     history_after: u64,
     /// The revision in the last mark that a watch has sent.
@@ -130,6 +133,7 @@ impl Answer {
         op: 0,
         count: 0,
         items: 0,
+        ahead_in: 0,
         history_after: 0,
         told: 0,
         cursor: RowKey::new(),
@@ -260,6 +264,40 @@ impl Answer {
                 }
                 Ok(Read::Ended)
             }
+        }
+    }
+
+    /// Reads ahead after a frame that waits for a page, and again while pages are missing.
+    pub(in crate::store) fn read_ahead(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        request: &Parsed<'_>,
+        waits: bool,
+    ) {
+        let is_due = waits || self.ahead_in == 1;
+        self.ahead_in = self.ahead_in.saturating_sub(1);
+        if is_due
+            && let Parsed::Txn(txn) = request
+            && let Some((op, _)) = txn.ops(self.outcome().succeeded).at(self.offset)
+            && let Some(Query { range, .. }) = self.query(op)
+        {
+            let rest = match self.stage {
+                Stage::Chunk(value, index) => Some((value, index)),
+                Stage::Scan => None,
+                _ => return,
+            };
+            let mut cursor = self.cursor.clone();
+            if self.items > 0 {
+                pass(&mut cursor);
+            }
+            let keys_left = if range.limit == 0 {
+                u64::MAX
+            } else {
+                range.limit - self.count
+            };
+            // A leaf fills about four frames, so a quarter of the leaves are given by then.
+            let frames = data.tree.cache.state.leaves_ahead() as u8;
+            self.ahead_in = frames * u8::from(Lookout::new(data).search(&range, rest, cursor, keys_left));
         }
     }
 

@@ -7,12 +7,14 @@
 //! - `compare`: the conditions of a transaction.
 //! - `apply`: carries out a record of the log.
 //! - `answer`: reads the pieces of an answer, at the revision of its request.
+//! - `ahead`: begins to read the pages that a range needs next.
 //! - `leases`: their time.
 //! - `sieve`: spares idle watches the reading.
 //! - `tools`: single rows, for programs that work without a leader.
 //! - `sweep`: removes old history.
 //! - `chores`: finds leases that have ended, and mounts that are gone.
 
+mod ahead;
 mod answer;
 mod apply;
 mod chores;

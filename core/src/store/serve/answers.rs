@@ -145,12 +145,11 @@ impl Parts<'_> {
         let (bytes, answer) = self.calls.slots[call as usize].open(self.calls.long);
         let request = Parsed::read(bytes).ok_or(Failure::Malformed)?;
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
-        for _ in 0..STEPS_PER_FRAME {
-            match answer.step(&mut data, (&request, self.work.confirmed), out)? {
-                Read::More => {}
-                read => return Ok(read),
-            }
-        }
-        Ok(Read::More)
+        let read = (0..STEPS_PER_FRAME)
+            .map(|_| answer.step(&mut data, (&request, self.work.confirmed), out))
+            .find(|read| *read != Ok(Read::More))
+            .unwrap_or(Ok(Read::More));
+        answer.read_ahead(&mut data, &request, read == Err(Halt::Stall(Stall::Wait)));
+        read
     }
 }

@@ -131,6 +131,11 @@ impl CacheState {
         2 * self.reads_max
     }
 
+    /// The number of leaves that a range reads ahead.
+    pub(in crate::store) const fn leaves_ahead(&self) -> usize {
+        2 * self.reads_max
+    }
+
     /// Further pages that may be read now.
     pub(in crate::store) const fn reads_left(&self) -> usize {
         self.reads_max - self.loading
@@ -268,6 +273,13 @@ impl Cache<'_> {
             (self.frames.len() - FRAMES_FOR_READERS) / 2,
         );
         pages == 0 || (self.spare() >= pages && (dirty == 0 || dirty + pages <= dirty_max))
+    }
+
+    /// Whether a range may read a further page ahead. It leaves a quarter of the reads to others, and
+    /// must not evict the pages that it has just read.
+    pub(in crate::store) const fn may_read_ahead(&self) -> bool {
+        self.state.reads_left() > self.state.reads_max.div_ceil(4)
+            && self.spare() > 2 * self.state.leaves_ahead() + FRAMES_FOR_READERS
     }
 
     /// Frames that are empty or may be evicted.

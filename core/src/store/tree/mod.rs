@@ -138,6 +138,11 @@ impl Tree<'_> {
                     .is_some_and(|hop| self.cache.page(hop.frame).level == 1))
     }
 
+    /// Begins to read a page, unless it is in the cache. Returns whether nothing has to wait for it.
+    pub(super) fn ask_for(&mut self, link: Link) -> bool {
+        self.fetch(link, None) != Err(Stall::Wait)
+    }
+
     /// Visits the rows of one leaf, from the cursor on.
     pub(super) fn scan(&mut self, cursor: &mut RowKey, visit: Visit<'_>) -> Result<Scanned, Stall> {
         let mut path = Path::new();

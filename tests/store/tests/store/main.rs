@@ -18,6 +18,7 @@ mod log_copies;
 mod oracle;
 mod patrol;
 mod random;
+mod read_ahead;
 mod scenarios;
 mod sessions;
 mod watches;

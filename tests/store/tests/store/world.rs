@@ -362,6 +362,15 @@ impl World {
         &mut self.servers.last_mut().expect("a leader").flights
     }
 
+    /// Completes a transfer that was taken from [`flights`](Self::flights).
+    pub(crate) fn complete(&mut self, mut flight: Flight) {
+        let (server, tag) = (self.servers.last_mut().expect("a leader"), flight.transfer.tag);
+        server
+            .store
+            .handle_disk(self.now, tag, self.device.complete(&mut flight));
+        server.has_input = true;
+    }
+
     /// Whether the leader has recovered, and no earlier one runs.
     pub(crate) fn has_one_leader(&self) -> bool {
         matches!(&self.servers[..], [one] if one.term == self.recovered_term)

@@ -1,0 +1,68 @@
+//! A range reads several pages at once, and few that it does not need.
+
+use ostrakon_core::store::*;
+
+use crate::scenarios::{key, put, world};
+use crate::world::{Machine, World};
+
+const KEYS: u64 = 1_500;
+
+/// A store that is larger than its cache, and whose cache is empty. The values are not in the order
+/// of their keys.
+fn cold_store(value_bytes: usize) -> World {
+    let mut world = world(20_000, Machine::LARGE);
+    for number in 0..KEYS {
+        put(&mut world, &key(number * 7 % KEYS), &vec![7; value_bytes]);
+    }
+    world.stop_cleanly();
+    world.elect();
+    world.run_until(World::has_one_leader);
+    world
+}
+
+/// Returns how often a range has waited for a slow device, and the blocks that it has read.
+fn waits_and_reads(world: &mut World, range: Range<'_>, keys: u64) -> (u64, u64) {
+    let (call, mut waits, before) = (
+        world.begin(0, &Request::of(&[Op::Range(range)])),
+        0,
+        world.device.reads,
+    );
+    while world.call(0, call).result.is_none() {
+        let mut held = Vec::new();
+        for _ in 0..200 {
+            held.append(world.flights());
+            world.step();
+        }
+        held.append(world.flights());
+        waits += u64::from(!held.is_empty());
+        held.into_iter().for_each(|flight| world.complete(flight));
+    }
+    assert_eq!(
+        world.call(0, call).lines.last(),
+        Some(&format!("done {keys} {}", keys < KEYS))
+    );
+    (waits, world.device.reads - before)
+}
+
+#[test]
+fn a_long_range_waits_once_for_several_pages() {
+    for value_bytes in [300, 1_500, 9_000] {
+        let range = Range::of(Keys::Between(b"a", b"z"));
+        let (waits, reads) = waits_and_reads(&mut cold_store(value_bytes), range, KEYS);
+        assert!(
+            reads > 100 && waits < reads / 3,
+            "{value_bytes}: {waits} of {reads}"
+        );
+    }
+}
+
+#[test]
+fn a_range_reads_no_value_behind_its_limit_and_none_that_it_does_not_give() {
+    let (mut world, mut range) = (cold_store(4_000), Range::of(Keys::Between(b"a", b"z")));
+    range.limit = 2;
+    let (_, reads) = waits_and_reads(&mut world, range, 2);
+    assert!(reads <= 12, "{reads}");
+    (range.limit, range.detail) = (0, Detail::Count);
+    let (_, reads) = waits_and_reads(&mut world, range, KEYS);
+    assert!(reads < KEYS / 10, "{reads}");
+}
