@@ -14,6 +14,9 @@ use crate::sys::kernel;
 /// so one message is enough. More saves system calls.
 pub(super) const INPUT_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
 
+/// The same for a connection with a stream, whose peer sends many frames in a row.
+pub(super) const STREAM_INPUT_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
+
 /// The most output for a peer that does not read. Input pauses while more than
 /// [`MESSAGE_BYTES_MAX`] of output waits, so answers cannot pile up. If other messages reach this
 /// limit, the peer counts as dead.
@@ -95,9 +98,17 @@ impl Conn {
         self.ending |= ending;
     }
 
+    const fn input_bytes_max(&self) -> usize {
+        if self.has_stream {
+            STREAM_INPUT_BYTES_MAX
+        } else {
+            INPUT_BYTES_MAX
+        }
+    }
+
     /// Whether there is something to do before the socket is ready again.
     pub(super) fn has_work(&self) -> bool {
-        let unread = self.readable && self.input.len() < INPUT_BYTES_MAX;
+        let unread = self.readable && self.input.len() < self.input_bytes_max();
         let unconsumed = self.relieved && !self.input.is_empty();
         !self.connecting && (self.broken || !self.is_backed_up() && (unread || unconsumed))
     }
@@ -128,15 +139,15 @@ impl Conn {
         !self.is_full && std::mem::take(&mut self.wants_room)
     }
 
-    /// Offers the kept input, then reads once and offers that. `scratch` has [`INPUT_BYTES_MAX`]
-    /// bytes.
+    /// Offers the kept input, then reads once and offers that. `scratch` has
+    /// [`STREAM_INPUT_BYTES_MAX`] bytes.
     pub(super) fn look(&mut self, scratch: &mut [u8], mut offer: impl FnMut(&mut [u8]) -> usize) -> Look {
         if !self.is_backed_up() && !self.input.is_empty() {
             self.relieved = false;
             let mut kept = std::mem::take(&mut self.input);
             self.offer_all(&mut kept, &mut offer);
         }
-        let may_read = !self.is_backed_up() && self.readable && self.input.len() < INPUT_BYTES_MAX;
+        let may_read = !self.is_backed_up() && self.readable && self.input.len() < self.input_bytes_max();
         if may_read && self.read_once(scratch, &mut offer) == Err(Closed) {
             return Look::Closed;
         }
@@ -152,14 +163,14 @@ impl Conn {
         scratch: &mut [u8],
         offer: &mut impl FnMut(&mut [u8]) -> usize,
     ) -> Result<(), Closed> {
-        let kept = self.input.len();
+        let (kept, most) = (self.input.len(), self.input_bytes_max());
         scratch[..kept].copy_from_slice(&self.input);
-        match self.stream.read(&mut scratch[kept..INPUT_BYTES_MAX]) {
+        match self.stream.read(&mut scratch[kept..most]) {
             Ok(0) => Err(Closed),
             Ok(count) => {
                 // A read that did not fill its buffer has taken everything. The system will report
                 // later input, so a second read is not needed.
-                self.readable = self.ending || kept + count == INPUT_BYTES_MAX;
+                self.readable = self.ending || kept + count == most;
                 self.offer_all(&mut scratch[..kept + count], offer);
                 Ok(())
             }
@@ -234,7 +245,7 @@ impl Conn {
         }
         let _ = self.stream.shutdown(Shutdown::Write);
         for _ in 0..DISCARD_BYTES_MAX / INPUT_BYTES_MAX {
-            match self.stream.read(scratch) {
+            match self.stream.read(&mut scratch[..INPUT_BYTES_MAX]) {
                 Ok(count) if count > 0 => {}
                 _ => break,
             }

@@ -9,6 +9,7 @@ use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 
 use super::*;
 use crate::clock;
+use crate::net::conn::INPUT_BYTES_MAX;
 
 /// A sink that consumes whole lines, at most `room` of them.
 struct Lines {
@@ -368,4 +369,23 @@ fn a_stream_stops_at_a_full_connection_whose_client_still_reads() {
         bench.turn(StdDuration::from_millis(10));
         bench.net.has_room(id) && reader.is_finished()
     }));
+}
+
+#[test]
+fn one_turn_takes_many_frames_of_a_stream() {
+    const FRAMES: usize = 24;
+    let mut bench = Bench::new();
+    let mut peer = bench.accepted();
+    assert!(bench.net.has_room(ConnId(1)));
+    let frames = [&[b'.'; MESSAGE_BYTES_MAX - 1][..], b"\n"]
+        .concat()
+        .repeat(FRAMES);
+    peer.write_all(&frames).unwrap();
+    let (stream, mut seen) = (&bench.net.conns[&ConnId(1)].stream, frames.clone());
+    while stream.peek(&mut seen).ok() != Some(frames.len()) {
+        std::thread::yield_now();
+    }
+    bench.sink.news.clear();
+    bench.turn(StdDuration::from_secs(5));
+    assert_eq!(bench.sink.news.len(), FRAMES);
 }

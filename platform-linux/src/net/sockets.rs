@@ -11,7 +11,7 @@ use mio::{Interest, Registry, Token};
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink, ProofOfDeath};
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use super::conn::{Conn, INPUT_BYTES_MAX, Look};
+use super::conn::{Conn, Look, STREAM_INPUT_BYTES_MAX};
 use super::lobby::{self, Lobby};
 use super::port;
 use super::reporter;
@@ -98,7 +98,7 @@ impl Net {
             look_from: ConnId(0),
             stalled: BTreeSet::new(),
             unsent: Vec::new(),
-            scratch: vec![0; INPUT_BYTES_MAX],
+            scratch: vec![0; STREAM_INPUT_BYTES_MAX],
             listen_error: None,
         }
     }
