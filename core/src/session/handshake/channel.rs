@@ -6,6 +6,8 @@ use zeroize::Zeroize;
 
 use super::Broken;
 use super::suite::{ChaChaPoly, Key};
+#[cfg(all(target_pointer_width = "64", not(target_os = "none")))]
+use super::wide::{open, seal};
 use crate::bounds::{FRAMES_PER_KEY_MAX, MESSAGE_BYTES_MAX};
 use crate::format::wire::{FRAME_BYTES, LENGTH_BYTES, TAG_BYTES, frame_length, put_length};
 use crate::platform::net::ProofOfDeath;
@@ -57,7 +59,7 @@ impl Channel {
         }
         put_length(buffer, encrypted);
         let text = &mut buffer[LENGTH_BYTES..encrypted];
-        ChaChaPoly::encrypt_in_place(&self.outgoing, self.sent.into(), &[], text, length - LENGTH_BYTES);
+        seal(&self.outgoing, self.sent.into(), text);
         self.sent += 1;
         Some(encrypted)
     }
@@ -91,10 +93,7 @@ impl Channel {
         if length < FRAME_BYTES || self.received == FRAMES_PER_KEY_MAX {
             return Err(Broken);
         }
-        let text = &mut frame[LENGTH_BYTES..];
-        let encrypted = text.len();
-        ChaChaPoly::decrypt_in_place(&self.incoming, self.received.into(), &[], text, encrypted)
-            .map_err(|()| Broken)?;
+        open(&self.incoming, self.received.into(), &mut frame[LENGTH_BYTES..])?;
         self.received += 1;
         Ok(&frame[..length])
     }
@@ -103,6 +102,17 @@ impl Channel {
     pub(super) const fn wear_out(&mut self) {
         (self.sent, self.received) = (FRAMES_PER_KEY_MAX, FRAMES_PER_KEY_MAX);
     }
+}
+
+#[cfg(not(all(target_pointer_width = "64", not(target_os = "none"))))]
+fn seal(key: &Key, number: u64, text_and_tag: &mut [u8]) {
+    ChaChaPoly::encrypt_in_place(key, number, &[], text_and_tag, text_and_tag.len() - TAG_BYTES);
+}
+
+#[cfg(not(all(target_pointer_width = "64", not(target_os = "none"))))]
+fn open(key: &Key, number: u64, text_and_tag: &mut [u8]) -> Result<(), Broken> {
+    ChaChaPoly::decrypt_in_place(key, number, &[], text_and_tag, text_and_tag.len())
+        .map_or(Err(Broken), |_| Ok(()))
 }
 
 /// The first frame in `bytes` and its length; `Ok(None)` while it is incomplete. With a `channel`,

@@ -18,6 +18,7 @@
 //!
 //! - `suite`: the cryptographic functions, from other crates; `entropy`: the random generator.
 //! - `initiator`, `responder`: the two sides; `channel`: encrypted frames.
+//! - `wide`: the cipher of the frames on large processors.
 
 mod channel;
 mod entropy;
@@ -26,6 +27,8 @@ mod responder;
 mod suite;
 #[cfg(test)]
 mod tests;
+#[cfg(all(target_pointer_width = "64", not(target_os = "none")))]
+mod wide;
 
 pub use entropy::{Entropy, SEED_BYTES};
 pub use initiator::{Heard, Initiator};

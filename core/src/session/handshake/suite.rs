@@ -158,7 +158,7 @@ impl DH for X25519 {
 
 pub(super) enum ChaChaPoly {}
 
-fn nonce(number: u64) -> [u8; 12] {
+pub(super) fn nonce(number: u64) -> [u8; 12] {
     let mut nonce = [0; 12];
     nonce[4..].copy_from_slice(&number.to_le_bytes());
     nonce
