@@ -35,7 +35,7 @@ use super::counters::Counters;
 use super::limits::{Block, READS_LIMIT};
 use super::rules::{Generation, Rules};
 use super::tree::{Link, Page, Tree};
-use crate::bounds::RETRY_PAUSE;
+use crate::bounds::{BLOCK_BYTES, RETRY_PAUSE};
 use crate::format::Kind;
 use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::event::Fault;
@@ -165,7 +165,7 @@ impl Disk<'_> {
     pub(super) fn poll_disk(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
         self.log
             .poll_disk(self.context, out)
-            .or_else(|| self.poll_read())
+            .or_else(|| self.poll_read(out.len()))
             .or_else(|| self.poll_recovery(now, out))
             .or_else(|| self.poll_checkpoint(out))
             .or_else(|| self.poll_patrol())
@@ -175,7 +175,7 @@ impl Disk<'_> {
         Self::marker_at(self.context.generation.number + 1)
     }
 
-    fn poll_read(&mut self) -> Option<Transfer> {
+    fn poll_read(&mut self, blocks_max: usize) -> Option<Transfer> {
         if self.reads.retry_at.is_some() {
             return None;
         }
@@ -183,12 +183,12 @@ impl Disk<'_> {
             self.reads.looks.present = Look::Issued;
             return Some(Tag::Look.transfer(Action::Read, self.next_marker(), 1));
         }
-        let (tag, place) = self.tree.cache.next_read()?;
+        let (tag, place, count) = self.tree.cache.next_read(blocks_max)?;
         Some(Transfer {
             tag,
             action: Action::Read,
             first: self.context.layout.page(place),
-            count: 1,
+            count,
         })
     }
 
@@ -200,7 +200,7 @@ impl Disk<'_> {
         counters: &mut Counters,
     ) -> Option<News> {
         let Some(purpose) = Tag::ALL.into_iter().find(|&purpose| purpose as u8 == tag) else {
-            self.page_read(now, tag, outcome);
+            self.pages_read(now, tag, outcome);
             return None;
         };
         let at = match purpose {
@@ -248,11 +248,24 @@ impl Disk<'_> {
         }
     }
 
-    fn page_read(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) {
+    fn pages_read(&mut self, now: Instant, mut tag: u8, outcome: DiskOutcome<'_>) {
+        let mut bytes = self.bytes_read(now, outcome);
+        while let Some(follower) = self.tree.cache.take_follower(tag) {
+            // A bad medium does not say which of the blocks is bad, so each is read again.
+            let (own, rest) = bytes
+                .and_then(|bytes| bytes.split_at_checked(BLOCK_BYTES))
+                .unzip();
+            self.page_read(tag, own);
+            (tag, bytes) = (follower, rest);
+        }
+        self.page_read(tag, bytes);
+    }
+
+    fn page_read(&mut self, tag: u8, bytes: Option<&[u8]>) {
         let Some(link) = self.tree.cache.link_of_read(tag) else {
             return;
         };
-        let Some(bytes) = self.bytes_read(now, outcome) else {
+        let Some(bytes) = bytes else {
             return self.tree.cache.repeat_read(tag);
         };
         if let Some(block) = self.verify_page(bytes, link) {

@@ -78,10 +78,20 @@ impl List {
     };
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum LoadStage {
+    Due,
+    /// The read has failed, perhaps because of a neighbour in its transfer.
+    DueAlone,
+    Issued,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Load {
     frame: u32,
-    is_issued: bool,
+    stage: LoadStage,
+    /// The read of the next block in the same transfer.
+    follower: Option<u8>,
 }
 
 #[derive(Clone, Debug)]
@@ -212,23 +222,58 @@ impl Cache<'_> {
         if self.spare() == 0 || self.state.reads_left() == 0 {
             return;
         }
-        let (frame, is_issued) = (self.evict(), false);
+        let (frame, stage, follower) = (self.evict(), LoadStage::Due, None);
         self.enter(frame, link, State::Loading);
         let free = self.state.loads.iter_mut().find(|load| load.is_none());
-        *free.expect("reads are counted") = Some(Load { frame, is_issued });
+        *free.expect("reads are counted") = Some(Load {
+            frame,
+            stage,
+            follower,
+        });
         self.state.loading += 1;
     }
 
-    /// The next page to read: the number of the read, and the place.
-    pub(in crate::store) fn next_read(&mut self) -> Option<(u8, u32)> {
+    /// The next transfer: the number of its first read, its place, and its pages. It takes up to
+    /// `pages_max` reads of consecutive places.
+    pub(in crate::store) fn next_read(&mut self, pages_max: usize) -> Option<(u8, u32, u32)> {
         if self.state.loading == 0 {
             return None;
         }
-        let loads = self.state.loads.iter_mut().zip(0..);
-        let mut loads = loads.filter_map(|(load, number)| Some((load.as_mut()?, number)));
-        let (load, number) = loads.find(|(load, _)| !load.is_issued)?;
-        load.is_issued = true;
-        Some((number, self.frames[load.frame as usize].link.place))
+        let (first, place, stage) = self.issue(|stage, _| stage != LoadStage::Issued)?;
+        let (mut last, mut count) = (first, 1);
+        while stage == LoadStage::Due
+            && (count as usize) < pages_max
+            && let Some((next, ..)) = self.issue(|stage, at| stage == LoadStage::Due && at == place + count)
+        {
+            self.state.loads[usize::from(last)].as_mut()?.follower = Some(next);
+            (last, count) = (next, count + 1);
+        }
+        Some((first, place, count))
+    }
+
+    /// Issues the first read whose stage and place are wanted. Returns them behind its number.
+    fn issue(&mut self, is_wanted: impl Fn(LoadStage, u32) -> bool) -> Option<(u8, u32, LoadStage)> {
+        self.state.loads.iter_mut().zip(0..).find_map(|(load, number)| {
+            let load = load.as_mut()?;
+            let place = self.frames[load.frame as usize].link.place;
+            is_wanted(load.stage, place).then(|| {
+                (
+                    number,
+                    place,
+                    core::mem::replace(&mut load.stage, LoadStage::Issued),
+                )
+            })
+        })
+    }
+
+    /// The next read of a transfer that has ended. Says so only once.
+    pub(in crate::store) fn take_follower(&mut self, number: u8) -> Option<u8> {
+        self.state
+            .loads
+            .get_mut(usize::from(number))?
+            .as_mut()?
+            .follower
+            .take()
     }
 
     /// The page of a read that is under way.
@@ -240,7 +285,7 @@ impl Cache<'_> {
     /// Makes a read due again.
     pub(in crate::store) fn repeat_read(&mut self, number: u8) {
         if let Some(load) = &mut self.state.loads[usize::from(number)] {
-            load.is_issued = false;
+            load.stage = LoadStage::DueAlone;
         }
     }
 
@@ -369,7 +414,8 @@ impl Cache<'_> {
     }
 
     fn bucket(&self, place: u32) -> usize {
-        place as usize % self.frames.len()
+        // Some processors divide 32 bits several times as fast as 64.
+        (place % self.frames.len() as u32) as usize
     }
 
     fn enter(&mut self, index: u32, link: Link, state: State) {
