@@ -18,13 +18,15 @@
 //!
 //! - `suite`: the cryptographic functions, from other crates; `entropy`: the random generator.
 //! - `initiator`, `responder`: the two sides; `channel`: encrypted frames.
-//! - `wide`: the cipher of the frames on large processors.
+//! - `wide`, `tag`: the cipher of the frames on large processors.
 
 mod channel;
 mod entropy;
 mod initiator;
 mod responder;
 mod suite;
+#[cfg(all(target_pointer_width = "64", not(target_os = "none")))]
+mod tag;
 #[cfg(test)]
 mod tests;
 #[cfg(all(target_pointer_width = "64", not(target_os = "none")))]

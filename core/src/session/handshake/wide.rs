@@ -3,19 +3,19 @@
 //! They make four blocks of the key stream in the time of one. `chacha20poly1305` asks for the key
 //! of the tag and for the last blocks one by one. This module asks for all blocks in one call.
 
+use core::hint::black_box;
+
 use chacha20::cipher::StreamCipher;
 use chacha20::{ChaCha20, KeyIvInit};
-use poly1305::Poly1305;
-use poly1305::universal_hash::{KeyInit, UniversalHash};
 
 use super::Broken;
 use super::suite::{Key, nonce};
+use super::tag::Poly1305;
 use crate::bounds::MESSAGE_BYTES_MAX;
 use crate::format::wire::TAG_BYTES;
 
 /// A block of the key stream. The first one begins with the key of the tag.
 const STREAM_BLOCK_BYTES: usize = 64;
-const TAG_KEY_BYTES: usize = 32;
 
 /// The blocks that are made at once.
 const STRIDE_BYTES: usize = 4 * STREAM_BLOCK_BYTES;
@@ -36,12 +36,12 @@ impl KeyStream {
     }
 
     /// A frame has no associated data, so the first of the two lengths is 0.
-    fn mac(&self, encrypted: &[u8]) -> Poly1305 {
-        let key: [u8; TAG_KEY_BYTES] = self.0.as_chunks().0[0];
-        let mut mac = Poly1305::new(&key.into());
-        mac.update_padded(encrypted);
-        mac.update_padded(&((encrypted.len() as u128) << u64::BITS).to_le_bytes());
-        mac
+    fn tag(&self, encrypted: &[u8]) -> [u8; TAG_BYTES] {
+        let (halves, _) = self.0.as_chunks();
+        let mut mac = Poly1305::new([halves[0], halves[1]]);
+        mac.add_padded(encrypted);
+        mac.add((encrypted.len() as u128) << u64::BITS);
+        mac.tag()
     }
 }
 
@@ -51,7 +51,7 @@ pub(super) fn seal(key: &Key, number: u64, text_and_tag: &mut [u8]) {
     let mut stream = KeyStream([0; _]);
     stream.fill(key, number, text.len());
     stream.mask(text);
-    tag.copy_from_slice(&stream.mac(text).finalize());
+    tag.copy_from_slice(&stream.tag(text));
 }
 
 /// Verifies the tag in constant time, and only then decrypts the text in place.
@@ -59,7 +59,11 @@ pub(super) fn open(key: &Key, number: u64, text_and_tag: &mut [u8]) -> Result<()
     let (text, tag) = text_and_tag.split_last_chunk_mut::<TAG_BYTES>().ok_or(Broken)?;
     let mut stream = KeyStream([0; _]);
     stream.fill(key, number, text.len());
-    stream.mac(text).verify(&(*tag).into()).map_err(|_| Broken)?;
+    // All bytes go into one word before anything is decided.
+    let difference = u128::from_le_bytes(stream.tag(text)) ^ u128::from_le_bytes(*tag);
+    if black_box(difference as u64 | (difference >> u64::BITS) as u64) != 0 {
+        return Err(Broken);
+    }
     stream.mask(text);
     Ok(())
 }
