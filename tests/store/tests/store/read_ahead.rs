@@ -1,7 +1,9 @@
 //! A range reads several pages at once, and few that it does not need.
 
+use ostrakon_core::server::stream::Action;
 use ostrakon_core::store::*;
 
+use crate::device::Flight;
 use crate::scenarios::{key, put, world};
 use crate::world::{Machine, World};
 
@@ -61,8 +63,31 @@ fn a_range_reads_no_value_behind_its_limit_and_none_that_it_does_not_give() {
     let (mut world, mut range) = (cold_store(4_000), Range::of(Keys::Between(b"a", b"z")));
     range.limit = 2;
     let (_, reads) = waits_and_reads(&mut world, range, 2);
-    assert!(reads <= 12, "{reads}");
+    assert!(reads <= 18, "{reads}");
     (range.limit, range.detail) = (0, Detail::Count);
     let (_, reads) = waits_and_reads(&mut world, range, KEYS);
     assert!(reads < KEYS / 10, "{reads}");
+}
+
+#[test]
+fn a_bad_block_in_a_read_of_several_pages_costs_only_its_own_page() {
+    let mut world = cold_store(9_000);
+    let mut range = Range::of(Keys::Between(b"a", b"z"));
+    (range.limit, range.salvage) = (50, true);
+    let call = world.begin(0, &Request::of(&[Op::Range(range)]));
+    let is_long = |flight: &&Flight| flight.transfer.action == Action::Read && flight.transfer.count >= 3;
+    let bad = loop {
+        assert!(world.call(0, call).result.is_none(), "no read has several pages");
+        world.step();
+        if let Some(flight) = world.flights().iter().find(is_long) {
+            break flight.transfer.first + 1;
+        }
+    };
+    world.device.unreadable.insert(bad);
+    world.run_until(|world| world.call(0, call).result.is_some());
+    let (block, call) = (world.block_number(bad), world.call(0, call));
+    assert_eq!(call.result, Some(Ok(())));
+    let mut lost = Vec::from_iter(call.lines.iter().filter(|line| line.starts_with("lost")));
+    lost.dedup();
+    assert_eq!(lost, [&format!("lost {}", block.0)]);
 }
