@@ -454,6 +454,10 @@ impl Answer {
         if self.place.skip > 0 {
             return Ok(self.give(out, &Piece::Value(&[]), then));
         }
+        if out.room() < rows::chunk_bytes(value.1, index) {
+            // Spares the search for a chunk that cannot fit.
+            return Ok(Read::Full);
+        }
         data.chunk(value, index, |chunk| self.give(out, &Piece::Value(chunk), then))
     }
 

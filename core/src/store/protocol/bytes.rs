@@ -63,6 +63,10 @@ impl<'a> Output<'a> {
         Self { buffer, length: 0 }
     }
 
+    pub(in crate::store) const fn room(&self) -> usize {
+        self.buffer.len().saturating_sub(self.length)
+    }
+
     pub(in crate::store) const fn fits(&self) -> bool {
         self.length <= self.buffer.len()
     }
