@@ -219,6 +219,11 @@ impl Log<'_> {
         }
     }
 
+    /// Whether no write is under way.
+    pub(in crate::store) const fn is_idle(&self) -> bool {
+        self.state.durable == self.state.issued
+    }
+
     /// The blocks of the write that is under way.
     pub(super) const fn writing(&self) -> Range<u64> {
         self.state.durable..self.state.issued

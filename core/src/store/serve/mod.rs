@@ -269,15 +269,18 @@ impl Parts<'_> {
             self.work.chores.look_for_gone_mounts();
             self.work.chores.look_at_leases_by(now);
         }
-        let (mut sweeps, mut walks) = (true, true);
+        let (mut sweeps, mut walks, mut writes_first) = (true, true, false);
         self.work.is_busy = (0..ROUNDS_PER_POLL).all(|_| {
+            let was_logging = matches!(self.work.job, Job::Log(..));
             let executes = self.execute();
+            writes_first = was_logging && executes && self.is_record_alone();
             sweeps = sweeps && self.sweep();
             walks = walks && is_mounted.is_some_and(|is_mounted| self.walk(is_mounted));
             let has_changed = !executes && (self.follow_recovery() || self.checkpoint_if_due());
             (sweeps, walks) = (sweeps || has_changed, walks || has_changed);
-            executes || sweeps || walks
+            !writes_first && (executes || sweeps || walks)
         });
+        self.work.is_busy |= writes_first;
         // The last requests may have made work for the sweep, or for a walk.
         self.work.is_busy |= self.sweep() | is_mounted.is_some_and(|is_mounted| self.walk(is_mounted));
         self.patrol();
@@ -287,6 +290,13 @@ impl Parts<'_> {
         self.calls.invite_long();
         self.calls.move_all(Queue::Blocked, Queue::Ready);
         self.wake_watches(now);
+    }
+
+    /// Whether the log is idle, and no further request could join its next write. That write then
+    /// begins at once, and the record is applied while the device works.
+    fn is_record_alone(&self) -> bool {
+        let call = self.calls.state.first(Queue::Due);
+        self.disk.log.is_idle() && call.and_then(|call| self.calls.behind(call)).is_none()
     }
 
     const fn hold_clock(&mut self) {
