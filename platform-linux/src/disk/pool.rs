@@ -118,6 +118,7 @@ pub struct Pool {
     added_max: usize,
     /// The number of requests that were submitted since this time.
     lately: (u32, Instant),
+    busy_until: Instant,
     ring: Option<Ring>,
     /// Whether the store has written. A volume without a store gets no ring.
     wants_ring: bool,
@@ -153,6 +154,7 @@ impl Pool {
             added: 0,
             added_max: 0,
             lately: (0, Instant(0)),
+            busy_until: Instant(0),
             ring: None,
             wants_ring: false,
             has_tried_ring: false,
@@ -206,7 +208,7 @@ impl Pool {
 
     /// Whether requests follow one another so fast that the spare buffers are worth keeping.
     pub fn is_busy(&self, now: Instant) -> bool {
-        self.lately.0 >= BUSY_REQUESTS && now.since(self.lately.1) < BUSY_TIME
+        now < self.busy_until
     }
 
     /// Gives the memory of spare buffers back to the system, when nothing is to be done for a
@@ -235,6 +237,9 @@ impl Pool {
             self.lately = (0, now);
         }
         self.lately.0 += 1;
+        if self.lately.0 >= BUSY_REQUESTS {
+            self.busy_until = now + BUSY_TIME;
+        }
         self.serial += 1;
         let is_forbidden = self.hung.forbids(now, &request);
         self.pending.insert(

@@ -363,3 +363,15 @@ fn a_hung_write_that_fails_may_still_land_within_its_time_limit() {
     let request = bench.pool.next_completed(clock::now() + LONG).unwrap().request;
     assert!(!bench.pool.hung.forbids(clock::now() + LONG, &request));
 }
+
+#[test]
+fn a_steady_load_keeps_the_pool_busy_without_a_gap() {
+    let (mut pool, mut now) = (Bench::new().pool, clock::now());
+    for number in 0..10 * BUSY_REQUESTS {
+        now += Duration(BUSY_TIME.0 / u64::from(2 * BUSY_REQUESTS));
+        let (id, limit, buffer) = (IoId(number), Duration::from_secs(10), pool.buffer());
+        pool.submit(now, DiskRequest::Flush { id, limit }, buffer);
+        assert_eq!(pool.is_busy(now), number + 1 >= BUSY_REQUESTS, "{number}");
+    }
+    assert!(!pool.is_busy(now + BUSY_TIME));
+}
