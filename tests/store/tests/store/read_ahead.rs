@@ -73,7 +73,7 @@ fn a_range_reads_no_value_behind_its_limit_and_none_that_it_does_not_give() {
 fn a_bad_block_in_a_read_of_several_pages_costs_only_its_own_page() {
     let mut world = cold_store(9_000);
     let mut range = Range::of(Keys::Between(b"a", b"z"));
-    (range.limit, range.salvage) = (50, true);
+    range.salvage = true;
     let call = world.begin(0, &Request::of(&[Op::Range(range)]));
     let is_long = |flight: &&Flight| flight.transfer.action == Action::Read && flight.transfer.count >= 3;
     let bad = loop {
