@@ -54,7 +54,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "no-std",
-        about: "core without warnings for bare targets, as a plain client, and with its logs",
+        about: "core and the kit without warnings for bare targets; core as a plain client, and with its logs",
         run: bare_targets,
     },
     Step {
@@ -69,7 +69,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "firmware",
-        about: "the example firmware of a RISC-V board works beside Linux mounts, and as a pair without a network",
+        about: "the example firmware of a RISC-V board works beside Linux mounts, as a pair without a network, and with a serial line",
         run: || check("firmware"),
     },
     Step {
@@ -278,6 +278,9 @@ fn bare_targets() -> Result<Vec<String>> {
     if let Some(first) = installed.first() {
         lint(&installed.join(" "))?;
         lint(&format!("{first} --features log,defmt,store"))?;
+        // The steps `qemu` and `firmware` lint the kit's other features.
+        let kit = "-p ostrakon-kit --features ostrakon-kit/blocking,ostrakon-kit/counter,ostrakon-kit/link";
+        lint(&format!("{first} {kit}"))?;
     }
     Ok(skipped)
 }

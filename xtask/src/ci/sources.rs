@@ -10,9 +10,10 @@ const LINES_MAX: usize = 600;
 
 /// The workspace denies `unsafe`. Only platforms may allow it again, and code that speaks C or
 /// names symbols for a linker.
-const WITH_UNSAFE: [&str; 4] = [
+const WITH_UNSAFE: [&str; 5] = [
     "platform-",
     "core/c/",
+    "core/kit/src/virtio/device.rs",
     "core/size/probe/",
     "tests/fuzz/src/bin/guided.rs",
 ];

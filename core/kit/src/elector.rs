@@ -1,0 +1,106 @@
+//! The kit as the platform of an elector.
+
+use core::mem::MaybeUninit;
+
+use ostrakon_core::{
+    Config, DiskRequest, Elector, ElectorPlatform, Event, FenceOutcome, FenceRequest, Instant, Leadership,
+    Remains, Unmounted,
+};
+
+use crate::kit::{Random, is_empty};
+use crate::{Board, Clock, Disk, Error, Kit, Order};
+
+impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
+    /// Builds an elector with a new rid in `place`. `adjust` may change its configuration, which
+    /// is [`Config::elector`] with the disk's buffer and the small checksum.
+    ///
+    /// # Errors
+    /// If the configuration does not fit the parts, or if the board gives no random bytes or has
+    /// not stepped down.
+    pub fn start_elector<'a>(
+        &mut self,
+        place: &'a mut MaybeUninit<Elector>,
+        adjust: impl FnOnce(&mut Config),
+    ) -> Result<&'a mut Elector, Error> {
+        let mut random = Random::default();
+        let mut config = Config::elector(self.draw(&mut random)?, self.board.fence_param());
+        self.fit(&mut config);
+        adjust(&mut config);
+        let voter = config.voter.as_ref().ok_or(Error::NoVoter)?;
+        // An elector has no address, so only the parameter tells the others whom to fence.
+        if voter.lease.is_none() && is_empty(&voter.fence_param) {
+            return Err(Error::FenceParam);
+        }
+        self.begin(&config)?;
+        let seed = u64::from_le_bytes(random[1]);
+        Ok(Elector::new_in(place, self.clock.now(), config, seed))
+    }
+
+    /// Drives the elector until it has ended. After [`Unmounted::Superseded`], start another one.
+    /// A board that still leads at the end is told once to step down.
+    ///
+    /// # Errors
+    /// If the disk is lost. Reset the machine then.
+    pub fn run_elector(&mut self, elector: &mut Elector) -> Result<Unmounted, Error> {
+        let outcome = loop {
+            if let Some(how) = elector.turn(self) {
+                break Ok(how);
+            }
+            if self.disk.is_lost(&self.clock) {
+                break Err(Error::DiskLost);
+            }
+            let deadline = elector.next_deadline();
+            ElectorPlatform::wait(self, elector, deadline);
+        };
+        self.end();
+        outcome
+    }
+}
+
+impl<C: Clock, D: Disk, B: Board> ElectorPlatform for Kit<C, D, B> {
+    fn now(&self) -> Instant {
+        self.clock.now()
+    }
+
+    fn wait(&mut self, elector: &mut Elector, deadline: Option<Instant>) {
+        self.heard = elector.follows().map(|leader| leader.rid).or(self.heard);
+        self.board.hear(elector.follows());
+        self.sleep(deadline, None);
+        let clock = &self.clock;
+        self.disk
+            .complete(clock, |id, outcome| elector.handle_disk(clock.now(), id, outcome));
+        loop {
+            let now = clock.now();
+            match self.board.next_order(now) {
+                Some(Order::Fenced(victim, outcome)) => elector.handle_fence(now, victim, outcome),
+                Some(Order::Unmount) => elector.unmount(now),
+                Some(Order::Force) => elector.force(),
+                None => break,
+            }
+        }
+    }
+
+    fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
+        self.lead_or_step_down(leadership)
+    }
+
+    fn guard(&mut self, until: Option<Instant>) {
+        self.board.guard(self.clock.now(), until);
+    }
+
+    fn tell(&mut self, event: Event) {
+        self.board.tell(&event);
+    }
+
+    fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
+        self.fence_victim(request)
+    }
+
+    fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+        self.disk.buffer()
+    }
+
+    fn disk(&mut self, request: DiskRequest) {
+        self.disk.submit(self.clock.now(), request);
+    }
+}

@@ -1,0 +1,83 @@
+//! The errors of all parts.
+
+use core::fmt;
+
+use ostrakon_core::ConfigError;
+
+/// Why a part cannot be made, or why an elector or a mount cannot start or go on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Error {
+    /// Core refuses the configuration.
+    Config(ConfigError),
+    /// `transfer_blocks` exceeds the disk's buffer, or the buffer holds no block.
+    Buffer,
+    /// An elector has no `voter` in its configuration.
+    NoVoter,
+    /// A mount has a `voter` in its configuration, but the kit lacks the feature `voter`.
+    VoterFeature,
+    /// The fence parameter is not the board's, or an elector without a lease has none.
+    FenceParam,
+    /// The board gave no random bytes, or constant ones.
+    Entropy,
+    /// The board has not stepped down from an earlier leadership.
+    StillLeads,
+    /// The counter has this many bits.
+    CounterBits(u32),
+    /// The counter has this frequency in Hz.
+    CounterFrequency(u32),
+    /// The counter may wrap unnoticed during one write or one lease.
+    ClockWrapsTooSoon,
+    /// The counter went back, or was not read for half of its period.
+    ClockLost,
+    /// The disk has sectors of this many bytes.
+    SectorBytes(u32),
+    /// The disk does not start.
+    NoDisk,
+    /// The disk refuses writes.
+    ReadOnlyDisk,
+    /// A request stayed unanswered, or all requests failed, for longer than a write may take.
+    DiskLost,
+    /// The network interface cannot have these addresses.
+    Address,
+    /// The serial line has this many bits a second.
+    LineSpeed(u32),
+    /// The network has not worked for too long.
+    NetworkLost,
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Config(error) => return error.fmt(f),
+            Self::CounterBits(bits) => return write!(f, "a counter of {bits} bits, expected 16 to 64"),
+            Self::CounterFrequency(hz) => return write!(f, "a counter of {hz} Hz, expected at least 100"),
+            Self::SectorBytes(bytes) => return write!(f, "sectors of {bytes} bytes, expected 512 or 4096"),
+            Self::LineSpeed(bits) => return write!(f, "a line of {bits} bit/s, expected at least 9600"),
+            Self::Buffer => "the disk's buffer is too small, expected 4096 bytes for each of transfer_blocks",
+            Self::NoVoter => "the configuration has no voter, which an elector needs",
+            Self::VoterFeature => "the mount is to vote: enable the feature `voter` of ostrakon-kit",
+            Self::FenceParam => {
+                "the fence parameter is empty or not the board's: let Board::fence_param name this controller"
+            }
+            Self::Entropy => "the board gave no random bytes, or constant ones: use a hardware source",
+            Self::StillLeads => "the work of an earlier leadership may still run: reset the machine",
+            Self::ClockWrapsTooSoon => {
+                "the counter wraps too soon, expected a period of twice write_time_max, lease and linger: \
+                 slow the counter down"
+            }
+            Self::ClockLost => {
+                "the counter went back, or was not read for half its period: reset the machine"
+            }
+            Self::NoDisk => "the disk does not start, expected a block device that works",
+            Self::ReadOnlyDisk => "the disk refuses writes, expected one that every controller may write",
+            Self::DiskLost => "the disk is lost: it has not worked for longer than a write may take",
+            Self::Address => {
+                "wrong addresses, expected an Ethernet device, unicast addresses and a prefix of at most 32"
+            }
+            Self::NetworkLost => "the network is lost: the card has not worked for too long",
+        })
+    }
+}
+
+impl core::error::Error for Error {}

@@ -1,0 +1,146 @@
+//! The kit, and the rules that electors and mounts share.
+
+use ostrakon_core::platform::checksum;
+use ostrakon_core::{
+    Ballot, Config, Duration, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains, Rid,
+};
+
+use crate::{Board, Clock, Disk, Error};
+
+/// The random bytes of one start: a rid, and then a seed.
+pub(crate) type Random = [[u8; 8]; 5];
+
+/// A controller, made of its parts. It is an [`ElectorPlatform`](ostrakon_core::ElectorPlatform).
+/// With a network it is also the `Platform` of a mount.
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
+pub struct Kit<C, D, B, N = ()> {
+    /// The ballot under which the board may still do work as leader.
+    leads: Option<Ballot>,
+    /// The last other leader that was seen alive.
+    pub(crate) heard: Option<Rid>,
+    pub(crate) clock: C,
+    pub(crate) disk: D,
+    pub(crate) board: B,
+    pub(crate) network: N,
+}
+
+impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
+    /// Joins the parts. The network of an elector is `()`.
+    pub const fn new(clock: C, disk: D, board: B, network: N) -> Self {
+        Self {
+            leads: None,
+            heard: None,
+            clock,
+            disk,
+            board,
+            network,
+        }
+    }
+
+    /// The board.
+    pub const fn board(&mut self) -> &mut B {
+        &mut self.board
+    }
+
+    /// The network.
+    pub const fn network(&mut self) -> &mut N {
+        &mut self.network
+    }
+
+    /// The time of the kit's clock.
+    pub fn now(&self) -> Instant {
+        self.clock.now()
+    }
+
+    /// Fills `random`, and returns the rid at its start.
+    pub(crate) fn draw(&mut self, random: &mut Random) -> Result<Rid, Error> {
+        let works = self.board.random(random.as_flattened_mut());
+        // A source that is off or stuck repeats one word. Both controllers would get the same rid.
+        let rid = Rid::new(u64::from_le_bytes(random[0])).filter(|_| works && random[0] != random[1]);
+        rid.ok_or(Error::Entropy)
+    }
+
+    /// Sets what follows from the parts.
+    pub(crate) fn fit(&self, config: &mut Config) {
+        config.transfer_blocks = self.disk.transfer_blocks();
+        config.checksum = checksum::compact;
+    }
+
+    /// Checks a configuration against the parts, and prepares the disk.
+    pub(crate) fn begin(&mut self, config: &Config) -> Result<(), Error> {
+        config.check().map_err(Error::Config)?;
+        // The clock is not read during a write, or in a freeze that the watchdog tolerates.
+        let mut unread = config.write_time_max;
+        if let Some(voter) = &config.voter {
+            if voter.fence_param != self.board.fence_param() {
+                return Err(Error::FenceParam);
+            }
+            if let Some(lease) = voter.lease {
+                unread = unread + lease + voter.linger;
+            }
+        }
+        if config.transfer_blocks > self.disk.transfer_blocks() {
+            return Err(Error::Buffer);
+        }
+        // A new mount would confirm the fence of the old one, whose work still runs.
+        if self.leads.is_some() {
+            return Err(Error::StillLeads);
+        }
+        match self.clock.span() {
+            Duration::ZERO => return Err(Error::ClockLost),
+            span if span < unread => return Err(Error::ClockWrapsTooSoon),
+            _ => {}
+        }
+        self.disk.restart(config.write_time_max);
+        Ok(())
+    }
+
+    /// Sleeps until `deadline`, or until the disk or the clock needs a look.
+    pub(crate) fn sleep(&mut self, deadline: Option<Instant>, network: Option<Instant>) {
+        let now = self.clock.now();
+        // Half of the span is left for a sleep that ends late.
+        let reading = now + Duration(self.clock.span().0 / 2);
+        let due = [deadline, network, self.disk.next_deadline(), Some(reading)];
+        let due = ostrakon_core::platform::time::earliest(&due);
+        self.board.sleep(due.unwrap_or(now).since(now));
+    }
+
+    pub(crate) fn lead_or_step_down(&mut self, leadership: Leadership) -> Option<Remains> {
+        let remains = self.board.follow(self.clock.now(), leadership);
+        match (leadership, remains) {
+            (Leadership::Lead { ballot, .. }, _) => self.leads = Some(ballot),
+            (Leadership::StepDown { .. }, Some(Remains::Nothing)) => self.leads = None,
+            _ => {}
+        }
+        remains
+    }
+
+    /// Tells a leading board once to step down, because no turn will follow.
+    pub(crate) fn end(&mut self) {
+        if let Some(ballot) = self.leads {
+            let now = self.clock.now();
+            let (by, until) = (now, now);
+            self.lead_or_step_down(Leadership::StepDown { ballot, by, until });
+        }
+    }
+
+    pub(crate) fn fence_victim(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
+        let (victim, own) = (&request.victim, self.board.fence_param());
+        if victim.fence_param != own || is_empty(&own) {
+            return self.board.fence(self.clock.now(), request);
+        }
+        // The victim is an earlier start of this controller, whose last write may still land. But
+        // if this controller has seen it alive, two controllers have the same parameter.
+        let is_twin = self.heard == Some(victim.ballot.rid);
+        Some(if is_twin {
+            FenceOutcome::Failed
+        } else {
+            FenceOutcome::Done
+        })
+    }
+}
+
+pub(crate) fn is_empty(param: &FenceParam) -> bool {
+    param.0.iter().all(|&byte| byte == 0)
+}

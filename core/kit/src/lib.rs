@@ -1,0 +1,48 @@
+//! Adapters that run ostrakon in firmware. The crate is `no_std`, and allocates nothing.
+//!
+//! A [`Kit`] joins a [`Clock`], a [`Disk`], your [`Board`] and, for a mount, a network. It is the
+//! platform that `ostrakon-core` needs. `docs/firmware/kit.md` is the guide.
+//!
+//! | feature | adds | you give |
+//! |---|---|---|
+//! | none | [`Kit`], for an elector | a [`Board`] |
+//! | `client`, `voter`, `store` | Mounts, with core's features of these names | a network |
+//! | `blocking` | `BlockingDisk` | a driver with `read`, `write` and `flush` |
+//! | `virtio` | `virtio::VirtioDisk` | a transport of `virtio-drivers` |
+//! | `counter` | `CounterClock` | a counter that wraps, and its frequency |
+//! | `tcp`, `ipv6` | `tcp::Tcp` | a `phy::Device` of smoltcp |
+//! | `link` | `link::Link` | a byte stream of `embedded-io` to the other controller |
+
+#![no_std]
+
+#[cfg(feature = "blocking")]
+mod blocking;
+#[cfg(feature = "counter")]
+mod counter;
+mod elector;
+mod error;
+mod kit;
+#[cfg(feature = "link")]
+pub mod link;
+#[cfg(feature = "client")]
+mod mount;
+mod parts;
+#[cfg(feature = "tcp")]
+pub mod tcp;
+#[cfg(feature = "virtio")]
+pub mod virtio;
+
+#[cfg(feature = "blocking")]
+pub use blocking::{BlockingDisk, Driver};
+#[cfg(feature = "counter")]
+pub use counter::CounterClock;
+pub use error::Error;
+pub use kit::Kit;
+#[cfg(feature = "client")]
+pub use mount::Network;
+pub use parts::{Board, Clock, Disk, Order};
+
+/// The guide's examples are compiled with the other documentation tests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/firmware/kit.md")]
+struct Guide;

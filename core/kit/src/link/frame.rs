@@ -1,0 +1,128 @@
+//! The bytes on the line. `docs/firmware/kit.md#the-bytes-on-the-line` describes them.
+
+use heapless::Vec;
+use ostrakon_core::platform::checksum;
+
+/// The most bytes of a connection in one frame. A wrong bit costs a whole frame, so frames are short.
+pub(super) const PAYLOAD_BYTES_MAX: usize = 64;
+const HEAD_BYTES: usize = 9;
+const CHECKSUM_BYTES: usize = 4;
+const PLAIN_BYTES_MAX: usize = HEAD_BYTES + PAYLOAD_BYTES_MAX + CHECKSUM_BYTES;
+/// The longest frame on the line, with a zero at each end.
+pub(super) const WIRE_BYTES_MAX: usize = cobs::max_encoding_length(PLAIN_BYTES_MAX) + 2;
+
+/// The upper half of the first byte. Frames of another version count as damaged.
+const VERSION: u8 = 1;
+
+/// A frame as it is on the line, or a part of one.
+pub(super) type Wire = Vec<u8, WIRE_BYTES_MAX>;
+
+/// The end of a connection that a controller has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    Client = 0,
+    Server = 1,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    /// The client asks for a connection.
+    Open = 0,
+    /// Carries bytes and an acknowledgement. The server's first one accepts the connection.
+    Data = 1,
+    /// The sender does not have this connection.
+    Reset = 2,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Frame<'a> {
+    pub(super) kind: Kind,
+    pub(super) from: Role,
+    /// The number that the client gave the connection.
+    pub(super) number: u32,
+    /// The position of the payload in the sender's stream.
+    pub(super) position: u16,
+    /// The position up to which the sender has received the other stream.
+    pub(super) received: u16,
+    pub(super) payload: &'a [u8],
+}
+
+impl<'a> Frame<'a> {
+    /// The zero at the start ends any noise that came before the frame.
+    pub(super) fn encode(&self) -> Wire {
+        let mut plain = [0; PLAIN_BYTES_MAX];
+        plain[0] = VERSION << 4 | (self.kind as u8) << 1 | self.from as u8;
+        plain[1..5].copy_from_slice(&self.number.to_le_bytes());
+        plain[5..7].copy_from_slice(&self.position.to_le_bytes());
+        plain[7..9].copy_from_slice(&self.received.to_le_bytes());
+        let end = HEAD_BYTES + self.payload.len();
+        plain[HEAD_BYTES..end].copy_from_slice(self.payload);
+        let sum = checksum::compact(&plain[..end]);
+        plain[end..][..CHECKSUM_BYTES].copy_from_slice(&sum.to_le_bytes());
+        let mut wire = Wire::from_array([0; WIRE_BYTES_MAX]);
+        let length = cobs::encode(&plain[..end + CHECKSUM_BYTES], &mut wire[1..]);
+        wire.truncate(length + 2);
+        wire
+    }
+
+    /// Decodes the bytes between two zeros in place. `None` if they are damaged.
+    pub(super) fn decode(wire: &'a mut [u8]) -> Option<Self> {
+        let length = cobs::decode_in_place(wire).ok()?;
+        let (plain, sum) = wire.get(..length)?.split_last_chunk::<CHECKSUM_BYTES>()?;
+        let (head, payload) = plain.split_first_chunk::<HEAD_BYTES>()?;
+        if checksum::compact(plain) != u32::from_le_bytes(*sum) || head[0] >> 4 != VERSION {
+            return None;
+        }
+        let kinds = [Kind::Open, Kind::Data, Kind::Reset];
+        Some(Self {
+            kind: *kinds.get(usize::from(head[0] >> 1 & 7))?,
+            from: [Role::Client, Role::Server][usize::from(head[0] & 1)],
+            number: u32::from_le_bytes([head[1], head[2], head[3], head[4]]),
+            position: u16::from_le_bytes([head[5], head[6]]),
+            received: u16::from_le_bytes([head[7], head[8]]),
+            payload,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FRAME: Frame<'_> = Frame {
+        kind: Kind::Data,
+        from: Role::Server,
+        number: 0x0403_0201,
+        position: 5,
+        received: 0x0706,
+        payload: b"ok",
+    };
+
+    #[test]
+    fn the_bytes_of_version_1_stay() {
+        let mut golden = [0, 7, 19, 1, 2, 3, 4, 5, 9, 6, 7, 111, 107, 136, 187, 134, 97, 0];
+        assert_eq!(FRAME.encode(), golden);
+        assert_eq!(Frame::decode(&mut golden[1..]), Some(FRAME));
+    }
+
+    #[test]
+    fn every_wrong_bit_and_every_lost_byte_is_noticed() {
+        let wire = Frame {
+            payload: &[0xa5; PAYLOAD_BYTES_MAX],
+            ..FRAME
+        }
+        .encode();
+        let inner = Wire::from_slice(&wire[1..wire.len() - 1]).unwrap();
+        assert!(Frame::decode(&mut inner.clone()).is_some());
+        for index in 0..inner.len() {
+            for bit in 0..8 {
+                let mut wrong = inner.clone();
+                wrong[index] ^= 1 << bit;
+                assert_eq!(Frame::decode(&mut wrong), None, "bit {bit} of byte {index}");
+            }
+            let mut short = inner.clone();
+            short.remove(index);
+            assert_eq!(Frame::decode(&mut short), None, "without byte {index}");
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! A network of two controllers from one byte stream, such as a UART.
+//!
+//! The link repeats what the line loses or damages, and closes its connections when the peer
+//! restarts. Each controller can be the client of the other, so the link has two channels. It
+//! ignores addresses, because every connection leads to the peer.
+
+mod channel;
+mod frame;
+
+use embedded_io::{Read, ReadReady, Write, WriteReady};
+use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
+use ostrakon_core::platform::net::NetSink;
+use ostrakon_core::platform::time::earliest;
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
+
+use crate::{Error, Network};
+use channel::{Buffers, Channel, WINDOW_BYTES};
+use frame::{Frame, PAYLOAD_BYTES_MAX, Role, WIRE_BYTES_MAX, Wire};
+
+/// The slowest line. On a slower one, a handshake comes too close to core's time-outs.
+pub const BITS_PER_SECOND_MIN: u32 = 9_600;
+/// A byte on the line, with its start bit and its stop bit.
+const BITS_PER_BYTE: u32 = 10;
+
+/// How long the peer may take to answer a frame, besides the time on the line.
+const ANSWER_TIME: Duration = Duration::from_millis(30);
+/// The bytes that may be on the line before an acknowledgement: a window, and a frame of the peer.
+const ROUND_TRIP_BYTES: usize = (WINDOW_BYTES / PAYLOAD_BYTES_MAX + 1) * WIRE_BYTES_MAX;
+/// A port that takes nothing is asked again after the time of this many bytes.
+const RETRY_BYTES: u64 = 4;
+
+/// The reads of one turn, and the bytes of one read. Noise must not keep the loop from the disk.
+const READS_PER_TURN: usize = 256;
+const READ_BYTES: usize = 32;
+
+/// The memory of a link, about 11 KiB.
+pub struct LinkMemory {
+    buffers: [Buffers; 2],
+    message: [u8; MESSAGE_BYTES_MAX],
+}
+
+impl LinkMemory {
+    /// Unused memory, for a static.
+    pub const EMPTY: Self = Self {
+        buffers: [Buffers::EMPTY; 2],
+        message: [0; MESSAGE_BYTES_MAX],
+    };
+}
+
+/// What a link has counted. Each number wraps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Counters {
+    /// The frames that arrived whole.
+    pub good_frames: u32,
+    /// The frames that had wrong or missing bytes, or another version.
+    pub damaged_frames: u32,
+    /// How often an answer did not come, so that frames were sent again.
+    pub repeats: u32,
+    /// The errors of the port, such as overruns.
+    pub port_errors: u32,
+}
+
+/// A [`Network`] from a byte stream to the other controller. A byte that arrives must end
+/// [`Board::sleep`](crate::Board::sleep).
+pub struct Link<'a, P> {
+    port: P,
+    /// The channel of this controller's client, and that of its server.
+    channels: [Channel<'a>; 2],
+    message: &'a mut [u8],
+    listens: bool,
+    /// The number of the last connection. It starts at random, so that it differs after a restart.
+    number: u32,
+    /// The bytes since the last zero. `None` if they are too many for a frame.
+    incoming: Option<Wire>,
+    /// The part of a frame that the port has not taken yet.
+    outgoing: Wire,
+    /// More bytes may have come in than the last turn took.
+    has_more: bool,
+    /// Whether the server's channel sends next. The channels take turns.
+    servers_turn: bool,
+    byte_time: Duration,
+    counters: Counters,
+}
+
+impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
+    /// Takes a port that you have set up. Its speed decides how soon lost frames are repeated.
+    ///
+    /// # Errors
+    /// If the line is slower than [`BITS_PER_SECOND_MIN`].
+    pub fn new(port: P, bits_per_second: u32, memory: &'a mut LinkMemory) -> Result<Self, Error> {
+        if bits_per_second < BITS_PER_SECOND_MIN {
+            return Err(Error::LineSpeed(bits_per_second));
+        }
+        let byte_time = Duration((BITS_PER_BYTE * 1_000_000).div_ceil(bits_per_second).into());
+        let patience = ANSWER_TIME + byte_time.times(ROUND_TRIP_BYTES as u64);
+        let [client, server] = &mut memory.buffers;
+        Ok(Self {
+            port,
+            channels: [
+                Channel::new(Role::Client, patience, client),
+                Channel::new(Role::Server, patience, server),
+            ],
+            message: &mut memory.message,
+            listens: false,
+            number: 0,
+            incoming: Some(Wire::new()),
+            outgoing: Wire::new(),
+            has_more: false,
+            servers_turn: false,
+            byte_time,
+            counters: Counters::default(),
+        })
+    }
+
+    /// The counters. Many damaged frames and no good ones mean that the two speeds differ.
+    pub const fn counters(&self) -> Counters {
+        let [client, server] = &self.channels;
+        Counters {
+            repeats: client.repeats.wrapping_add(server.repeats),
+            ..self.counters
+        }
+    }
+
+    fn find(&mut self, conn: ConnId) -> Option<&mut Channel<'a>> {
+        self.channels.iter_mut().find(|channel| channel.bears(conn))
+    }
+
+    fn take_byte(&mut self, now: Instant, byte: u8, sink: &mut impl NetSink) {
+        if byte != 0 {
+            self.incoming.take_if(|wire| wire.push(byte).is_err());
+            return;
+        }
+        let mut wire = self.incoming.replace(Wire::new());
+        if wire.as_ref().is_some_and(|wire| wire.is_empty()) {
+            return;
+        }
+        let Some(frame) = wire.as_mut().and_then(|wire| Frame::decode(wire)) else {
+            return count(&mut self.counters.damaged_frames);
+        };
+        count(&mut self.counters.good_frames);
+        let to = match frame.from {
+            Role::Client => Role::Server,
+            Role::Server => Role::Client,
+        };
+        self.channels[to as usize].take(now, &frame, self.listens, sink);
+    }
+
+    /// Reads without waiting. Returns `None` if the port has nothing.
+    fn read(&mut self, bytes: &mut [u8]) -> Option<usize> {
+        let ready = self.port.read_ready();
+        match ready.and_then(|ready| if ready { self.port.read(bytes) } else { Ok(0) }) {
+            Ok(0) => None,
+            Ok(length) => Some(length),
+            Err(_) => {
+                count(&mut self.counters.port_errors);
+                Some(0)
+            }
+        }
+    }
+
+    /// Writes without waiting. Returns whether the port took anything.
+    fn write(&mut self) -> bool {
+        let ready = self.port.write_ready();
+        let written = ready.and_then(|ready| {
+            if ready {
+                self.port.write(&self.outgoing)
+            } else {
+                Ok(0)
+            }
+        });
+        let length = written.unwrap_or_else(|_| {
+            count(&mut self.counters.port_errors);
+            0
+        });
+        self.outgoing.drain(..length.min(self.outgoing.len()));
+        length > 0
+    }
+
+    fn next_frame(&mut self, now: Instant) -> Option<Wire> {
+        (0..self.channels.len()).find_map(|_| {
+            self.servers_turn = !self.servers_turn;
+            self.channels[usize::from(self.servers_turn)].next_frame(now)
+        })
+    }
+}
+
+const fn count(counter: &mut u32) {
+    *counter = counter.wrapping_add(1);
+}
+
+impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
+    fn restart(&mut self, seed: u64) {
+        (self.listens, self.number) = (false, seed as u32);
+        self.channels.iter_mut().for_each(Channel::abort);
+    }
+
+    fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
+        match request {
+            NetRequest::Listen(_) => self.listens = true,
+            NetRequest::Unlisten => {
+                self.listens = false;
+                self.channels[Role::Server as usize].turn_away();
+            }
+            NetRequest::Connect(conn, _) => {
+                // A server that never had a connection remembers the number 0.
+                self.number = self.number.wrapping_add(1).max(1);
+                self.channels[Role::Client as usize].connect(conn, self.number);
+            }
+            NetRequest::Close(conn) => self.find(conn).map_or((), Channel::close),
+        }
+        Ok(())
+    }
+
+    fn message_buffer(&mut self) -> &mut [u8] {
+        self.message
+    }
+
+    fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
+        let channel = self.channels.iter_mut().find(|channel| channel.bears(conn));
+        let message = self.message.get(..length).ok_or(Closed)?;
+        channel.map_or(Ok(()), |channel| channel.queue(message))
+    }
+
+    fn has_room(&mut self, conn: ConnId) -> bool {
+        self.find(conn).is_some_and(|channel| !channel.is_backed_up())
+    }
+
+    fn flush(&mut self, now: Instant) -> Option<Instant> {
+        let more = self.has_more.then_some(now);
+        // This ends, because each channel has at most a window to send.
+        loop {
+            if self.outgoing.is_empty() {
+                let Some(wire) = self.next_frame(now) else { break };
+                self.outgoing = wire;
+            }
+            if !self.write() {
+                return more.or(Some(now + self.byte_time.times(RETRY_BYTES)));
+            }
+        }
+        let [client, server] = &self.channels;
+        earliest(&[more, client.next_deadline(now), server.next_deadline(now)])
+    }
+
+    fn receive(&mut self, now: Instant, sink: &mut impl NetSink) {
+        let mut bytes = [0; READ_BYTES];
+        self.has_more = (0..READS_PER_TURN).all(|_| {
+            let Some(length) = self.read(&mut bytes) else {
+                return false;
+            };
+            bytes
+                .iter()
+                .take(length)
+                .for_each(|&byte| self.take_byte(now, byte, sink));
+            true
+        });
+        for channel in &mut self.channels {
+            channel.offer(now, sink);
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The kit as the platform of a mount.
+
+use core::mem::MaybeUninit;
+use core::net::SocketAddr;
+
+use ostrakon_core::platform::net::NetSink;
+use ostrakon_core::{
+    Closed, Config, ConnId, DiskRequest, Event, FenceOutcome, FenceRequest, Instant, Leadership, Memory,
+    Mount, NetRequest, Platform, Remains, SEED_BYTES, Service, Unmounted, VoterConfig,
+};
+
+use crate::kit::Random;
+use crate::{Board, Clock, Disk, Error, Kit, Order};
+
+/// The connections of a mount, with the guarantees of `docs/firmware/porting.md#network`. No method
+/// may wait. Implement this trait if you have a TCP stack other than smoltcp.
+pub trait Network {
+    /// A new mount begins. Drops all connections, and stops listening. `seed` is random.
+    fn restart(&mut self, seed: u64);
+
+    /// Listens, begins to connect, or closes.
+    ///
+    /// # Errors
+    /// If it cannot listen or connect.
+    fn request(&mut self, request: NetRequest) -> Result<(), Closed>;
+
+    /// The buffer of the next message, with room for
+    /// [`MESSAGE_BYTES_MAX`](ostrakon_core::bounds::MESSAGE_BYTES_MAX) bytes.
+    fn message_buffer(&mut self) -> &mut [u8];
+
+    /// Queues the first `length` bytes of the message buffer.
+    ///
+    /// # Errors
+    /// If the connection is gone. Its end is then not reported again.
+    fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed>;
+
+    /// Whether at most one message's worth of output waits on this connection.
+    fn has_room(&mut self, conn: ConnId) -> bool;
+
+    /// Sends what is queued. Returns when [`receive`](Self::receive) is due if no interrupt comes.
+    fn flush(&mut self, now: Instant) -> Option<Instant>;
+
+    /// Passes a bounded amount of input to `sink`.
+    fn receive(&mut self, now: Instant, sink: &mut impl NetSink);
+
+    /// Whether the network will not work again.
+    fn is_lost(&self, _clock: &impl Clock) -> bool {
+        false
+    }
+}
+
+impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
+    /// Builds a mount with a new rid in `place`. With a `server_addr` it is a voter that can fence,
+    /// and otherwise a plain client. `adjust` may change the configuration, and returns the service.
+    ///
+    /// # Errors
+    /// If the configuration does not fit the parts, or if the board gives no random bytes or has
+    /// not stepped down.
+    pub fn start_mount<'a, M: Memory + Default, S: Service>(
+        &mut self,
+        place: &'a mut MaybeUninit<Mount<M, S>>,
+        server_addr: Option<SocketAddr>,
+        adjust: impl FnOnce(&mut Config) -> S,
+    ) -> Result<&'a mut Mount<M, S>, Error> {
+        let mut random = Random::default();
+        let mut config = Config::client(self.draw(&mut random)?);
+        config.voter = server_addr.map(|addr| VoterConfig::fencing(addr, self.board.fence_param()));
+        self.fit(&mut config);
+        let service = adjust(&mut config);
+        if cfg!(not(feature = "voter")) && config.voter.is_some() {
+            return Err(Error::VoterFeature);
+        }
+        self.begin(&config)?;
+        // The network shows its seed to peers, so it gets the rid, which is no secret.
+        self.network.restart(u64::from_le_bytes(random[0]));
+        let mut seed = [0; SEED_BYTES];
+        seed.copy_from_slice(random[1..].as_flattened());
+        Ok(Mount::new_in(place, self.clock.now(), config, seed, service))
+    }
+
+    /// Drives the mount until it has ended. After [`Unmounted::Evicted`] or
+    /// [`Unmounted::Superseded`], start another one.
+    ///
+    /// # Errors
+    /// If the disk or the network is lost. Reset the machine then.
+    pub fn run_mount<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) -> Result<Unmounted, Error> {
+        loop {
+            if let Some(outcome) = self.turn_mount(mount) {
+                return outcome;
+            }
+            let deadline = mount.next_deadline();
+            Platform::wait(self, mount, deadline);
+        }
+    }
+
+    /// One turn, for a loop of your own that also calls [`Platform::wait`]. Returns what
+    /// [`run_mount`](Self::run_mount) returns, once the mount has ended. A board that still leads
+    /// then is told once to step down.
+    pub fn turn_mount<M: Memory, S: Service>(
+        &mut self,
+        mount: &mut Mount<M, S>,
+    ) -> Option<Result<Unmounted, Error>> {
+        let outcome = match mount.turn(self) {
+            Some(how) => Ok(how),
+            None if self.disk.is_lost(&self.clock) => Err(Error::DiskLost),
+            None if self.network.is_lost(&self.clock) => Err(Error::NetworkLost),
+            None => return None,
+        };
+        self.end();
+        self.network.flush(self.clock.now());
+        Some(outcome)
+    }
+}
+
+impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
+    fn now(&self) -> Instant {
+        self.clock.now()
+    }
+
+    fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
+        let network = self.network.flush(self.clock.now());
+        self.sleep(deadline, network);
+        let clock = &self.clock;
+        // The disk goes first. It may block, and the other input must be fresh in the next turn.
+        self.disk
+            .complete(clock, |id, outcome| mount.handle_disk(clock.now(), id, outcome));
+        loop {
+            let now = clock.now();
+            match self.board.next_order(now) {
+                Some(Order::Fenced(victim, outcome)) => mount.handle_fence(now, victim, outcome),
+                Some(Order::Unmount) => mount.unmount(now),
+                Some(Order::Force) => mount.force(),
+                None => return self.network.receive(now, mount),
+            }
+        }
+    }
+
+    fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
+        self.lead_or_step_down(leadership)
+    }
+
+    fn guard(&mut self, until: Option<Instant>) {
+        self.board.guard(self.clock.now(), until);
+    }
+
+    fn tell(&mut self, event: Event) {
+        // Only the server of another mount has an address.
+        if let Event::Connected {
+            server,
+            addr: Some(_),
+        } = &event
+        {
+            self.heard = Some(server.rid);
+        }
+        self.board.tell(&event);
+    }
+
+    fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
+        self.network.request(request)
+    }
+
+    fn message_buffer(&mut self) -> &mut [u8] {
+        self.network.message_buffer()
+    }
+
+    fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
+        self.network.send(conn, length)
+    }
+
+    #[cfg(feature = "store")]
+    fn has_room(&mut self, conn: ConnId) -> bool {
+        self.network.has_room(conn)
+    }
+
+    fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
+        self.fence_victim(request)
+    }
+
+    fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+        self.disk.buffer()
+    }
+
+    fn disk(&mut self, request: DiskRequest) {
+        self.disk.submit(self.clock.now(), request);
+    }
+}

@@ -1,0 +1,64 @@
+//! An Ethernet interface with a fixed IPv4 address.
+
+use core::net::Ipv4Addr;
+
+use ostrakon_core::Instant;
+use smoltcp::iface::{Config, Interface};
+use smoltcp::phy::{Device, Medium};
+use smoltcp::wire::{EthernetAddress, IpAddress, IpCidr};
+
+use crate::Error;
+
+/// The addresses of an Ethernet interface.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Ethernet {
+    /// The address of the card.
+    pub mac: [u8; 6],
+    /// The address of this controller.
+    pub ip: Ipv4Addr,
+    /// The length of the network prefix.
+    pub prefix: u8,
+    /// The gateway to other networks.
+    pub gateway: Option<Ipv4Addr>,
+}
+
+impl Ethernet {
+    /// These addresses.
+    pub const fn new(mac: [u8; 6], ip: Ipv4Addr, prefix: u8, gateway: Option<Ipv4Addr>) -> Self {
+        Self {
+            mac,
+            ip,
+            prefix,
+            gateway,
+        }
+    }
+
+    /// Makes the interface for [`Tcp::new`](super::Tcp::new). `seed` must be random.
+    ///
+    /// # Errors
+    /// If the device is not for Ethernet, if an address is not unicast, or if the prefix exceeds 32.
+    /// smoltcp would panic then.
+    pub fn interface(&self, device: &mut impl Device, now: Instant, seed: u64) -> Result<Interface, Error> {
+        let mac = EthernetAddress(self.mac);
+        let is_unicast = |ip: Ipv4Addr| IpAddress::Ipv4(ip).is_unicast();
+        let is_valid = device.capabilities().medium == Medium::Ethernet
+            && mac.is_unicast()
+            && is_unicast(self.ip)
+            && self.gateway.is_none_or(is_unicast)
+            && u32::from(self.prefix) <= Ipv4Addr::BITS;
+        if !is_valid {
+            return Err(Error::Address);
+        }
+        let mut config = Config::new(mac.into());
+        config.random_seed = seed;
+        let mut interface = Interface::new(config, device, super::time(now));
+        let mut fits = true;
+        interface
+            .update_ip_addrs(|addrs| fits = addrs.push(IpCidr::new(self.ip.into(), self.prefix)).is_ok());
+        if let Some(gateway) = self.gateway {
+            fits &= interface.routes_mut().add_default_ipv4_route(gateway).is_ok();
+        }
+        fits.then_some(interface).ok_or(Error::Address)
+    }
+}

@@ -1,0 +1,136 @@
+//! Lends buffers to the virtio driver, and takes them back.
+
+#![allow(unsafe_code, reason = "the driver's calls that do not block are unsafe")]
+
+use core::mem::MaybeUninit;
+
+use heapless::Vec;
+use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES, TRANSFER_BLOCKS_MAX};
+use virtio_drivers::Hal;
+use virtio_drivers::device::blk::{BlkReq, BlkResp, VirtIOBlk};
+use virtio_drivers::transport::{DeviceType, Transport};
+
+use super::requests::{Device, Transfer};
+use super::{Plain, REQUESTS_MAX};
+use crate::Error;
+
+const SECTORS_IN_BLOCK: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
+
+/// The memory of one request of up to `BLOCKS` blocks. The device reads and writes it.
+#[repr(C, align(512))]
+pub struct RequestMemory<const BLOCKS: usize> {
+    blocks: [[u8; BLOCK_BYTES]; BLOCKS],
+    // Uninitialized, so that a static takes no room in the program's file.
+    head: MaybeUninit<(BlkReq, BlkResp)>,
+}
+
+impl<const BLOCKS: usize> RequestMemory<BLOCKS> {
+    /// Unused memory, for a static.
+    pub const EMPTY: Self = Self {
+        blocks: [[0; BLOCK_BYTES]; BLOCKS],
+        head: MaybeUninit::uninit(),
+    };
+}
+
+struct Slot {
+    buffer: &'static mut [u8],
+    head: &'static mut (BlkReq, BlkResp),
+    /// The driver's token, while the device has this slot.
+    lent: Option<(u16, Transfer)>,
+}
+
+pub(super) struct Virtio<H: Hal, T: Transport> {
+    driver: VirtIOBlk<H, Plain<T>>,
+    slots: Vec<Slot, REQUESTS_MAX>,
+    transfer_blocks: u32,
+}
+
+impl<H: Hal, T: Transport> Virtio<H, T> {
+    pub(super) fn start<const BLOCKS: usize>(
+        transport: Plain<T>,
+        memory: &'static mut [RequestMemory<BLOCKS>],
+    ) -> Result<Self, Error> {
+        if BLOCKS == 0 || memory.is_empty() {
+            return Err(Error::Buffer);
+        }
+        if transport.device_type() != DeviceType::Block {
+            return Err(Error::NoDisk);
+        }
+        let mut driver = VirtIOBlk::new(transport).map_err(|_| Error::NoDisk)?;
+        if driver.readonly() {
+            return Err(Error::ReadOnlyDisk);
+        }
+        driver.enable_interrupts();
+        let slots = memory.iter_mut().take(REQUESTS_MAX).map(|memory| Slot {
+            buffer: memory.blocks.as_flattened_mut(),
+            head: memory.head.write(Default::default()),
+            lent: None,
+        });
+        Ok(Self {
+            driver,
+            slots: slots.collect(),
+            transfer_blocks: BLOCKS.min(TRANSFER_BLOCKS_MAX as usize) as u32,
+        })
+    }
+}
+
+impl<H: Hal, T: Transport> Device for Virtio<H, T> {
+    fn blocks(&self) -> u64 {
+        self.driver.capacity() / SECTORS_IN_BLOCK
+    }
+
+    fn slots(&self) -> usize {
+        self.slots.len()
+    }
+
+    fn transfer_blocks(&self) -> u32 {
+        self.transfer_blocks
+    }
+
+    fn buffer(&mut self, slot: usize) -> &mut [u8] {
+        let slot = &mut self.slots[slot];
+        assert!(slot.lent.is_none(), "the device has returned the buffer");
+        slot.buffer
+    }
+
+    fn begin(&mut self, slot: usize, transfer: Transfer) -> bool {
+        let Ok(sector) = usize::try_from(transfer.first * SECTORS_IN_BLOCK) else {
+            return false;
+        };
+        let slot = &mut self.slots[slot];
+        assert!(slot.lent.is_none(), "the device has returned the buffer");
+        let ((header, response), bytes) = (&mut *slot.head, &mut slot.buffer[..transfer.bytes]);
+        let token = if transfer.is_read {
+            // SAFETY: the memory is static, and `lent` keeps everybody from it until `next_ended`.
+            unsafe { self.driver.read_blocks_nb(sector, header, bytes, response) }
+        } else {
+            // SAFETY: as for reading.
+            unsafe { self.driver.write_blocks_nb(sector, header, bytes, response) }
+        };
+        slot.lent = token.ok().map(|token| (token, transfer));
+        slot.lent.is_some()
+    }
+
+    fn next_ended(&mut self) -> Option<(usize, bool)> {
+        // Acknowledged first, so that a request that ends later interrupts again.
+        self.driver.ack_interrupt();
+        let token = self.driver.peek_used()?;
+        // An unknown token blocks the queue. The requests then time out, and the disk is lost.
+        let holds = |slot: &Slot| slot.lent.is_some_and(|(lent, _)| lent == token);
+        let index = self.slots.iter().position(holds)?;
+        let slot = &mut self.slots[index];
+        let (_, transfer) = slot.lent.take()?;
+        let ((header, response), bytes) = (&mut *slot.head, &mut slot.buffer[..transfer.bytes]);
+        let ended = if transfer.is_read {
+            // SAFETY: the same header, bytes and response that this token was given for.
+            unsafe { self.driver.complete_read_blocks(token, header, bytes, response) }
+        } else {
+            // SAFETY: as for reading.
+            unsafe { self.driver.complete_write_blocks(token, header, bytes, response) }
+        };
+        if let Err(error) = ended {
+            log::warn!("disk: a request for block {} failed: {error}", transfer.first);
+        }
+        Some((index, ended.is_ok()))
+    }
+}

@@ -1,0 +1,72 @@
+//! A disk from a virtio-blk device of `virtio-drivers`.
+
+mod device;
+mod plain;
+mod requests;
+#[cfg(test)]
+mod tests;
+
+use ostrakon_core::{DiskOutcome, DiskRequest, Duration, Instant, IoId};
+use virtio_drivers::Hal;
+use virtio_drivers::transport::Transport;
+
+use crate::{Clock, Disk, Error};
+pub use device::RequestMemory;
+use device::Virtio;
+pub use plain::Plain;
+use requests::Requests;
+
+/// The most requests under way. The driver's queue has 16 descriptors, and a request takes three.
+pub const REQUESTS_MAX: usize = 5;
+
+/// A [`Disk`] from a virtio-blk device. It never blocks, and the device's interrupt must end
+/// [`Board::sleep`](crate::Board::sleep).
+pub struct VirtioDisk<H: Hal, T: Transport>(Requests<Virtio<H, T>>);
+
+impl<H: Hal, T: Transport> VirtioDisk<H, T> {
+    /// Starts the device. Each element of `memory` allows one request, up to [`REQUESTS_MAX`].
+    ///
+    /// # Errors
+    /// If the device is no disk, does not start or refuses writes, or if `memory` holds no block.
+    pub fn new<const BLOCKS: usize>(
+        transport: Plain<T>,
+        memory: &'static mut [RequestMemory<BLOCKS>],
+    ) -> Result<Self, Error> {
+        Virtio::start(transport, memory).map(|device| Self(Requests::new(device)))
+    }
+
+    /// The size of the disk, in blocks of 4096 bytes.
+    pub fn blocks(&self) -> u64 {
+        self.0.blocks()
+    }
+}
+
+impl<H: Hal, T: Transport> Disk for VirtioDisk<H, T> {
+    fn transfer_blocks(&self) -> u32 {
+        self.0.transfer_blocks()
+    }
+
+    fn restart(&mut self, write_time_max: Duration) {
+        self.0.restart(write_time_max);
+    }
+
+    fn buffer(&mut self) -> Option<&mut [u8]> {
+        self.0.buffer()
+    }
+
+    fn submit(&mut self, now: Instant, request: DiskRequest) {
+        self.0.submit(now, request);
+    }
+
+    fn complete(&mut self, clock: &impl Clock, answer: impl FnMut(IoId, DiskOutcome<'_>)) {
+        self.0.complete(clock.now(), answer);
+    }
+
+    fn next_deadline(&self) -> Option<Instant> {
+        self.0.next_deadline()
+    }
+
+    fn is_lost(&self, clock: &impl Clock) -> bool {
+        self.0.is_lost(clock.now())
+    }
+}

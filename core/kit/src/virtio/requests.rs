@@ -1,0 +1,180 @@
+//! Core's requests on a device with a queue: time limits, bad blocks, and a disk that is lost.
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
+
+use super::REQUESTS_MAX;
+
+/// A virtio disk has one error for a bad block and for a disk that is gone. The disk counts as
+/// present for this long after a successful read. This is much less than any W, so a disk that is
+/// gone never makes a block count as empty.
+const PRESENT_TIME: Duration = Duration::from_millis(100);
+
+/// A read or a write that lies within the device and within a buffer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Transfer {
+    pub(super) is_read: bool,
+    pub(super) first: u64,
+    pub(super) bytes: usize,
+}
+
+/// A device with one buffer in each slot. Its writes are durable when they end.
+pub(super) trait Device {
+    fn blocks(&self) -> u64;
+    fn slots(&self) -> usize;
+    fn transfer_blocks(&self) -> u32;
+    /// The buffer of a slot that the device does not have.
+    fn buffer(&mut self, slot: usize) -> &mut [u8];
+    /// Returns whether the device took the request.
+    fn begin(&mut self, slot: usize, transfer: Transfer) -> bool;
+    /// A slot whose request has ended, and whether it succeeded.
+    fn next_ended(&mut self) -> Option<(usize, bool)>;
+}
+
+#[derive(Clone, Copy)]
+enum Slot {
+    Free,
+    /// The device has nothing to do, or did not take the request.
+    Answered(IoId, Result<(), DiskError>),
+    /// The device has the buffer. Without an id, nobody waits for the answer any more.
+    Lent(Option<IoId>, Transfer, Instant),
+}
+
+pub(super) struct Requests<D> {
+    slots: [Slot; REQUESTS_MAX],
+    /// How long a disk may stay silent after a limit, or fail all requests.
+    patience: Duration,
+    /// The first and the last failure since the last success.
+    failing: Option<(Instant, Instant)>,
+    read_at: Option<Instant>,
+    pub(super) device: D,
+}
+
+impl<D: Device> Requests<D> {
+    pub(super) const fn new(device: D) -> Self {
+        Self {
+            slots: [Slot::Free; REQUESTS_MAX],
+            patience: Duration(u64::MAX),
+            failing: None,
+            read_at: None,
+            device,
+        }
+    }
+
+    pub(super) fn blocks(&self) -> u64 {
+        self.device.blocks()
+    }
+
+    pub(super) fn transfer_blocks(&self) -> u32 {
+        self.device.transfer_blocks()
+    }
+
+    pub(super) fn restart(&mut self, write_time_max: Duration) {
+        (self.patience, self.failing) = (write_time_max, None);
+        for slot in &mut self.slots {
+            match slot {
+                Slot::Lent(id, ..) => *id = None,
+                Slot::Free | Slot::Answered(..) => *slot = Slot::Free,
+            }
+        }
+    }
+
+    /// The slot of the next request. There is none while the device has a write that nobody waits
+    /// for. A clean stop must not overtake that write, because nobody fences after a clean stop.
+    fn free(&self) -> Option<usize> {
+        let slots = &self.slots[..self.device.slots()];
+        let hangs = |slot: &Slot| matches!(slot, Slot::Lent(None, transfer, _) if !transfer.is_read);
+        let free = slots.iter().position(|slot| matches!(slot, Slot::Free));
+        free.filter(|_| !slots.iter().any(hangs))
+    }
+
+    pub(super) fn buffer(&mut self) -> Option<&mut [u8]> {
+        self.free().map(|slot| self.device.buffer(slot))
+    }
+
+    pub(super) fn submit(&mut self, now: Instant, request: DiskRequest) {
+        let Some(slot) = self.free() else {
+            return log::warn!("disk: a request came without a buffer, and is dropped");
+        };
+        let id = request.id();
+        self.slots[slot] = match request {
+            DiskRequest::Flush { .. } => Slot::Answered(id, Ok(())),
+            DiskRequest::Read {
+                first, count, limit, ..
+            }
+            | DiskRequest::Write {
+                first, count, limit, ..
+            } => {
+                let fits = (1..=self.transfer_blocks()).contains(&count)
+                    && first.0.saturating_add(u64::from(count)) <= self.blocks();
+                let transfer = Transfer {
+                    is_read: matches!(request, DiskRequest::Read { .. }),
+                    first: first.0,
+                    bytes: (count as usize).saturating_mul(BLOCK_BYTES),
+                };
+                if fits && self.device.begin(slot, transfer) {
+                    Slot::Lent(Some(id), transfer, now + limit)
+                } else {
+                    Slot::Answered(id, Err(DiskError::Failed))
+                }
+            }
+        };
+    }
+
+    /// Reports all completions, and then all time-outs.
+    pub(super) fn complete(&mut self, now: Instant, mut answer: impl FnMut(IoId, DiskOutcome<'_>)) {
+        while let Some((slot, succeeded)) = self.device.next_ended() {
+            let since = self.failing.map_or(now, |(since, _)| since);
+            self.failing = (!succeeded).then_some((since, now));
+            if let Slot::Lent(Some(id), transfer, _) = core::mem::replace(&mut self.slots[slot], Slot::Free) {
+                answer(id, self.outcome(now, slot, transfer, succeeded));
+            }
+        }
+        for slot in &mut self.slots {
+            match *slot {
+                Slot::Answered(id, result) => {
+                    *slot = Slot::Free;
+                    answer(
+                        id,
+                        result.map_or_else(DiskOutcome::Failed, |()| DiskOutcome::Done),
+                    );
+                }
+                Slot::Lent(Some(id), transfer, deadline) if now >= deadline => {
+                    log::warn!("disk: no answer in time for block {}", transfer.first);
+                    *slot = Slot::Lent(None, transfer, deadline);
+                    answer(id, DiskOutcome::Failed(DiskError::TimedOut));
+                }
+                Slot::Free | Slot::Lent(..) => {}
+            }
+        }
+    }
+
+    fn outcome(&mut self, now: Instant, slot: usize, transfer: Transfer, succeeded: bool) -> DiskOutcome<'_> {
+        let is_present = self.read_at.is_some_and(|at| now.since(at) < PRESENT_TIME);
+        match (succeeded, transfer.is_read) {
+            (true, true) => {
+                self.read_at = Some(now);
+                DiskOutcome::Read(&self.device.buffer(slot)[..transfer.bytes])
+            }
+            (true, false) => DiskOutcome::Done,
+            (false, true) if is_present => DiskOutcome::Failed(DiskError::Medium),
+            (false, _) => DiskOutcome::Failed(DiskError::Failed),
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let due = |slot: &Slot| match *slot {
+            Slot::Free => None,
+            Slot::Answered(..) => Some(Instant(0)),
+            Slot::Lent(Some(_), _, deadline) => Some(deadline),
+            Slot::Lent(None, _, deadline) => Some(deadline + self.patience),
+        };
+        self.slots.iter().filter_map(due).min()
+    }
+
+    pub(super) fn is_lost(&self, now: Instant) -> bool {
+        let is_silent = |slot: &Slot| matches!(*slot, Slot::Lent(None, _, due) if now >= due + self.patience);
+        let only_fails = |(since, last): (Instant, Instant)| last.since(since) >= self.patience;
+        self.slots.iter().any(is_silent) || self.failing.is_some_and(only_fails)
+    }
+}

@@ -1,0 +1,111 @@
+//! The disk from a blocking driver.
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::platform::conformance::{Conformance, Side};
+use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, IoId};
+use ostrakon_kit::{BlockingDisk, Clock, Disk, Error};
+
+use crate::hardware::{Call, DISK_BLOCKS, Medium, Time};
+
+const LIMIT: Duration = Duration::from_secs(1);
+
+fn write(first: u64, count: u32, durable: bool) -> DiskRequest {
+    DiskRequest::Write {
+        id: IoId(1),
+        first: BlockNo(first),
+        count,
+        durable,
+        limit: LIMIT,
+    }
+}
+
+/// Carries out a request after a delay. Returns its error, and the calls of the driver.
+fn outcome(medium: &Medium, request: DiskRequest, delay: Duration) -> (Option<DiskError>, Vec<Call>) {
+    let (mut disk, mut errors) = (medium.disk(2), Vec::new());
+    disk.submit(medium.time.now(), request);
+    assert!(disk.buffer().is_none() && disk.next_deadline() <= Some(medium.time.now()));
+    medium.time.pass(delay);
+    disk.complete(&medium.time, |_, outcome| {
+        errors.push(if let DiskOutcome::Failed(error) = outcome {
+            Some(error)
+        } else {
+            None
+        });
+    });
+    assert_eq!((errors.len(), disk.next_deadline()), (1, None));
+    (errors[0], medium.calls.take())
+}
+
+#[test]
+fn both_sizes_of_sectors_pass_the_conformance_test() {
+    for sector_bytes in [512, 4096] {
+        let medium = Medium::new(&Time::default(), sector_bytes);
+        let (time, mut sides) = (&medium.time, [medium.disk(4), medium.disk(4)]);
+        let mut test = Conformance::new(BlockNo(DISK_BLOCKS - 4), 4, LIMIT, 7);
+        let mut bytes = [0; 4 * BLOCK_BYTES];
+        while let Some((side, request)) = test.poll_disk(time.now(), &mut bytes) {
+            let disk = &mut sides[usize::from(side == Side::There)];
+            disk.buffer().unwrap().copy_from_slice(&bytes);
+            disk.submit(time.now(), request);
+            disk.complete(time, |id, outcome| test.handle_disk(time.now(), id, outcome));
+        }
+        assert_eq!(test.result(), Some(Ok(())));
+    }
+}
+
+#[test]
+fn a_durable_write_succeeds_only_with_its_flush() {
+    let mut medium = Medium::new(&Time::default(), 512);
+    let at_once = |medium: &Medium, request| outcome(medium, request, Duration::ZERO);
+    assert_eq!(
+        at_once(&medium, write(3, 1, true)),
+        (None, vec![Call::Write(24), Call::Flush])
+    );
+    assert_eq!(
+        at_once(&medium, write(3, 1, false)),
+        (None, vec![Call::Write(24)])
+    );
+    let flush = DiskRequest::Flush {
+        id: IoId(1),
+        limit: LIMIT,
+    };
+    assert_eq!(at_once(&medium, flush), (None, vec![Call::Flush]));
+    medium.flush_error = Some(DiskError::Medium);
+    assert_eq!(at_once(&medium, write(3, 1, true)).0, Some(DiskError::Medium));
+}
+
+#[test]
+fn a_write_never_begins_after_its_limit_and_a_late_one_has_timed_out() {
+    let mut medium = Medium::new(&Time::default(), 4096);
+    let late = Some(DiskError::TimedOut);
+    assert_eq!(outcome(&medium, write(3, 1, true), LIMIT), (late, vec![]));
+    medium.takes = LIMIT;
+    assert_eq!(
+        outcome(&medium, write(3, 1, false), Duration::ZERO),
+        (late, vec![Call::Write(3)])
+    );
+}
+
+#[test]
+fn a_request_beyond_the_disk_or_the_buffer_never_reaches_the_driver() {
+    let medium = Medium::new(&Time::default(), 512);
+    for (first, count) in [
+        (DISK_BLOCKS - 1, 2),
+        (u64::MAX, 1),
+        (1 << 61, 1),
+        (0, 3),
+        (0, 65_537),
+    ] {
+        let found = outcome(&medium, write(first, count, true), Duration::ZERO);
+        assert_eq!(found, (Some(DiskError::Failed), vec![]), "{count} from {first}");
+    }
+}
+
+#[test]
+fn other_sectors_and_a_short_buffer_are_refused() {
+    let error = |sector_bytes, bytes| {
+        BlockingDisk::new(Medium::new(&Time::default(), sector_bytes), &mut vec![0; bytes]).err()
+    };
+    assert_eq!(error(520, 4096), Some(Error::SectorBytes(520)));
+    assert_eq!(error(512, 4095), Some(Error::Buffer));
+}

@@ -1,0 +1,127 @@
+//! A serial line that damages, loses, invents and delays bytes, as its seed decides.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use embedded_io::{ErrorKind, ErrorType, Read, ReadReady, Write, WriteReady};
+use ostrakon_core::{Duration, Instant};
+use ostrakon_kit::link::{Link, LinkMemory};
+use ostrakon_kit::{Clock, Network};
+use rand_core::{Rng, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+
+use crate::hardware::Time;
+
+/// The bytes that a port takes before it has sent them.
+const QUEUE_BYTES: u64 = 16;
+const DELAY_MAX: Duration = Duration::from_millis(200);
+
+/// One direction.
+pub(crate) struct Wire {
+    /// Each byte with its arrival. `None` is an error of the port.
+    pub(crate) bytes: VecDeque<(Instant, Option<u8>)>,
+    /// One byte in so many meets a fault.
+    pub(crate) noise: Option<u32>,
+    busy_until: Instant,
+    random: Xoshiro256PlusPlus,
+}
+
+#[derive(Clone)]
+pub(crate) struct Port {
+    pub(crate) incoming: Rc<RefCell<Wire>>,
+    pub(crate) outgoing: Rc<RefCell<Wire>>,
+    bits_per_second: u32,
+    time: Time,
+}
+
+/// The two ends of a line.
+pub(crate) fn line(time: &Time, bits_per_second: u32, noise: Option<u32>, seed: u64) -> [Port; 2] {
+    let wires = [0, 1].map(|end| {
+        Rc::new(RefCell::new(Wire {
+            bytes: VecDeque::new(),
+            noise,
+            busy_until: Instant(0),
+            random: Xoshiro256PlusPlus::seed_from_u64(2 * seed + end),
+        }))
+    });
+    [0, 1].map(|end| Port {
+        incoming: wires[end].clone(),
+        outgoing: wires[1 - end].clone(),
+        bits_per_second,
+        time: time.clone(),
+    })
+}
+
+impl Port {
+    /// The link of a controller that has just been switched on.
+    pub(crate) fn link(&self, seed: u64) -> Link<'static, Self> {
+        self.incoming.borrow_mut().bytes.clear();
+        let memory = Box::leak(Box::new(LinkMemory::EMPTY));
+        let mut link = Link::new(self.clone(), self.bits_per_second, memory).unwrap();
+        link.restart(seed);
+        link
+    }
+
+    /// When the next byte arrives.
+    pub(crate) fn arrival(&self) -> Option<Instant> {
+        self.incoming.borrow().bytes.front().map(|&(at, _)| at)
+    }
+
+    fn byte_time(&self) -> Duration {
+        Duration(10_000_000 / u64::from(self.bits_per_second))
+    }
+}
+
+impl ErrorType for Port {
+    type Error = ErrorKind;
+}
+
+impl ReadReady for Port {
+    fn read_ready(&mut self) -> Result<bool, ErrorKind> {
+        Ok(self.arrival().is_some_and(|at| at <= self.time.now()))
+    }
+}
+
+impl Read for Port {
+    fn read(&mut self, bytes: &mut [u8]) -> Result<usize, ErrorKind> {
+        assert!(self.read_ready()?, "this read would block");
+        let (_, byte) = self.incoming.borrow_mut().bytes.pop_front().unwrap();
+        bytes[0] = byte.ok_or(ErrorKind::Other)?;
+        Ok(1)
+    }
+}
+
+impl WriteReady for Port {
+    fn write_ready(&mut self) -> Result<bool, ErrorKind> {
+        Ok(self.outgoing.borrow().busy_until < self.time.now() + self.byte_time().times(QUEUE_BYTES))
+    }
+}
+
+impl Write for Port {
+    fn write(&mut self, bytes: &[u8]) -> Result<usize, ErrorKind> {
+        assert!(self.write_ready()?, "this write would block");
+        let wire = &mut *self.outgoing.borrow_mut();
+        wire.busy_until = wire.busy_until.max(self.time.now()) + self.byte_time();
+        let (at, byte, random) = (wire.busy_until, bytes[0], wire.random.next_u32());
+        let is_hit = wire
+            .noise
+            .is_some_and(|noise| wire.random.next_u32().is_multiple_of(noise));
+        match is_hit.then_some(random % 5) {
+            None => wire.bytes.push_back((at, Some(byte))),
+            Some(0) => {}
+            Some(1) => wire.bytes.push_back((at, Some(byte ^ 1 << (random >> 29)))),
+            Some(2) => wire
+                .bytes
+                .extend([(at, Some((random >> 24) as u8)), (at, Some(byte))]),
+            Some(3) => wire.bytes.push_back((at, None)),
+            // The bytes behind this one wait too.
+            Some(_) => wire.bytes.push_back((at + DELAY_MAX.drawn(random), Some(byte))),
+        }
+        Ok(1)
+    }
+
+    fn flush(&mut self) -> Result<(), ErrorKind> {
+        unreachable!("a flush would block")
+    }
+}

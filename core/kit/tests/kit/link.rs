@@ -1,0 +1,313 @@
+//! Two links on a line, without mounts. Each end runs only at its deadline or when a byte arrives.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+
+use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
+use ostrakon_core::platform::net::NetSink;
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
+use ostrakon_kit::link::{Link, LinkMemory};
+use ostrakon_kit::{Clock, Error, Network};
+use rand_core::{Rng, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+
+use crate::hardware::Time;
+use crate::line::{Port, line};
+
+const ADDR: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
+const CLIENT: ConnId = ConnId::CLIENT;
+const SERVED: ConnId = ConnId(0);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum News {
+    Accepted,
+    Connected,
+    Gone(ConnId),
+}
+
+/// Stands for core. It consumes only whole messages, and all have the same length.
+struct Sink {
+    news: Vec<News>,
+    input: BTreeMap<ConnId, Vec<u8>>,
+    message_bytes: usize,
+    may_accept: bool,
+}
+
+impl NetSink for Sink {
+    fn may_accept(&mut self, _: Instant) -> bool {
+        self.may_accept
+    }
+    fn others_wait(&mut self) {}
+    fn accept(&mut self, _: Instant) -> Option<ConnId> {
+        self.news.push(News::Accepted);
+        Some(SERVED)
+    }
+    fn connected(&mut self, _: Instant, _: ConnId) {
+        self.news.push(News::Connected);
+    }
+    fn closed(&mut self, _: Instant, conn: ConnId) {
+        self.news.push(News::Gone(conn));
+    }
+    fn bytes(&mut self, _: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
+        let message = bytes.get(..self.message_bytes).unwrap_or_default();
+        self.input.entry(conn).or_default().extend(message);
+        message.len()
+    }
+}
+
+struct End {
+    port: Port,
+    link: Link<'static, Port>,
+    sink: Sink,
+}
+
+impl End {
+    fn new(port: Port, seed: u64) -> Self {
+        let sink = Sink {
+            news: Vec::new(),
+            input: BTreeMap::new(),
+            message_bytes: 1,
+            may_accept: true,
+        };
+        Self {
+            link: port.link(seed),
+            port,
+            sink,
+        }
+    }
+
+    fn ask(&mut self, request: NetRequest) {
+        self.link.request(request).unwrap();
+    }
+
+    fn send(&mut self, conn: ConnId, message: &[u8]) -> Result<(), Closed> {
+        self.link.message_buffer()[..message.len()].copy_from_slice(message);
+        self.link.send(conn, message.len())
+    }
+
+    fn input(&self, conn: ConnId) -> &[u8] {
+        self.sink.input.get(&conn).map_or(&[], Vec::as_slice)
+    }
+}
+
+struct Pair {
+    time: Time,
+    ends: [End; 2],
+}
+
+impl Pair {
+    fn new(noise: Option<u32>, seed: u64) -> Self {
+        let time = Time::default();
+        let ends = line(&time, 115_200, noise, seed).map(|port| End::new(port, seed));
+        Self { time, ends }
+    }
+
+    /// End 0 is the client of end 1.
+    fn connected(noise: Option<u32>, seed: u64) -> Self {
+        let mut pair = Self::new(noise, seed);
+        pair.connect(0);
+        pair
+    }
+
+    fn connect(&mut self, client: usize) {
+        self.ends[1 - client].ask(NetRequest::Listen(ADDR));
+        self.ends[client].ask(NetRequest::Connect(CLIENT, ADDR));
+        assert!(self.until(5, |ends| ends[client].sink.news.ends_with(&[News::Connected])));
+        self.ends.iter_mut().for_each(|end| end.sink.news.clear());
+    }
+
+    /// Returns whether `is_done` came true in time.
+    fn until(&mut self, seconds: u64, mut is_done: impl FnMut(&mut [End; 2]) -> bool) -> bool {
+        let limit = self.time.now() + Duration::from_secs(seconds);
+        while !is_done(&mut self.ends) {
+            let now = self.time.now();
+            if now >= limit {
+                return false;
+            }
+            let deadlines = self.ends.each_mut().map(|end| end.link.flush(now));
+            let due = [0, 1].map(|at| {
+                deadlines[at]
+                    .into_iter()
+                    .chain(self.ends[at].port.arrival())
+                    .min()
+            });
+            // Some bytes at once, as a port with a queue delivers them.
+            let sleep = due.into_iter().flatten().fold(limit, Instant::min).since(now);
+            self.time.pass(sleep.max(Duration(1_000)));
+            for (end, due) in self.ends.iter_mut().zip(due) {
+                if due.is_some_and(|due| due <= self.time.now()) {
+                    end.link.receive(self.time.now(), &mut end.sink);
+                }
+            }
+        }
+        true
+    }
+
+    fn pass(&mut self, seconds: u64) {
+        self.until(seconds, |_| false);
+    }
+}
+
+fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    Xoshiro256PlusPlus::seed_from_u64(seed).fill_bytes(&mut bytes);
+    bytes
+}
+
+/// Sends `messages` messages in each direction of two connections, and checks what arrives.
+fn exchange(noise: Option<u32>, seed: u64, message_bytes: usize, messages: usize) -> Pair {
+    let mut pair = Pair::connected(noise, seed);
+    pair.connect(1);
+    let streams = [
+        (0, CLIENT, SERVED),
+        (1, SERVED, CLIENT),
+        (1, CLIENT, SERVED),
+        (0, SERVED, CLIENT),
+    ];
+    let bytes = [0, 1, 2, 3].map(|stream| random_bytes(4 * seed + stream, messages * message_bytes));
+    let mut rests = bytes.each_ref().map(|bytes| bytes.chunks(message_bytes));
+    pair.ends
+        .iter_mut()
+        .for_each(|end| end.sink.message_bytes = message_bytes);
+    let is_done = pair.until(600, |ends| {
+        for (&(from, conn, _), rest) in streams.iter().zip(&mut rests) {
+            while let Some(message) = ends[from].link.has_room(conn).then(|| rest.next()).flatten() {
+                ends[from].send(conn, message).unwrap();
+            }
+        }
+        streams
+            .iter()
+            .all(|&(from, _, conn)| ends[1 - from].input(conn).len() >= bytes[0].len())
+    });
+    assert!(is_done, "seed {seed}: the streams stand still");
+    for (&(from, _, conn), bytes) in streams.iter().zip(&bytes) {
+        assert!(
+            pair.ends[1 - from].input(conn) == bytes,
+            "seed {seed}: other bytes arrived"
+        );
+        assert_eq!(pair.ends[from].sink.news, [], "seed {seed}");
+    }
+    pair
+}
+
+#[test]
+fn every_byte_arrives_once_and_in_order_whatever_the_line_does() {
+    let mut found = [0; 3];
+    for seed in 0..40 {
+        let noise = [100, 300, 1_000, 3_000][seed as usize % 4];
+        let (message_bytes, messages) = [(1, 700), (63, 40), (MESSAGE_BYTES_MAX, 3)][seed as usize % 3];
+        let counters = exchange(Some(noise), seed, message_bytes, messages).ends[0]
+            .link
+            .counters();
+        found[0] += counters.damaged_frames;
+        found[1] += counters.repeats;
+        found[2] += counters.port_errors;
+    }
+    assert!(found.iter().all(|&count| count > 100), "{found:?}");
+}
+
+#[test]
+fn a_good_line_repeats_nothing_and_carries_more_than_its_positions_can_count() {
+    let pair = exchange(None, 1, 1_000, 70);
+    let counters = pair.ends[0].link.counters();
+    assert_eq!((counters.damaged_frames, counters.repeats), (0, 0));
+    // 140,000 bytes take 12.2 s without frames.
+    assert!(pair.time.now() < Instant(17_000_000), "{:?}", pair.time.now());
+}
+
+#[test]
+fn a_restart_of_either_end_closes_the_connection_and_a_new_one_is_clean() {
+    for seed in 0..20 {
+        let (mut pair, lost) = (Pair::connected(Some(500), seed), seed as usize % 2);
+        let conn = [SERVED, CLIENT][lost];
+        // In half of the runs the connection is quiet.
+        pair.ends[1 - lost]
+            .send(conn, &vec![9; seed as usize / 10 * 900])
+            .unwrap();
+        pair.ends[lost] = End::new(pair.ends[lost].port.clone(), 1_000 + seed);
+        assert!(
+            pair.until(3, |ends| ends[1 - lost].sink.news == [News::Gone(conn)]),
+            "seed {seed}"
+        );
+        pair.connect(0);
+        pair.ends[0].send(CLIENT, b"new").unwrap();
+        pair.pass(2);
+        assert_eq!(
+            (pair.ends[1].input(SERVED), pair.ends[0].input(CLIENT)),
+            (&b"new"[..], &[][..])
+        );
+    }
+}
+
+#[test]
+fn a_client_that_restarts_and_connects_at_once_replaces_its_connection() {
+    let mut pair = Pair::connected(None, 1);
+    pair.ends[0] = End::new(pair.ends[0].port.clone(), 77);
+    pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
+    pair.pass(1);
+    assert_eq!(pair.ends[1].sink.news, [News::Gone(SERVED), News::Accepted]);
+}
+
+#[test]
+fn the_bytes_before_a_close_still_arrive() {
+    for seed in 0..10 {
+        let (mut pair, bytes) = (Pair::connected(Some(500), seed), random_bytes(seed, 1_000));
+        pair.ends[1].send(SERVED, &bytes).unwrap();
+        pair.ends[1].ask(NetRequest::Close(SERVED));
+        assert!(
+            pair.until(10, |ends| ends[0].sink.news == [News::Gone(CLIENT)]),
+            "seed {seed}"
+        );
+        assert_eq!(pair.ends[0].input(CLIENT), bytes, "seed {seed}");
+        assert_eq!(pair.ends[1].sink.news, []);
+    }
+}
+
+#[test]
+fn a_connection_needs_a_listener_and_waits_until_core_accepts() {
+    let mut pair = Pair::new(None, 1);
+    pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
+    assert!(pair.until(1, |ends| ends[0].sink.news == [News::Gone(CLIENT)]));
+    pair.ends[1].ask(NetRequest::Listen(ADDR));
+    pair.ends[1].sink.may_accept = false;
+    pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
+    assert!(!pair.until(1, |ends| ends[0].sink.news.len() > 1));
+    pair.ends[1].sink.may_accept = true;
+    assert!(pair.until(1, |ends| ends[0].sink.news.ends_with(&[News::Connected])));
+}
+
+#[test]
+fn a_server_whose_output_waits_gets_no_input_and_too_much_output_closes() {
+    let mut pair = Pair::connected(None, 1);
+    // The client consumes nothing.
+    pair.ends[0].sink.message_bytes = usize::MAX;
+    let message = [1; MESSAGE_BYTES_MAX];
+    (0..4).for_each(|_| pair.ends[1].send(SERVED, &message).unwrap());
+    pair.ends[0].send(CLIENT, b"more").unwrap();
+    pair.pass(1);
+    assert!(pair.ends[1].input(SERVED).is_empty() && !pair.ends[1].link.has_room(SERVED));
+    assert_eq!(
+        [0, 1].map(|_| pair.ends[1].send(SERVED, &message)),
+        [Ok(()), Err(Closed)]
+    );
+    assert!(pair.until(1, |ends| ends[0].sink.news == [News::Gone(CLIENT)]));
+}
+
+#[test]
+fn a_flood_of_noise_takes_bounded_turns_and_disturbs_no_connection() {
+    let mut pair = Pair::connected(None, 1);
+    let (now, end) = (pair.time.now(), &mut pair.ends[1]);
+    let noise = random_bytes(1, 20_000).into_iter().map(|byte| (now, Some(byte)));
+    end.port.incoming.borrow_mut().bytes.extend(noise);
+    end.link.receive(now, &mut end.sink);
+    assert!(end.port.arrival().is_some() && end.link.flush(now) == Some(now));
+    pair.ends[0].send(CLIENT, b"after").unwrap();
+    assert!(pair.until(1, |ends| ends[1].input(SERVED) == b"after"));
+    assert_eq!(pair.ends[1].sink.news, []);
+}
+
+#[test]
+fn a_slow_line_is_refused() {
+    let ([port, _], mut memory) = (line(&Time::default(), 9_600, None, 1), LinkMemory::EMPTY);
+    assert_eq!(Link::new(port, 0, &mut memory).err(), Some(Error::LineSpeed(0)));
+}

@@ -1,0 +1,11 @@
+//! The kit on played hardware, in virtual time.
+
+#![forbid(unsafe_code)]
+
+mod clock;
+mod disk;
+mod hardware;
+mod line;
+mod link;
+mod mounts;
+mod rules;
