@@ -85,12 +85,7 @@ impl Default for Settings {
             server: None,
             fence: FenceMode::Line,
             host: HostId(0),
-            place: Place {
-                ip: Ipv4Addr::new(10, 0, 2, 15),
-                prefix: 24,
-                gateway: Ipv4Addr::new(10, 0, 2, 2),
-                cut_max: Duration::from_secs(20),
-            },
+            place: Place::QEMU,
             level: Level::Info,
             write_time_max: Duration::from_secs(4),
             silence_max: Duration::from_secs(4),

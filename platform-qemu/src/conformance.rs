@@ -1,20 +1,20 @@
 //! Runs core's conformance test of a disk. The same disk is attached to two slots, each with its
 //! own driver.
 
+use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::conformance::{Conformance, Side};
 use ostrakon_core::platform::time::Duration;
-use ostrakon_devices::Exit;
+use ostrakon_devices::{Devices, Disk, Exit};
+use ostrakon_kit::Disk as _;
+use static_cell::ConstStaticCell;
 
-use crate::disk::{Disk, Memory, TRANSFER_BLOCKS};
 use crate::log::{Debug, error, info};
 use crate::machine::clock::Clock;
 use crate::machine::interrupts;
-use crate::missing;
-use crate::virtio::Devices;
+use crate::{REQUESTS, TRANSFER_BLOCKS, missing, report};
 
-/// Largest number of requests that each driver has under way.
-const REQUESTS: usize = 1;
+static SCRATCH: ConstStaticCell<[u8; TRANSFER_BLOCKS * BLOCK_BYTES]> = ConstStaticCell::new([0; _]);
 
 /// Runs the test on the blocks from `first` on, and overwrites them. `seed` must be random.
 ///
@@ -27,16 +27,12 @@ pub(crate) fn run(
     seed: u64,
     limit: Duration,
 ) -> Result<Exit, Exit> {
-    let (here, rest) = Memory::take().split(REQUESTS);
-    let (there, scratch) = rest.split(REQUESTS);
-    let start = |slot, memory| Disk::start(slot, memory);
-    let here = devices.disk.and_then(|slot| start(slot, here));
-    let there = devices.other_disk.and_then(|slot| start(slot, there));
+    let (here, there) = REQUESTS.take().split_at_mut(1);
     let mut sides = [
-        here.ok_or_else(|| missing("disk"))?,
-        there.ok_or_else(|| missing("second disk"))?,
+        Disk::new(devices.disk.ok_or_else(|| missing("disk"))?, here).map_err(report)?,
+        Disk::new(devices.other_disk.ok_or_else(|| missing("second disk"))?, there).map_err(report)?,
     ];
-    let scratch = scratch.into_buffer().ok_or(Exit::NoDevice)?;
+    let scratch = SCRATCH.take();
 
     let mut test = Conformance::new(first, TRANSFER_BLOCKS as u32, limit, seed);
     let mut requests = 0;
@@ -67,12 +63,9 @@ pub(crate) fn run(
             requests += 1;
         }
         for disk in &mut sides {
-            disk.acknowledge();
-            disk.turn(clock.now(), |id, outcome| {
-                test.handle_disk(clock.now(), id, outcome)
-            });
+            disk.complete(&clock, |id, outcome| test.handle_disk(clock.now(), id, outcome));
         }
-        let due = sides.iter().filter_map(|disk| disk.next_deadline(limit)).min();
+        let due = sides.iter().filter_map(Disk::next_deadline).min();
         if due.is_some() {
             interrupts::sleep_until(&clock, due);
         }

@@ -6,7 +6,7 @@ use ostrakon_core::format::ids::{Ballot, BootId, HostId};
 use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use crate::control::{Control, Order};
+use crate::control::Control;
 use crate::log::{info, warning};
 
 /// Largest number of fences that wait for an answer, one for each entry of the election log.
@@ -23,7 +23,6 @@ pub(crate) struct Fencer {
     boot: BootId,
     limit: Duration,
     pending: Vec<Pending, PENDING_MAX>,
-    answers: Vec<(Ballot, FenceOutcome), PENDING_MAX>,
 }
 
 impl Fencer {
@@ -34,12 +33,16 @@ impl Fencer {
             boot,
             limit,
             pending: Vec::new(),
-            answers: Vec::new(),
         }
     }
 
-    /// Starts a fence.
-    pub(crate) fn begin(&mut self, now: Instant, request: &FenceRequest, control: &mut Control) {
+    /// Starts a fence. Returns its outcome if that is known at once.
+    pub(crate) fn begin(
+        &mut self,
+        now: Instant,
+        request: &FenceRequest,
+        control: &mut Control,
+    ) -> Option<FenceOutcome> {
         let victim = &request.victim;
         // The victim is an earlier boot of this machine. QEMU completes all disk requests before a
         // reset.
@@ -47,7 +50,7 @@ impl Fencer {
             self.host != HostId(0) && victim.host == self.host && victim.boot.differs_from(&self.boot);
         if own_past {
             info!("fence: {} was an earlier boot of this machine", victim.ballot);
-            return self.answer(victim.ballot, FenceOutcome::Drained);
+            return Some(FenceOutcome::Drained);
         }
         self.pending.retain(|pending| pending.victim != victim.ballot);
         let pending = Pending {
@@ -55,56 +58,32 @@ impl Fencer {
             deadline: now + self.limit,
         };
         if self.pending.push(pending).is_err() {
-            return self.answer(victim.ballot, FenceOutcome::Failed);
+            return Some(FenceOutcome::Failed);
         }
         control.say(format_args!(
             "fence {} {} {} {}",
             victim.ballot.term, victim.ballot.rid, victim.addr, request.attempt
         ));
+        None
     }
 
-    fn answer(&mut self, victim: Ballot, outcome: FenceOutcome) {
-        self.answers.retain(|&(other, _)| other != victim);
-        let kept = self.answers.push((victim, outcome));
-        assert!(kept.is_ok(), "no log has that many entries");
-    }
-
-    /// Handles a message of the control line, if it answers a fence.
-    pub(crate) fn hear(&mut self, order: Order) {
-        let (victim, outcome) = match order {
-            // The victim's process has ended, and with it all its writes.
-            Order::Done(victim) => (victim, FenceOutcome::Drained),
-            Order::Failed(victim) => (victim, FenceOutcome::Failed),
-            Order::Unmount | Order::Force | Order::Panic | Order::Hang | Order::Store(_) => return,
-        };
-        let asked = self.pending.iter().any(|pending| pending.victim == victim);
-        self.pending.retain(|pending| pending.victim != victim);
-        if asked {
-            self.answer(victim, outcome);
-        } else {
+    /// Takes an answer of the control line. Returns whether this fence was requested.
+    pub(crate) fn take_answer(&mut self, victim: Ballot) -> bool {
+        let asked = self.pending.iter().position(|pending| pending.victim == victim);
+        if asked.is_none() {
             warning!("fence: an answer about {}, whom nobody asked for", victim);
         }
+        asked.map(|index| self.pending.swap_remove(index)).is_some()
     }
 
-    /// Reports all answers. A fence without an answer in time has failed.
-    pub(crate) fn turn(&mut self, now: Instant, mut tell: impl FnMut(Ballot, FenceOutcome)) {
-        while let Some((victim, outcome)) = self.answers.pop() {
-            tell(victim, outcome);
-        }
-        self.pending.retain(|pending| {
-            let in_time = now < pending.deadline;
-            if !in_time {
-                tell(pending.victim, FenceOutcome::Failed);
-            }
-            in_time
-        });
+    /// The next victim whose fence has failed, because no answer came in time.
+    pub(crate) fn next_late(&mut self, now: Instant) -> Option<Ballot> {
+        let late = self.pending.iter().position(|pending| now >= pending.deadline)?;
+        Some(self.pending.swap_remove(late).victim)
     }
 
-    /// When the next [`turn`](Self::turn) is due if no message comes.
+    /// When the next fence times out.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        if !self.answers.is_empty() {
-            return Some(Instant(0));
-        }
         self.pending.iter().map(|pending| pending.deadline).min()
     }
 }

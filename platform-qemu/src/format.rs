@@ -4,11 +4,11 @@ use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::platform::checksum;
 use ostrakon_core::store::NewStore;
 use ostrakon_core::{BlockNo, Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
-use ostrakon_devices::{Exit, IdentityMapped, Plain};
+use ostrakon_devices::{Entropy, Exit, IdentityMapped, Slot};
 use virtio_drivers::device::blk::VirtIOBlk;
 
 use crate::log::{error, info, warning};
-use crate::{Drawn, host, missing, store};
+use crate::{host, missing, store};
 
 const SECTORS: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 
@@ -19,7 +19,7 @@ const SECTORS: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 /// If the disk is missing, too small or not empty, or if a write fails.
 // Not inlined, so that its blocks are not on the stack of a mount.
 #[inline(never)]
-pub(crate) fn run(slot: Option<Plain>, quorum_count: u16, drawn: Drawn) -> Result<Exit, Exit> {
+pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) -> Result<Exit, Exit> {
     let disk = slot.and_then(|slot| VirtIOBlk::<IdentityMapped, _>::new(slot).ok());
     let mut disk = disk.ok_or_else(|| missing("disk"))?;
     disk.disable_interrupts();
@@ -37,8 +37,7 @@ pub(crate) fn run(slot: Option<Plain>, quorum_count: u16, drawn: Drawn) -> Resul
             return Err(Exit::NoDevice);
         }
     }
-    // No mount follows in this boot, so its random bytes serve as the volume's id and key.
-    let (id, key) = (VolumeId(drawn.boot.0), VolumeKey(drawn.seed));
+    let (id, key) = (VolumeId(crate::draw(entropy)?), VolumeKey(crate::draw(entropy)?));
     let state = SuperBlock::of_new_volume(id, key, quorum_count, geometry);
     // Every write is durable when it completes. See `Plain`.
     let mut write = |at: BlockNo, block: &[u8]| disk.write_blocks((at.0 * SECTORS) as usize, block);

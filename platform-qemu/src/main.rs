@@ -4,11 +4,9 @@
 //! QEMU's `microvm` boots it by PVH.
 //!
 //! - [`machine`]: processor and board.
-//! - [`virtio`], [`disk`]: the devices, and core's requests to the disk. The network is in
-//!   `ostrakon-devices`.
 //! - [`control`], [`fence`]: the control line, and fencing with it.
 //! - [`command_line`]: the settings.
-//! - [`host`]: core's trait `Platform`, and the loop around the mount.
+//! - [`host`]: the kit's trait `Board`, and the loop around the mount.
 //! - [`store`]: the key-value store, and its client.
 //! - [`conformance`]: core's test of the disk, in place of a mount.
 //! - [`format`]: a new volume, in place of a mount.
@@ -24,31 +22,26 @@
 mod command_line;
 mod conformance;
 mod control;
-mod disk;
 mod fence;
 mod format;
 mod host;
 mod log;
 mod machine;
 mod store;
-mod virtio;
 
-use core::net::SocketAddr;
-
-use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_core::format::FenceParam;
-use ostrakon_core::format::ids::{BootId, Rid};
-use ostrakon_core::platform::config::{Config, VoterConfig};
-use ostrakon_core::platform::time::Duration;
-use ostrakon_core::session::handshake::SEED_BYTES;
-use ostrakon_devices::{Card, Exit, Net, Plain, fill_random};
+use ostrakon_core::format::ids::BootId;
+use ostrakon_core::platform::checksum;
+use ostrakon_core::{Config, Duration};
+use ostrakon_devices::{Card, Devices, Disk, Entropy, Exit};
+use ostrakon_kit::virtio::{REQUESTS_MAX, RequestMemory};
+use ostrakon_kit::{Error, Kit};
+use static_cell::{ConstStaticCell, StaticCell};
 
 use crate::log::{error, info};
 use command_line::{FenceMode, Settings};
 use control::Control;
-use disk::Disk;
 use fence::Fencer;
-use host::{Board, Host};
+use host::{Host, Machine};
 use machine::clock::Clock;
 use machine::exit::exit;
 use machine::watchdog::Watchdog;
@@ -59,14 +52,17 @@ const _: () = assert!(
     "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): no real device may meet it"
 );
 
-/// Random values, drawn once at the start.
-#[derive(Clone, Copy)]
-struct Drawn {
-    rid: Rid,
-    boot: BootId,
-    seed: [u8; SEED_BYTES],
-    net_seed: u64,
-}
+/// Address of the first virtio slot of QEMU's `microvm`, size of a slot, and number of slots.
+const SLOTS_AT: usize = 0xfeb0_0000;
+const SLOT_BYTES: usize = 0x200;
+const SLOTS: usize = 8;
+
+/// Largest number of blocks in a disk request.
+const TRANSFER_BLOCKS: usize = 16;
+
+static REQUESTS: ConstStaticCell<[RequestMemory<TRANSFER_BLOCKS>; REQUESTS_MAX]> =
+    ConstStaticCell::new([RequestMemory::EMPTY; _]);
+static MACHINE: StaticCell<Machine> = StaticCell::new();
 
 /// Called once by the boot code, with the loader's start info.
 extern "C" fn kernel_main(start_info: *const u8) -> ! {
@@ -94,62 +90,57 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
         store::BYTES / 1024,
         boot::STACK_BYTES / 1024
     );
-    let mut devices = virtio::find();
-    let drawn = devices
-        .rng
-        .take()
-        .and_then(draw)
-        .ok_or_else(|| missing("source of entropy"))?;
+    // SAFETY: the slots of the board, mapped for good, and looked at here only, once.
+    let mut devices = unsafe { Devices::find(SLOTS_AT, SLOT_BYTES, SLOTS) };
+    let entropy = devices.rng.take().and_then(Entropy::start);
+    let mut entropy = entropy.ok_or_else(|| missing("source of entropy"))?;
     if let Some(first) = settings.conformance {
-        let limit = settings.write_time_max;
-        return conformance::run(clock, devices, first, drawn.net_seed, limit);
+        let seed = u64::from_le_bytes(draw(&mut entropy)?);
+        return conformance::run(clock, devices, first, seed, settings.write_time_max);
     }
     if let Some(quorum_count) = settings.format {
-        return format::run(devices.disk, quorum_count, drawn);
+        return format::run(devices.disk, quorum_count, &mut entropy);
     }
-    let disk = devices
-        .disk
-        .and_then(|slot| Disk::start(slot, disk::Memory::take()))
-        .ok_or_else(|| missing("disk"))?;
+    let boot = BootId(draw(&mut entropy)?);
+    let machine = assemble(clock, &settings, boot, devices, entropy)?;
+    host::run(machine, &settings, |config| adjust(config, &settings, boot))
+}
+
+/// Starts the devices of a mount.
+// Not inlined, so that the parts are not on the stack of the mount.
+#[inline(never)]
+fn assemble(
+    clock: Clock,
+    settings: &Settings,
+    boot: BootId,
+    devices: Devices,
+    mut entropy: Entropy,
+) -> Result<&'static mut Machine, Exit> {
+    let disk = Disk::new(devices.disk.ok_or_else(|| missing("disk"))?, REQUESTS.take()).map_err(report)?;
+    info!("disk of {} blocks", disk.blocks());
     let card = devices
         .net
         .and_then(Card::start)
         .ok_or_else(|| missing("network card"))?;
-    if disk.is_read_only() {
-        error!("the disk refuses writes: a shared disk is opened for reading and writing by everybody");
-        return Err(Exit::NoDevice);
-    }
-    let mut control = Control::start();
-    control.say(format_args!("hello {} {}", drawn.rid, settings.name));
-    info!("mount {}, disk of {} blocks", drawn.rid, disk.blocks());
-
-    let net = Net::start(
-        clock.now(),
-        card,
-        &settings.place,
-        drawn.net_seed,
-        &host::SOCKET_ROOM,
-    );
-    let fencer = Fencer::new(settings.host, drawn.boot, settings.fence_time_max);
-    let config = config(&settings, drawn);
+    let (seed, sockets) = (draw(&mut entropy)?, host::SOCKET_ROOM.take());
+    let network = settings
+        .place
+        .network(card, clock.now(), seed, sockets)
+        .map_err(report)?;
     // From here on, the watchdog resets the machine if the main loop hangs.
     let watchdog = settings
         .watchdog
         .map(|timeout| Watchdog::start(clock.now(), timeout).ok_or_else(|| missing("watchdog")))
         .transpose()?;
-    let mut board = Board {
+    let host = Host {
         clock,
-        disk,
-        write_time_max: config.write_time_max,
-        net,
-        message: [0; MESSAGE_BYTES_MAX],
-        control,
-        fencer,
+        entropy,
+        control: Control::start(),
+        fencer: Fencer::new(settings.host, boot, settings.fence_time_max),
         watchdog,
         jobs: heapless::Deque::new(),
-        ended: None,
     };
-    Ok(Host::start(config, drawn.seed, &mut board).run())
+    Ok(MACHINE.init(Kit::new(clock, disk, host, network)))
 }
 
 fn missing(device: &str) -> Exit {
@@ -157,47 +148,30 @@ fn missing(device: &str) -> Exit {
     Exit::NoDevice
 }
 
-fn draw(rng: Plain) -> Option<Drawn> {
-    let mut bytes = [0; 32 + SEED_BYTES];
-    if !fill_random(rng, &mut bytes) {
-        return None;
-    }
-    let (words, _) = bytes.as_chunks::<8>();
-    let (_, seed) = bytes.split_last_chunk::<SEED_BYTES>()?;
-    let word = |index: usize| u64::from_le_bytes(words[index]);
-    Some(Drawn {
-        // A random number is 0 once in 2^64 times, and 0 is not a rid.
-        rid: Rid::new(word(0))?,
-        seed: *seed,
-        net_seed: word(1),
-        boot: BootId((u128::from(word(2)) << 64 | u128::from(word(3))).to_le_bytes()),
-    })
+/// Logs an error of the kit, and returns its exit code.
+fn report(error: Error) -> Exit {
+    error!("{}", error);
+    error.into()
 }
 
-fn config(settings: &Settings, drawn: Drawn) -> Config {
-    let voter = settings.server.map(|addr| {
-        let voter = VoterConfig::fencing(SocketAddr::V4(addr), FenceParam::default());
-        let (can_fence, lease) = match settings.fence {
+fn draw<const BYTES: usize>(entropy: &mut Entropy) -> Result<[u8; BYTES], Exit> {
+    entropy.draw().ok_or_else(|| missing("source of entropy"))
+}
+
+fn adjust(config: &mut Config, settings: &Settings, boot: BootId) {
+    (config.host, config.boot) = (settings.host, boot);
+    config.write_time_max = settings.write_time_max;
+    config.silence_max = settings.silence_max;
+    config.recovery_time = settings.recovery_time;
+    // The store needs the speed, and this machine has room for the table.
+    config.checksum = checksum::portable;
+    if let Some(voter) = &mut config.voter {
+        (voter.can_fence, voter.lease) = match settings.fence {
             FenceMode::Line => (true, None),
             FenceMode::Lease(time) => (false, Some(time)),
         };
-        VoterConfig {
-            can_fence,
-            lease,
-            // Others must also wait for the watchdog's time-out.
-            linger: settings.watchdog.unwrap_or(Duration::ZERO),
-            fence_time_max: settings.fence_time_max,
-            ..voter
-        }
-    });
-    Config {
-        host: settings.host,
-        boot: drawn.boot,
-        voter,
-        write_time_max: settings.write_time_max,
-        transfer_blocks: disk::TRANSFER_BLOCKS as u32,
-        silence_max: settings.silence_max,
-        recovery_time: settings.recovery_time,
-        ..Config::client(drawn.rid)
+        // Others must also wait for the watchdog's time-out.
+        voter.linger = settings.watchdog.unwrap_or(Duration::ZERO);
+        voter.fence_time_max = settings.fence_time_max;
     }
 }

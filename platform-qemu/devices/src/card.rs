@@ -5,7 +5,7 @@ use smoltcp::phy::{Device, DeviceCapabilities, Medium, RxToken, TxToken};
 use smoltcp::time::Instant;
 use virtio_drivers::device::net::VirtIONetRaw;
 
-use crate::{IdentityMapped, Link, Plain, TakeOnce};
+use crate::{Cable, IdentityMapped, Slot, TakeOnce};
 
 /// Number of frames in each direction.
 const FRAMES: usize = 16;
@@ -21,7 +21,7 @@ struct Frame([u8; FRAME_BYTES]);
 static INCOMING: TakeOnce<[Frame; FRAMES]> = TakeOnce::new();
 static OUTGOING: TakeOnce<[Frame; FRAMES]> = TakeOnce::new();
 
-type Raw = VirtIONetRaw<IdentityMapped, Plain, FRAMES>;
+type Raw = VirtIONetRaw<IdentityMapped, Slot, FRAMES>;
 
 /// For each frame that the device has, the driver's token.
 type Lent = [Option<u16>; FRAMES];
@@ -32,7 +32,7 @@ type LentParts = [Option<(u16, usize)>; FRAMES];
 /// The network card.
 pub struct Card {
     raw: Raw,
-    link: Link,
+    cable: Cable,
     incoming: &'static mut [Frame; FRAMES],
     incoming_lent: Lent,
     outgoing: &'static mut [Frame; FRAMES],
@@ -41,13 +41,12 @@ pub struct Card {
 
 impl Card {
     /// Starts the device. `None` if it does not work.
-    pub fn start(transport: Plain) -> Option<Self> {
-        let link = transport.link()?;
+    pub fn start((transport, cable): (Slot, Cable)) -> Option<Self> {
         let mut raw = Raw::new(transport).ok()?;
         raw.enable_interrupts();
         let mut card = Self {
             raw,
-            link,
+            cable,
             incoming: INCOMING.fill_each(|| Frame([0; FRAME_BYTES])),
             incoming_lent: [None; FRAMES],
             outgoing: OUTGOING.fill_each(|| Frame([0; FRAME_BYTES])),
@@ -62,20 +61,10 @@ impl Card {
         self.raw.mac_address()
     }
 
-    /// Acknowledges an interrupt, so that the device can send the next one.
-    pub fn acknowledge(&mut self) {
-        self.raw.ack_interrupt();
-    }
-
-    /// Whether the cable is plugged in.
-    pub fn is_plugged_in(&self) -> bool {
-        self.link.is_up()
-    }
-
-    /// Whether the device still has all outgoing frames, so that nothing more can be sent.
-    pub fn is_stuck(&mut self) -> bool {
+    /// Whether the cable is plugged in, and the device has returned a frame to send.
+    pub fn works(&mut self) -> bool {
         self.take_back_sent();
-        self.outgoing_lent.iter().all(Option::is_some)
+        self.cable.is_plugged_in() && self.outgoing_lent.iter().any(Option::is_none)
     }
 
     fn lend(&mut self, index: usize) {
@@ -143,6 +132,8 @@ impl Device for Card {
     type TxToken<'a> = ToSend<'a>;
 
     fn receive(&mut self, _now: Instant) -> Option<(Received, ToSend<'_>)> {
+        // Acknowledged first, so that a frame that arrives later interrupts again.
+        self.raw.ack_interrupt();
         self.take_back_sent();
         // A received frame may need an answer at once. So none is taken while there is no free
         // frame to send.

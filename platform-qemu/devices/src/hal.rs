@@ -38,8 +38,7 @@ unsafe impl Hal for IdentityMapped {
     }
 
     unsafe fn dma_dealloc(_at: PhysAddr, _page: NonNull<u8>, _pages: usize) -> i32 {
-        // Pages are never reused. Devices live as long as the program, except the source of entropy
-        // with its two pages.
+        // Pages are never reused. Devices live as long as the program.
         0
     }
 

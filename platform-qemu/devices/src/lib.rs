@@ -1,15 +1,13 @@
-//! Common devices of ostrakon's bare programs: virtio devices in memory-mapped slots, and core's
-//! connections over smoltcp.
+//! Common devices of ostrakon's bare programs: virtio devices in memory-mapped slots, as the parts
+//! of the kit.
 //!
 //! The code needs no operating system, and does not depend on a processor or board. The program's
 //! memory must lie below 4 GiB, with equal physical and virtual addresses.
 //!
-//! - [`IdentityMapped`], [`Plain`]: memory that devices share with the program, and the transport
-//!   of a slot.
-//! - [`Medium`]: which blocks of a disk are bad.
-//! - [`fill_random`]: random bytes.
-//! - `Card`, `Net`: a network card for smoltcp, and core's connections as its sockets. Both need
-//!   the feature `network`.
+//! - [`Devices`]: the devices in the slots.
+//! - [`IdentityMapped`]: memory that devices share with the program.
+//! - [`Entropy`]: random bytes.
+//! - `Card`, `Place`: a network card for smoltcp, and its addresses. Both need the feature `network`.
 //! - [`Exit`]: exit codes.
 //! - [`TakeOnce`]: statics that can be taken once.
 
@@ -22,19 +20,21 @@ mod card;
 mod entropy;
 mod exit;
 mod hal;
-mod medium;
-#[cfg(feature = "network")]
-mod net;
 mod once;
-mod transport;
+#[cfg(feature = "network")]
+mod place;
+mod slots;
 
 #[cfg(feature = "network")]
 pub use card::Card;
-pub use entropy::fill_random;
+pub use entropy::Entropy;
 pub use exit::Exit;
 pub use hal::IdentityMapped;
-pub use medium::Medium;
-#[cfg(feature = "network")]
-pub use net::{Net, Place, Room};
 pub use once::TakeOnce;
-pub use transport::{Link, Plain};
+#[cfg(feature = "network")]
+pub use place::Place;
+pub use slots::{Cable, Devices, Slot};
+
+/// The shared disk.
+pub type Disk =
+    ostrakon_kit::virtio::VirtioDisk<IdentityMapped, virtio_drivers::transport::mmio::MmioTransport<'static>>;

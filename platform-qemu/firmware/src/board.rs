@@ -1,4 +1,4 @@
-//! QEMU's `virt` board with one core: clock, sleep, virtio slots, serial port and exit.
+//! QEMU's `virt` board with one core: clock, sleep, devices and exit.
 //!
 //! No interrupt handler ever runs. A pending interrupt only ends a sleep, and the loop then checks
 //! every device.
@@ -6,9 +6,12 @@
 use core::panic::PanicInfo;
 
 use fdt::Fdt;
-use ostrakon_core::{Instant, Unmounted};
-use ostrakon_devices::{Exit, Plain};
-use virtio_drivers::transport::{DeviceType, Transport};
+use ostrakon_core::{Duration, Unmounted};
+use ostrakon_devices::{Devices, Exit};
+use ostrakon_kit::Error;
+
+use crate::line::say;
+use crate::uart::Uart;
 
 /// A device that ends QEMU with a status, or resets the machine.
 const FINISHER: usize = 0x10_0000;
@@ -17,48 +20,56 @@ const FINISHER_RESET: u32 = 0x7777;
 
 /// The timer interrupt becomes pending when the clock reaches this register's value.
 const TIMER: usize = 0x200_4000;
-/// Ticks of the clock in a microsecond.
-const COUNTS_PER_US: u64 = 10;
+/// Ticks of the counter in a second.
+pub(crate) const COUNTER_HZ: u32 = 10_000_000;
 
 /// Registers of the interrupt controller: priorities, enabled sources, and the pending source.
 const INTERRUPTS: usize = 0xc00_0000;
 const INTERRUPTS_ENABLED: usize = INTERRUPTS + 0x2000;
 const INTERRUPT_DUE: usize = INTERRUPTS + 0x20_0004;
-/// Interrupt sources: the virtio slots have 1 to 8, and the serial port has 10.
-const SOURCES: [usize; 9] = [1, 2, 3, 4, 5, 6, 7, 8, 10];
+/// Interrupt sources: the virtio slots have 1 to 8, the serial port 10, and PCI device 1 has 33.
+const SOURCES: [usize; 10] = [1, 2, 3, 4, 5, 6, 7, 8, 10, 33];
 
 /// Address of the first slot, size of a slot, and number of slots.
 const SLOTS_AT: usize = 0x1000_1000;
 const SLOT_BYTES: usize = 0x1000;
 const SLOTS: usize = 8;
 
-/// The serial port. Its registers have one byte each.
-const SERIAL: usize = 0x1000_0000;
-const SERIAL_INTERRUPTS: usize = SERIAL + 1;
-const SERIAL_QUEUE: usize = SERIAL + 2;
-const SERIAL_STATUS: usize = SERIAL + 5;
-const RECEIVED: u8 = 1;
-const ROOM_TO_SEND: u8 = 1 << 5;
+/// The serial port of the control line.
+pub(crate) const CONTROL: Uart = Uart(0x1000_0000);
 
-fn read<T: Copy>(register: usize) -> T {
-    // SAFETY: only the registers above are passed, each in its own width; none of them changes
+/// The configuration of PCI device 1: its ids, its command, and the address of its first region.
+const PCI_IDS: usize = 0x3000_0000 + (1 << 15);
+const PCI_COMMAND: usize = PCI_IDS + 4;
+const PCI_REGION: usize = PCI_IDS + 0x10;
+/// The device and the vendor of QEMU's `pci-serial`.
+const PCI_SERIAL: u32 = 0x0002_1b36;
+const PCI_PORTS_ON: u16 = 1;
+/// Where the ports of PCI lie in memory, and a free port.
+const PCI_PORTS: usize = 0x300_0000;
+const PCI_PORT: u32 = 0x1000;
+
+pub(crate) fn read<T: Copy>(register: usize) -> T {
+    // SAFETY: only registers of the board are passed, each in its own width; none of them changes
     // memory.
     unsafe { (register as *const T).read_volatile() }
 }
 
-fn write<T>(register: usize, value: T) {
+pub(crate) fn write<T>(register: usize, value: T) {
     // SAFETY: as for reading.
     unsafe { (register as *mut T).write_volatile(value) }
 }
 
-/// Time since power-on.
-pub fn now() -> Instant {
-    Instant(riscv::register::time::read64() / COUNTS_PER_US)
+/// The lower half of the machine timer. It wraps after seven minutes, as the counter of a small
+/// processor does.
+pub(crate) fn counter() -> u64 {
+    riscv::register::time::read() as u64
 }
 
-/// Halts until a device interrupts, or until `deadline`.
-pub fn sleep_until(deadline: Option<Instant>) {
-    let counts = deadline.map_or(u64::MAX, |deadline| deadline.0.saturating_mul(COUNTS_PER_US));
+/// Halts until a device interrupts, but for at most `time_max`.
+pub(crate) fn sleep(time_max: Duration) {
+    let counts = time_max.0.saturating_mul(u64::from(COUNTER_HZ / 1_000_000));
+    let counts = riscv::register::time::read64().saturating_add(counts);
     // This order keeps the timer from being too early between the two writes.
     write(TIMER + 4, u32::MAX);
     write(TIMER, counts as u32);
@@ -87,77 +98,48 @@ pub unsafe fn command_line(at: usize) -> Result<&'static str, Exit> {
     Ok(line.unwrap_or_default())
 }
 
-/// The devices of the board.
-#[derive(Default)]
-pub struct Devices {
-    /// The shared disk.
-    pub disk: Option<Plain>,
-    /// The network card.
-    pub net: Option<Plain>,
-    /// The source of entropy.
-    pub rng: Option<Plain>,
-}
-
-/// Searches all slots for devices, and enables their interrupts, so that these end a sleep.
-pub fn find_devices() -> Devices {
+/// Starts the control line, and enables all interrupts, so that these end a sleep. Call it once.
+pub fn start() -> Devices {
+    CONTROL.start();
     for source in SOURCES {
         write(INTERRUPTS + 4 * source, 1_u32);
+        let word = INTERRUPTS_ENABLED + source / 32 * 4;
+        write(word, read::<u32>(word) | 1 << (source % 32));
     }
-    let enabled: u32 = SOURCES.iter().map(|source| 1 << source).sum();
-    write(INTERRUPTS_ENABLED, enabled);
     // SAFETY: no interrupt is taken, because interrupts are globally disabled.
     unsafe {
         riscv::register::mie::set_mtimer();
         riscv::register::mie::set_mext();
     }
-    let mut devices = Devices::default();
-    for slot in 0..SLOTS {
-        // SAFETY: a slot of the board, and nobody else looks at it.
-        let Some(device) = (unsafe { Plain::at(SLOTS_AT + slot * SLOT_BYTES, SLOT_BYTES) }) else {
-            continue;
-        };
-        match device.device_type() {
-            DeviceType::Block => devices.disk = Some(device),
-            DeviceType::Network => devices.net = Some(device),
-            DeviceType::EntropySource => devices.rng = Some(device),
-            _ => {}
-        }
-    }
-    devices
+    // SAFETY: the slots of the board, and nobody else looks at them.
+    unsafe { Devices::find(SLOTS_AT, SLOT_BYTES, SLOTS) }
 }
 
-/// Enables the queue of the serial port, and its interrupt for received bytes.
-///
-/// The queue has 16 bytes. QEMU keeps further ones back. A real port loses them if a turn of the
-/// main loop takes longer, so a product must take them in an interrupt handler.
-pub(crate) fn start_serial() {
-    write(SERIAL_QUEUE, 1_u8);
-    write(SERIAL_INTERRUPTS, RECEIVED);
+/// The serial port that leads to the other board, if there is one. It is PCI device 1.
+pub fn second_serial_port() -> Option<Uart> {
+    (read::<u32>(PCI_IDS) == PCI_SERIAL).then(|| {
+        write(PCI_REGION, PCI_PORT);
+        write(PCI_COMMAND, PCI_PORTS_ON);
+        Uart(PCI_PORTS + PCI_PORT as usize).start()
+    })
 }
 
-/// The next byte received on the serial port.
-pub(crate) fn receive_byte() -> Option<u8> {
-    (read::<u8>(SERIAL_STATUS) & RECEIVED != 0).then(|| read(SERIAL))
-}
-
-/// Sends a byte. QEMU drops it if nobody reads, so this does not block for long.
-pub(crate) fn send_byte(byte: u8) {
-    while read::<u8>(SERIAL_STATUS) & ROOM_TO_SEND == 0 {}
-    write(SERIAL, byte);
+/// Reports an error of the kit on the control line, and returns its exit code.
+pub fn report(error: Error) -> Exit {
+    say(format_args!("event error {error}"));
+    error.into()
 }
 
 /// Ends QEMU. Its status is twice the code plus one, as with the x86_64 image.
-pub fn end(how: Exit) -> ! {
+fn end(how: Exit) -> ! {
     finish(how.status() << 16 | FINISHER_FAIL)
 }
 
 /// Ends QEMU or resets the board, after a mount or an elector has ended in this way.
-pub fn end_as(how: Unmounted) -> ! {
-    match how {
-        Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted => end(Exit::Left),
-        // Others went on without this board. It resets, and takes part again with a new rid.
-        Unmounted::Evicted | Unmounted::Superseded => finish(FINISHER_RESET),
-        Unmounted::LeftRecord | Unmounted::Forced | Unmounted::NotSteppedDown => end(Exit::NotClean),
+pub fn end_as(outcome: Result<Unmounted, Exit>) -> ! {
+    match outcome.map_or_else(Some, Exit::after) {
+        Some(exit) => end(exit),
+        None => finish(FINISHER_RESET),
     }
 }
 
@@ -176,6 +158,6 @@ fn fault(_registers: &riscv_rt::TrapFrame) -> ! {
 
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
-    crate::line::last_words(info);
+    say(format_args!("event error {info}"));
     end(Exit::Panic)
 }

@@ -3,17 +3,19 @@
 //! Two programs use this board. `main.rs` is a voter with a network, and `bin/pair.rs` is an
 //! elector without one.
 //!
-//! - [`board`]: clock, sleep, command line, serial port and exit.
-//! - [`disk`]: core's disk requests as virtio requests, one at a time.
-//! - [`line`](mod@line): the messages on the serial line, and fencing with them.
+//! - [`board`]: clock, sleep, command line and exit.
+//! - [`controller`]: the port, which is the kit's trait `Board`.
+//! - [`line`](mod@line): the messages on the control line, and fencing with them.
+//! - [`uart`]: the serial ports.
 
 #![no_std]
 #![warn(missing_docs, unreachable_pub, rust_2018_idioms)]
 #![warn(clippy::undocumented_unsafe_blocks, clippy::missing_safety_doc)]
 
 pub mod board;
-pub mod disk;
+pub mod controller;
 pub mod line;
+pub mod uart;
 
 const _: () = assert!(
     !ostrakon_core::safety::FOR_TESTS_ONLY,

@@ -1,16 +1,16 @@
-//! The serial line. It carries lines of text, which `docs/firmware/bare-images.md` describes. In an
+//! The control line. It carries lines of text, which `docs/firmware/bare-images.md` describes. In an
 //! appliance, a service processor is at the other end. Here it is a power switch, which fences
 //! other mounts.
 
 use core::fmt::{self, Write};
-use core::panic::PanicInfo;
 
 use ostrakon_core::format::ids::{Ballot, Rid, Term};
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_kit::Order;
 
-use crate::board::{now, receive_byte, send_byte, start_serial};
+use crate::board::CONTROL;
 
 /// Longest incoming line.
 const LINE_BYTES: usize = 80;
@@ -18,101 +18,46 @@ const LINE_BYTES: usize = 80;
 /// Largest number of fences that wait for an answer. Further ones fail, and core repeats them.
 const FENCES: usize = 4;
 
-/// A message from the other end.
-pub enum Order {
-    /// Result of a requested fence. It has failed if no answer came in time.
-    Fenced(Ballot, FenceOutcome),
-    /// Leave cleanly.
-    Unmount,
-    /// Leave at once.
-    Force,
-}
-
-/// The serial line.
-pub struct Line {
+/// The input of the control line, and the fences that wait for it.
+pub(crate) struct Line {
     bytes: [u8; LINE_BYTES],
     /// Length of the incoming line so far. It can exceed the buffer if the line is too long.
     length: usize,
     fences: [Option<(Ballot, Instant)>; FENCES],
     fence_time_max: Duration,
+    /// When the line was last read.
+    read_at: Instant,
 }
 
 struct Serial;
 
 impl Write for Serial {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        text.bytes().for_each(send_byte);
+        text.bytes().for_each(|byte| CONTROL.send(byte));
         Ok(())
     }
 }
 
-/// Reports a panic on the line before the board stops.
-pub(crate) fn last_words(info: &PanicInfo<'_>) {
+/// Writes a line.
+pub fn say(words: fmt::Arguments<'_>) {
     // Writing to a serial port cannot fail.
-    let _ = writeln!(Serial, "event error {info}");
+    let _ = writeln!(Serial, "{words}");
 }
 
 impl Line {
-    /// Starts the serial port. A fence without an answer for `fence_time_max` has failed.
-    pub fn start(fence_time_max: Duration) -> Self {
-        start_serial();
+    /// A fence without an answer for `fence_time_max` has failed.
+    pub(crate) const fn new(fence_time_max: Duration) -> Self {
         Self {
             bytes: [0; LINE_BYTES],
             length: 0,
             fences: [None; FENCES],
             fence_time_max,
-        }
-    }
-
-    /// Writes a line.
-    pub fn say(&mut self, words: fmt::Arguments<'_>) {
-        let _ = writeln!(Serial, "{words}");
-    }
-
-    /// Reports an event: its name, then its fields.
-    pub fn tell(&mut self, event: &Event) {
-        match event {
-            Event::Connected {
-                server,
-                addr: Some(addr),
-            } => {
-                self.say(format_args!(
-                    "event connected {} {} {addr}",
-                    server.term, server.rid
-                ));
-            }
-            Event::Connected { server, addr: None } => {
-                self.say(format_args!(
-                    "event connected {} {} itself",
-                    server.term, server.rid
-                ));
-            }
-            Event::Disconnected { server } => {
-                self.say(format_args!("event disconnected {} {}", server.term, server.rid));
-            }
-            Event::Elected(ballot) => self.say(format_args!("event elected {}", ballot.term)),
-            Event::Silenced { victim, how } => {
-                self.say(format_args!(
-                    "event silenced {} {} {how:?}",
-                    victim.term, victim.rid
-                ));
-            }
-            Event::Serving { ballot, addr } => {
-                self.say(format_args!("event serving {} {addr}", ballot.term));
-            }
-            Event::StoppedServing { ballot, clean } => {
-                self.say(format_args!("event stopped_serving {} {clean}", ballot.term));
-            }
-            Event::ClientEvicted(rid) => self.say(format_args!("event client_evicted {rid}")),
-            Event::Unmounted(how) => self.say(format_args!("event unmounted {how:?}")),
-            Event::Fault(fault) => self.say(format_args!("event error {fault:?}")),
-            // The power switch does not need other events.
-            _ => {}
+            read_at: Instant(0),
         }
     }
 
     /// Requests a fence. `false` if too many others wait for their answer.
-    pub fn ask_for_fence(&mut self, request: &FenceRequest) -> bool {
+    pub(crate) fn ask_for_fence(&mut self, now: Instant, request: &FenceRequest) -> bool {
         let (victim, addr) = (request.victim.ballot, request.victim.addr);
         let same = self
             .fences
@@ -122,7 +67,7 @@ impl Line {
         let Some(place) = free.map(|free| &mut self.fences[free]) else {
             return false;
         };
-        *place = Some((victim, now() + self.fence_time_max));
+        *place = Some((victim, now + self.fence_time_max));
         let (term, rid, attempt) = (victim.term, victim.rid, request.attempt);
         let mut words = request
             .victim
@@ -133,18 +78,20 @@ impl Line {
             .next()
             .and_then(|word| core::str::from_utf8(word).ok())
             .unwrap_or_default();
-        self.say(format_args!("fence {term} {rid} {addr} {attempt} {plug}"));
+        say(format_args!("fence {term} {rid} {addr} {attempt} {plug}"));
         true
     }
 
-    /// When the next fence times out.
-    pub fn next_deadline(&self) -> Option<Instant> {
-        earliest(&self.fences.map(|fence| fence.map(|(_, deadline)| deadline)))
+    /// How long the board may sleep until the next fence times out.
+    pub(crate) fn sleep_max(&self) -> Duration {
+        let due = earliest(&self.fences.map(|fence| fence.map(|(_, deadline)| deadline)));
+        due.unwrap_or(Instant::NEVER).since(self.read_at)
     }
 
     /// The next valid message, or a fence that has timed out.
-    pub fn next_order(&mut self) -> Option<Order> {
-        while let Some(byte) = receive_byte() {
+    pub(crate) fn next_order(&mut self, now: Instant) -> Option<Order> {
+        self.read_at = now;
+        while let Some(byte) = CONTROL.receive() {
             if byte != b'\n' {
                 if let Some(place) = self.bytes.get_mut(self.length) {
                     *place = byte;
@@ -163,7 +110,7 @@ impl Line {
         let late = self
             .fences
             .iter_mut()
-            .find(|fence| fence.is_some_and(|(_, deadline)| now() >= deadline))?;
+            .find(|fence| fence.is_some_and(|(_, deadline)| now >= deadline))?;
         let (victim, _) = late.take()?;
         Some(Order::Fenced(victim, FenceOutcome::Failed))
     }
@@ -189,5 +136,47 @@ impl Line {
             .find(|fence| fence.is_some_and(|(other, _)| other == victim))?;
         *asked = None;
         Some(Order::Fenced(victim, outcome))
+    }
+}
+
+/// Reports an event: its name, then its fields.
+pub(crate) fn tell(event: &Event) {
+    match event {
+        Event::Connected {
+            server,
+            addr: Some(addr),
+        } => {
+            say(format_args!(
+                "event connected {} {} {addr}",
+                server.term, server.rid
+            ));
+        }
+        Event::Connected { server, addr: None } => {
+            say(format_args!(
+                "event connected {} {} itself",
+                server.term, server.rid
+            ));
+        }
+        Event::Disconnected { server } => {
+            say(format_args!("event disconnected {} {}", server.term, server.rid));
+        }
+        Event::Elected(ballot) => say(format_args!("event elected {}", ballot.term)),
+        Event::Silenced { victim, how } => {
+            say(format_args!(
+                "event silenced {} {} {how:?}",
+                victim.term, victim.rid
+            ));
+        }
+        Event::Serving { ballot, addr } => {
+            say(format_args!("event serving {} {addr}", ballot.term));
+        }
+        Event::StoppedServing { ballot, clean } => {
+            say(format_args!("event stopped_serving {} {clean}", ballot.term));
+        }
+        Event::ClientEvicted(rid) => say(format_args!("event client_evicted {rid}")),
+        Event::Unmounted(how) => say(format_args!("event unmounted {how:?}")),
+        Event::Fault(fault) => say(format_args!("event error {fault:?}")),
+        // The power switch does not need other events.
+        _ => {}
     }
 }

@@ -1,13 +1,9 @@
 //! The settings of the board: `key=value` words of the command line, which QEMU puts into the
 //! device tree.
 
-use core::net::{Ipv4Addr, SocketAddr};
+use core::net::SocketAddr;
 
-use ostrakon_core::format::FenceParam;
-use ostrakon_core::format::ids::{BootId, Rid};
-use ostrakon_core::platform::checksum;
-use ostrakon_core::platform::config::{Config, VoterConfig};
-use ostrakon_core::platform::time::Duration;
+use ostrakon_core::{Config, Duration};
 use ostrakon_devices::{Exit, Place};
 
 /// Settings from the command line.
@@ -16,7 +12,7 @@ pub(crate) struct Settings {
     pub(crate) name: &'static str,
     /// `server=IP:PORT`: where others reach this node when it serves. Without it, the node is a
     /// plain client.
-    server: Option<SocketAddr>,
+    pub(crate) server: Option<SocketAddr>,
     /// `io-timeout-ms=`, `silence-ms=` and `recovery-ms=`, as for `ostrakon mount`.
     write_time_max: Duration,
     silence_max: Duration,
@@ -40,12 +36,7 @@ impl Settings {
             silence_max: Duration::from_secs(4),
             recovery_time: Duration::from_secs(10),
             fence_time_max: Duration::from_secs(30),
-            place: Place {
-                ip: Ipv4Addr::new(10, 0, 2, 15),
-                prefix: 24,
-                gateway: Ipv4Addr::new(10, 0, 2, 2),
-                cut_max: Duration::from_secs(20),
-            },
+            place: Place::QEMU,
         };
         for word in words.split_ascii_whitespace() {
             settings.take(word).ok_or(Exit::CommandLine)?;
@@ -69,29 +60,13 @@ impl Settings {
         Some(())
     }
 
-    /// The configuration for core. `rid` and `boot` must be random.
-    ///
-    /// # Errors
-    /// If the settings cannot work together.
-    pub(crate) fn config(&self, rid: u64, boot: [u8; 16]) -> Result<Config, Exit> {
-        // A random number is 0 once in 2^64 times, and 0 is not a rid.
-        let rid = Rid::new(rid).ok_or(Exit::NoDevice)?;
-        let voter = self.server.map(|addr| VoterConfig {
-            fence_time_max: self.fence_time_max,
-            ..VoterConfig::fencing(addr, FenceParam::default())
-        });
-        let config = Config {
-            boot: BootId(boot),
-            voter,
-            write_time_max: self.write_time_max,
-            silence_max: self.silence_max,
-            recovery_time: self.recovery_time,
-            // Memory is short: one buffer for one block, and the small checksum table.
-            transfer_blocks: 1,
-            checksum: checksum::compact,
-            ..Config::client(rid)
-        };
-        config.check().map_err(|_| Exit::CommandLine)?;
-        Ok(config)
+    /// Puts the times into core's configuration.
+    pub(crate) fn adjust(&self, config: &mut Config) {
+        config.write_time_max = self.write_time_max;
+        config.silence_max = self.silence_max;
+        config.recovery_time = self.recovery_time;
+        if let Some(voter) = &mut config.voter {
+            voter.fence_time_max = self.fence_time_max;
+        }
     }
 }

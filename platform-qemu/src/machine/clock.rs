@@ -82,6 +82,12 @@ impl Clock {
     }
 }
 
+impl ostrakon_kit::Clock for Clock {
+    fn now(&self) -> Instant {
+        Self::now(self)
+    }
+}
+
 /// Ticks of the time stamp counter in a second. `None` if the local timer has run out before the
 /// result was precise enough.
 fn measure() -> Option<u64> {

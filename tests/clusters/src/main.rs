@@ -20,8 +20,8 @@ enum Command {
     Demo(demo::Options),
     RunQemu(run_qemu::Options),
     /// Plays the script of run-qemu with the RISC-V board of platform-qemu/firmware and two Linux
-    /// mounts. Then plays the script of `run-qemu --pair`. For other mixtures, use `run-qemu
-    /// --firmware N`.
+    /// mounts. Then plays the scripts of `run-qemu --pair` and `run-qemu --serial`. For other
+    /// mixtures, use `run-qemu --firmware N`.
     Firmware {
         /// Lint the firmware first, as CI does
         #[arg(long)]

@@ -14,6 +14,7 @@ use ostrakon_harness::cluster::event::Event;
 use ostrakon_harness::cluster::log::Log;
 use ostrakon_harness::cluster::{Cluster, Fence, MountId, Options};
 use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::processes::succeed;
 use serde_json::json;
 
 use super::switch::Switch;
@@ -51,6 +52,8 @@ pub(crate) struct Qemu {
     pub(super) board: PathBuf,
     /// Whether voters have a lease and a watchdog, instead of the power switch.
     pub(super) lease: bool,
+    /// Whether the two boards have a serial line between them, in place of network cards.
+    pub(super) serial: bool,
     pub(super) switch: Switch,
 }
 
@@ -147,12 +150,28 @@ impl Qemu {
                 "unix:{}/{name}.monitor,server=on,wait=off",
                 cluster.folder().display()
             ));
-        if host.machine != Machine::Elector {
+        if self.serial {
+            let end = cluster.folder().join(format!("line{number}"));
+            command
+                .args(["-chardev", &format!("pipe,id=line,path={}", end.display())])
+                .args(["-device", "pci-serial,chardev=line,addr=1"]);
+        } else if host.machine != Machine::Elector {
             add_network_card(&mut command, number, host);
         }
         attach(&mut command, &[cluster.image()]);
         command
     }
+}
+
+/// Makes the serial line between hosts 0 and 1. QEMU reads `PATH.in` and writes `PATH.out`. The pipes
+/// outlive a machine, as a cable does.
+pub(super) fn lay_serial_line(folder: &Path) -> Result<()> {
+    for (from, to) in [(0, 1), (1, 0)] {
+        let pipe = folder.join(format!("line{from}.out"));
+        succeed(Command::new("mkfifo").arg(&pipe))?;
+        std::fs::hard_link(&pipe, folder.join(format!("line{to}.in"))).during("laying a serial line")?;
+    }
+    Ok(())
 }
 
 fn add_network_card(command: &mut Command, number: usize, host: &Host) {
@@ -183,7 +202,7 @@ pub(super) fn attach(command: &mut Command, disks: &[&Path]) {
     }
 }
 
-/// The RISC-V board. Its only serial port is the control line.
+/// The RISC-V board. Its first serial port is the control line.
 fn board_machine(firmware: &Path) -> Command {
     let mut command = Command::new(super::BOARD.qemu);
     command

@@ -54,6 +54,9 @@ pub(crate) struct Options {
     /// In place of all these: two RISC-V boards that have no network card
     #[arg(long, conflicts_with_all = ["voters", "clients", "linux", "linux_clients", "boards", "fence"])]
     pair: bool,
+    /// In place of all these: two RISC-V boards that vote, with only a serial line between them
+    #[arg(long, conflicts_with_all = ["voters", "clients", "linux", "linux_clients", "boards", "fence", "pair", "items"])]
+    serial: bool,
     /// How voters silence earlier leaders
     #[arg(long, default_value = "line")]
     fence: Fence,
@@ -174,7 +177,10 @@ impl Bare {
     }
 }
 
-pub(crate) fn run(options: Options) -> Result<()> {
+pub(crate) fn run(mut options: Options) -> Result<()> {
+    if options.serial {
+        (options.voters, options.clients, options.boards) = (0, 0, 2);
+    }
     if options.check {
         return check();
     }
@@ -236,10 +242,14 @@ fn show(options: Options) -> Result<()> {
         }
     }
     let switch = Switch::new(&story.cluster, &story.hosts)?;
+    if options.serial {
+        guest::lay_serial_line(story.cluster.folder())?;
+    }
     story.qemu = Some(Qemu {
         image,
         board,
         lease: options.fence == Fence::Lease,
+        serial: options.serial,
         switch,
     });
     if options.is_live() {
@@ -302,7 +312,9 @@ fn script(story: &mut Story, options: Options) -> Result<()> {
         if options.fence == Fence::Lease {
             hang(story)?;
         } else {
-            for fault in [Fault::Pause, Fault::Freeze] {
+            // To a serial line, a frozen machine and a paused one are the same.
+            let faults = [Fault::Pause, Fault::Freeze];
+            for &fault in &faults[..if options.serial { 1 } else { 2 }] {
                 let lost = story.fail_over(fault, true)?;
                 story.thaw(&lost)?;
                 story.comes_back(&lost)?;
@@ -421,7 +433,8 @@ pub(crate) fn firmware(check: bool) -> Result<()> {
     }
     // One board and one Linux voter, so that after each step the other kind serves.
     play("--voters 0 --clients 0 --firmware 1 --linux 1 --linux-clients 1")?;
-    play("--pair")
+    play("--pair")?;
+    play("--serial")
 }
 
 /// Lints a program. Returns whether it can run here. If not, prints what is missing.

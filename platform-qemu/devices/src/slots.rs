@@ -1,0 +1,68 @@
+//! Finds the virtio devices in a board's memory-mapped slots.
+
+use core::ptr::NonNull;
+
+use ostrakon_kit::virtio::Plain;
+use virtio_drivers::transport::mmio::{MmioTransport, VirtIOHeader};
+use virtio_drivers::transport::{DeviceType, Transport};
+
+/// The word of a network card's slot whose upper half is its status.
+const NET_STATUS: usize = 0x104;
+/// VIRTIO_NET_S_LINK_UP, in the upper half of the word.
+const LINK_UP: u32 = 1 << 16;
+
+/// The transport of a slot.
+pub type Slot = Plain<MmioTransport<'static>>;
+
+/// The devices of a board.
+#[derive(Default)]
+pub struct Devices {
+    /// The shared disk.
+    pub disk: Option<Slot>,
+    /// A second disk, for the conformance test.
+    pub other_disk: Option<Slot>,
+    /// The network card.
+    pub net: Option<(Slot, Cable)>,
+    /// The source of entropy.
+    pub rng: Option<Slot>,
+}
+
+impl Devices {
+    /// Searches all slots. If there are several devices of a kind, the last one counts, because
+    /// QEMU fills the slots from the end.
+    ///
+    /// # Safety
+    /// `count` virtio-mmio slots of `bytes` bytes must lie at `first`. They must stay mapped, and
+    /// nobody else may use them.
+    pub unsafe fn find(first: usize, bytes: usize, count: usize) -> Self {
+        let mut devices = Self::default();
+        for at in (0..count).map(|slot| first + slot * bytes) {
+            let header = NonNull::new(at as *mut VirtIOHeader);
+            // SAFETY: promised by the caller. An empty slot has a device id of 0, which is refused.
+            let Some(Ok(slot)) = header.map(|header| unsafe { MmioTransport::new(header, bytes) }) else {
+                continue;
+            };
+            let slot = Plain::new(slot);
+            match slot.device_type() {
+                DeviceType::Block => devices.other_disk = devices.disk.replace(slot),
+                DeviceType::Network => devices.net = Some((slot, Cable(at + NET_STATUS))),
+                DeviceType::EntropySource => devices.rng = Some(slot),
+                _ => {}
+            }
+        }
+        devices
+    }
+}
+
+/// The cable of a network card. The card's driver reads its state only once, at the start.
+pub struct Cable(usize);
+
+impl Cable {
+    /// Whether the cable is plugged in.
+    pub fn is_plugged_in(&self) -> bool {
+        // SAFETY: a word of the slot of a network card, which may be read at any time, and is never
+        // written.
+        let word = unsafe { (self.0 as *const u32).read_volatile() };
+        word & LINK_UP != 0
+    }
+}

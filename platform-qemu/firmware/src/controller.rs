@@ -1,0 +1,117 @@
+//! The kit's trait `Board` on this machine, and the kit's parts.
+
+use core::net::SocketAddr;
+
+use ostrakon_core::{
+    Ballot, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains,
+};
+use ostrakon_devices::{Devices, Disk, Entropy, Exit};
+use ostrakon_kit::virtio::RequestMemory;
+use ostrakon_kit::{Board, Clock, CounterClock, Kit, Order};
+use static_cell::ConstStaticCell;
+
+use crate::board;
+use crate::line::{Line, say};
+
+/// Memory is short: one request of one block.
+static REQUESTS: ConstStaticCell<[RequestMemory<1>; 1]> = ConstStaticCell::new([RequestMemory::EMPTY]);
+
+/// How the other controllers tell this one from themselves.
+pub enum Identity {
+    /// By the name of its plug, which is its fence parameter.
+    Plug(FenceParam),
+    /// By the address at which it serves. A plain client has none.
+    Address(Option<SocketAddr>),
+}
+
+/// One controller, and what it has reported on the control line.
+pub struct Controller {
+    entropy: Entropy,
+    line: Line,
+    identity: Identity,
+    leads: bool,
+    follows: Option<Ballot>,
+}
+
+impl Controller {
+    /// Makes the kit. A fence without an answer for `fence_time_max` has failed.
+    ///
+    /// # Errors
+    /// If the disk is missing or does not work.
+    pub fn kit<N>(
+        devices: Devices,
+        entropy: Entropy,
+        identity: Identity,
+        fence_time_max: Duration,
+        network: N,
+    ) -> Result<Kit<impl Clock, Disk, Self, N>, Exit> {
+        let clock = CounterClock::new(board::counter, u32::BITS, board::COUNTER_HZ).map_err(board::report)?;
+        let disk = Disk::new(devices.disk.ok_or(Exit::NoDevice)?, REQUESTS.take()).map_err(board::report)?;
+        let controller = Self {
+            entropy,
+            line: Line::new(fence_time_max),
+            identity,
+            leads: false,
+            follows: None,
+        };
+        Ok(Kit::new(clock, disk, controller, network))
+    }
+}
+
+impl Board for Controller {
+    fn random(&mut self, bytes: &mut [u8]) -> bool {
+        self.entropy.fill(bytes)
+    }
+
+    fn fence_param(&self) -> FenceParam {
+        match self.identity {
+            Identity::Plug(plug) => plug,
+            Identity::Address(_) => FenceParam::default(),
+        }
+    }
+
+    fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
+        if matches!(self.identity, Identity::Address(Some(own)) if own == request.victim.addr) {
+            // The victim is an earlier boot of this board. QEMU completes all disk requests before
+            // a reset.
+            return Some(FenceOutcome::Drained);
+        }
+        let asked = self.line.ask_for_fence(now, request);
+        (!asked).then_some(FenceOutcome::Failed)
+    }
+
+    /// An appliance starts and stops its work here. This example only reports both moments.
+    /// Return `None` for as long as work or a cached write is left.
+    fn follow(&mut self, _now: Instant, leadership: Leadership) -> Option<Remains> {
+        match leadership {
+            Leadership::Lead { ballot, .. } if !self.leads => {
+                say(format_args!("event leading {}", ballot.term))
+            }
+            Leadership::StepDown { .. } if self.leads => say(format_args!("event stepped_down")),
+            _ => return Some(Remains::Nothing),
+        }
+        self.leads = !self.leads;
+        Some(Remains::Nothing)
+    }
+
+    fn sleep(&mut self, time_max: Duration) {
+        board::sleep(self.line.sleep_max().min(time_max));
+    }
+
+    fn next_order(&mut self, now: Instant) -> Option<Order> {
+        self.line.next_order(now)
+    }
+
+    /// QEMU's serial port never waits. A real one needs a queue, or the heartbeat comes late.
+    fn tell(&mut self, event: &Event) {
+        crate::line::tell(event);
+    }
+
+    fn hear(&mut self, leader: Option<Ballot>) {
+        match leader {
+            _ if core::mem::replace(&mut self.follows, leader) == leader => {}
+            Some(Ballot { term, rid }) => say(format_args!("event following {term} {rid}")),
+            None => say(format_args!("event no_heartbeat")),
+        }
+    }
+}

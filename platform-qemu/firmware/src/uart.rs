@@ -1,0 +1,100 @@
+//! The serial ports of the board, which are 16550s.
+
+use core::convert::Infallible;
+
+use crate::board::{read, write};
+
+/// The registers. Each has one byte.
+const INTERRUPTS: usize = 1;
+const QUEUE: usize = 2;
+const LINE: usize = 3;
+const STATUS: usize = 5;
+
+const RECEIVED: u8 = 1;
+const ROOM_TO_SEND: u8 = 1 << 5;
+/// Enables the queues. The port interrupts after 14 bytes, or after a pause.
+const QUEUES_ON: u8 = 0xc1;
+/// While this bit is set, the first two registers hold the divisor of the speed.
+const DIVISOR_ACCESS: u8 = 0x80;
+const EIGHT_BITS: u8 = 3;
+
+/// The speed of both ports.
+pub const BITS_PER_SECOND: u32 = 115_200;
+
+/// A serial port. Its queue has 16 bytes, and QEMU keeps further ones back. A real port loses them
+/// if a turn of the main loop takes longer, so a product takes them in an interrupt handler.
+#[derive(Clone, Copy)]
+pub struct Uart(pub(crate) usize);
+
+impl Uart {
+    /// Sets the speed, and enables the interrupt for received bytes.
+    pub(crate) fn start(self) -> Self {
+        let settings = [
+            (LINE, DIVISOR_ACCESS),
+            (0, 1),
+            (1, 0),
+            (LINE, EIGHT_BITS),
+            (QUEUE, QUEUES_ON),
+            (INTERRUPTS, RECEIVED),
+        ];
+        for (register, value) in settings {
+            write(self.0 + register, value);
+        }
+        self
+    }
+
+    fn has(self, status: u8) -> bool {
+        read::<u8>(self.0 + STATUS) & status != 0
+    }
+
+    /// The next received byte.
+    pub(crate) fn receive(self) -> Option<u8> {
+        self.has(RECEIVED).then(|| read(self.0))
+    }
+
+    /// Sends a byte, as soon as there is room.
+    pub(crate) fn send(self, byte: u8) {
+        while !self.has(ROOM_TO_SEND) {}
+        write(self.0, byte);
+    }
+}
+
+impl embedded_io::ErrorType for Uart {
+    type Error = Infallible;
+}
+
+impl embedded_io::ReadReady for Uart {
+    fn read_ready(&mut self) -> Result<bool, Infallible> {
+        Ok(self.has(RECEIVED))
+    }
+}
+
+impl embedded_io::Read for Uart {
+    fn read(&mut self, bytes: &mut [u8]) -> Result<usize, Infallible> {
+        while !bytes.is_empty() && !self.has(RECEIVED) {}
+        let received = bytes
+            .iter_mut()
+            .map_while(|byte| self.receive().map(|new| *byte = new));
+        Ok(received.count())
+    }
+}
+
+impl embedded_io::WriteReady for Uart {
+    fn write_ready(&mut self) -> Result<bool, Infallible> {
+        Ok(self.has(ROOM_TO_SEND))
+    }
+}
+
+impl embedded_io::Write for Uart {
+    fn write(&mut self, bytes: &[u8]) -> Result<usize, Infallible> {
+        Ok(bytes.first().map_or(0, |&byte| {
+            self.send(byte);
+            1
+        }))
+    }
+
+    fn flush(&mut self) -> Result<(), Infallible> {
+        while !self.has(ROOM_TO_SEND) {}
+        Ok(())
+    }
+}
