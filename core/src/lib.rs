@@ -6,7 +6,7 @@
 //!
 //! A port implements [`Platform`] and calls [`Mount::run`]. Nearly everything that it needs is at
 //! the root of this crate. [`platform`] has the rest: checksums, and the test of a disk.
-//! `examples/two_controllers.rs` is a complete port to files, sockets and threads.
+//! The crate `ostrakon-kit` makes a platform of ready adapters.
 //! `docs/firmware/porting.md` says what a platform must guarantee. Hosts without a network use
 //! an [`Elector`] instead.
 //!

@@ -1,22 +1,52 @@
-//! What both examples use: a file as the disk, and `kill` as the fence.
+//! What both examples use: a file as the disk, and a process as the board, with `kill` as the fence.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
+use std::sync::mpsc::{Receiver, Sender, channel};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::checksum;
 use ostrakon_core::{
-    DiskError, DiskOutcome, DiskRequest, FenceOutcome, FenceParam, Geometry, Instant, NewVolume, Rid,
-    SuperBlock, VolumeId, VolumeKey,
+    DiskError, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Geometry, Instant, Leadership,
+    NewVolume, Remains, SuperBlock, VolumeId, VolumeKey,
 };
+use ostrakon_kit::{BlockingDisk, Board, Clock, Disk, Driver, Kit, Order};
+
+pub(crate) type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
 /// Blocks of the shared file.
 const DISK_BLOCKS: u64 = 1024;
+/// With this many blocks, one request reads the whole quorum region.
+const TRANSFER_BLOCKS: usize = 64;
+
+/// Joins the parts of one controller.
+pub(crate) fn kit<N>(path: &str, network: N) -> Result<Kit<impl Clock, impl Disk, impl Board, N>> {
+    let started = std::time::Instant::now();
+    // This clock stands still while the machine is suspended. A real port must use CLOCK_BOOTTIME.
+    let clock = move || Instant(started.elapsed().as_micros() as u64);
+    let file = SharedFile(OpenOptions::new().read(true).write(true).open(path)?);
+    let disk = BlockingDisk::new(file, vec![0; TRANSFER_BLOCKS * BLOCK_BYTES].leak())?;
+    let (reporter, orders) = channel();
+    let (console, lines) = (reporter.clone(), || io::stdin().lines().map_while(Result::ok));
+    std::thread::spawn(move || {
+        lines()
+            .any(|line| line == "leave")
+            .then(|| console.send(Order::Unmount))
+    });
+    let board = Process {
+        param: own_fence_param()?,
+        orders,
+        reporter,
+        first: None,
+        active: false,
+    };
+    Ok(Kit::new(clock, disk, board, network))
+}
 
 /// Lays a volume out on a new file. One vote elects a leader.
-pub(crate) fn format(path: &str, clients: u32) -> io::Result<()> {
+pub(crate) fn format(path: &str, clients: u32) -> Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).open(path)?;
     file.set_len(DISK_BLOCKS * BLOCK_BYTES as u64)?;
     let geometry = Geometry::plan(DISK_BLOCKS, clients).expect("the file is large enough");
@@ -24,32 +54,94 @@ pub(crate) fn format(path: &str, clients: u32) -> io::Result<()> {
     let state = SuperBlock::of_new_volume(volume, key, 1, geometry);
     NewVolume { state }.lay_out(checksum::portable, &mut [0; BLOCK_BYTES], |at, block| {
         file.write_all_at(block, at.0 * BLOCK_BYTES as u64)?;
-        file.sync_data()
+        Ok(file.sync_data()?)
     })
 }
 
-/// Carries out one request. A real port must bypass all caches (O_DIRECT), and must answer within
-/// the request's `limit`. Here both processes share one cache.
-pub(crate) fn carry_out<'a>(file: &File, request: &DiskRequest, buffer: &'a mut [u8]) -> DiskOutcome<'a> {
-    let at = |block: u64| block * BLOCK_BYTES as u64;
-    let done = match *request {
-        DiskRequest::Read { first, count, .. } => {
-            let blocks = &mut buffer[..count as usize * BLOCK_BYTES];
-            match file.read_exact_at(blocks, at(first.0)) {
-                Ok(()) => return DiskOutcome::Read(blocks),
-                failed => failed,
-            }
+/// A real driver must bypass all caches (O_DIRECT), and must return within `limit`. Here both
+/// processes share one cache.
+struct SharedFile(File);
+
+impl Driver for SharedFile {
+    fn sector_bytes(&self) -> u32 {
+        BLOCK_BYTES as u32
+    }
+
+    fn sectors(&self) -> u64 {
+        self.0
+            .metadata()
+            .map_or(0, |file| file.len() / BLOCK_BYTES as u64)
+    }
+
+    fn read(&mut self, sector: u64, bytes: &mut [u8], _limit: Duration) -> Result<(), DiskError> {
+        let at = sector * BLOCK_BYTES as u64;
+        self.0.read_exact_at(bytes, at).or(Err(DiskError::Failed))
+    }
+
+    fn write(&mut self, sector: u64, bytes: &[u8], _limit: Duration) -> Result<(), DiskError> {
+        let at = sector * BLOCK_BYTES as u64;
+        self.0.write_all_at(bytes, at).or(Err(DiskError::Failed))
+    }
+
+    fn flush(&mut self, _limit: Duration) -> Result<(), DiskError> {
+        self.0.sync_data().or(Err(DiskError::Failed))
+    }
+}
+
+/// The board. Its threads send their orders to one channel.
+struct Process {
+    param: FenceParam,
+    orders: Receiver<Order>,
+    reporter: Sender<Order>,
+    /// The order that has ended the last sleep.
+    first: Option<Order>,
+    active: bool,
+}
+
+impl Board for Process {
+    fn random(&mut self, bytes: &mut [u8]) -> bool {
+        File::open("/dev/urandom")
+            .and_then(|mut source| source.read_exact(bytes))
+            .is_ok()
+    }
+
+    fn fence_param(&self) -> FenceParam {
+        self.param
+    }
+
+    fn fence(&mut self, _now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
+        let (victim, reporter) = (request.victim, self.reporter.clone());
+        std::thread::spawn(move || reporter.send(Order::Fenced(victim.ballot, kill(victim.fence_param))));
+        None
+    }
+
+    /// An appliance starts and stops its service here. This example only prints its state.
+    fn follow(&mut self, _now: Instant, leadership: Leadership) -> Option<Remains> {
+        let active = matches!(leadership, Leadership::Lead { .. });
+        if active != std::mem::replace(&mut self.active, active) {
+            println!("{}", if active { "ACTIVE" } else { "STANDBY" });
         }
-        DiskRequest::Write { first, count, .. } => file
-            .write_all_at(&buffer[..count as usize * BLOCK_BYTES], at(first.0))
-            .and_then(|()| file.sync_data()),
-        DiskRequest::Flush { .. } => file.sync_data(),
-    };
-    done.map_or(DiskOutcome::Failed(DiskError::Failed), |()| DiskOutcome::Done)
+        Some(Remains::Nothing)
+    }
+
+    fn sleep(&mut self, time_max: Duration) {
+        self.first = self
+            .orders
+            .recv_timeout(std::time::Duration::from_micros(time_max.0))
+            .ok();
+    }
+
+    fn next_order(&mut self, _now: Instant) -> Option<Order> {
+        self.first.take().or_else(|| self.orders.try_recv().ok())
+    }
+
+    fn tell(&mut self, event: &Event) {
+        println!("{event:?}");
+    }
 }
 
 /// Tells the others how to fence this process: by its id and its start time.
-pub(crate) fn own_fence_param() -> io::Result<FenceParam> {
+fn own_fence_param() -> io::Result<FenceParam> {
     let pid = std::process::id().to_string();
     let text = format!("{pid}.{}", start_of(&pid).ok_or(io::ErrorKind::NotFound)?);
     let mut param = FenceParam::default();
@@ -64,9 +156,7 @@ pub(crate) fn kill(param: FenceParam) -> FenceOutcome {
         // This victim did not say how to fence it.
         return FenceOutcome::Failed;
     };
-    // Nothing is left of an earlier mount of this process.
-    let is_other = pid != std::process::id().to_string();
-    while is_other && start_of(pid).is_some_and(|found| found == started) {
+    while start_of(pid).is_some_and(|found| found == started) {
         let _ = Command::new("kill").args(["-9", pid]).status();
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
@@ -82,28 +172,8 @@ fn start_of(pid: &str) -> Option<String> {
     fields.nth(18).filter(|_| lives).map(str::to_owned)
 }
 
-/// This clock stands still while the machine is suspended. A real port must use CLOCK_BOOTTIME.
-pub(crate) fn time_since(started: std::time::Instant) -> Instant {
-    Instant(started.elapsed().as_micros() as u64)
-}
-
-/// Calls `leave` from a thread when the user types `leave`.
-pub(crate) fn on_leave(leave: impl FnOnce() + Send + 'static) {
-    let typed = || {
-        io::stdin()
-            .lines()
-            .map_while(Result::ok)
-            .any(|line| line == "leave")
-    };
-    std::thread::spawn(move || typed().then(leave));
-}
-
-pub(crate) fn random<const BYTES: usize>() -> io::Result<[u8; BYTES]> {
+fn random<const BYTES: usize>() -> io::Result<[u8; BYTES]> {
     let mut bytes = [0; BYTES];
     File::open("/dev/urandom")?.read_exact(&mut bytes)?;
     Ok(bytes)
-}
-
-pub(crate) fn new_rid() -> io::Result<Rid> {
-    Ok(Rid::new(u64::from_ne_bytes(random()?)).ok_or(io::ErrorKind::Other)?)
 }
