@@ -9,7 +9,7 @@ use ostrakon_harness::processes::{run, succeed};
 use ostrakon_released::Trial;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const CRATES: [&str; 3] = ["ostrakon-core", "ostrakon-c", "ostrakon-linux"];
+const CRATES: [&str; 4] = ["ostrakon-core", "ostrakon-c", "ostrakon-kit", "ostrakon-linux"];
 
 /// `install` gets an empty folder outside the checkout, and returns the program.
 pub(crate) fn check(install: fn(&Path) -> Result<PathBuf>) -> Result<()> {
@@ -57,11 +57,16 @@ pub(crate) fn from_crates(folder: &Path) -> Result<PathBuf> {
     }
     // The packaged core stands in for the one of the registry.
     let core = folder.join(format!("ostrakon-core-{VERSION}"));
+    let patch = format!("patch.crates-io.ostrakon-core.path='{}'", core.display());
+    let kit = folder.join(format!("ostrakon-kit-{VERSION}"));
+    succeed(cargo_in(&kit, "check --all-features --config").arg(&patch))?;
+    let c_files = ["CMakeLists.txt", "cmake/firmware.toml", "cmake/ostrakon.pc.in"];
+    has_files(&folder.join(format!("ostrakon-c-{VERSION}")), &c_files)?;
     let mut install = cargo_in(
         folder,
         &format!("install --locked --root . --path ostrakon-linux-{VERSION} --config"),
     );
-    succeed(install.arg(format!("patch.crates-io.ostrakon-core.path='{}'", core.display())))?;
+    succeed(install.arg(patch))?;
     Ok(folder.join("bin/ostrakon"))
 }
 

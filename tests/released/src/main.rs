@@ -8,7 +8,9 @@ mod signatures;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
+use ostrakon_harness::cargo::cargo;
 use ostrakon_harness::failure::{Result, exit};
+use ostrakon_harness::processes::succeed;
 
 /// Checks that this release works beside earlier ones, and that it installs.
 ///
@@ -32,6 +34,8 @@ enum Check {
     Crates,
     /// The Debian package
     Debian,
+    /// cmake --install of the C library for two other targets
+    Cross,
 }
 
 fn main() -> ExitCode {
@@ -51,6 +55,7 @@ fn run(check: Check) -> Result<()> {
         Check::Git => installs::check(installs::from_git),
         Check::Crates => installs::check(installs::from_crates),
         Check::Debian => installs::check(installs::from_debian),
+        Check::Cross => succeed(&mut cargo("test -p ostrakon-c --test package -- --ignored")),
     }?;
     println!("{check:?}: ok");
     Ok(())

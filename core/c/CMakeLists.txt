@@ -1,0 +1,70 @@
+# Builds the static library with cargo, and installs it with its header, a CMake package and a
+# pkg-config file. docs/firmware/c.md#building shows the commands.
+
+cmake_minimum_required(VERSION 3.19)
+
+file(STRINGS include/ostrakon.h version REGEX "^#define OSTRAKON_VERSION_(MAJOR|MINOR|PATCH) ")
+string(REGEX MATCHALL "[0-9]+" version "${version}")
+list(JOIN version . version)
+project(ostrakon VERSION ${version} LANGUAGES NONE)
+
+set(OSTRAKON_RUST_TARGET "" CACHE STRING "Rust's name of the target, such as thumbv7em-none-eabi. Empty for the host")
+set(OSTRAKON_CARGO_TARGET_DIR "${PROJECT_BINARY_DIR}/cargo" CACHE PATH "The folder in which cargo builds")
+option(OSTRAKON_STORE "Include the client of the store" OFF)
+option(OSTRAKON_PLATFORM_CHECKSUM "Take the checksum from your ostrakon_platform_crc32c" OFF)
+
+find_program(OSTRAKON_CARGO cargo HINTS "$ENV{CARGO_HOME}/bin" "$ENV{HOME}/.cargo/bin")
+if(NOT OSTRAKON_CARGO)
+    message(FATAL_ERROR "cargo is missing. Install Rust from https://rustup.rs, or set OSTRAKON_CARGO")
+endif()
+if(CMAKE_CROSSCOMPILING AND NOT OSTRAKON_RUST_TARGET)
+    message(FATAL_ERROR "This is a cross build. Set OSTRAKON_RUST_TARGET to a name from `rustup target list`")
+endif()
+
+set(features panic-handler)
+set(definitions "")
+set(cflags "")
+if(OSTRAKON_STORE)
+    string(APPEND features ,store)
+    set(definitions OSTRAKON_STORE)
+    set(cflags " -DOSTRAKON_STORE")
+endif()
+if(OSTRAKON_PLATFORM_CHECKSUM)
+    string(APPEND features ,platform-checksum)
+endif()
+
+set(target_options "")
+if(OSTRAKON_RUST_TARGET)
+    set(target_options --target "${OSTRAKON_RUST_TARGET}")
+endif()
+get_filename_component(folder "${OSTRAKON_CARGO_TARGET_DIR}/${OSTRAKON_RUST_TARGET}/firmware" ABSOLUTE)
+set(library "${PROJECT_BINARY_DIR}/libostrakon_c.a")
+
+# This runs in each build, because only cargo knows whether a source has changed.
+add_custom_target(ostrakon_cargo ALL
+    COMMAND "${OSTRAKON_CARGO}" rustc --package ostrakon-c --crate-type staticlib --features ${features}
+        --config cmake/firmware.toml --profile firmware ${target_options}
+        --target-dir "${OSTRAKON_CARGO_TARGET_DIR}"
+    COMMAND "${CMAKE_COMMAND}" -E copy_if_different "${folder}/libostrakon_c.a" "${library}"
+    BYPRODUCTS "${library}"
+    WORKING_DIRECTORY "${PROJECT_SOURCE_DIR}"
+    USES_TERMINAL VERBATIM)
+
+# For a project that uses add_subdirectory.
+add_library(ostrakon::ostrakon STATIC IMPORTED GLOBAL)
+set_target_properties(ostrakon::ostrakon PROPERTIES
+    IMPORTED_LOCATION "${library}"
+    INTERFACE_INCLUDE_DIRECTORIES "${PROJECT_SOURCE_DIR}/include"
+    INTERFACE_COMPILE_DEFINITIONS "${definitions}")
+add_dependencies(ostrakon::ostrakon ostrakon_cargo)
+
+# The layout is fixed, and both files find the prefix from their own place. So the tree can be moved.
+include(CMakePackageConfigHelpers)
+configure_file(cmake/ostrakon-config.cmake.in ostrakon-config.cmake @ONLY)
+configure_file(cmake/ostrakon.pc.in ostrakon.pc @ONLY)
+write_basic_package_version_file(ostrakon-config-version.cmake COMPATIBILITY SameMajorVersion ARCH_INDEPENDENT)
+install(FILES "${library}" DESTINATION lib)
+install(FILES include/ostrakon.h DESTINATION include)
+install(FILES "${PROJECT_BINARY_DIR}/ostrakon.pc" DESTINATION lib/pkgconfig)
+install(FILES "${PROJECT_BINARY_DIR}/ostrakon-config.cmake" "${PROJECT_BINARY_DIR}/ostrakon-config-version.cmake"
+    DESTINATION lib/cmake/ostrakon)

@@ -1,0 +1,176 @@
+//! The library is installed with CMake. Then the example is built outside the checkout, with the
+//! lines that the guide shows for CMake and for a Makefile, and runs until it leads.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use ostrakon_harness::cargo::target_folder;
+use ostrakon_harness::processes::is_there;
+use ostrakon_harness::skipped;
+
+/// An election takes a second. The rest is room for a slow machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+const SOURCE: &str = env!("CARGO_MANIFEST_DIR");
+
+fn has_tools(test: &str) -> bool {
+    let missing = ["cmake", "make", "pkg-config", "gcc"]
+        .into_iter()
+        .find(|tool| !is_there(tool));
+    missing
+        .inspect(|tool| {
+            skipped::note(
+                test,
+                &format!("no {tool} here (on Debian: apt-get install {tool})"),
+            )
+        })
+        .is_none()
+}
+
+fn succeed(command: &mut Command) -> String {
+    let output = command
+        .output()
+        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {text}");
+    text.into_owned()
+}
+
+fn cmake(folder: &Path, arguments: &[&str]) -> Command {
+    let mut command = Command::new("cmake");
+    command.current_dir(folder).args(arguments);
+    command
+}
+
+/// Installs the library, and returns the prefix. The prefix is moved, as into a sysroot.
+fn install(folder: &Path, options: &[&str]) -> PathBuf {
+    // Other tests have built the library for the host there.
+    let cargo = format!("-DOSTRAKON_CARGO_TARGET_DIR={}", target_folder().display());
+    succeed(cmake(folder, &["-S", SOURCE, "-B", "library", &cargo]).args(options));
+    succeed(&mut cmake(folder, &["--build", "library"]));
+    succeed(&mut cmake(
+        folder,
+        &["--install", "library", "--prefix", "installed"],
+    ));
+    fs::rename(folder.join("installed"), folder.join("moved")).unwrap();
+    fs::remove_dir_all(folder.join("library")).unwrap();
+    folder.join("moved")
+}
+
+/// The guide's block of code in this language.
+fn from_guide(language: &str) -> String {
+    let guide = fs::read_to_string(Path::new(SOURCE).join("../../docs/firmware/c.md")).unwrap();
+    let (_, rest) = guide.split_once(&format!("```{language}\n")).unwrap();
+    rest.split_once("```").unwrap().0.to_owned()
+}
+
+/// Builds the example in both ways, and returns the two programs.
+fn build_examples(folder: &Path, prefix: &Path, compiler: &str) -> [PathBuf; 2] {
+    let example = Path::new(SOURCE).join("examples/two_controllers.c");
+    fs::copy(example, folder.join("two_controllers.c")).unwrap();
+    fs::write(folder.join("CMakeLists.txt"), from_guide("cmake")).unwrap();
+    fs::write(folder.join("Makefile"), from_guide("make")).unwrap();
+    let found = format!("-DCMAKE_PREFIX_PATH={}", prefix.display());
+    succeed(cmake(folder, &["-S", ".", "-B", "build", &found]).env("CC", compiler));
+    succeed(&mut cmake(folder, &["--build", "build"]));
+    let mut make = Command::new("make");
+    make.current_dir(folder).env("CC", compiler);
+    succeed(make.env("PKG_CONFIG_PATH", prefix.join("lib/pkgconfig")));
+    ["build/two_controllers", "two_controllers"].map(|name| folder.join(name))
+}
+
+/// Runs an example until it leads. `launcher` is the command line before the program.
+fn leads(launcher: &[&str], program: &Path) {
+    let command = |verb: &str| {
+        let mut command = Command::new(launcher[0]);
+        command.args(&launcher[1..]).arg(program).arg(verb);
+        command.arg(program.with_extension("img"));
+        command
+    };
+    succeed(&mut command("format"));
+    let addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let mut run = command("run");
+    run.arg(addr.to_string())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
+    let mut child = run.spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let (report, result) = std::sync::mpsc::channel();
+    std::thread::spawn(move || report.send(lines.any(|line| line.is_ok_and(|line| line.contains("ACTIVE")))));
+    let has_led = result.recv_timeout(PATIENCE);
+    let _ = child.kill();
+    child.wait().unwrap();
+    assert_eq!(has_led, Ok(true), "{}", program.display());
+}
+
+#[test]
+fn the_installed_library_builds_the_example_with_cmake_and_with_make() {
+    if !has_tools("the_installed_library_builds_the_example_with_cmake_and_with_make") {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let prefix = install(folder.path(), &[]);
+    let file = prefix.join("lib/pkgconfig/ostrakon.pc");
+    let version = succeed(Command::new("pkg-config").arg("--modversion").arg(file));
+    assert_eq!(version.trim(), env!("CARGO_PKG_VERSION"));
+    for program in build_examples(folder.path(), &prefix, "gcc") {
+        leads(&["env"], &program);
+    }
+}
+
+#[test]
+fn a_cross_build_without_a_rust_target_is_refused() {
+    if !has_tools("a_cross_build_without_a_rust_target_is_refused") {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = cmake(
+        folder.path(),
+        &["-S", SOURCE, "-B", ".", "-DCMAKE_SYSTEM_NAME=Generic"],
+    );
+    let output = command.output().unwrap();
+    assert!(!output.status.success());
+    assert!(String::from_utf8_lossy(&output.stderr).contains("OSTRAKON_RUST_TARGET"));
+}
+
+#[test]
+#[ignore = "builds core for another target; `cargo xtask release cross` runs it"]
+fn the_example_is_cross_built_in_both_ways_and_runs_under_qemu() {
+    let folder = tempfile::tempdir().unwrap();
+    let prefix = install(folder.path(), &["-DOSTRAKON_RUST_TARGET=s390x-unknown-linux-gnu"]);
+    let emulator = ["qemu-s390x-static", "qemu-s390x"]
+        .into_iter()
+        .find(|name| is_there(name));
+    let emulator = emulator.expect("an emulator (on Debian: apt-get install qemu-user-static)");
+    for program in build_examples(folder.path(), &prefix, "s390x-linux-gnu-gcc") {
+        leads(&[emulator, "-L", "/usr/s390x-linux-gnu"], &program);
+    }
+}
+
+#[test]
+#[ignore = "builds core for another target; `cargo xtask release cross` runs it"]
+fn a_library_with_the_store_is_installed_for_a_bare_target() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = [
+        "-DCMAKE_SYSTEM_NAME=Generic",
+        "-DOSTRAKON_RUST_TARGET=thumbv7em-none-eabi",
+        "-DOSTRAKON_STORE=ON",
+    ];
+    let prefix = install(folder.path(), &options);
+    let library = succeed(
+        Command::new("readelf")
+            .arg("-hsW")
+            .arg(prefix.join("lib/libostrakon_c.a")),
+    );
+    assert!(library.contains(" ARM\n") && library.contains(" ostrakon_store_begin\n"));
+    let flags = succeed(
+        Command::new("pkg-config")
+            .arg("--cflags")
+            .arg(prefix.join("lib/pkgconfig/ostrakon.pc")),
+    );
+    assert!(flags.contains("-DOSTRAKON_STORE"), "{flags}");
+}
