@@ -36,10 +36,12 @@ pub(crate) enum Variant {
     VoterWithStore,
     /// A plain client with a client of the store.
     ClientWithStore,
+    /// A voter whose network is the kit's serial link.
+    VoterWithLink,
 }
 
 impl Variant {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Voter,
         Self::VoterFromC,
         Self::Client,
@@ -47,6 +49,7 @@ impl Variant {
         Self::ElectorFromC,
         Self::VoterWithStore,
         Self::ClientWithStore,
+        Self::VoterWithLink,
     ];
     /// The variants that `--check` measures. The third needs no further build of core.
     pub(crate) const CHECKED: [Self; 3] = [Self::Elector, Self::Voter, Self::VoterFromC];
@@ -61,12 +64,17 @@ impl Variant {
             Self::ElectorFromC => "elector from C",
             Self::VoterWithStore => "voter with store",
             Self::ClientWithStore => "plain client with store",
+            Self::VoterWithLink => "voter with serial link",
         }
     }
 
-    /// Whether the table has a row for this target. The store is slow to build, and has one target.
+    /// Whether the table has a row for this target. Builds are slow, so the last three have one.
     pub(crate) fn is_listed_for(self, target: &str) -> bool {
-        target == BUDGETED || !matches!(self, Self::VoterWithStore | Self::ClientWithStore)
+        target == BUDGETED
+            || !matches!(
+                self,
+                Self::VoterWithStore | Self::ClientWithStore | Self::VoterWithLink
+            )
     }
 
     const fn features(self) -> &'static str {
@@ -78,6 +86,7 @@ impl Variant {
             Self::ElectorFromC => "firmware,c",
             Self::VoterWithStore => "firmware,voter,store",
             Self::ClientWithStore => "firmware,store",
+            Self::VoterWithLink => "firmware,voter,link",
         }
     }
 }

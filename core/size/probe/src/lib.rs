@@ -1,5 +1,5 @@
-//! A probe that links the same parts of core as a firmware. It is never run. `ostrakon-size` builds
-//! it for small targets, and measures the code that its entry points reach.
+//! A probe that links the same parts of core and of the kit as a firmware. It is never run.
+//! `ostrakon-size` builds it for small targets, and measures the code that its entry points reach.
 
 #![no_std]
 #![allow(unsafe_code, reason = "the entry points have names for the linker")]
@@ -10,8 +10,14 @@ pub mod c_elector;
 pub mod c_mount;
 #[cfg(not(any(feature = "c", feature = "client")))]
 pub mod elector;
+#[cfg(not(feature = "c"))]
+pub mod hardware;
 #[cfg(all(not(feature = "c"), feature = "client"))]
 pub mod mount;
+#[cfg(all(not(feature = "c"), feature = "client"))]
+#[cfg_attr(feature = "link", path = "serial.rs")]
+#[cfg_attr(not(feature = "link"), path = "stack.rs")]
+pub mod network;
 #[cfg(all(not(feature = "c"), feature = "store"))]
 pub mod store;
 

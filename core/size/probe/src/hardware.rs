@@ -1,0 +1,83 @@
+//! Invented hardware for the kit. It lies behind trait objects, so that none of it is measured.
+
+use ostrakon_core::*;
+use ostrakon_kit::{BlockingDisk, Board, CounterClock, Driver, Error, Kit, Order};
+
+/// The kit as most boards use it: with a counter of 32 bits, and a blocking disk.
+pub type Controller<N> = Kit<CounterClock<fn() -> u64>, BlockingDisk<'static, AnyDriver>, AnyBoard, N>;
+
+/// What a firmware has.
+pub struct Hardware {
+    counter: fn() -> u64,
+    driver: AnyDriver,
+    board: AnyBoard,
+    block: &'static mut [u8; bounds::BLOCK_BYTES],
+}
+
+impl Hardware {
+    /// Makes the kit.
+    #[inline(always)]
+    pub(crate) fn kit<N>(self, network: N) -> Result<Controller<N>, Error> {
+        let clock = CounterClock::new(self.counter, 32, 32_768)?;
+        let disk = BlockingDisk::new(self.driver, self.block)?;
+        Ok(Kit::new(clock, disk, self.board, network))
+    }
+}
+
+/// Any driver of a disk.
+pub struct AnyDriver(&'static mut dyn Driver);
+
+impl Driver for AnyDriver {
+    fn sector_bytes(&self) -> u32 {
+        self.0.sector_bytes()
+    }
+
+    fn sectors(&self) -> u64 {
+        self.0.sectors()
+    }
+
+    fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
+        self.0.read(sector, bytes, limit)
+    }
+
+    fn write(&mut self, sector: u64, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
+        self.0.write(sector, bytes, limit)
+    }
+
+    fn flush(&mut self, limit: Duration) -> Result<(), DiskError> {
+        self.0.flush(limit)
+    }
+}
+
+/// Any board.
+pub struct AnyBoard(&'static mut dyn Board);
+
+impl Board for AnyBoard {
+    fn random(&mut self, bytes: &mut [u8]) -> bool {
+        self.0.random(bytes)
+    }
+
+    fn fence_param(&self) -> FenceParam {
+        self.0.fence_param()
+    }
+
+    fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
+        self.0.fence(now, request)
+    }
+
+    fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
+        self.0.follow(now, leadership)
+    }
+
+    fn sleep(&mut self, time_max: Duration) {
+        self.0.sleep(time_max);
+    }
+
+    fn next_order(&mut self, now: Instant) -> Option<Order> {
+        self.0.next_order(now)
+    }
+
+    fn tell(&mut self, event: &Event) {
+        self.0.tell(event);
+    }
+}

@@ -1,0 +1,24 @@
+//! The kit's link on an invented serial port, which lies behind a trait object.
+
+use embedded_io::{ErrorKind, ErrorType, Read, ReadReady, Write, WriteReady};
+use ostrakon_kit::Error;
+use ostrakon_kit::link::{Link, LinkMemory};
+
+/// The buffers of the link.
+pub type Room = LinkMemory;
+
+/// A serial port.
+pub trait Port: ErrorType<Error = ErrorKind> + Read + ReadReady + Write + WriteReady {}
+
+/// The link.
+pub type Net = Link<'static, &'static mut dyn Port>;
+
+/// What a firmware has.
+pub struct Hardware(&'static mut dyn Port, &'static mut Room);
+
+impl Hardware {
+    #[inline(always)]
+    pub(crate) fn network(self) -> Result<Net, Error> {
+        Link::new(self.0, 115_200, self.1)
+    }
+}

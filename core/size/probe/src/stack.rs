@@ -1,0 +1,89 @@
+//! An invented TCP stack. It lies behind a trait object, so that none of it is measured.
+
+use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
+use ostrakon_core::platform::net::NetSink;
+use ostrakon_core::{Closed, ConnId, Instant, NetRequest};
+use ostrakon_kit::{Error, Network};
+
+/// The buffer of a message.
+pub type Room = [u8; MESSAGE_BYTES_MAX];
+
+/// Input of the stack.
+pub enum Input<'a> {
+    /// A connection came in.
+    Accept,
+    /// A connection is established.
+    Connected(ConnId),
+    /// A connection is gone.
+    Closed(ConnId),
+    /// Bytes came in.
+    Bytes(ConnId, &'a mut [u8]),
+}
+
+/// The stack. Most methods are those of [`Network`].
+pub trait Stack {
+    /// Drops all connections.
+    fn restart(&mut self, seed: u64);
+    /// Listens, connects or closes.
+    fn request(&mut self, request: NetRequest) -> Result<(), Closed>;
+    /// Queues a message.
+    fn send(&mut self, conn: ConnId, message: &[u8]) -> Result<(), Closed>;
+    /// Whether a connection can take a frame.
+    fn has_room(&mut self, conn: ConnId) -> bool;
+    /// Sends, and returns the next deadline.
+    fn flush(&mut self, now: Instant) -> Option<Instant>;
+    /// The next input.
+    fn input(&mut self) -> Option<Input<'_>>;
+    /// Receives a connection's name, and the number of bytes consumed.
+    fn took(&mut self, conn: Option<ConnId>, bytes: usize);
+}
+
+/// A network on the stack.
+pub struct Net(&'static mut dyn Stack, &'static mut Room);
+
+/// What a firmware has.
+pub struct Hardware(Net);
+
+impl Hardware {
+    #[inline(always)]
+    pub(crate) fn network(self) -> Result<Net, Error> {
+        Ok(self.0)
+    }
+}
+
+impl Network for Net {
+    fn restart(&mut self, seed: u64) {
+        self.0.restart(seed);
+    }
+
+    fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
+        self.0.request(request)
+    }
+
+    fn message_buffer(&mut self) -> &mut [u8] {
+        self.1
+    }
+
+    fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
+        self.0.send(conn, &self.1[..length])
+    }
+
+    fn has_room(&mut self, conn: ConnId) -> bool {
+        self.0.has_room(conn)
+    }
+
+    fn flush(&mut self, now: Instant) -> Option<Instant> {
+        self.0.flush(now)
+    }
+
+    fn receive(&mut self, now: Instant, sink: &mut impl NetSink) {
+        let (conn, bytes) = match self.0.input() {
+            Some(Input::Accept) => (sink.accept(now), 0),
+            Some(Input::Bytes(conn, bytes)) => (Some(conn), sink.bytes(now, conn, bytes)),
+            Some(Input::Connected(conn)) => return sink.connected(now, conn),
+            Some(Input::Closed(conn)) => return sink.closed(now, conn),
+            None => return,
+        };
+        self.0.took(conn, bytes);
+    }
+}
