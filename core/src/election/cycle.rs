@@ -63,19 +63,16 @@ impl Election {
         self.step = Step::Pause(now + pause);
     }
 
-    /// Takes the stage out, for a decision that consumes it.
-    pub(super) fn take_stage(&mut self) -> Stage {
-        core::mem::replace(&mut self.stage, Stage::Off)
-    }
-
-    pub(super) fn go_on(&mut self, now: Instant, (stage, next): Turn) {
-        self.stage = stage;
+    pub(super) fn go_on(&mut self, now: Instant, (stage, next): &Turn) {
+        if let Some(stage) = stage {
+            self.stage = *stage;
+        }
         if now < self.mute_until && !matches!(self.stage, Stage::Lead(_)) {
             // Only a leader reads on while its failed write may still land.
             self.step = Step::Hold(self.mute_until);
             return;
         }
-        self.take_step(now, next);
+        self.take_step(now, *next);
     }
 
     fn take_step(&mut self, now: Instant, next: Next) {
@@ -119,14 +116,11 @@ impl Election {
         if stuck && !wanted && self.stage.ballot().is_none() && !voter.published.void_due {
             self.stage = Stage::Off;
         }
-        let turn = match self.take_stage() {
-            stage @ (Stage::Off | Stage::Abandoned(_)) => (stage, Next::Sleep),
-            Stage::Lead(mut lead) => {
-                let next = lead.next_look(now, &self.voter);
-                (Stage::Lead(lead), next)
-            }
+        let turn = match &mut self.stage {
+            Stage::Off | Stage::Abandoned(_) => (None, Next::Sleep),
+            Stage::Lead(lead) => (None, lead.next_look(now, &self.voter)),
             Stage::Stop(stop) => stop.next_try(now, &mut self.voter),
-            stage if self.voter.reads_only_the_region(now, &stage) => (stage, Next::Collect),
+            stage if self.voter.reads_only_the_region(now, stage) => (None, Next::Collect),
             // The seal has shown all predecessors, so the claim needs no further collect. Under a
             // lease the right counts from the newest collect, which must have completed.
             Stage::Silence(silence)
@@ -134,9 +128,9 @@ impl Election {
             {
                 silence.go_on(now, &mut self.voter)
             }
-            stage => (stage, Next::ReadSuper),
+            _ => (None, Next::ReadSuper),
         };
-        self.go_on(now, turn);
+        self.go_on(now, &turn);
     }
 
     fn begin_collect(&mut self, now: Instant) {
@@ -273,8 +267,8 @@ impl Election {
             return self.pause(now, pause);
         }
         self.voter.seen.may_write = self.voter.seen.collect_began >= self.mute_until;
-        let turn = self.take_stage().decide(now, &mut self.voter);
-        self.go_on(now, turn);
+        let turn = self.stage.decide(now, &mut self.voter);
+        self.go_on(now, &turn);
         self.voter.seen.peers.settle();
     }
 

@@ -70,16 +70,16 @@ impl Election {
     fn super_read(&mut self, now: Instant, supers: &mut SuperStore, reading: Reading, after: bool) {
         self.see(&reading);
         if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
-            self.stage = self.take_stage().overtaken(now, &mut self.voter);
+            self.stage.overtaken(now, &mut self.voter);
         }
-        let (stage, next) = match self.take_stage() {
+        let turn = match &mut self.stage {
             stage if after => stage.look_again(now, &reading, &mut self.voter),
             Stage::Stop(stop) => stop.go_on(now, &reading, false, &mut self.voter),
-            Stage::Off => (Stage::Off, Next::AT_ONCE),
-            stage => (stage, Next::Collect),
+            Stage::Off => (None, Next::AT_ONCE),
+            _ => (None, Next::Collect),
         };
-        self.go_on(now, (stage, next));
-        match next {
+        self.go_on(now, &turn);
+        match turn.1 {
             Next::Update => self.begin_update(supers, reading),
             Next::Claimed => _ = supers.write_from(reading),
             _ => {}
@@ -146,10 +146,10 @@ impl Election {
             Ok(view) => self.see(view),
             &Err(refused) => return self.super_write_failed(now, refused),
         }
-        self.stage = match self.take_stage() {
+        self.stage = match &self.stage {
             Stage::Claim(claim) => Lead::begin(now, claim.ballot, &mut self.voter),
             Stage::Stop(stop) => self.voter.stopped(now, stop, true),
-            stage => stage,
+            _ => return,
         };
     }
 
@@ -160,9 +160,7 @@ impl Election {
         let quiet_at = self.over_at(now);
         self.voter.failed_writes.failed(now, copy, quiet_at);
         if matches!(self.stage, Stage::Claim(_)) && safety::left_out(Rule::NoVoidAfterClaim) {
-            self.stage = self
-                .take_stage()
-                .withdraw(now, &mut self.voter, GaveUp::ServerFailed);
+            self.stage.withdraw(now, &mut self.voter, GaveUp::ServerFailed);
         }
     }
 }

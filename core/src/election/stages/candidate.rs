@@ -35,12 +35,12 @@ impl Candidate {
         })
     }
 
-    /// Counts the votes: wins, goes on, or gives up.
-    pub(super) fn count_votes(self, now: Instant, voter: &mut Voter) -> Stage {
+    /// Counts the votes. Returns the next stage if this candidate wins or gives up.
+    pub(super) fn count_votes(&self, now: Instant, voter: &mut Voter) -> Option<Stage> {
         let ballot = self.ballot;
         let votes = 1 + voter.seen.peers.votes(ballot.term, ballot.rid);
         let outdone = voter.seen.peers.candidates_term() > ballot.term;
-        if let Some(rival) = voter.seen.rival() {
+        Some(if let Some(rival) = voter.seen.rival() {
             voter.give_up(now, ballot, false, GaveUp::Higher(rival))
         } else if votes >= voter.seen.quorum_count() {
             if voter.settings.can_fence && voter.seen.log.is_crowded() {
@@ -51,8 +51,8 @@ impl Candidate {
         } else if outdone || voter.is_over(now, self.timer) {
             voter.give_up(now, ballot, false, GaveUp::TooFewVotes)
         } else {
-            Stage::Candidate(self)
-        }
+            return None;
+        })
     }
 }
 

@@ -24,7 +24,7 @@ impl Claim {
     }
 
     /// Decides on a fresh reading of the super block whose `silent_up_to` is below this ballot.
-    pub(super) fn go_on(self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
+    pub(super) fn go_on(&self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
         let ballot = self.ballot;
         voter.extend_right(succession::look_gives_right(&voter.seen.log, reading, ballot));
         let waits = match voter.failed_writes.refused_copy {
@@ -37,20 +37,20 @@ impl Claim {
             None => voter.failed_writes.may_outdate_reading(),
         };
         if reading.names(ballot) && reading.is_complete() && !waits {
-            return (Lead::begin(now, ballot, voter), Next::Claimed);
+            return (Some(Lead::begin(now, ballot, voter)), Next::Claimed);
         }
         let silenced = voter.victims.iter().map(|victim| victim.ballot);
         if succession::is_named_beside(reading, ballot, silenced) {
             if self.issued {
-                return (voter.stop_leading(now, ballot, None), Next::AT_ONCE);
+                return (Some(voter.stop_leading(now, ballot, None)), Next::AT_ONCE);
             }
             // The region did not list the named server. Its entry is in the log now, so it is
             // silenced after the next seal.
-            return (Stage::Seal(ballot), Next::Vote);
+            return (Some(Stage::Seal(ballot)), Next::Vote);
         }
         if waits {
-            return (Stage::Claim(self), Next::Vote);
+            return (None, Next::Vote);
         }
-        (Stage::Claim(self), Next::Update)
+        (None, Next::Update)
     }
 }

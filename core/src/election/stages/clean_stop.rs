@@ -38,14 +38,14 @@ impl Stop {
     /// The wait is needed because the next leader takes a clean stop for the end of all earlier
     /// writes.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(in crate::election) fn next_try(mut self, now: Instant, voter: &mut Voter) -> Turn {
+    pub(in crate::election) fn next_try(&mut self, now: Instant, voter: &mut Voter) -> Turn {
         if safety::left_out(Rule::OneBallot) && voter.disk_failing {
-            return (voter.stopped(now, self, false), Next::AT_ONCE);
+            return (Some(voter.stopped(now, self, false)), Next::AT_ONCE);
         }
         let quiet = voter.told.server_off && now >= voter.victims_quiet_at;
         if quiet || safety::left_out(Rule::StopLast) {
             self.fresh = true;
-            return (Stage::Stop(self), Next::ReadSuper);
+            return (None, Next::ReadSuper);
         }
         let next = if now.since(self.since) >= RETRY_PAUSE {
             // Keep writing to the region, so that no voter takes this mount for dead.
@@ -53,17 +53,12 @@ impl Stop {
         } else {
             Next::Pause(RETRY_PAUSE)
         };
-        (Stage::Stop(self), next)
-    }
-
-    /// Decides on a collect.
-    pub(super) const fn decide(self) -> Turn {
-        (Stage::Stop(self), Next::ReadSuperAgain)
+        (None, next)
     }
 
     /// Decides on the super block, read before a collect or `after` it.
     pub(in crate::election) fn go_on(
-        self,
+        &mut self,
         now: Instant,
         reading: &Reading,
         after: bool,
@@ -79,10 +74,10 @@ impl Stop {
         // stop is complete, and nobody fences this mount. Meanwhile, writes to the region show that
         // this mount lives.
         if !self.fresh || voter.failed_writes.may_outdate_reading() {
-            return (Stage::Stop(self), if after { Next::Vote } else { Next::Collect });
+            return (None, if after { Next::Vote } else { Next::Collect });
         }
         match succession::stopping(reading, ballot) {
-            Stopping::Over { clean } => return (voter.stopped(now, self, clean), Next::AT_ONCE),
+            Stopping::Over { clean } => return (Some(voter.stopped(now, self, clean)), Next::AT_ONCE),
             Stopping::Unnamed => return self.not_named(now, reading, voter),
             // This ballot counts as fenced, though its mount lives. A successor that believed the
             // fence may be writing the super block.
@@ -93,8 +88,8 @@ impl Stop {
             voter.lease_holds(now) || safety::left_out(Rule::StopWithinRight),
             after,
         ) {
-            (true, _) => (Stage::Stop(self), Next::Update),
-            (false, false) => (Stage::Stop(self), Next::Collect),
+            (true, _) => (None, Next::Update),
+            (false, false) => (None, Next::Collect),
             (false, true) => self.wait_or_abandon(now, voter),
         }
     }
@@ -102,24 +97,24 @@ impl Stop {
     /// Waits for a stop that is blocked, and abandons the ballot after a while. The cause is a
     /// higher ballot that does not serve, or a damaged copy of the super block. A new mount with a
     /// fresh rid can then silence this ballot like any other.
-    fn wait_or_abandon(self, now: Instant, voter: &mut Voter) -> Turn {
+    fn wait_or_abandon(&self, now: Instant, voter: &mut Voter) -> Turn {
         let lease = voter.settings.lease.unwrap_or(Duration::ZERO);
         let quiet_time = lease + voter.config.write_time_max;
         if now.since(self.since) < quiet_time.times(STOPS_PER_QUIET_TIME) {
-            return (Stage::Stop(self), Next::Vote);
+            return (None, Next::Vote);
         }
         voter.abandon(self.ballot)
     }
 
     /// The claim (R8) failed and may never have reached the device. The ballot may still be voided
     /// when W has passed and two readings of both copies do not name it (R3).
-    fn not_named(mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
+    fn not_named(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
         self.unnamed = succession::unnamed_readings(reading.copies, self.unnamed);
         if !succession::may_void(true, self.unnamed) {
             return self.wait_or_abandon(now, voter);
         }
         let stage = voter.give_up(now, self.ballot, true, GaveUp::ServerFailed);
-        (stage, Next::AT_ONCE)
+        (Some(stage), Next::AT_ONCE)
     }
 }
 
@@ -127,12 +122,12 @@ impl Voter {
     /// Ends this mount without a clean stop. The ballot stays in the log.
     fn abandon(&mut self, ballot: Ballot) -> Turn {
         self.tell(Event::StoppedServing { ballot, clean: false });
-        (Stage::Abandoned(ballot), Next::Sleep)
+        (Some(Stage::Abandoned(ballot)), Next::Sleep)
     }
 
     /// Reports the end of the leadership, and returns the next stage.
-    pub(in crate::election) fn stopped(&mut self, now: Instant, stop: Stop, clean: bool) -> Stage {
-        let Stop { ballot, since, .. } = stop;
+    pub(in crate::election) fn stopped(&mut self, now: Instant, stop: &Stop, clean: bool) -> Stage {
+        let Stop { ballot, since, .. } = *stop;
         if !self.only_votes.is_over(since) {
             // This mount could not serve. The others may fail too, and need as long to stop.
             self.let_others_try(now, now.since(since).min(STALLED_MIN));

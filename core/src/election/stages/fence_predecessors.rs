@@ -120,7 +120,7 @@ impl Silence {
     }
 
     /// Brings every victim one step further; claims the super block when all are silent.
-    pub(in crate::election) fn go_on(self, now: Instant, voter: &mut Voter) -> Turn {
+    pub(in crate::election) fn go_on(&self, now: Instant, voter: &mut Voter) -> Turn {
         let in_company = voter.is_in_company(now);
         let mut refused = None;
         for at in 0..voter.victims.len() {
@@ -138,19 +138,27 @@ impl Silence {
         if voter.victims.iter().all(Victim::is_silent) {
             return self.all_are_silent(voter);
         }
-        let stage = Stage::Silence(self);
-        match refused {
-            Some(why) => (stage.withdraw(now, voter, why), Next::Vote),
-            None => (stage, Next::Vote),
-        }
+        (refused.map(|why| self.withdraw(why)), Next::Vote)
     }
 
-    fn all_are_silent(self, voter: &mut Voter) -> Turn {
+    /// The stage that gives this ballot up when its fences are answered.
+    pub(super) const fn withdraw(&self, why: GaveUp) -> Stage {
+        Stage::Withdraw(Withdraw {
+            ballot: self.ballot,
+            in_log: self.sealed,
+            why,
+        })
+    }
+
+    fn all_are_silent(&self, voter: &mut Voter) -> Turn {
         if !self.sealed {
             // R7 runs again after the seal, and finds these confirmed fences in the log.
-            return (voter.begin_seal(self.ballot), Next::Vote);
+            return (Some(voter.begin_seal(self.ballot)), Next::Vote);
         }
-        (Stage::Claim(Claim::begin(self.ballot)), Next::ReadSuperAgain)
+        (
+            Some(Stage::Claim(Claim::begin(self.ballot))),
+            Next::ReadSuperAgain,
+        )
     }
 
     /// Whether the doorbell is to be rung for a predecessor that may still stop.
@@ -166,12 +174,12 @@ impl Silence {
 
 impl Withdraw {
     /// Gives up once all requested fences are answered.
-    pub(super) fn go_on(self, now: Instant, voter: &mut Voter) -> Stage {
+    pub(super) fn go_on(&self, now: Instant, voter: &mut Voter) -> Option<Stage> {
         let fencing = |victim: &Victim| matches!(victim.state, VictimState::Fencing { .. });
         if voter.victims.iter().any(fencing) {
-            return Stage::Withdraw(self);
+            return None;
         }
-        voter.give_up(now, self.ballot, self.in_log, self.why)
+        Some(voter.give_up(now, self.ballot, self.in_log, self.why))
     }
 }
 

@@ -52,7 +52,7 @@ impl Stage {
     }
 
     /// Decides for a voter without a ballot.
-    pub(super) fn follow(self, now: Instant, voter: &mut Voter) -> Turn {
+    pub(super) fn follow(&mut self, now: Instant, voter: &mut Voter) -> Turn {
         if !voter.told.wanted {
             return self.take_leave(voter);
         }
@@ -62,46 +62,40 @@ impl Stage {
         let (voted, rival) = (voter.adopt_term_and_vote(), voter.seen.rival());
         let beaten = voted || rival.is_some();
         let is_unwilling = voter.told.eagerness == Eagerness::Unwilling;
-        match self {
-            Self::Entry(entry) => entry.go_on(now, voter),
-            Self::Ask(_) | Self::BackOff(_) if is_unwilling => {
-                let stage = voter.follow_anew(now);
-                (stage, voter.vote_as_follower(now))
+        let stage = match self {
+            Self::Entry(entry) => return entry.go_on(now, voter),
+            Self::Ask(_) | Self::BackOff(_) if is_unwilling => Some(voter.follow_anew(now)),
+            Self::Ask(ask) if !beaten || (!voted && rival == ask.leader) => {
+                if beaten {
+                    ask.leader_wrote(now);
+                }
+                return ask.go_on(now, voter);
             }
-            Self::Ask(mut ask) if beaten && !voted && rival == ask.leader => {
-                ask.leader_wrote(now);
-                ask.go_on(now, voter)
+            _ if beaten => Some(voter.follow_anew(now)),
+            Self::BackOff(back_off) => return back_off.go_on(now, voter),
+            Self::Follow(timer) if voter.may_ask(now, *timer) => {
+                Some(Self::Ask(Ask::begin(now, BACKOFF_MIN, voter)))
             }
-            _ if beaten => {
-                let stage = voter.follow_anew(now);
-                (stage, voter.vote_as_follower(now))
-            }
-            Self::Ask(ask) => ask.go_on(now, voter),
-            Self::BackOff(back_off) => back_off.go_on(now, voter),
-            Self::Follow(timer) if voter.may_ask(now, timer) => {
-                let stage = Self::Ask(Ask::begin(now, BACKOFF_MIN, voter));
-                (stage, voter.vote_as_follower(now))
-            }
-            stage => (stage, voter.vote_as_follower(now)),
-        }
+            _ => None,
+        };
+        (stage, voter.vote_as_follower(now))
     }
 
     /// Leaves the election once this voter's void ballots are published. A voter that never wrote
     /// successfully has nothing to void. It leaves at once, because others may wait for that.
-    fn take_leave(self, voter: &mut Voter) -> Turn {
+    fn take_leave(&self, voter: &mut Voter) -> Turn {
         let word_is_due = voter.published.void_due || voter.published.void_spreads.is_some();
         if word_is_due && voter.published.wrote && !matches!(self, Self::Entry(_)) {
-            return (self, Next::Vote);
+            return (None, Next::Vote);
         }
         voter.dead = None;
-        (Self::Off, Next::Sleep)
+        (Some(Self::Off), Next::Sleep)
     }
 }
 
 impl Entry {
-    fn go_on(self, now: Instant, voter: &mut Voter) -> Turn {
+    fn go_on(&mut self, now: Instant, voter: &mut Voter) -> Turn {
         let random = voter.random();
-        let wait = |until| Stage::Entry(Self { wait_until: until });
         let Some(until) = self.wait_until else {
             let crowded = voter.seen.peers.iter().count() > VOTERS_MAX / 2;
             let longest = if crowded {
@@ -110,10 +104,11 @@ impl Entry {
                 ENTRY_WAIT_MAX
             };
             let pause = longest.drawn(random);
-            return (wait(Some(now + pause)), Next::Pause(pause));
+            self.wait_until = Some(now + pause);
+            return (None, Next::Pause(pause));
         };
         if now < until {
-            return (wait(Some(until)), Next::Pause(until.since(now)));
+            return (None, Next::Pause(until.since(now)));
         }
         let active = voter.seen.peers.active(Instant(0)).count();
         if active >= VOTERS_MAX - 1 {
@@ -121,9 +116,10 @@ impl Entry {
                 active: active as u16,
             }));
             voter.seen.peers.clear();
-            return (wait(None), Next::Pause(CROWDED_ENTRY_WAIT_MAX));
+            self.wait_until = None;
+            return (None, Next::Pause(CROWDED_ENTRY_WAIT_MAX));
         }
-        (voter.follow_anew(now), Next::Vote)
+        (Some(voter.follow_anew(now)), Next::Vote)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::superblock::Reading;
 /// With three looks in each lease, a failed look can be repeated before the right runs out.
 const LOOKS_PER_LEASE: u16 = 3;
 
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Lead {
     pub(in crate::election) ballot: Ballot,
     /// When this stage began. It is set again when the server begins to serve.
@@ -131,24 +131,24 @@ impl Lead {
     }
 
     /// Decides on a collect.
-    pub(super) fn decide(mut self, now: Instant, voter: &mut Voter) -> Turn {
+    pub(super) fn decide(&mut self, now: Instant, voter: &mut Voter) -> Turn {
         (self.reads_failed, self.doubts_volume) = (0, false);
         let ballot = self.ballot;
         if let Some(by) = voter.successor(now, ballot) {
             if let Some(answer) = self.answer(voter) {
                 voter.remember_yield(now, answer.voters);
             }
-            return (voter.stop_leading(now, ballot, Some(by)), Next::AT_ONCE);
+            return (Some(voter.stop_leading(now, ballot, Some(by))), Next::AT_ONCE);
         }
         if self.yields(now, voter) || voter.seen.log.fence_confirmed(ballot) {
-            return (voter.stop_leading(now, ballot, None), Next::AT_ONCE);
+            return (Some(voter.stop_leading(now, ballot, None)), Next::AT_ONCE);
         }
         voter.extend_right(safety::left_out(Rule::LookEndsWithSuper));
         if voter.settings.lease.is_some() {
-            return (Stage::Lead(self), Next::ReadSuperAgain);
+            return (None, Next::ReadSuperAgain);
         }
         let next = self.write(now, voter);
-        (Stage::Lead(self), next)
+        (None, next)
     }
 
     /// Whether this leader stops because others ask for it. There are three reasons:
@@ -212,14 +212,14 @@ impl Lead {
     }
 
     /// Ends a look under a lease, and renews the right if [`succession::look_gives_right`].
-    pub(super) fn look_ended(mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
+    pub(super) fn look_ended(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
         voter.extend_right(succession::look_gives_right(
             &voter.seen.log,
             reading,
             self.ballot,
         ));
         let next = self.write(now, voter);
-        (Stage::Lead(self), next)
+        (None, next)
     }
 
     /// Writes to the region if that is due; else only looks at the doorbell.

@@ -37,7 +37,7 @@ use crate::safety::{self, Rule};
 use crate::superblock::Reading;
 
 /// The stage of a voter. From `Candidate` on it has a ballot of its own.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u32)]
 pub(super) enum Stage {
     /// Takes no part and does no I/O.
@@ -92,8 +92,8 @@ pub(super) enum Next {
     Claimed,
 }
 
-/// The next stage, and the next step.
-pub(super) type Turn = (Stage, Next);
+/// The next stage, and the next step. `None` keeps the stage, which takes less code than a move.
+pub(super) type Turn = (Option<Stage>, Next);
 
 impl Next {
     /// Begins anew at once.
@@ -155,11 +155,11 @@ impl Stage {
 
     /// Decides on a complete and merged collect.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(super) fn decide(self, now: Instant, voter: &mut Voter) -> Turn {
+    pub(super) fn decide(&mut self, now: Instant, voter: &mut Voter) -> Turn {
         match self {
-            Self::Off | Self::Abandoned(_) => (self, Next::AT_ONCE),
+            Self::Off | Self::Abandoned(_) => (None, Next::AT_ONCE),
             Self::Lead(lead) => lead.decide(now, voter),
-            Self::Stop(stop) => stop.decide(),
+            Self::Stop(_) => (None, Next::ReadSuperAgain),
             _ => match self.ballot() {
                 Some(own) => self.stand(now, own, voter),
                 None => self.follow(now, voter),
@@ -168,7 +168,7 @@ impl Stage {
     }
 
     /// Decides for a ballot that does not lead yet.
-    fn stand(self, now: Instant, own: Ballot, voter: &mut Voter) -> Turn {
+    fn stand(&mut self, now: Instant, own: Ballot, voter: &mut Voter) -> Turn {
         let higher = succession::aborts_for(&voter.seen.log, own);
         // This mount may have been fenced and still run. No successor will silence it again, so it
         // must end its ballot by itself.
@@ -176,9 +176,9 @@ impl Stage {
         if self.is_claimed() {
             // Any higher ballot ends this one, even if the higher one is not sealed.
             return match (fenced, higher) {
-                (true, _) => (voter.stop_leading(now, own, None), Next::AT_ONCE),
-                (false, Some(_)) => (voter.stop_leading(now, own, higher), Next::AT_ONCE),
-                (false, None) => (self, Next::ReadSuperAgain),
+                (true, _) => (Some(voter.stop_leading(now, own, None)), Next::AT_ONCE),
+                (false, Some(_)) => (Some(voter.stop_leading(now, own, higher)), Next::AT_ONCE),
+                (false, None) => (None, Next::ReadSuperAgain),
             };
         }
         let why = match higher {
@@ -188,40 +188,35 @@ impl Stage {
             None if voter.told.leaves => Some(GaveUp::Unmounting),
             None => Some(GaveUp::ServerReached),
         };
-        let stage = match why {
-            Some(why) => self.withdraw(now, voter, why),
-            None => self,
-        };
-        match stage {
+        if let Some(why) = why {
+            self.withdraw(now, voter, why);
+        }
+        match self {
             Self::Candidate(candidate) => (candidate.count_votes(now, voter), Next::Vote),
             Self::Seal(_) if voter.seen.seal.is_sealed() || safety::left_out(Rule::Seal) => {
-                (stage, Next::ReadSuperAgain)
+                (None, Next::ReadSuperAgain)
             }
             Self::Silence(silence) => silence.go_on(now, voter),
-            Self::Claim(_) => (stage, Next::ReadSuperAgain),
+            Self::Claim(_) => (None, Next::ReadSuperAgain),
             Self::Withdraw(withdraw) => (withdraw.go_on(now, voter), Next::Vote),
-            stage => (stage, Next::Vote),
+            _ => (None, Next::Vote),
         }
     }
 
     /// Gives up at once, or when the requested fences are answered.
-    pub(super) fn withdraw(self, now: Instant, voter: &mut Voter, why: GaveUp) -> Self {
+    pub(super) fn withdraw(&mut self, now: Instant, voter: &mut Voter, why: GaveUp) {
         assert!(
             succession::may_void(self.is_claimed(), 0),
             "R3: nothing is voided after its R8 write was issued"
         );
-        match self {
-            Self::Silence(Silence { ballot, sealed, .. }) => Self::Withdraw(Withdraw {
-                ballot,
-                in_log: sealed,
-                why,
-            }),
-            Self::Withdraw(_) => self,
+        *self = match self {
+            Self::Silence(silence) => silence.withdraw(why),
+            Self::Withdraw(_) => return,
             _ => match self.ballot() {
                 Some(ballot) => voter.give_up(now, ballot, self.ballot_in_log().is_some(), why),
-                None => self,
+                None => return,
             },
-        }
+        };
     }
 
     /// Whether the super block forbids the own ballot to serve (R6).
@@ -233,9 +228,9 @@ impl Stage {
     }
 
     /// Ends this mount's ballot, because `silent_up_to` covers it.
-    pub(super) fn overtaken(self, now: Instant, voter: &mut Voter) -> Self {
+    pub(super) fn overtaken(&mut self, now: Instant, voter: &mut Voter) {
         let Some(ballot) = self.ballot().filter(|_| !matches!(self, Self::Stop(_))) else {
-            return self;
+            return;
         };
         if !self.is_claimed() {
             return self.withdraw(now, voter, GaveUp::Overtaken);
@@ -245,20 +240,21 @@ impl Stage {
             voter.tell(Event::Superseded { ballot, by });
         }
         voter.tell(Event::StoppedServing { ballot, clean: false });
-        voter.stand_back(now)
+        *self = voter.stand_back(now);
     }
 
     /// Decides on the super block that was read again: after the seal (R6), before the claim (R8),
     /// or as the end of a look.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(super) fn look_again(self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
+    pub(super) fn look_again(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
         match self {
             Self::Seal(ballot) => {
-                let (stage, next) = Silence::begin(now, ballot, true, voter).go_on(now, voter);
+                let silence = Silence::begin(now, *ballot, true, voter);
+                *self = Self::Silence(silence);
+                let (stage, next) = silence.go_on(now, voter);
                 // A fence is often faster than the next write, so wait for it. Its answer ends the
                 // pause.
-                let fences =
-                    matches!(stage, Self::Silence(_)) && voter.victims.iter().all(Victim::is_fence_due);
+                let fences = stage.is_none() && voter.victims.iter().all(Victim::is_fence_due);
                 (
                     stage,
                     if fences {
@@ -271,7 +267,7 @@ impl Stage {
             Self::Claim(claim) => claim.go_on(now, reading, voter),
             Self::Lead(lead) => lead.look_ended(now, reading, voter),
             Self::Stop(stop) => stop.go_on(now, reading, true, voter),
-            _ => (self, Next::AT_ONCE),
+            _ => (None, Next::AT_ONCE),
         }
     }
 

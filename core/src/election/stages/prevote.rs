@@ -20,7 +20,7 @@ use crate::platform::time::{Duration, Instant};
 const CYCLES_PER_RING_MAX: u64 = 4;
 
 /// A pre-vote.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Ask {
     /// When this pre-vote began, or `leader` last changed.
     pub(in crate::election) since: Instant,
@@ -65,10 +65,10 @@ impl Ask {
     }
 
     /// Counts and judges a pre-vote.
-    pub(super) fn go_on(mut self, now: Instant, voter: &mut Voter) -> Turn {
+    pub(super) fn go_on(&mut self, now: Instant, voter: &mut Voter) -> Turn {
         let leader = voter.seen.live_server();
         if self.leader != leader {
-            self = Self::about(now, leader, BACKOFF_MIN, self.votes);
+            *self = Self::about(now, leader, BACKOFF_MIN, self.votes);
         }
         // A leader answers only while the bell rings. So an asker that could not ring for a while
         // has missed the answer, and waits anew.
@@ -90,8 +90,11 @@ impl Ask {
         if verdict == Verdict::Stand && !self.lets_another_first(now, voter) {
             return match Candidate::begin(now, voter) {
                 // The candidate's own vote may be enough.
-                Some(candidate) => (candidate.count_votes(now, voter), Next::Vote),
-                None => (Stage::Ask(self), Next::Pause(Duration::from_secs(1))),
+                Some(candidate) => {
+                    let stage = candidate.count_votes(now, voter);
+                    (stage.or(Some(Stage::Candidate(candidate))), Next::Vote)
+                }
+                None => (None, Next::Pause(Duration::from_secs(1))),
             };
         }
         match (self.leader, self.outvoted) {
@@ -101,9 +104,9 @@ impl Ask {
                     backoff: self.backoff,
                     leader,
                 };
-                (Stage::BackOff(back_off), Next::Pause(BELL_INTERVAL))
+                (Some(Stage::BackOff(back_off)), Next::Pause(BELL_INTERVAL))
             }
-            _ => (Stage::Ask(self), voter.vote_as_follower(now)),
+            _ => (None, voter.vote_as_follower(now)),
         }
     }
 
@@ -215,18 +218,18 @@ impl Ask {
 
 impl BackOff {
     /// Asks again when the wait is over, or when another voter asks.
-    pub(super) fn go_on(self, now: Instant, voter: &mut Voter) -> Turn {
+    pub(super) fn go_on(&self, now: Instant, voter: &mut Voter) -> Turn {
         if voter.seen.live_server() != Some(self.leader) {
             let stage = voter.follow_anew(now);
-            return (stage, voter.vote_as_follower(now));
+            return (Some(stage), voter.vote_as_follower(now));
         }
         if self.until <= now || voter.seen.asker().is_some() {
             let backoff = Duration(self.backoff.times(2).0.min(BACKOFF_MAX.0));
             let stage = Stage::Ask(Ask::begin(now, backoff, voter));
-            return (stage, voter.vote_as_follower(now));
+            return (Some(stage), voter.vote_as_follower(now));
         }
         let pause = self.until.since(now).min(BELL_INTERVAL);
-        (Stage::BackOff(self), Next::Pause(pause))
+        (None, Next::Pause(pause))
     }
 }
 
