@@ -1,4 +1,4 @@
-//! What both examples use: a file as the disk, and a process as the board, with `kill` as the fence.
+//! What both examples use: a file as the disk, and a process as the board. `kill` is the fence.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};

@@ -51,7 +51,7 @@ pub trait Network {
 
 impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     /// Builds a mount with a new rid in `place`. With a `server_addr` it is a voter that can fence,
-    /// and otherwise a plain client. `adjust` may change the configuration, and returns the service.
+    /// and otherwise a plain client. `adjust` may change the configuration. It returns the service.
     ///
     /// # Errors
     /// If the configuration does not fit the parts, or if the board gives no random bytes or has

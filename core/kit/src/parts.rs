@@ -33,8 +33,8 @@ pub trait Board {
         None
     }
 
-    /// Sets the watchdog of a lease, as [`ElectorPlatform::guard`](ostrakon_core::ElectorPlatform::guard)
-    /// describes.
+    /// Sets the watchdog of a lease. See
+    /// [`ElectorPlatform::guard`](ostrakon_core::ElectorPlatform::guard).
     fn guard(&mut self, _now: Instant, _until: Option<Instant>) {}
 
     /// Reports an event, for example to a log.

@@ -7,7 +7,8 @@
 //! - [`Devices`]: the devices in the slots.
 //! - [`IdentityMapped`]: memory that devices share with the program.
 //! - [`Entropy`]: random bytes.
-//! - `Card`, `Place`: a network card for smoltcp, and its addresses. Both need the feature `network`.
+//! - `Card`, `Place`: a network card for smoltcp, and its addresses. They need the feature
+//!   `network`.
 //! - [`Exit`]: exit codes.
 //! - [`TakeOnce`]: statics that can be taken once.
 

@@ -1,4 +1,4 @@
-//! The control line. It carries lines of text, which `docs/firmware/bare-images.md` describes. In an
+//! The control line. It carries text, which `docs/firmware/bare-images.md` describes. In an
 //! appliance, a service processor is at the other end. Here it is a power switch, which fences
 //! other mounts.
 

@@ -2,7 +2,8 @@
 //! core (riscv32imac).
 //!
 //! The board is a voter. It serves when it is elected, and otherwise it is a client of the server.
-//! Its network is a card, or else a serial line to one other board. `cargo xtask firmware` runs both.
+//! Its network is a card, or else a serial line to one other board.
+//! `cargo xtask firmware` runs both.
 
 #![no_std]
 #![no_main]

@@ -3,7 +3,7 @@
 use heapless::Vec;
 use ostrakon_core::platform::checksum;
 
-/// The most bytes of a connection in one frame. A wrong bit costs a whole frame, so frames are short.
+/// The most bytes of a connection in one frame. It is small, because a wrong bit costs the frame.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 64;
 const HEAD_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 4;

@@ -55,7 +55,7 @@ pub struct Counters {
     pub good_frames: u32,
     /// The frames that had wrong or missing bytes, or another version.
     pub damaged_frames: u32,
-    /// How often an answer did not come, so that frames were sent again.
+    /// How often frames were sent again, because they were lost or the peer had no room.
     pub repeats: u32,
     /// The errors of the port, such as overruns.
     pub port_errors: u32,

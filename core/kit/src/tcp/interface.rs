@@ -37,7 +37,7 @@ impl Ethernet {
     /// Makes the interface for [`Tcp::new`](super::Tcp::new). `seed` must be random.
     ///
     /// # Errors
-    /// If the device is not for Ethernet, if an address is not unicast, or if the prefix exceeds 32.
+    /// If the device is not for Ethernet, an address is not unicast, or the prefix exceeds 32.
     /// smoltcp would panic then.
     pub fn interface(&self, device: &mut impl Device, now: Instant, seed: u64) -> Result<Interface, Error> {
         let mac = EthernetAddress(self.mac);

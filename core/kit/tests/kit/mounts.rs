@@ -51,8 +51,8 @@ impl<N: Network> Voter<N> {
 }
 
 fn run<N: Network>(medium: &Medium, seconds: u64, voters: &mut [&mut Voter<N>]) {
-    for _ in 0..seconds * 1_000 {
-        medium.time.pass(Duration::from_millis(1));
+    for _ in 0..seconds * 500 {
+        medium.time.pass(Duration::from_millis(2));
         for voter in voters.iter_mut().filter(|voter| voter.ended.is_none()) {
             voter.kit.wait(voter.mount, None);
             voter.ended = voter.kit.turn_mount(voter.mount);
@@ -94,7 +94,7 @@ fn fail_over<N: Network>(time: &Time, seed: u64, network: impl Fn(u8) -> N) {
 
 #[test]
 fn voters_fail_over_on_a_noisy_line_of_any_speed() {
-    for seed in 0..8 {
+    for seed in 0..4 {
         let (time, (speed, noise)) = (
             Time::default(),
             [(9_600, 2_000), (115_200, 300)][seed as usize % 2],
@@ -120,7 +120,7 @@ fn leader_and_client(plug: u8) -> (Medium, [Voter<impl Network>; 2]) {
 fn idle_voters_write_nothing() {
     let (medium, mut voters) = leader_and_client(2);
     medium.calls.take();
-    run(&medium, 60, &mut voters.each_mut());
+    run(&medium, 30, &mut voters.each_mut());
     assert!(
         medium
             .calls

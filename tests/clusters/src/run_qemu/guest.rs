@@ -163,8 +163,8 @@ impl Qemu {
     }
 }
 
-/// Makes the serial line between hosts 0 and 1. QEMU reads `PATH.in` and writes `PATH.out`. The pipes
-/// outlive a machine, as a cable does.
+/// Makes the serial line between hosts 0 and 1. QEMU reads `PATH.in` and writes `PATH.out`. The
+/// pipes outlive a machine, as a cable does.
 pub(super) fn lay_serial_line(folder: &Path) -> Result<()> {
     for (from, to) in [(0, 1), (1, 0)] {
         let pipe = folder.join(format!("line{from}.out"));
