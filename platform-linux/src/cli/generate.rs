@@ -95,7 +95,11 @@ mod tests {
         assert!(read("usr/share/man/man1/ostrakon-kv-lease-grant.1").contains("Exit codes"));
         assert!(read("usr/share/zsh/vendor-completions/_ostrakon").starts_with("#compdef"));
         assert!(read("usr/share/fish/vendor_completions.d/ostrakon.fish").contains("server-addr"));
-        for (name, command) in [("ostrakon@", "mount"), ("ostrakon-run@", "run"), ("ostrakon-etcd@", "etcd")] {
+        for (name, command) in [
+            ("ostrakon@", "mount"),
+            ("ostrakon-run@", "run"),
+            ("ostrakon-etcd@", "etcd"),
+        ] {
             let unit = read(&format!("usr/lib/systemd/system/{name}.service"));
             let start = format!("ExecStart=/usr/bin/ostrakon {command} $OSTRAKON_ARGS\n");
             assert!(unit.contains(&start), "{unit}");
