@@ -14,7 +14,7 @@ use ostrakon_harness::failure::{During, Failure, Result, exit};
 const HELP: &str = "\
 cargo xtask COMMAND [OPTIONS]
 
-  demo      see it work: a cluster of real processes on one image file
+  demo      see it work: a cluster of real processes on one image file. --etcd shows an etcd client
   test      run every test, and say what was skipped and why
   run-qemu  watch bare machines elect, fail over and leave, under QEMU
   ci        check all that must hold before a merge, or single steps of it

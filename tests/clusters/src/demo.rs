@@ -14,6 +14,9 @@ use super::story::{Fault, Machine, Story};
 /// half a minute. The exit code is 0 only if every step held.
 #[derive(clap::Args)]
 pub(crate) struct Options {
+    /// Show something else: two hosts serve an etcd client, and each leader in turn fails
+    #[arg(long)]
+    pub(crate) etcd: bool,
     /// Keep the folder with the image and the stderr of each mount
     #[arg(long)]
     keep: bool,
@@ -22,19 +25,29 @@ pub(crate) struct Options {
     verbose: bool,
 }
 
+impl Options {
+    pub(crate) fn begin(&self, cluster: &mut Cluster) {
+        if self.keep {
+            println!("Everything is kept in {}", cluster.keep_folder().display());
+        }
+    }
+
+    pub(crate) fn end(&self, cluster: &Cluster) {
+        if self.verbose {
+            println!("\nEvery event:\n{}", cluster.tail(usize::MAX));
+        }
+    }
+}
+
 /// Half the default, so that the audience does not wait long until a frozen leader is noticed.
-const TIMES: [&str; 2] = ["--silence-ms", "2000"];
+pub(crate) const TIMES: [&str; 2] = ["--silence-ms", "2000"];
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let cluster = Cluster::format(&build("ostrakon", false)?, &target_folder(), "demo", 2)?;
     let mut story = Story::new(cluster, &TIMES);
-    if options.keep {
-        println!("Everything is kept in {}", story.cluster.keep_folder().display());
-    }
+    options.begin(&mut story.cluster);
     let outcome = play(&mut story);
-    if options.verbose {
-        println!("\nEvery event:\n{}", story.cluster.tail(usize::MAX));
-    }
+    options.end(&story.cluster);
     story.end(outcome)
 }
 

@@ -1,6 +1,7 @@
 //! The commands of `cargo xtask` that run real clusters.
 
 mod demo;
+mod demo_etcd;
 mod monitor;
 mod run_qemu;
 mod scsi;
@@ -33,6 +34,7 @@ enum Command {
 
 fn main() -> ExitCode {
     exit(match Command::parse() {
+        Command::Demo(options) if options.etcd => demo_etcd::run(&options),
         Command::Demo(options) => demo::run(&options),
         Command::RunQemu(options) => run_qemu::run(options),
         Command::Firmware { check } => run_qemu::firmware(check),

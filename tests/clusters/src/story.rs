@@ -142,8 +142,7 @@ impl Story {
 
     /// A line that tells what happened at a moment.
     pub(crate) fn line(&self, moment: Instant, sentence: &str) -> String {
-        let at = moment.duration_since(self.started).as_secs_f32();
-        format!("   {at:7.3} s  {sentence}")
+        words::line(moment.duration_since(self.started), sentence)
     }
 
     pub(crate) fn verified(&self, sentence: &str) {

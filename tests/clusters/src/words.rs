@@ -1,7 +1,14 @@
 //! Events of a cluster, in words for people who watch it.
 
+use std::time::Duration;
+
 use ostrakon_harness::cluster::event::Record;
 use ostrakon_harness::cluster::{Cluster, MountId};
+
+/// A line that tells what happened at a time after the start.
+pub(crate) fn line(time: Duration, sentence: &str) -> String {
+    format!("   {:7.3} s  {sentence}", time.as_secs_f32())
+}
 
 /// The name of a mount's host. The name of the mount may have a number behind it.
 pub(crate) fn host(cluster: &Cluster, mount: MountId) -> &str {
