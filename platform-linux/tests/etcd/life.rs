@@ -11,7 +11,8 @@ use crate::front::{Front, store, until};
 
 #[test]
 fn options_that_cannot_work_or_would_open_the_store_are_refused() {
-    let bench = store("8M");
+    // This volume has no store. So nothing listens, even if a check is missing.
+    let bench = Bench::formatted("1");
     let files = "--cert-file c --key-file k";
     for (arguments, words) in [
         ("http://0.0.0.0:1".to_owned(), "--allow-plain-http"),
@@ -48,7 +49,7 @@ fn options_that_cannot_work_or_would_open_the_store_are_refused() {
             .1
             .contains("--listen-client-urls")
     );
-    let (_, error) = Bench::formatted("1").expect(
+    let (_, error) = bench.expect(
         4,
         &["etcd", "IMAGE", "--listen-client-urls", "http://127.0.0.1:0"],
     );
