@@ -9,7 +9,7 @@ struct House {
     floors: &'static [&'static [&'static str]],
 }
 
-const HOUSES: [House; 2] = [
+const HOUSES: [House; 3] = [
     House {
         sources: "platform-linux/src/",
         within: &[],
@@ -33,6 +33,19 @@ const HOUSES: [House; 2] = [
             &["node"],
             &["cli"],
             &["lib", "main"],
+        ],
+    },
+    House {
+        sources: "platform-linux/etcd/",
+        within: &[],
+        floors: &[
+            &["error", "limits", "log", "proto", "tls"],
+            &["store", "wire"],
+            &["watch"],
+            &["api"],
+            &["http"],
+            &["copy", "serve"],
+            &["main"],
         ],
     },
     House {
@@ -141,6 +154,10 @@ mod tests {
             assert_eq!(fence(text), 1, "{text}");
         }
         assert_eq!(count("core/src/store/disk/mod.rs", "use super::data::Data;"), 1);
+        assert_eq!(
+            count("platform-linux/etcd/api/mod.rs", "use crate::http::Port;"),
+            1
+        );
         assert_eq!(count("platform-linux/src/attic.rs", ""), 1);
     }
 }

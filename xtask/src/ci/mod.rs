@@ -30,7 +30,12 @@ const STEPS: &[Step] = &[
     Step {
         name: "fmt",
         about: "the sources are formatted (rustfmt)",
-        run: || all(&mut cargo("fmt --all --check")),
+        run: || {
+            succeed(&mut cargo("fmt --all --check"))?;
+            all(&mut cargo(&format!(
+                "fmt --check --manifest-path {ETCD_CLIENT}/Cargo.toml"
+            )))
+        },
     },
     Step {
         name: "sources",
@@ -80,11 +85,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "clippy",
         about: "no compiler or clippy warnings, also in tests",
-        run: || {
-            all(&mut cargo_apart(
-                "clippy --workspace --all-targets -- -D warnings",
-            ))
-        },
+        run: clippy,
     },
     Step {
         name: "doc",
@@ -126,6 +127,9 @@ const WAITING: [&str; 3] = ["qemu", "firmware", "test"];
 /// Arguments of the simulator in CI. The seeds are fixed, so a failure never depends on luck.
 /// Longer runs are started by hand.
 const SIM_ARGUMENTS: [&str; 4] = ["--seed", "1", "--runs", "5000"];
+
+/// A user of the crate etcd-client. It is a separate cargo workspace.
+const ETCD_CLIENT: &str = "tests/etcd/client";
 
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let names = arguments.iter().filter(|&&word| word != "--keep-going");
@@ -234,6 +238,20 @@ fn tests_and_searches() -> Result<Vec<String>> {
     tested.and(searched).map(|()| Vec::new())
 }
 
+fn clippy() -> Result<Vec<String>> {
+    succeed(&mut cargo_apart(
+        "clippy --workspace --all-targets -- -D warnings",
+    ))?;
+    if !is_there("protoc") {
+        return Ok(vec![format!("{ETCD_CLIENT} (apt-get install protobuf-compiler)")]);
+    }
+    // In the folder of its test, which needs the same macros and build scripts.
+    let mut command = cargo(&format!(
+        "clippy --locked --manifest-path {ETCD_CLIENT}/Cargo.toml -- -D warnings"
+    ));
+    all(command.env("CARGO_TARGET_DIR", target_folder().join("etcd-client")))
+}
+
 fn rules_off() -> Result<Vec<String>> {
     all(cargo_apart("test --workspace --test rules_off").arg("--features=ostrakon-tests/rules-off"))
 }
@@ -250,7 +268,7 @@ fn deny() -> Result<Vec<String>> {
     };
     // An old list would miss the newest vulnerabilities.
     let fetched = output(&mut deny(".", "fetch db")).inspect_err(|failure| eprintln!("{failure}"));
-    for folder in [".", "platform-qemu", "platform-qemu/firmware"] {
+    for folder in [".", "platform-qemu", "platform-qemu/firmware", ETCD_CLIENT] {
         succeed(deny(folder, "check licenses bans sources").args(fetched.is_ok().then_some("advisories")))?;
     }
     let reason = "known vulnerabilities: github.com/RustSec/advisory-db cannot be fetched here";
