@@ -294,6 +294,18 @@ pub(crate) const STALLED_MIN: Duration = Duration::from_millis(5_600);
 /// time, and a freeze looks like one very long cycle.
 pub(crate) const TURN_MAX: Duration = Duration::from_secs(20);
 
+/// The times of a leader on a volume with seats. A wrong suspicion costs only an election there, so
+/// they are short. They replace [`BELL_INTERVAL`], [`DEAD_AFTER_MIN`] and [`STALLED_MIN`].
+pub(crate) const SEAT_BELL_INTERVAL: Duration = Duration::from_millis(100);
+/// See [`SEAT_BELL_INTERVAL`].
+pub(crate) const SEAT_DEAD_AFTER_MIN: Duration = SEAT_BELL_INTERVAL.times(3);
+/// See [`SEAT_BELL_INTERVAL`].
+pub(crate) const SEAT_STALLED_MIN: Duration = DEAD_AFTER_MIN;
+
+/// Replaces [`LOOK_INTERVAL`] on a volume with seats. Nobody ends a leader that was replaced there,
+/// and late writes may erase its address at any time.
+pub(crate) const SEAT_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Cycles that are added to [`DEAD_AFTER_MIN`], once for the leader to answer and once for the
 /// asker to read the answer.
 pub const DEAD_CYCLES: u64 = 2;

@@ -146,6 +146,12 @@ impl Election {
         self.voter.told.admitted = admitted;
     }
 
+    /// Lets this voter become a candidate on a volume with seats.
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub(crate) const fn use_seat(&mut self) {
+        self.voter.told.may_use_seat = true;
+    }
+
     /// Says that leaders have a heartbeat. A candidate gives up when it hears one again, so it does
     /// not ring for its predecessors. A failed ring would stop its writes for W.
     pub(crate) const fn rely_on_heartbeat(&mut self) {

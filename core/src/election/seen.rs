@@ -18,7 +18,7 @@ pub(super) struct Volume {
     pub(super) doorbell: BlockNo,
 }
 
-/// The first six fields come from the election's own readings and updates of the super block. A
+/// The first fields come from the election's own readings and updates of the super block. A
 /// reading for the client does not change them, because the rules prescribe the order of readings.
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
@@ -26,6 +26,7 @@ pub(super) struct Volume {
 pub(super) struct Seen {
     pub(super) volume: Option<Volume>,
     quorum_count: u16,
+    has_seats: bool,
     silent_up_to: Mark,
     /// The ballot that is named as server.
     server: Option<Ballot>,
@@ -49,6 +50,7 @@ impl Seen {
         Self {
             volume: None,
             quorum_count: u16::MAX,
+            has_seats: false,
             silent_up_to: Mark::NONE,
             server: None,
             live_server: None,
@@ -78,6 +80,9 @@ impl Seen {
             doorbell: state.geometry.doorbell,
         });
         self.quorum_count = state.quorum_count;
+        if cfg!(feature = "store") {
+            self.has_seats = state.geometry.has_seats();
+        }
         self.silent_up_to = view.silent_up_to();
         self.server = state.server;
         self.live_server = view.live_server();
@@ -107,6 +112,11 @@ impl Seen {
 
     pub(super) const fn quorum_count(&self) -> u16 {
         self.quorum_count
+    }
+
+    /// Whether the volume has no fence. Its leaders silence nobody, and safety rests on the store.
+    pub(super) const fn has_seats(&self) -> bool {
+        cfg!(feature = "store") && self.has_seats
     }
 
     /// Merges a log entry (R1). `own` says up to which term this mount's own ballots are void.

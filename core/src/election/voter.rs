@@ -47,6 +47,8 @@ pub(super) struct Told {
     pub(super) facts: LeaderFacts,
     /// This mount's server is off and has no write outstanding, and its platform has stepped down.
     pub(super) server_off: bool,
+    /// This mount has a seat, and no earlier write of its host can land (F2).
+    pub(super) may_use_seat: bool,
 }
 
 /// The statements of this mount in the region, which it must not contradict.
@@ -156,6 +158,7 @@ impl Voter {
                 lost: None,
                 facts: LeaderFacts::default(),
                 server_off: true,
+                may_use_seat: false,
             },
             seen: Seen::new(limits),
             pace: Pace::new(config.write_time_max),

@@ -13,7 +13,7 @@ use crate::platform::checksum::all_zero;
 
 /// A field with an invalid value. It converts to the error of its block or message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct BadField {
+pub(crate) struct BadField {
     pub(super) name: Field,
     pub(super) found: u64,
 }
@@ -129,7 +129,7 @@ const FAMILY_IPV6: u8 = 6;
     Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub(super) struct AddrBytes {
+pub(crate) struct AddrBytes {
     family: u8,
     reserved: u8,
     port: U16,
@@ -183,7 +183,7 @@ impl From<Option<SocketAddr>> for AddrBytes {
 
 impl AddrBytes {
     /// Verifies the address. There may be none.
-    pub(super) fn judge(&self) -> Result<(), BadField> {
+    pub(crate) fn judge(&self) -> Result<(), BadField> {
         zero(Field::AddrReserved, self.reserved.as_bytes())?;
         let used = match self.family {
             FAMILY_NONE => {
@@ -202,13 +202,13 @@ impl AddrBytes {
     }
 
     /// The address, after [`judge`](Self::judge) has verified it.
-    pub(super) fn get(&self) -> Option<SocketAddr> {
+    pub(crate) fn get(&self) -> Option<SocketAddr> {
         self.is_some().then(|| self.verified())
     }
 
     /// The address, after [`judge_some`](Self::judge_some) has verified it.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(super) fn verified(&self) -> SocketAddr {
+    pub(crate) fn verified(&self) -> SocketAddr {
         if self.family == FAMILY_IPV6 {
             let ip = Ipv6Addr::from(self.ip);
             return SocketAddrV6::new(ip, self.port.get(), 0, self.scope.get()).into();

@@ -77,6 +77,22 @@ impl Geometry {
         self.clients_max == 0
     }
 
+    /// The same new volume without a fence. Its store must have seats.
+    #[cfg(feature = "store")]
+    #[must_use]
+    pub const fn with_seats(self) -> Self {
+        Self {
+            doorbell: BlockNo(self.region.0 - 1),
+            ..self
+        }
+    }
+
+    /// Whether the volume has no fence, and only two *seats* lead. Its doorbell lies just before
+    /// the region, so builds that know no seats refuse it.
+    pub const fn has_seats(&self) -> bool {
+        cfg!(feature = "store") && self.doorbell.0 < self.region.0
+    }
+
     /// The number of doorbells, which follow one another.
     pub const fn doorbells(&self) -> u64 {
         doorbell_blocks(self.clients_max)
@@ -154,12 +170,18 @@ impl GeometryBytes {
         )?;
         let after_supers = SUPER_COPIES[1].0 + 1;
         let after_region = follows(Field::Region, after_supers, self.region, REGION_BLOCKS as u64)?;
-        let after_doorbell = follows(
-            Field::Doorbell,
-            after_region,
-            self.doorbell,
-            doorbell_blocks(clients_max),
-        )?;
+        let before_region = Some(self.region.get() - 1).filter(|&block| block >= after_supers);
+        let has_seats =
+            cfg!(feature = "store") && clients_max > 0 && before_region == Some(self.doorbell.get());
+        let after_doorbell = match has_seats {
+            true => after_region,
+            false => follows(
+                Field::Doorbell,
+                after_region,
+                self.doorbell,
+                doorbell_blocks(clients_max),
+            )?,
+        };
         let table = 2 * u64::from(clients_blocks);
         let after_clients = follows(Field::Clients, after_doorbell, self.clients, table)?;
         zero(Field::Reserved176, &self.reserved_176)?;

@@ -6,7 +6,7 @@
 mod clients;
 mod doorbell;
 mod error;
-mod field;
+pub(crate) mod field;
 mod geometry;
 pub(crate) mod header;
 // Public only for the tests that attack the handshake.

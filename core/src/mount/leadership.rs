@@ -207,8 +207,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// - The own server has not answered this mount yet. Another server may have evicted it.
     /// - The last write of a fenced predecessor may still land over the platform's data.
     /// - The right has run out.
+    /// - The volume has seats, so an earlier leader may still run.
     pub(super) fn lead_if_serving(&mut self, now: Instant) -> bool {
         let may_lead = self.life == Life::Mounted
+            && !self.has_seats()
             && !self.client.is_leaving()
             && self.client.is_answered_here()
             && self.is_due(Timer::Settled)

@@ -4,6 +4,7 @@
 //! - `run`: the loop around a mount, and the trait [`Platform`] that a port implements.
 //! - `leadership`: who leads, and what the platform may do because of it.
 //! - `streams`: moves the frames of the streams.
+//! - `seat`: when a mount with a seat may become a candidate.
 //! - `leave`: how a mount comes to its end.
 //! - `timers`: the deadlines.
 //! - `events`: the events of the mount itself.
@@ -15,6 +16,8 @@ mod events;
 mod leadership;
 mod leave;
 mod run;
+#[cfg(all(feature = "store", feature = "voter"))]
+mod seat;
 #[cfg(feature = "store")]
 mod streams;
 mod timers;
@@ -97,6 +100,9 @@ pub struct Mount<M, S> {
     start_failures: u32,
     /// See [`set_useful_alone`](Self::set_useful_alone).
     useful_alone: bool,
+    /// When no earlier write of this host can land. `None` once that time has come.
+    #[cfg(all(feature = "store", feature = "voter"))]
+    seat_quiet_at: Option<Instant>,
     events: OwnEvents,
     /// The client also holds the configuration of the whole mount.
     client: Client,
@@ -146,6 +152,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             pinged: None,
             start_failures: 0,
             useful_alone: false,
+            #[cfg(all(feature = "store", feature = "voter"))]
+            seat_quiet_at: Some(now + config.write_time_max),
             events: OwnEvents::default(),
         }
     }

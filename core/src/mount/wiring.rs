@@ -5,6 +5,7 @@ use super::timers::{RECONNECT_TIME, UNPUBLISHED_TIME};
 use super::{Life, Mount};
 use crate::client::{Link, Parting};
 use crate::election::{LeaderFacts, Lost};
+use crate::format::ids::Ballot;
 use crate::platform::time::Instant;
 use crate::server::service::Service;
 use crate::server::{Memory, State};
@@ -20,6 +21,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// farewell comes last, because it waits for the end of the election.
     pub(super) fn wire(&mut self, now: Instant) {
         self.polled_at = now;
+        #[cfg(all(feature = "store", feature = "voter"))]
+        self.use_seat_when_quiet(now);
         self.start_or_stop_server(now);
         let may_act = self.may_act(now);
         self.server.poll(now, may_act);
@@ -36,6 +39,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         let votes = self.election.as_ref().is_some_and(|election| !election.is_off());
         self.client.poll_farewell(votes && self.served.is_none());
+    }
+
+    /// Whether the volume has no fence.
+    pub(super) fn has_seats(&self) -> bool {
+        self.supers
+            .view()
+            .is_some_and(|view| view.state.geometry.has_seats())
     }
 
     fn join_or_leave_election(&mut self, now: Instant) {
@@ -102,7 +112,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 let gone =
                     lost.is_some() && (parting != Parting::Broke || failures > 0 || age >= RECONNECT_TIME);
                 let unreachable = gone || failures >= FAILURES_BEFORE_ASKING;
-                view.live_server().is_none() || unpublished || unreachable
+                // A late write may name an earlier ballot of this mount again. No connect fails then.
+                let is_own = |server: Ballot| self.has_seats() && server.rid == self.rid();
+                view.live_server().is_none_or(is_own) || unpublished || unreachable
             }
         }
     }
@@ -125,7 +137,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 if let (Some(writer), Some(voter)) = (self.supers.writer(), &self.client.config().voter) {
                     self.server
                         .start(now, writer.current(), ballot, voter.server_addr);
-                    self.server.expect_late_write(now, election.settles_at());
+                    let quiet_at = match writer.current().geometry.has_seats() {
+                        true => now + self.client.config().write_time_max,
+                        false => election.settles_at(),
+                    };
+                    self.server.expect_late_write(now, quiet_at);
                     election.set_server_off(now, false);
                     self.served = Some(ServedBallot::begin(ballot));
                 }

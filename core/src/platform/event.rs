@@ -260,6 +260,9 @@ pub enum Fault {
     /// The device has this rid in a block that another host or an earlier start has written. The
     /// mount or elector steps down and ends. Draw a new random rid for each start.
     RidInUse,
+    /// The device does not give this mount's seat to this host. So this mount cannot serve.
+    #[cfg(feature = "store")]
+    SeatTaken,
 }
 
 const _: () = assert!(PEERS_MAX <= u16::MAX as usize);

@@ -28,7 +28,7 @@ pub struct Site {
     pub first: BlockNo,
     /// The number of its blocks.
     pub blocks: u64,
-    /// The term of this leader. No other leader has it.
+    /// The term of this leader. No other leader has it, unless the volume has seats.
     pub term: Term,
     /// Clients that the volume has room for.
     pub clients: u32,
@@ -89,8 +89,13 @@ pub type IsMounted<'a> = &'a dyn Fn(Rid) -> bool;
 /// The server polls the backend, and takes its frames and transfers, only while the leader has the
 /// right to act. The clean stop waits for the backend's writes (R9).
 pub trait Backend {
-    /// This mount was elected, and all earlier leaders are silent.
+    /// This mount was elected, and all earlier leaders are silent. With a seat, they need not be.
     fn start(&mut self, site: &Site);
+    /// Whether this backend is safe beside earlier leaders that still run. Only such a mount leads a
+    /// volume [with seats](crate::Geometry::has_seats).
+    fn has_seat(&self) -> bool {
+        false
+    }
     /// The leader stops cleanly, and no more frames come or go. Returns whether the backend has last
     /// writes to make. It is then polled until it is [`Phase::Off`], but only for a moment.
     fn finish(&mut self) -> bool {

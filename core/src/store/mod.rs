@@ -36,7 +36,7 @@ pub mod tools {
 }
 
 pub use client::{Application, Client, Lane};
-pub use disk::{HeadBlock, Layout, NewStore, RootSummary};
+pub use disk::{HeadBlock, Layout, NewStore, RootSummary, SeatHolder, SeatNumber};
 pub use limits::{
     Block, CACHE_PAGES_MIN, CALLS_MIN, KEY_BYTES_MAX, LANES_MAX, LIST_LENGTH_MAX, LOG_BLOCKS_MIN,
     PAGES_LIMIT, READS_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES,
@@ -55,9 +55,10 @@ pub use crate::server::stream::WithStreams;
 use crate::bounds::{BLOCK_BYTES, EVENTS_MAX};
 use crate::format::ids::{BlockNo, Rid};
 use crate::platform::disk::DiskOutcome;
+use crate::platform::event::Fault;
 use crate::platform::time::Instant;
 use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
-use disk::{Context, Opening, Wave};
+use disk::{Context, Opening, OwnSeat, Recovery, Wave};
 use rules::{Generation, Rules};
 use serve::{Parts, Run};
 
@@ -97,10 +98,10 @@ pub enum Notice {
     /// The platform's memory is too small for this volume. The store stays off.
     LacksMemory(Needs),
     /// The volume has a store, but both copies of its label are damaged, or are of another version.
-    /// The store stays off.
+    /// Or only one of store and leader has seats. The store stays off.
     NoLabel,
-    /// The device cannot read this block, which may be a label or a marker. The store tries again,
-    /// less and less often.
+    /// The device cannot read this block, which may be a label or a marker. Or both copies of a
+    /// seat's marker are damaged. The store tries again, less and less often.
     Unreadable(BlockNo),
     /// The device has refused the write of this marker. Requests wait, and the store tries again.
     Unwritable(BlockNo),
@@ -138,6 +139,8 @@ enum Life {
     Off,
     Opening(Opening),
     Running(Run),
+    /// The markers do not give the seat to this host.
+    Unseated,
 }
 
 /// The server's side of the store. It runs while its mount leads a volume that has a store.
@@ -146,6 +149,7 @@ pub struct Store<M> {
     memory: M,
     parallel: Parallel,
     rules: Rules,
+    seat: Option<OwnSeat>,
     notices: Notices,
     life: Life,
 }
@@ -157,9 +161,21 @@ impl<M: StoreMemory> Store<M> {
             memory,
             parallel,
             rules: Rules::ALL,
+            seat: None,
             notices: Notices(heapless::Deque::new()),
             life: Life::Off,
         }
+    }
+
+    /// The same store for a host that has a seat on a volume without a fence. The device must name
+    /// this holder already.
+    ///
+    /// The platform must run only one mount for the seat at a time (F2). That mount becomes no
+    /// candidate in its first W, because writes of an earlier one may still land.
+    #[must_use]
+    pub fn with_seat(self, number: SeatNumber, holder: SeatHolder) -> Self {
+        let seat = Some(OwnSeat { number, holder });
+        Self { seat, ..self }
     }
 
     /// The same store with other rules. Only tests can leave a rule out.
@@ -200,6 +216,13 @@ impl<M: StoreMemory> Store<M> {
             self.notices.tell(Notice::HasMirror);
             return Life::Off;
         }
+        let mut turn = None;
+        if let Some((seat, markers)) = self.seat.zip(opening.seat_markers) {
+            turn = seat.take_turn(self.rules, &markers, None);
+            if turn.is_none() || !seat.is_held(self.rules, &markers) {
+                return Life::Unseated;
+            }
+        }
         let needs = Needs {
             map_bytes: 2 * layout.map_bytes(),
             request_bytes: layout.request_bytes(),
@@ -215,22 +238,32 @@ impl<M: StoreMemory> Store<M> {
             headers: opening.headers,
             layout,
             generation: Generation {
-                number: opening.marker.unwrap_or(0) + 1,
+                number: turn.map_or(opening.marker.unwrap_or(0) + 1, |turn| turn.number),
                 term: opening.site.term.0,
             },
             rules: self.rules,
+            seat: self.seat,
             wave: Wave {
                 writes: self.parallel.writes.max(1),
                 blocks: self.parallel.write_blocks.max(1),
             },
         };
-        Life::Running(Run::new(context, self.memory.areas(), self.parallel.reads))
+        Life::Running(Run::new(
+            context,
+            Recovery::new(turn),
+            self.memory.areas(),
+            self.parallel.reads,
+        ))
     }
 }
 
 impl<M: StoreMemory> Backend for Store<M> {
     fn start(&mut self, site: &Site) {
-        self.life = Life::Opening(Opening::new(site));
+        self.life = Life::Opening(Opening::new(site, self.seat));
+    }
+
+    fn has_seat(&self) -> bool {
+        self.seat.is_some()
     }
 
     fn finish(&mut self) -> bool {
@@ -263,12 +296,13 @@ impl<M: StoreMemory> Backend for Store<M> {
             Life::Opening(opening) if opening.is_repeated() => Phase::Unavailable,
             Life::Opening(_) => Phase::Starting,
             Life::Running(run) => run.phase(),
+            Life::Unseated => Phase::Failed(Some(Fault::SeatTaken)),
         }
     }
 
     fn next_deadline(&self) -> Option<Instant> {
         match &self.life {
-            Life::Off => None,
+            Life::Off | Life::Unseated => None,
             Life::Opening(opening) => opening.next_deadline(),
             Life::Running(run) => run.next_deadline(),
         }

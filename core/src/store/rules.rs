@@ -1,8 +1,7 @@
 //! The decisions that the store's safety rests on, without I/O. `docs/internals/store.md` has the
 //! rules S1 to S8, and the reasons.
 //!
-//! The rules F1 to F8 of `docs/internals/store-without-fence.md` are a design. Only the model calls
-//! their decisions, which stand last in this file.
+//! The decisions of the rules F1 to F8 stand last. `docs/internals/store-without-fence.md` has them.
 
 /// Sets of places that successive generations use in turn.
 pub const TURNS: u64 = 4;
@@ -285,18 +284,18 @@ pub const SEAT_TURNS: u64 = 2;
 
 /// A valid copy of a marker, in a store without a fence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Marker {
+pub struct Marker<H = u64> {
     /// The last generation that took this turn.
     pub number: u64,
     /// The host that has the seat, if the operator has named one.
-    pub host: Option<u64>,
+    pub host: Option<H>,
 }
 
 /// The two copies of a marker. An invalid copy is `None`.
-pub type MarkerCopies = [Option<Marker>; 2];
+pub type MarkerCopies<H = u64> = [Option<Marker<H>>; 2];
 
 /// The markers of all turns.
-pub type Markers = [MarkerCopies; TURNS as usize];
+pub type Markers<H = u64> = [MarkerCopies<H>; TURNS as usize];
 
 /// The writes that make a marker durable. Each begins when the one before has completed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -337,14 +336,14 @@ pub enum AfterRoots {
 /// The decisions of a store without a fence. `seat` is 0 or 1.
 impl Rules {
     /// The number in a marker, or `None` if it is unknown (F3).
-    pub fn marker_number(self, copies: &MarkerCopies) -> Option<u64> {
+    pub fn marker_number<H>(self, copies: &MarkerCopies<H>) -> Option<u64> {
         let count = if self.hold(Rule::EitherMarkerCopy) { 2 } else { 1 };
         let highest = copies[..count].iter().flatten().map(|copy| copy.number).max();
         highest.or((!self.hold(Rule::DoubtMarker)).then_some(0))
     }
 
     /// How to replace a marker, so that a torn write leaves a valid copy (F3).
-    pub fn marker_writes(self, old: &MarkerCopies) -> MarkerWrites {
+    pub fn marker_writes<H>(self, old: &MarkerCopies<H>) -> MarkerWrites {
         if !self.hold(Rule::BothMarkerCopies) {
             MarkerWrites::FirstOnly
         } else if !self.hold(Rule::OneCopyAtATime) {
@@ -357,7 +356,7 @@ impl Rules {
     }
 
     /// Whether this host may use the seat (F1).
-    pub fn has_seat(self, seat: u64, host: u64, markers: &Markers) -> bool {
+    pub fn has_seat<H: Copy + Eq>(self, seat: u64, host: H, markers: &Markers<H>) -> bool {
         let of_seat = &markers[(seat * SEAT_TURNS) as usize..][..SEAT_TURNS as usize];
         of_seat.iter().flatten().flatten().all(|copy| match copy.host {
             Some(named) => named == host || !self.hold(Rule::OwnHost),
@@ -367,7 +366,7 @@ impl Rules {
 
     /// The number of a new generation, or `None` if a marker is unknown (F1, F3). `before` is its
     /// number so far, after [`AfterRoots::OtherTurn`].
-    pub fn seat_number(self, seat: u64, markers: &Markers, before: Option<u64>) -> Option<u64> {
+    pub fn seat_number<H>(self, seat: u64, markers: &Markers<H>, before: Option<u64>) -> Option<u64> {
         let number = |turn: u64| self.marker_number(&markers[turn as usize]);
         let next = (0..TURNS).try_fold(0, |highest, turn| Some(number(turn)?.max(highest)))? + 1;
         let first = seat * SEAT_TURNS;
@@ -386,7 +385,7 @@ impl Rules {
     }
 
     /// Whether a look lets this generation go on (F3).
-    pub fn seat_look_succeeds(self, own: u64, markers: &Markers) -> bool {
+    pub fn seat_look_succeeds<H>(self, own: u64, markers: &Markers<H>) -> bool {
         (0..TURNS)
             .filter(|&turn| turn == (own + 1) % TURNS || self.hold(Rule::LookAtAll))
             .all(|turn| self.look_succeeds(own, self.marker_number(&markers[turn as usize])))
@@ -420,7 +419,7 @@ impl Rules {
     }
 
     /// The marker that gives a turn to this host, or `None` if the old one is unknown (F1).
-    pub fn handed_over(self, old: &MarkerCopies, host: u64) -> Option<Marker> {
+    pub fn handed_over<H>(self, old: &MarkerCopies<H>, host: H) -> Option<Marker<H>> {
         let number = self.marker_number(old)?;
         Some(Marker {
             number: if self.hold(Rule::KeepNumbers) { number } else { 0 },

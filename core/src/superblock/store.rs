@@ -39,7 +39,7 @@ impl SuperStore {
     }
 
     /// The newest reading, claim or clean stop. It never goes back to an older server, although a
-    /// late write can make the device do so.
+    /// late write can make the device do so. With seats it does, because the next ballot may be lower.
     pub const fn view(&self) -> Option<&SuperView> {
         self.view.as_ref()
     }
@@ -52,7 +52,7 @@ impl SuperStore {
 
     pub(crate) fn keep(&mut self, view: &SuperView) {
         let rank = |view: &SuperView| Mark::of(view.state.server);
-        if self.view().is_none_or(|kept| rank(view) >= rank(kept)) {
+        if view.state.geometry.has_seats() || self.view().is_none_or(|kept| rank(view) >= rank(kept)) {
             (self.view, self.news) = (Some(*view), true);
         }
     }

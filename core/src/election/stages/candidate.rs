@@ -1,6 +1,7 @@
 //! The candidacy: raises the term, counts the votes, and puts the ballot into the log.
 
 use super::Stage;
+use super::claim::Claim;
 use super::fence_predecessors::Silence;
 use super::follow::{Timer, TimerKind};
 use crate::election::voter::Voter;
@@ -43,7 +44,11 @@ impl Candidate {
         Some(if let Some(rival) = voter.seen.rival() {
             voter.give_up(now, ballot, false, GaveUp::Higher(rival))
         } else if votes >= voter.seen.quorum_count() {
-            if voter.settings.can_fence && voter.seen.log.is_crowded() {
+            if voter.seen.has_seats() && voter.seen.log.is_crowded() {
+                // Only a claim empties the log, and no safety rests on the seal here.
+                voter.tell(Event::Elected(ballot));
+                Stage::Claim(Claim::begin(ballot))
+            } else if voter.settings.can_fence && voter.seen.log.is_crowded() {
                 Stage::Silence(Silence::begin(now, ballot, false, voter))
             } else {
                 voter.begin_seal(ballot)

@@ -40,7 +40,7 @@ impl Claim {
             return (Some(Lead::begin(now, ballot, voter)), Next::Claimed);
         }
         let silenced = voter.victims.iter().map(|victim| victim.ballot);
-        if succession::is_named_beside(reading, ballot, silenced) {
+        if !voter.seen.has_seats() && succession::is_named_beside(reading, ballot, silenced) {
             if self.issued {
                 return (Some(voter.stop_leading(now, ballot, None)), Next::AT_ONCE);
             }

@@ -145,7 +145,8 @@ impl Voter {
             Eagerness::Reluctant => now.since(timer.since) >= RELUCTANCE,
             Eagerness::Unwilling => false,
         };
-        let may_stand = is_willing && self.told.server_off && self.only_votes.is_over(now);
+        let is_allowed = !self.seen.has_seats() || self.told.may_use_seat;
+        let may_stand = is_willing && is_allowed && self.told.server_off && self.only_votes.is_over(now);
         may_stand
             && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
             && !self.awaits_sealed(now)

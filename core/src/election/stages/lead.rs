@@ -4,7 +4,8 @@
 use super::{Next, Stage, Turn};
 use crate::bounds::{
     BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX, LOOK_INTERVAL, PONG_TIME,
-    RESEAL_INTERVAL, RINGING_TIME, STALLED_MIN, TURN_MAX, UNREACHABLE_AFTER, UNREACHABLE_FORGOTTEN,
+    RESEAL_INTERVAL, RINGING_TIME, SEAT_BELL_INTERVAL, SEAT_LOOK_INTERVAL, STALLED_MIN, TURN_MAX,
+    UNREACHABLE_AFTER, UNREACHABLE_FORGOTTEN,
 };
 use crate::election::LeaderFacts;
 use crate::election::rules::succession;
@@ -90,6 +91,7 @@ impl Lead {
             Some(lease) => lease.divided(LOOKS_PER_LEASE),
             // An elector has no address to lose, and a slow look would delay its heartbeat.
             None if voter.told.has_heartbeat => RESEAL_INTERVAL,
+            None if voter.seen.has_seats() => SEAT_LOOK_INTERVAL,
             None => LOOK_INTERVAL,
         };
         if now.since(self.looked) >= interval || self.doubts_volume || self.shows_itself(now, voter) {
@@ -120,6 +122,8 @@ impl Lead {
         };
         let pause = if !voter.told.facts.serving {
             CYCLE_PAUSE.times(2)
+        } else if voter.seen.has_seats() {
+            unhurried.min(SEAT_BELL_INTERVAL)
         } else {
             unhurried
         };

@@ -248,6 +248,12 @@ impl Stage {
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn look_again(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Turn {
         match self {
+            Self::Seal(ballot) if voter.seen.has_seats() => {
+                let (ballot, claim) = (*ballot, Claim::begin(*ballot));
+                *self = Self::Claim(claim);
+                voter.tell(Event::Sealed(ballot));
+                claim.go_on(now, reading, voter)
+            }
             Self::Seal(ballot) => {
                 let silence = Silence::begin(now, *ballot, true, voter);
                 *self = Self::Silence(silence);

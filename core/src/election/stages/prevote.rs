@@ -5,7 +5,7 @@ use super::candidate::Candidate;
 use super::{Next, Stage, Turn};
 use crate::bounds::{
     BACKOFF_MAX, BACKOFF_MIN, BELL_INTERVAL, DEAD_AFTER_MIN, MUCH_SLOWER, OUTVOTED_TIME, RING_PAUSE,
-    RINGING_TIME, STALLED_MIN,
+    RINGING_TIME, SEAT_DEAD_AFTER_MIN, SEAT_STALLED_MIN, STALLED_MIN,
 };
 use crate::election::rules::prevote::{LeaderSeen, Verdict, judge};
 use crate::election::rules::votes::Peer;
@@ -243,7 +243,12 @@ impl Voter {
         let interval = answer.map(|answer| answer.interval);
         // If the leader has answered before, a stalled disk is more likely than its death.
         let stalls = writes && answer.is_some();
-        let least = if stalls { STALLED_MIN } else { DEAD_AFTER_MIN };
+        let least = match (self.seen.has_seats(), stalls) {
+            (false, false) => DEAD_AFTER_MIN,
+            (false, true) => STALLED_MIN,
+            (true, false) => SEAT_DEAD_AFTER_MIN,
+            (true, true) => SEAT_STALLED_MIN,
+        };
         let cycle = peer.map_or(Duration::ZERO, Peer::cycle);
         (answer, self.pace.dead_after(least, cycle, interval))
     }

@@ -6,7 +6,7 @@
 use super::rows::{Lease, Table};
 use super::{Data, Times};
 use crate::format::ids::Rid;
-use crate::platform::time::{Duration, Instant};
+use crate::platform::time::{Duration, Instant, earliest};
 use crate::server::stream::IsMounted;
 use crate::store::protocol::request::{Chore, LeaseId};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
@@ -20,12 +20,18 @@ const LEAF_PAUSE: Duration = Duration::from_millis(1);
 const TICK_MIN: Duration = Duration::from_millis(250);
 const TICK_MAX: Duration = Duration::from_secs(5);
 
+/// A late write may have erased the record of a mount that has just been told that its lock holds.
+/// So a new leader with a seat forgets no mount for this time, which no eviction undercuts either.
+const MOUNTS_SPARED: Duration = Duration::from_secs(1);
+
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Chores {
     /// The position of the walk. It is empty between two walks.
     cursor: RowKey,
     /// A mount may have left since the last walk through the results began.
     mounts_changed: bool,
+    /// No such walk begins before this time.
+    mounts_after: Instant,
     /// The leaves of this walk.
     leaves: u64,
     /// No lease ends before this time, among those that were walked through or granted.
@@ -38,6 +44,7 @@ impl Chores {
         Self {
             cursor: RowKey::new(),
             mounts_changed: true,
+            mounts_after: Instant(0),
             leaves: 0,
             first_end: Instant(0),
             walk_after: Instant(0),
@@ -48,12 +55,22 @@ impl Chores {
         self.mounts_changed = true;
     }
 
+    pub(in crate::store) fn spare_mounts(&mut self, now: Instant) {
+        self.mounts_after = now + MOUNTS_SPARED;
+    }
+
+    /// When the next walk of either kind begins.
+    pub(in crate::store) fn next_deadline(&self) -> Option<Instant> {
+        let mounts = (self.mounts_changed && self.cursor.is_empty()).then_some(self.mounts_after);
+        earliest(&[self.next_walk(), mounts])
+    }
+
     pub(in crate::store) fn look_at_leases_by(&mut self, at: Instant) {
         self.first_end = self.first_end.min(at);
     }
 
     /// When the next walk through the leases begins.
-    pub(in crate::store) fn next_walk(&self) -> Option<Instant> {
+    fn next_walk(&self) -> Option<Instant> {
         self.first_end
             .max(self.walk_after)
             .if_ever()
@@ -77,7 +94,10 @@ impl Chores {
     pub(in crate::store) fn is_walking(&mut self, now: Instant) -> bool {
         if self.next_walk().is_some_and(|at| now >= at) {
             (self.cursor, self.first_end, self.leaves) = (Table::Leases.key(&[]), Instant::NEVER, 0);
-        } else if self.cursor.is_empty() && core::mem::take(&mut self.mounts_changed) {
+        } else if self.cursor.is_empty()
+            && now >= self.mounts_after
+            && core::mem::take(&mut self.mounts_changed)
+        {
             self.cursor = Table::Results.key(&[]);
         }
         !self.cursor.is_empty()

@@ -27,6 +27,9 @@ const CLOSED: u32 = 1;
 /// The flag of a store that keeps its small zone when it grows.
 const SMALL_CACHES: u32 = 2;
 
+/// The flag of a store without a fence.
+const SEATS: u32 = 4;
+
 /// The content of a copy of the label.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -63,13 +66,13 @@ impl Headers {
         header::verify(bytes, self.block(at), kind, Some(&self.volume), self.checksum).ok()
     }
 
-    fn write(&self, block: &mut Block, kind: Kind, at: u64, fields: impl FnOnce(&mut Output<'_>)) {
+    pub(super) fn write(&self, block: &mut Block, kind: Kind, at: u64, fields: impl FnOnce(&mut Output<'_>)) {
         fields(&mut Output::new(&mut header::begin(block)[HEADER_BYTES..]));
         self.finish(block, kind, at);
     }
 
     /// Reads the fields of a block. The bytes behind them must be zero.
-    fn read<'a, T>(
+    pub(super) fn read<'a, T>(
         &self,
         bytes: &'a [u8],
         (kind, at): (Kind, u64),
@@ -86,9 +89,10 @@ impl Headers {
                 .u32(layout.request_bytes)
                 .u64(layout.history_bytes);
             if layout.format == Format::Two {
-                out.u32(layout.maps_from)
-                    .u32(layout.pages_from)
-                    .u32(u32::from(is_closed) * CLOSED + u32::from(layout.has_small_caches) * SMALL_CACHES);
+                let flags = u32::from(is_closed) * CLOSED
+                    + u32::from(layout.has_small_caches) * SMALL_CACHES
+                    + u32::from(layout.has_seats) * SEATS;
+                out.u32(layout.maps_from).u32(layout.pages_from).u32(flags);
             }
         });
     }
@@ -115,6 +119,7 @@ impl Headers {
                 maps_from: MAPS as u32,
                 pages_from: 0,
                 has_small_caches: false,
+                has_seats: false,
             };
             let mut is_closed = false;
             match layout.format {
@@ -123,8 +128,9 @@ impl Headers {
                     (layout.maps_from, layout.pages_from) = (input.u32()?, input.u32()?);
                     let flags = input
                         .u32()
-                        .filter(|flags| flags & !(CLOSED | SMALL_CACHES) == 0)?;
+                        .filter(|flags| flags & !(CLOSED | SMALL_CACHES | SEATS) == 0)?;
                     (is_closed, layout.has_small_caches) = (flags & CLOSED != 0, flags & SMALL_CACHES != 0);
+                    layout.has_seats = flags & SEATS != 0;
                 }
             }
             layout.is_valid().then_some(Label { layout, is_closed })
@@ -217,7 +223,7 @@ impl Headers {
     }
 }
 
-fn counter(input: &mut Input<'_>) -> Option<u64> {
+pub(super) fn counter(input: &mut Input<'_>) -> Option<u64> {
     input.u64().filter(|&number| number <= COUNTER_MAX)
 }
 

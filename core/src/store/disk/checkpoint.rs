@@ -84,10 +84,8 @@ impl Disk<'_> {
     pub(in crate::store) fn is_checkpoint_due(&self, log_from: u64) -> bool {
         let (cache, log, layout) = (&self.tree.cache.state, &self.log.state, &self.context.layout);
         let frees_log = log_from > log.from && log.end - log.from >= layout.tail_blocks();
-        let has_own_root = self.checkpoint.root.name.generation == self.context.generation;
         let has_news = self.checkpoint.damaged != self.checkpoint.root.damaged;
-        has_own_root
-            && !self.recovery.is_stuck()
+        self.recovery.allows_checkpoints()
             && self.checkpoint.is_settled()
             && (frees_log || has_news || cache.lacks_room && cache.changed_pages() > 0)
     }

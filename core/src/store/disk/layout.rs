@@ -13,6 +13,12 @@ pub(super) const MARKERS: u64 = COPIES;
 pub(super) const ROOTS: u64 = MARKERS + TURNS;
 pub(super) const MAPS: u64 = ROOTS + TURNS * SLOTS * COPIES;
 
+/// Only a store with seats has these blocks: two copies of each marker, and two blocks for the
+/// first claim of each seat. Its maps begin behind them.
+pub(super) const SEAT_MARKERS: u64 = MAPS;
+pub(super) const SEAT_CLAIMS: u64 = SEAT_MARKERS + TURNS * COPIES;
+pub(super) const SEATS_END: u64 = SEAT_CLAIMS + 4;
+
 /// A zone has room for the largest change of the tree.
 const ZONE_PAGES_MIN: u32 = 2 * DEPTH_LIMIT as u32 + 8;
 
@@ -60,6 +66,7 @@ pub struct Layout {
     pub(in crate::store) format: Format,
     /// The store was planned for leaders with little memory. Format 1 does not say.
     pub(super) has_small_caches: bool,
+    pub(super) has_seats: bool,
     /// Places for pages of the tree.
     pub(in crate::store) pages: u32,
     /// Places in the zone of each turn.
@@ -77,6 +84,9 @@ pub struct Layout {
 }
 
 impl Layout {
+    /// The blocks that seats add to a store.
+    pub const SEAT_BLOCKS: u64 = SEATS_END - MAPS;
+
     /// Lays out a store in at most this many blocks. The longest request is a 32nd of that.
     ///
     /// # Errors
@@ -111,6 +121,28 @@ impl Layout {
         }
     }
 
+    /// The same new store without a fence. It takes [`SEAT_BLOCKS`](Self::SEAT_BLOCKS) more, so
+    /// call this last.
+    #[must_use]
+    pub const fn with_seats(self) -> Self {
+        let more = if self.has_seats {
+            0
+        } else {
+            Self::SEAT_BLOCKS as u32
+        };
+        Self {
+            has_seats: true,
+            maps_from: self.maps_from + more,
+            pages_from: self.pages_from + more,
+            ..self
+        }
+    }
+
+    /// Whether the store has no fence, and only its two seats lead.
+    pub const fn has_seats(&self) -> bool {
+        self.has_seats
+    }
+
     /// Whether the store was planned without [`for_large_caches`](Self::for_large_caches).
     pub const fn is_for_small_caches(&self) -> bool {
         self.has_small_caches
@@ -121,6 +153,7 @@ impl Layout {
         let mut layout = Self {
             format: Format::Two,
             has_small_caches: true,
+            has_seats: false,
             pages: blocks.min(PAGES_LIMIT.into()) as u32,
             zone_pages: share.clamp(ZONE_PAGES_MIN, scale.zone_pages),
             ring_blocks: 0,
@@ -154,6 +187,7 @@ impl Layout {
             pages: left.min(PAGES_LIMIT.into()) as u32,
             maps_from: 0,
             pages_from: self.pages_from,
+            has_seats: self.has_seats,
             ..*like
         };
         grown.pages = left.checked_sub(grown.rings_end())?.min(PAGES_LIMIT.into()) as u32;
@@ -182,6 +216,7 @@ impl Layout {
             ..self
         }
         .with_pages_behind_rings()
+        .filter(|_| !self.has_seats)
     }
 
     /// The version of the store's format.
@@ -225,7 +260,7 @@ impl Layout {
 
     pub(super) fn is_valid(&self) -> bool {
         self.has_valid_sizes()
-            && u64::from(self.maps_from.min(self.pages_from)) >= MAPS
+            && u64::from(self.maps_from.min(self.pages_from)) >= if self.has_seats { SEATS_END } else { MAPS }
             && (self.rings_end() <= self.page(0) || self.page(self.pages) <= self.map(0, 0))
     }
 

@@ -4,6 +4,7 @@
 //! - `opening`, `recovery`, `replay`: how a generation begins.
 //! - `log`, `checkpoint`: how changes become durable.
 //! - `looks`: how a generation learns of its successor.
+//! - `seat`, `seat_steps`: the blocks and the further steps of a store without a fence.
 //! - `reader`: reads for the recovery.
 //! - `head`, `tools`: single blocks, for programs that work without a leader.
 //! - `patrol`: checks all pages, slowly.
@@ -20,6 +21,8 @@ mod patrol;
 mod reader;
 mod recovery;
 mod replay;
+mod seat;
+mod seat_steps;
 pub(super) mod tools;
 
 pub(super) use blocks::Headers;
@@ -30,6 +33,8 @@ pub(super) use log::{Log, LogState, RecordHead};
 pub use new_store::NewStore;
 pub(super) use opening::Opening;
 pub(super) use recovery::{Recovered, Recovery};
+pub(super) use seat::OwnSeat;
+pub use seat::{SeatHolder, SeatNumber};
 
 use super::counters::Counters;
 use super::limits::{Block, READS_LIMIT};
@@ -51,6 +56,8 @@ pub(super) struct Context {
     pub(super) generation: Generation,
     pub(super) rules: Rules,
     pub(super) wave: Wave,
+    /// `None` in a store with a fence.
+    pub(super) seat: Option<OwnSeat>,
 }
 
 impl Context {
@@ -70,6 +77,7 @@ enum Tag {
     Log = READS_LIMIT as u8,
     Checkpoint,
     Look,
+    /// A write before the copy of the log: the marker, or a root that lacks a copy.
     Marker,
     Recovery,
     Patrol,
@@ -99,6 +107,8 @@ impl Tag {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reads {
     looks: Looks,
+    /// The look of a generation with a seat.
+    markers: seat_steps::MarkerReader,
     /// One bit for each read that has brought no valid page, and the look that confirms them all.
     doubted: Option<(u64, Doubt)>,
     /// After an error, no page and no marker is read before this time.
@@ -137,6 +147,7 @@ impl Reads {
         earliest(&[
             self.retry_at,
             recovery.reader.retry_at,
+            self.markers.reader.retry_at,
             self.patrol.next_deadline(),
         ])
     }
@@ -146,6 +157,7 @@ impl Disk<'_> {
     pub(super) fn wake(&mut self, now: Instant) {
         self.reads.retry_at.take_if(|at| now >= *at);
         self.recovery.reader.wake(now);
+        self.reads.markers.reader.wake(now);
     }
 
     /// Whether no look is due or under way.
@@ -165,7 +177,7 @@ impl Disk<'_> {
     pub(super) fn poll_disk(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
         self.log
             .poll_disk(self.context, out)
-            .or_else(|| self.poll_read(out.len()))
+            .or_else(|| self.poll_read(now, out.len()))
             .or_else(|| self.poll_recovery(now, out))
             .or_else(|| self.poll_checkpoint(out))
             .or_else(|| self.poll_patrol())
@@ -175,11 +187,16 @@ impl Disk<'_> {
         Self::marker_at(self.context.generation.number + 1)
     }
 
-    fn poll_read(&mut self, blocks_max: usize) -> Option<Transfer> {
+    fn poll_read(&mut self, now: Instant, blocks_max: usize) -> Option<Transfer> {
         if self.reads.retry_at.is_some() {
             return None;
         }
-        if self.reads.looks.present == Look::Due {
+        if self.context.seat.is_some() && self.reads.looks.present != Look::None {
+            self.reads.looks.present = Look::Issued;
+            if let transfer @ Some(_) = self.reads.markers.poll(now, blocks_max as u64) {
+                return transfer;
+            }
+        } else if self.reads.looks.present == Look::Due {
             self.reads.looks.present = Look::Issued;
             return Some(Tag::Look.transfer(Action::Read, self.next_marker(), 1));
         }
@@ -204,7 +221,12 @@ impl Disk<'_> {
             return None;
         };
         let at = match purpose {
-            Tag::Look => return self.looked(now, outcome),
+            Tag::Look => {
+                return match &self.context.seat {
+                    Some(seat) => self.seat_looked(now, (seat, outcome), counters),
+                    None => self.looked(now, outcome),
+                };
+            }
             Tag::Recovery => return self.handle_recovery(now, outcome, counters).map(News::Renumbered),
             Tag::Patrol => {
                 self.patrol_read(outcome);
@@ -217,11 +239,15 @@ impl Disk<'_> {
                     .0
             }
             Tag::Checkpoint => self.checkpoint.last_at,
-            Tag::Marker => Self::marker_at(self.context.generation.number),
+            Tag::Marker => match self.recovery.stage {
+                recovery::Stage::CompleteRoot { copy, .. } => self.found_root_block(copy),
+                _ => self.own_marker(),
+            },
         };
         if let Some(error) = outcome.write_error() {
             let (first, write) = (self.context.headers.block(at), true);
-            if purpose == Tag::Marker && error != DiskError::TimedOut {
+            // With a seat, the leader stops. It then waits for the failed write (F2).
+            if purpose == Tag::Marker && error != DiskError::TimedOut && self.context.seat.is_none() {
                 self.marker_refused(now);
                 return Some(News::Unwritable(first));
             }

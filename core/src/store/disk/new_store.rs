@@ -1,12 +1,13 @@
 //! Lays out an empty store.
 
 use super::blocks::{Headers, Label, MAP_BYTES, Root};
-use super::layout::{COPIES, Layout, MAPS, MARKERS, ROOTS};
+use super::layout::{COPIES, Layout, MAPS, MARKERS, ROOTS, SEAT_MARKERS, SEATS_END};
 use crate::format::ids::BlockNo;
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::Checksum;
 use crate::store::counters::Counters;
 use crate::store::limits::Block;
+use crate::store::rules::Marker;
 use crate::store::tree::{Link, Page, map_bytes};
 
 /// The place of the first leaf.
@@ -24,11 +25,15 @@ impl NewStore {
     /// A store for the volume with this first super block.
     ///
     /// # Panics
-    /// If the layout has more blocks than the volume has reserved.
+    /// If the layout has more blocks than the volume has reserved, or if only one of them has seats.
     pub fn new(state: &SuperBlock, layout: Layout, checksum: Checksum) -> Self {
         assert!(
             layout.blocks() <= state.geometry.reserved_blocks,
             "the store fits"
+        );
+        assert!(
+            layout.has_seats == state.geometry.has_seats(),
+            "both have seats, or neither"
         );
         let (volume, first) = (state.volume, state.geometry.reserved);
         let headers = Headers {
@@ -61,6 +66,7 @@ impl NewStore {
         let map = layout.map(0, 0)..layout.map(0, 1);
         // The label comes last.
         for at in (MARKERS..ROOTS + COPIES)
+            .chain((SEAT_MARKERS..SEATS_END).filter(|_| layout.has_seats))
             .chain(map)
             .chain([layout.page(LEAF)])
             .chain(0..COPIES)
@@ -76,6 +82,10 @@ impl NewStore {
                 ),
                 MARKERS..ROOTS => headers.write_marker(block, at, 0),
                 ROOTS..MAPS => headers.write_root(block, at, &root),
+                SEAT_MARKERS..SEATS_END if layout.has_seats => {
+                    let (number, host) = (0, None);
+                    headers.write_seat_marker(block, at, Marker { number, host });
+                }
                 _ if at == layout.page(LEAF) => {
                     Page::of_mut(block).clear(0, 0);
                     headers.finish(block, Kind::StorePage, at);

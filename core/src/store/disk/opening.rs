@@ -3,6 +3,8 @@
 use super::blocks::{Headers, Root};
 use super::layout::{COPIES, Layout, MAPS, MARKERS, ROOTS, root};
 use super::reader::BlockReader;
+use super::seat::{OwnSeat, marker_block};
+use super::seat_steps::{MarkerReader, SeenMarkers};
 use crate::format::ids::BlockNo;
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::Instant;
@@ -25,10 +27,14 @@ pub(in crate::store) struct Opening {
     pub(in crate::store) marker: Option<u64>,
     /// The newest root. The recovery reads the roots again, when its marker is durable (S1).
     root: Option<Root>,
+    seat: Option<OwnSeat>,
+    seat_reader: MarkerReader,
+    /// The markers of a store with seats. They are read last.
+    pub(in crate::store) seat_markers: Option<SeenMarkers>,
 }
 
 impl Opening {
-    pub(in crate::store) fn new(site: &Site) -> Self {
+    pub(in crate::store) fn new(site: &Site, seat: Option<OwnSeat>) -> Self {
         let Site {
             volume,
             first,
@@ -49,12 +55,20 @@ impl Opening {
             layout: None,
             marker: None,
             root: None,
+            seat,
+            seat_reader: MarkerReader::default(),
+            seat_markers: None,
         }
     }
 
     /// An unreadable block that must not count as empty. A label may hide the whole store. A marker
-    /// may hide a generation, if a root of its turn is unreadable too.
+    /// may hide a generation, if a root of its turn is unreadable too. With seats, each marker is needed
+    /// (F3).
     pub(in crate::store) fn missing_block(&self) -> Option<BlockNo> {
+        if let Some(markers) = &self.seat_markers {
+            let turn = markers.iter().position(|copies| *copies == [None, None])?;
+            return Some(self.headers.block(marker_block(turn as u64, 0)));
+        }
         let is_unreadable = |at: u64| self.unreadable >> at & 1 == 1;
         let lacks_root = |turn, slot| (0..COPIES).all(|copy| is_unreadable(root(turn, slot) + copy));
         let turns = (0..TURNS).filter(|&turn| (0..SLOTS).any(|slot| lacks_root(turn, slot)));
@@ -67,7 +81,7 @@ impl Opening {
 
     /// The next try, which begins after a pause.
     pub(in crate::store) fn repeat(&self, now: Instant) -> Self {
-        let mut next = Self::new(&self.site);
+        let mut next = Self::new(&self.site, self.seat);
         next.reader.pause = self.reader.pause;
         next.reader.back_off(now);
         next
@@ -79,7 +93,14 @@ impl Opening {
 
     pub(in crate::store) fn is_done(&mut self, now: Instant) -> bool {
         self.reader.wake(now);
-        self.next >= self.end()
+        self.seat_reader.reader.wake(now);
+        self.next >= self.end() && self.seat_to_read().is_none()
+    }
+
+    /// The own seat, while the markers of the seats are due.
+    fn seat_to_read(&self) -> Option<OwnSeat> {
+        let is_due = self.next >= self.end() && self.layout.is_some() && self.seat_markers.is_none();
+        self.seat.filter(|_| is_due)
     }
 
     /// A volume without a label has no roots to read.
@@ -95,11 +116,14 @@ impl Opening {
         self.root.is_some_and(|root| root.has_mirror)
     }
 
-    pub(in crate::store) const fn next_deadline(&self) -> Option<Instant> {
-        self.reader.retry_at
+    pub(in crate::store) fn next_deadline(&self) -> Option<Instant> {
+        self.reader.retry_at.or(self.seat_reader.reader.retry_at)
     }
 
     pub(in crate::store) fn poll_disk(&mut self, now: Instant, blocks_max: u64) -> Option<Transfer> {
+        if self.seat_to_read().is_some() {
+            return self.seat_reader.poll(now, blocks_max);
+        }
         self.reader.read(
             now,
             self.next,
@@ -108,13 +132,18 @@ impl Opening {
     }
 
     pub(in crate::store) fn handle_disk(&mut self, now: Instant, outcome: DiskOutcome<'_>) {
+        if let Some(seat) = self.seat_to_read() {
+            self.seat_markers = self.seat_reader.handle(now, outcome, (&self.headers, &seat));
+            return;
+        }
         for (at, bytes) in self.reader.blocks(now, outcome) {
             self.unreadable |= u32::from(bytes.is_empty()) << at;
             if at < MARKERS {
                 let label = self.headers.read_any_label(bytes, at);
                 let layout = label
                     .map(|label| label.layout)
-                    .filter(|layout| layout.blocks() <= self.site.blocks);
+                    .filter(|layout| layout.blocks() <= self.site.blocks)
+                    .filter(|layout| layout.has_seats == self.seat.is_some());
                 self.is_closed |= label.is_some_and(|label| label.is_closed);
                 self.layout = self.layout.or(layout).filter(|_| !self.is_closed);
             } else if at < ROOTS {

@@ -6,12 +6,15 @@
 //! 4. Copy its log into the own ring.
 //! 5. Write the first root.
 //! 6. Apply the copied records, with ordinary checkpoints: see `replay`.
+//!
+//! With a seat, a look comes after step 2, and another before step 5: see `seat_steps`.
 
 use super::blocks::{MAP_BYTES, Root};
 use super::layout::{COPIES, MAPS, MARKERS, ROOTS};
 use super::looks::Doubt;
 use super::reader::BlockReader;
 use super::replay::Replay;
+use super::seat_steps::{SeatRecovery, TakenTurn};
 use super::{Disk, Tag};
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::Instant;
@@ -29,6 +32,13 @@ pub(super) enum Stage {
         next: u64,
         newest: Option<Root>,
     },
+    /// Only with a seat: waits for this look (F4).
+    LookBeforeCopy(Doubt),
+    /// Only with a seat: writes this copy of the newest root again (F1).
+    CompleteRoot {
+        copy: u64,
+        is_issued: bool,
+    },
     /// Reads the first block of each root slot's map.
     LostRoot {
         slot: u64,
@@ -42,6 +52,8 @@ pub(super) enum Stage {
         next: u64,
         end: Option<u64>,
     },
+    /// Only with a seat: waits for this look (F5).
+    LookBeforeRoot(Doubt),
     FirstRoot,
     Replay(Replay),
     Done,
@@ -61,15 +73,20 @@ pub(in crate::store) struct Recovery {
     is_log_unreadable: bool,
     /// The look that confirms [`Stage::Stuck`].
     stuck: Option<Doubt>,
+    pub(super) seat: SeatRecovery,
 }
 
 impl Recovery {
-    pub(super) const fn is_stuck(&self) -> bool {
-        matches!(self.stage, Stage::Stuck(_))
+    /// Whether the first root was begun, and nothing has stopped the recovery.
+    pub(super) const fn allows_checkpoints(&self) -> bool {
+        matches!(self.stage, Stage::FirstRoot | Stage::Replay(_) | Stage::Done)
     }
 
-    pub(in crate::store) fn new() -> Self {
+    pub(in crate::store) fn new(turn: Option<TakenTurn>) -> Self {
+        let mut seat = SeatRecovery::default();
+        seat.marker_copies = turn.map_or(&[], |turn| turn.copies);
         Self {
+            seat,
             stage: Stage::Marker { is_issued: false },
             reader: BlockReader::default(),
             doubted: None,
@@ -139,12 +156,26 @@ impl Disk<'_> {
         let (context, layout) = (self.context, &self.context.layout);
         let (first, count) = match self.recovery.stage {
             Stage::Marker { is_issued: false } if self.recovery.reader.retry_at.is_none() => {
-                let (number, at) = (
-                    context.generation.number,
-                    Self::marker_at(context.generation.number),
-                );
-                context.headers.write_marker(&mut out[0], at, number);
                 self.recovery.stage = Stage::Marker { is_issued: true };
+                if let Some(seat) = &context.seat {
+                    return Some(self.write_seat_marker(seat, &mut out[0]));
+                }
+                let at = self.own_marker();
+                context
+                    .headers
+                    .write_marker(&mut out[0], at, context.generation.number);
+                return Some(Tag::Marker.transfer(Action::WriteDurably, at, 1));
+            }
+            Stage::CompleteRoot {
+                copy,
+                is_issued: false,
+            } => {
+                let at = self.found_root_block(copy);
+                context.headers.write_root(&mut out[0], at, &self.checkpoint.root);
+                self.recovery.stage = Stage::CompleteRoot {
+                    copy,
+                    is_issued: true,
+                };
                 return Some(Tag::Marker.transfer(Action::WriteDurably, at, 1));
             }
             Stage::Roots { next, .. } => (next, MAPS - next),
@@ -175,10 +206,19 @@ impl Disk<'_> {
     }
 
     pub(super) fn marker_written(&mut self) {
+        let copies = &mut self.recovery.seat.marker_copies;
+        copies.split_off_first();
         self.recovery.unreadable = 0;
-        self.recovery.stage = Stage::Roots {
-            next: ROOTS,
-            newest: None,
+        self.recovery.stage = match self.recovery.stage {
+            Stage::CompleteRoot { copy, .. } if copy + 1 < COPIES => Stage::CompleteRoot {
+                copy: copy + 1,
+                is_issued: false,
+            },
+            _ if !copies.is_empty() => Stage::Marker { is_issued: false },
+            _ => Stage::Roots {
+                next: ROOTS,
+                newest: None,
+            },
         };
     }
 
@@ -197,12 +237,11 @@ impl Disk<'_> {
                     let rules = self.context.rules;
                     let is_newer =
                         |root: &Root| newest.is_none_or(|newest| rules.is_newer(root.name, newest.name));
-                    let newest = self
-                        .context
-                        .headers
-                        .read_root(bytes, at)
-                        .filter(is_newer)
-                        .or(newest);
+                    let root = self.context.headers.read_root(bytes, at);
+                    if let Some(root) = &root {
+                        self.recovery.seat.count_root(rules, root.name, newest.as_ref());
+                    }
+                    let newest = root.filter(is_newer).or(newest);
                     if at + 1 == MAPS {
                         return self.take_root(newest, counters);
                     }
@@ -233,11 +272,13 @@ impl Disk<'_> {
         let number = self
             .context
             .rules
-            .renumber(self.context.generation.number, root.name.generation.number);
+            .renumber(self.context.generation.number, root.name.generation.number)
+            .filter(|_| self.context.seat.is_none());
         (self.checkpoint.root, *self.tree.root, *counters) = (root, root.tree, root.counters);
         (self.tree.space.state.used, self.checkpoint.damaged) = (root.used, root.damaged);
         self.recovery.stage = match number {
             Some(_) => Stage::Marker { is_issued: false },
+            None if self.context.seat.is_some() => Stage::LookBeforeCopy(self.reads.looks.doubt()),
             None => Stage::LostRoot { slot: 0 },
         };
         number
@@ -326,6 +367,9 @@ impl Disk<'_> {
         }
         if next / copies <= end + context.layout.batch_blocks() {
             return Stage::Copy { next, end: Some(end) };
+        }
+        if context.seat.is_some() && !context.rules.may_begin_first_root(false) {
+            return Stage::LookBeforeRoot(self.reads.looks.doubt());
         }
         self.begin_checkpoint(counters, 0);
         Stage::FirstRoot

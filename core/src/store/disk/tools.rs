@@ -5,11 +5,12 @@ use core::ops::Range;
 use super::blocks::{Headers, MAP_BYTES};
 pub use super::blocks::{Label, Root};
 use super::checkpoint::birth;
-use super::layout::{self, COPIES, Layout, MAPS, MARKERS, ROOTS};
+use super::layout::{self, COPIES, Layout, MAPS, MARKERS, ROOTS, SEAT_CLAIMS, SEAT_MARKERS, SEATS_END};
+use super::seat::{SeatHolder, SeatNumber, marker_block};
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::Checksum;
 use crate::store::limits::{Block, Format};
-use crate::store::rules::{LogName, RootName, Rules};
+use crate::store::rules::{LogName, Marker, RootName, Rules};
 use crate::store::tree::Link;
 use crate::store::tree::tools::{self, Sheet};
 
@@ -94,6 +95,43 @@ impl Codec {
     /// The generation in a marker.
     pub fn read_marker(&self, bytes: &[u8], at: u64) -> Option<u64> {
         self.headers.read_marker(bytes, at)
+    }
+
+    /// The markers and the claims of the seats. A store with a fence has none.
+    pub const fn seat_blocks(&self) -> Range<u64> {
+        SEAT_MARKERS..if self.layout.has_seats {
+            SEATS_END
+        } else {
+            SEAT_MARKERS
+        }
+    }
+
+    /// The copies of a turn's marker, in a store with seats.
+    pub const fn seat_marker_blocks(turn: u64) -> [u64; 2] {
+        [marker_block(turn, 0), marker_block(turn, 1)]
+    }
+
+    /// The two blocks for the first claim of a seat. They have the bytes of a marker.
+    pub const fn claim_blocks(seat: SeatNumber) -> [u64; 2] {
+        let first = SEAT_CLAIMS + 2 * seat.index();
+        [first, first + 1]
+    }
+
+    /// One of the [`seat_blocks`](Self::seat_blocks).
+    pub fn seat_marker(&self, at: u64, marker: Marker<SeatHolder>) -> Placed {
+        placed(at, |block| self.headers.write_seat_marker(block, at, marker))
+    }
+
+    /// The content of such a block.
+    pub fn read_seat_marker(&self, bytes: &[u8], at: u64) -> Option<Marker<SeatHolder>> {
+        self.headers.read_seat_marker(bytes, at)
+    }
+
+    /// The same store with a fence. A tool replays its log like this, in memory.
+    #[must_use]
+    pub const fn without_seats(mut self) -> Self {
+        self.layout.has_seats = false;
+        self
     }
 
     /// The copies of a root.

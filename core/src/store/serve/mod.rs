@@ -111,7 +111,7 @@ pub(super) struct Parts<'a> {
 }
 
 impl Run {
-    pub(super) fn new(context: Context, areas: Areas<'_>, reads_max: usize) -> Self {
+    pub(super) fn new(context: Context, recovery: Recovery, areas: Areas<'_>, reads_max: usize) -> Self {
         Self {
             phase: Phase::Running,
             context,
@@ -124,7 +124,7 @@ impl Run {
             },
             log: LogState::default(),
             checkpoint: Checkpoint::default(),
-            recovery: Recovery::new(),
+            recovery,
             reads: Reads::default(),
             calls: CallsState::new(
                 areas.calls,
@@ -242,7 +242,7 @@ impl Run {
             work.forget_damage_at,
             work.tick_at,
             work.checkpoint_at.filter(|_| work.mode == Mode::Serving),
-            work.chores.next_walk().filter(|_| work.may_walk),
+            work.chores.next_deadline().filter(|_| work.may_walk),
             self.reads.next_deadline(&self.recovery),
         ])
     }
@@ -261,6 +261,7 @@ impl Parts<'_> {
         if is_mounted.is_none() || self.work.mode == Mode::Recovering {
             // No client can keep a lease alive yet.
             self.hold_clock();
+            self.work.may_walk = false;
         }
         self.disk.wake(now);
         if self.work.forget_damage_at.take_if(|at| now >= *at).is_some() {
@@ -360,6 +361,9 @@ impl Parts<'_> {
             Recovered::Stuck(at) => self.get_stuck(self.disk.context.headers.block(at)),
             Recovered::Done => {
                 self.hold_clock();
+                if self.disk.context.seat.is_some() {
+                    self.work.chores.spare_mounts(self.work.times.now);
+                }
                 (self.work.mode, self.calls.state.room.is_open) = (Mode::Serving, true);
                 self.tell(Notice::Recovered {
                     generation: self.disk.context.generation.number,

@@ -1,0 +1,24 @@
+//! A mount with a seat becomes a candidate only when no earlier write of its host can land (F2).
+//! It votes meanwhile. The election polls while there is no server, so this needs no deadline.
+
+use super::Mount;
+use crate::platform::time::Instant;
+use crate::server::Memory;
+use crate::server::service::Service;
+
+impl<M: Memory, S: Service> Mount<M, S> {
+    /// Ends the wait of a mount with a seat. Call this only if it is certain that no write of an
+    /// earlier mount with this seat can land, as after its clean end.
+    pub fn skip_seat_wait(&mut self) {
+        self.seat_quiet_at = self.seat_quiet_at.map(|_| Instant(0));
+    }
+
+    pub(super) fn use_seat_when_quiet(&mut self, now: Instant) {
+        if self.seat_quiet_at.take_if(|at| now >= *at).is_some()
+            && let (Some(election), Some(backend)) = (&mut self.election, self.server.service().backend())
+            && backend.has_seat()
+        {
+            election.use_seat();
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! The steps that only a generation with a seat has: its marker, its looks, and the two looks of
+//! its recovery (F1 to F5).
+
+use super::blocks::{Headers, Root};
+use super::layout::{self, COPIES, SEAT_CLAIMS, SEAT_MARKERS};
+use super::reader::BlockReader;
+use super::recovery::Stage;
+use super::seat::{OwnSeat, marker_block};
+use super::{Disk, News, Tag};
+use crate::platform::disk::DiskOutcome;
+use crate::platform::time::Instant;
+use crate::server::stream::{Action, Transfer};
+use crate::store::counters::Counters;
+use crate::store::limits::Block;
+use crate::store::rules::{AfterRoots, FoundRoots, Marker, MarkerWrites, Markers, RootName, Rules, TURNS};
+
+/// The markers as one host sees them. The host of a copy is `true` if it is this one.
+pub(in crate::store) type SeenMarkers = Markers<bool>;
+
+/// Reads all markers: in one transfer, unless the platform or a bad block prevents that.
+#[derive(Clone, Debug, Default)]
+pub(super) struct MarkerReader {
+    pub(super) reader: BlockReader,
+    done: u64,
+    markers: SeenMarkers,
+}
+
+impl MarkerReader {
+    pub(super) fn poll(&mut self, now: Instant, blocks_max: u64) -> Option<Transfer> {
+        let first = SEAT_MARKERS + self.done;
+        let read = self
+            .reader
+            .read(now, first, blocks_max.min(SEAT_CLAIMS - first))?;
+        Some(Tag::Look.transfer(Action::Read, read.first, read.count.into()))
+    }
+
+    /// Returns the markers when all were read. The next poll then begins anew.
+    pub(super) fn handle(
+        &mut self,
+        now: Instant,
+        outcome: DiskOutcome<'_>,
+        (headers, seat): (&Headers, &OwnSeat),
+    ) -> Option<SeenMarkers> {
+        for (at, bytes) in self.reader.blocks(now, outcome) {
+            let seen = headers.read_seat_marker(bytes, at).map(|marker| Marker {
+                number: marker.number,
+                host: marker.host.map(|holder| holder == seat.holder),
+            });
+            self.markers.as_flattened_mut()[(at - SEAT_MARKERS) as usize] = seen;
+            self.done += 1;
+        }
+        if self.done < TURNS * COPIES {
+            return None;
+        }
+        self.done = 0;
+        Some(self.markers)
+    }
+}
+
+/// The turn that a generation takes.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct TakenTurn {
+    pub(in crate::store) number: u64,
+    /// The copies of its marker that are not written yet, in their order.
+    pub(super) copies: &'static [u64],
+}
+
+impl OwnSeat {
+    /// `None` if a marker is unknown. `before` is the number that the generation had so far.
+    pub(in crate::store) fn take_turn(
+        &self,
+        rules: Rules,
+        markers: &SeenMarkers,
+        before: Option<u64>,
+    ) -> Option<TakenTurn> {
+        let number = rules.seat_number(self.number.index(), markers, before)?;
+        let copies: &[u64] = match rules.marker_writes(&markers[(number % TURNS) as usize]) {
+            MarkerWrites::Forward | MarkerWrites::Together => &[0, 1],
+            MarkerWrites::Backward => &[1, 0],
+            MarkerWrites::FirstOnly => &[0],
+        };
+        Some(TakenTurn { number, copies })
+    }
+
+    pub(in crate::store) fn is_held(&self, rules: Rules, markers: &SeenMarkers) -> bool {
+        rules.has_seat(self.number.index(), true, markers)
+    }
+}
+
+/// What the recovery of a generation with a seat keeps, besides its stage.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SeatRecovery {
+    /// See [`TakenTurn::copies`].
+    pub(super) marker_copies: &'static [u64],
+    /// The valid copies of the newest root so far, and the highest generation of another root.
+    root_copies: u64,
+    other_root: Option<u64>,
+    /// A root that stays incomplete must not be written for ever.
+    has_completed_root: bool,
+}
+
+impl SeatRecovery {
+    /// Counts a valid copy of a root. `newest` is the newest of those that were read before.
+    pub(super) fn count_root(&mut self, rules: Rules, root: RootName, newest: Option<&Root>) {
+        let with = |older: RootName| self.other_root.max(Some(older.generation.number));
+        (self.root_copies, self.other_root) = match newest.map(|newest| newest.name) {
+            None => (1, None),
+            Some(newest) if newest == root => (self.root_copies + 1, self.other_root),
+            Some(newest) if rules.is_newer(root, newest) => (1, with(newest)),
+            Some(_) => (self.root_copies, with(root)),
+        };
+    }
+}
+
+impl Disk<'_> {
+    /// The next copy of the own marker (F3).
+    pub(super) fn write_seat_marker(&self, seat: &OwnSeat, out: &mut Block) -> Transfer {
+        let (number, host) = (self.context.generation.number, Some(seat.holder));
+        let at = self.own_marker();
+        self.context
+            .headers
+            .write_seat_marker(out, at, Marker { number, host });
+        Tag::Marker.transfer(Action::WriteDurably, at, 1)
+    }
+
+    /// The block that the write of the own marker goes to.
+    pub(super) fn own_marker(&self) -> u64 {
+        let number = self.context.generation.number;
+        match self.recovery.seat.marker_copies {
+            [copy, ..] => marker_block(number % TURNS, *copy),
+            [] => Self::marker_at(number),
+        }
+    }
+
+    /// The block of this copy of the newest root.
+    pub(super) fn found_root_block(&self, copy: u64) -> u64 {
+        let (rules, name) = (self.context.rules, self.checkpoint.root.name);
+        layout::root(rules.turn(name.generation.number), rules.slot(name.seq)) + copy
+    }
+
+    /// Takes a part of a look (F3). A whole look that succeeds also lets the recovery go on.
+    pub(super) fn seat_looked(
+        &mut self,
+        now: Instant,
+        (seat, outcome): (&OwnSeat, DiskOutcome<'_>),
+        counters: &Counters,
+    ) -> Option<News> {
+        let (context, rules) = (self.context, self.context.rules);
+        let markers = self
+            .reads
+            .markers
+            .handle(now, outcome, (&context.headers, seat))?;
+        if !rules.seat_look_succeeds(context.generation.number, &markers) || !seat.is_held(rules, &markers) {
+            return Some(News::Superseded);
+        }
+        self.reads.looks.pass();
+        self.checkpoint_looked();
+        match self.recovery.stage {
+            Stage::LookBeforeCopy(doubt) if self.reads.looks.confirms(doubt) => {
+                return Some(self.follow_roots(seat, &markers));
+            }
+            Stage::LookBeforeRoot(doubt) if self.reads.looks.confirms(doubt) => {
+                self.begin_checkpoint(counters, 0);
+                self.recovery.stage = Stage::FirstRoot;
+            }
+            _ => {}
+        }
+        Some(News::Looked)
+    }
+
+    /// The step after the roots were read, and a look has succeeded (F1, F4).
+    fn follow_roots(&mut self, seat: &OwnSeat, markers: &SeenMarkers) -> News {
+        let (own, rules) = (self.context.generation.number, self.context.rules);
+        let state = &mut self.recovery.seat;
+        let found = FoundRoots {
+            newest: self.checkpoint.root.name.generation.number,
+            fallback: state.other_root.filter(|_| state.root_copies < COPIES),
+        };
+        self.recovery.stage = match rules.after_roots(own, found, true) {
+            AfterRoots::CopyLog => Stage::LostRoot { slot: 0 },
+            AfterRoots::CompleteRoot if !core::mem::replace(&mut state.has_completed_root, true) => {
+                Stage::CompleteRoot {
+                    copy: 0,
+                    is_issued: false,
+                }
+            }
+            AfterRoots::OtherTurn => {
+                let Some(turn) = seat.take_turn(rules, markers, Some(own)) else {
+                    return News::Superseded;
+                };
+                state.marker_copies = turn.copies;
+                self.recovery.stage = Stage::Marker { is_issued: false };
+                return News::Renumbered(turn.number);
+            }
+            AfterRoots::CompleteRoot | AfterRoots::Stop => return News::Superseded,
+        };
+        News::Looked
+    }
+}
