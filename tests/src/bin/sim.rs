@@ -57,6 +57,9 @@ struct Arguments {
     /// Give the volume a store, and let all mounts use it
     #[arg(long, conflicts_with = "rules")]
     store: bool,
+    /// The same on a volume without a fence, where writes land without a bound
+    #[arg(long, conflicts_with_all = ["rules", "store", "rules_off"])]
+    no_fence: bool,
     /// Leave out this rule of the election, to see that the simulator notices. `list` prints all
     /// rules. Without options about seeds or runs, this plays the rule's story, if there is one.
     /// Otherwise it makes random runs
@@ -113,7 +116,9 @@ fn minutes(text: &str) -> Result<Duration, String> {
 
 impl Arguments {
     const fn rules(&self) -> Rules {
-        if self.store {
+        if self.no_fence {
+            Rules::WithSeats
+        } else if self.store {
             Rules::WithStore
         } else {
             self.rules.rules()
@@ -370,7 +375,10 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
         counts.evicted,
         counts.left
     );
-    if plan.rules == Rules::WithStore {
+    if plan.rules == Rules::WithSeats {
+        eprintln!("{} writes landed overdue", counts.overdue);
+    }
+    if matches!(plan.rules, Rules::WithStore | Rules::WithSeats) {
         let (answered, replayed) = (counts.answered, counts.replayed);
         eprintln!("the store answered {answered} requests, and its recoveries applied {replayed} records");
     }

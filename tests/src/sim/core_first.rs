@@ -124,7 +124,9 @@ impl World {
         let stays = |&host: &usize| self.process_on(host).is_none() || self.is_here(host);
         let all = (0..voters).map(|host| (host + plan.first) % voters);
         let core: Vec<usize> = all.filter(stays).take(size).collect();
-        (core.len() == size && size < voters).then_some(core)
+        let can_lead =
+            !self.options.has_seats() || core.iter().any(|&host| self.options.has_sound_seat(host));
+        (core.len() == size && size < voters && can_lead).then_some(core)
     }
 
     /// Gives a voter outside the core this state.

@@ -59,9 +59,10 @@ impl World {
         self.options.rules == Rules::Electors
     }
 
-    /// Whether this mount has a record in the client table, or needs none.
+    /// Whether this mount has a record in the client table, or needs none. With seats, a late write
+    /// may have erased it.
     pub(super) fn is_admitted(&self, rid: Rid) -> bool {
-        self.options.rules != Rules::Ours || self.check.record(rid).is_some()
+        self.options.rules != Rules::Ours || self.options.has_seats() || self.check.record(rid).is_some()
     }
 
     /// Whether this write is a heartbeat, which does no harm if it lands late.

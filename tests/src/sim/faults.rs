@@ -9,7 +9,7 @@ use super::disk::{Area, Path};
 use super::film::Shot;
 use super::host::{ProcId, Stashed};
 use super::net::Guise;
-use super::options::{Mischief, Silence};
+use super::options::Mischief;
 use super::service::ADD_ONE;
 use super::trace::note;
 use super::world::{Happening, World};
@@ -160,7 +160,7 @@ impl World {
     /// see the atlas.
     pub fn freeze_in_write(&mut self, host: usize) -> bool {
         self.disturb(host);
-        let may = self.options.silence == Silence::Fence;
+        let may = !self.options.silence.has_lease();
         let host = &mut self.hosts[host];
         may && !std::mem::replace(&mut host.freeze_in_write, true) && host.process.is_some()
     }
@@ -473,7 +473,7 @@ impl World {
         self.after(after, Happening::Chaos);
         if let Some(index) = self.dice.weighted(&self.options.chaos.weights) {
             let mischief = Mischief::ALL[index];
-            if !mischief.kills() || self.log_has_room() {
+            if !mischief.kills() || self.options.has_seats() || self.log_has_room() {
                 let struck = self.do_mischief(mischief);
                 self.check.counts.strikes += u64::from(struck);
             }

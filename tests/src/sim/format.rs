@@ -25,6 +25,10 @@ pub fn format(dice: &mut Dice, quorum_count: u16, clients_max: u32, store: Optio
     let blocks = Geometry::plan(0, clients_max).expect_err("nothing fits on an empty device");
     let blocks = blocks + store.map_or(0, |layout| layout.blocks());
     let geometry = Geometry::plan(blocks, clients_max).expect("the size that was asked for is enough");
+    let geometry = match store.is_some_and(|layout| layout.has_seats()) {
+        true => geometry.with_seats(),
+        false => geometry,
+    };
     let (mut volume, mut key) = ([0; 16], [0; 32]);
     dice.fill(&mut volume);
     dice.fill(&mut key);
@@ -48,6 +52,9 @@ pub fn format(dice: &mut Dice, quorum_count: u16, clients_max: u32, store: Optio
             bytes[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(block);
             Ok::<(), std::convert::Infallible>(())
         });
+    }
+    if geometry.has_seats() {
+        super::seats::name_holders(&super_block, &mut bytes);
     }
     write_all(&super_block, &mut bytes);
     Volume { bytes, super_block }

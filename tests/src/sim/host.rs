@@ -253,21 +253,20 @@ impl World {
         ) = (false, false, false);
         let now = machine.clock.local(self.now);
         let id = self.procs.len();
-        let (voter, addr) = (machine.voter, machine.addr);
+        let (voter, addr, seat) = (machine.voter, machine.addr, self.options.seat_of(host));
         let mount = match self.options.rules {
-            Rules::Ours | Rules::WithStore => {
+            Rules::Ours | Rules::WithStore | Rules::WithSeats => {
                 let clients = match voter {
                     true if small => 1,
                     true => self.options.clients_max as usize,
                     false => 0,
                 };
-                Machine::Ours(Mount::new(
-                    now,
-                    config,
-                    seed,
-                    Slots::new(clients),
-                    Adder::new(self.options.store.map(Ends::new)),
-                ))
+                let service = Adder::new(self.options.store.map(|profile| Ends::new(profile, seat)));
+                let mut mount = Mount::new(now, config, seed, Slots::new(clients), service);
+                if machine.runs == 1 {
+                    mount.skip_seat_wait();
+                }
+                Machine::Ours(mount)
             }
             Rules::Electors => Machine::Elector(Elector::new(now, config, number)),
             Rules::Of2019 => {
@@ -326,6 +325,7 @@ impl World {
         let (options, machine) = (&self.options, &self.hosts[host]);
         let (lease, can_fence) = match options.silence {
             Silence::Fence => (None, true),
+            Silence::Seats(_) => (None, false),
             Silence::Lease(ms) => (Some(ms), false),
             Silence::Both(ms) => (Some(ms), host.is_multiple_of(2)),
         };

@@ -11,6 +11,10 @@ use super::world::World;
 /// Offset of `kind` in the header of a block.
 const KIND_AT: usize = 10;
 
+pub(super) fn is_of_kind(block: &[u8], kind: Kind) -> bool {
+    block[KIND_AT..].starts_with(&(kind as u16).to_le_bytes())
+}
+
 impl World {
     /// Makes a block refuse all writes. It can still be read.
     pub fn refuse_writes(&mut self, block: BlockNo) {
@@ -55,7 +59,7 @@ impl World {
             let Some((kind, writes)) = &mut self.options.disk.wears_out else {
                 return;
             };
-            if self.device.refuses_any() || !block[KIND_AT..].starts_with(&(*kind as u16).to_le_bytes()) {
+            if self.device.refuses_any() || !is_of_kind(block, *kind) {
                 continue;
             }
             if *writes > 0 {
@@ -71,7 +75,9 @@ impl World {
     /// Repairs a doorbell or a marker that wore out, as an operator must. Other blocks stay bad.
     /// See "What happens when something fails" in the design document.
     pub fn repair_worn_block(&mut self) {
-        if let Some((Kind::Doorbell | Kind::StoreMarker, block)) = self.course.worn_out {
+        // A seat has only two turns, so it may need any of their blocks.
+        let is_needed = |kind| self.options.has_seats() || matches!(kind, Kind::Doorbell | Kind::StoreMarker);
+        if let Some((_, block)) = self.course.worn_out.filter(|&(kind, _)| is_needed(kind)) {
             self.options.disk.wears_out = None;
             self.accept_writes(block);
         }
@@ -94,7 +100,7 @@ impl World {
     /// Erases the region, unless only the region lists a leader that may still claim the super
     /// block. See "A lost region" in the design document.
     pub(super) fn lose_region(&mut self) -> bool {
-        let may = !self.is_of_2019() && !self.has_candidate();
+        let may = !self.is_of_2019() && (self.options.has_seats() || !self.has_candidate());
         if may {
             self.erase_region();
             self.disturb_all();

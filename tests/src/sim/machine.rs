@@ -22,6 +22,8 @@ pub enum Rules {
     Ours,
     /// Our rules, on a volume with a store. The options of such a run say `Ours`, and have a store.
     WithStore,
+    /// The same without a fence.
+    WithSeats,
     /// Our rules, for hosts without a network.
     Electors,
     /// The rules of 2019.

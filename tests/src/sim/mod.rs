@@ -13,6 +13,7 @@
 //!   ([`of2019`]) for comparison.
 //! - `electors`: runs in which the hosts have no network.
 //! - [`store`]: runs in which the volume has a store, with their requests and checks.
+//! - [`seats`]: such runs without a fence.
 //! - [`handicap`]: lasting faults of one host.
 //! - [`program`]: the program that runs while a host leads, and does not always stop in time.
 //!
@@ -20,8 +21,8 @@
 //!
 //! - [`check`]: the invariants that are checked after each step.
 //! - [`faults`], [`losses`]: all faults and repairs.
-//! - [`options`], [`run`], [`core_first`], [`patience`]: random runs in two phases, and their time
-//!   limits.
+//! - [`options`], [`run`], [`core_first`], `leaving`, [`patience`]: random runs in two phases, and
+//!   their time limits.
 //! - [`runner`], [`course`]: many runs on all cores, and their summary.
 //! - [`scenario`], [`stories`], [`power_cut`]: scripted runs, those that show what each rule is
 //!   for, and scripted runs with power cuts.
@@ -43,6 +44,7 @@ pub mod film;
 pub mod format;
 pub mod handicap;
 pub mod host;
+mod leaving;
 pub mod losses;
 pub mod machine;
 pub mod net;
@@ -55,7 +57,7 @@ pub mod program;
 pub mod run;
 pub mod runner;
 pub mod scenario;
-
+pub mod seats;
 pub mod service;
 pub mod store;
 pub mod stories;

@@ -13,6 +13,7 @@ use super::dice::Dice;
 use super::handicap::Handicap;
 use super::machine::Rules;
 use super::program::ProgramProfile;
+use super::seats::OverdueProfile;
 use super::store::StoreProfile;
 
 /// A range of times in microseconds.
@@ -138,12 +139,14 @@ pub enum Silence {
     Lease(u64),
     /// Every host has a lease, and every second one can fence.
     Both(u64),
+    /// Not at all: the volume has seats.
+    Seats(OverdueProfile),
 }
 
 impl Silence {
     /// Whether any host has a lease.
     pub const fn has_lease(self) -> bool {
-        !matches!(self, Self::Fence)
+        matches!(self, Self::Lease(_) | Self::Both(_))
     }
 }
 
@@ -379,7 +382,7 @@ impl Options {
             // Long enough for a lease to end, and for others to wait for it.
             chaos_ms: chaos_ms
                 + match silence {
-                    Silence::Fence => 0,
+                    Silence::Fence | Silence::Seats(_) => 0,
                     Silence::Lease(ms) | Silence::Both(ms) => 2 * (ms + write_time_max_ms),
                 },
             longer_ms: 0,
@@ -446,7 +449,7 @@ impl Options {
     /// and another one serves.
     fn succession_ms(&self) -> u64 {
         let lease = match self.silence {
-            Silence::Fence => 0,
+            Silence::Fence | Silence::Seats(_) => 0,
             Silence::Lease(ms) | Silence::Both(ms) => ms,
         };
         self.silence_max_ms + 2 * self.write_time_max_ms + self.fence.delay.1 / 1_000 + lease

@@ -32,7 +32,7 @@ impl Options {
     /// Longest wait for a leader with a lease.
     fn lease_ms(&self) -> u64 {
         match self.silence {
-            Silence::Fence => 0,
+            Silence::Fence | Silence::Seats(_) => 0,
             Silence::Lease(ms) | Silence::Both(ms) => ms + self.write_time_max_ms,
         }
     }

@@ -5,7 +5,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 
 use ostrakon_core::bounds::BEAT_INTERVAL;
-use ostrakon_core::format::ids::Rid;
 
 use super::check::Counts;
 use super::clock::Time;
@@ -17,7 +16,7 @@ use super::machine::Rules;
 use super::options::{DiskProfile, FenceProfile, Options};
 use super::program::ProgramProfile;
 use super::trace::{Listen, note};
-use super::world::{Happening, World, Wrong, stall, violate};
+use super::world::{Happening, World, Wrong, stall};
 
 /// How a run ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,9 +110,12 @@ pub fn has_condition(seed: u64, name: &str) -> bool {
 }
 
 fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
-    if rules == Rules::WithStore {
+    if matches!(rules, Rules::WithStore | Rules::WithSeats) {
         let (mut options, dice) = random_options(Rules::Ours, seed);
         options.draw_store(seed);
+        if rules == Rules::WithSeats {
+            options.draw_seats(seed);
+        }
         return (options, dice);
     }
     let mut dice = Dice::new(seed);
@@ -249,6 +251,7 @@ impl World {
             }
         }
         self.chaos = false;
+        self.land_all_overdue();
         self.repair_worn_block();
         self.end_work();
         self.course.calm_at = self.now;
@@ -305,6 +308,7 @@ impl World {
         for host in hosts {
             let wanted = if host < voters {
                 self.voters_here() < needed + extra
+                    || self.lacks_a_seat() && self.options.has_sound_seat(host)
             } else {
                 self.dice.one_in(2)
             };
@@ -319,7 +323,7 @@ impl World {
     /// Whether a new voter must start where one has left. Others were leaving too, and too few
     /// would stay.
     pub(super) fn misses_voters(&self) -> bool {
-        self.course.voters_leave && self.voters_here() < self.options.voters_needed()
+        self.course.voters_leave && self.voters_here() < self.options.voters_needed() || self.lacks_a_seat()
     }
 
     /// Whether this host has a process that wants to stay.
@@ -490,81 +494,6 @@ impl World {
         {
             let name = proc.name.clone();
             stall!(self, "{name} was not answered");
-        }
-    }
-
-    /// Whether this host has a lasting fault. A process keeps the memory that it was started with.
-    fn is_weak(&self, host: usize) -> bool {
-        let small = self
-            .process_on(host)
-            .is_some_and(|proc| self.procs[proc].small_memory);
-        small || self.options.weak.is_some_and(|(weak, _)| weak == host)
-    }
-
-    pub(crate) fn expect_everybody_leaves(&mut self) {
-        if self.wrong.is_some() {
-            return;
-        }
-        let began = self.now;
-        self.options.restart_after = None;
-        self.forget_plans(|plan| !matches!(plan, Happening::Start(_)));
-        // A mount cannot say farewell to a server that it cannot reach.
-        if !std::mem::take(&mut self.options.parted).is_empty() {
-            self.heal();
-        }
-        let mut hosts: Vec<usize> = (0..self.hosts.len()).collect();
-        self.dice.shuffle(&mut hosts);
-        // The last mount that stays must be able to serve, and the others must reach it.
-        let weak: Vec<usize> = (0..self.hosts.len()).filter(|&host| self.is_weak(host)).collect();
-        let pause = if weak.is_empty() { 1_000_000 } else { 30_000_000 };
-        for host in self.options.unreachable.into_iter().chain(weak) {
-            self.unmount(host);
-            self.run_until(self.now + pause);
-        }
-        let hurry = self.dice.scattered(1, 500_000);
-        for host in hosts {
-            self.unmount(host);
-            let until = self.now + self.dice.between(0, hurry);
-            self.run_until(until);
-        }
-        let nobody = |world: &Self| world.hosts.iter().all(|host| host.process.is_none());
-        // A voter that was fenced meanwhile may be missing for the last election.
-        let too_few = move |world: &Self| {
-            let left = (0..world.options.voters).filter(|&host| world.process_on(host).is_some());
-            world.check.fenced_at >= began && left.count() < world.options.quorum_count.into()
-        };
-        let over = |world: &Self| nobody(world) || too_few(world);
-        if self.run_until_holds("the end of all mounts", over) && nobody(self) {
-            self.check_left_clean();
-        }
-    }
-
-    /// Checks the volume after all mounts have left. There must be no server, no address, and only
-    /// records of dead mounts. A mount that gave up waiting may have left its ballot or its record,
-    /// which the next mount clears.
-    fn check_left_clean(&mut self) {
-        let [first, second] = self.check.supers;
-        let settled = self.check.settled_super();
-        let stopped =
-            settled.is_some_and(|state| state.server_addr.is_none() && state.live_server().is_none());
-        let gave_up = |rid: Rid| {
-            self.process_named(rid)
-                .is_some_and(|proc| self.procs[proc].gave_up)
-        };
-        let left_behind = self.check.server.is_some_and(|server| gave_up(server.rid));
-        if !stopped && !left_behind {
-            violate!(
-                self,
-                "all have left, and the super block says {first:?} and {second:?}"
-            );
-        }
-        let forgotten = self.check.records.values().find(|record| {
-            let proc = &self.procs[self.by_rid[&record.rid]];
-            record.barrier >= self.check.barrier && !record.evicted && proc.ended.is_some() && !proc.gave_up
-        });
-        if let Some(record) = forgotten {
-            let name = self.procs[self.by_rid[&record.rid]].name.clone();
-            violate!(self, "all have left, and {name} is still in the table");
         }
     }
 

@@ -191,6 +191,7 @@ pub fn replay_line(rules: Rules, rules_off: Option<&str>, seed: u64) -> String {
     let rules = match rules {
         Rules::Ours => "",
         Rules::WithStore => " --store",
+        Rules::WithSeats => " --no-fence",
         Rules::Electors => " --rules electors",
         Rules::Of2019 => " --rules 2019",
     };

@@ -116,6 +116,16 @@ impl Scenario {
         self
     }
 
+    /// Gives the volume a store, and no fence.
+    pub const fn seats(mut self) -> Self {
+        let (hangs_ppm, echoes_ppm) = (0, 0);
+        self.options.silence = Silence::Seats(super::seats::OverdueProfile {
+            hangs_ppm,
+            echoes_ppm,
+        });
+        self.store()
+    }
+
     /// Sets the effect of a confirmed fence.
     pub const fn fence(mut self, kind: FenceKind) -> Self {
         self.options.fence.kind = kind;

@@ -21,6 +21,7 @@ use super::host::{Host, Proc, ProcId};
 use super::net::{Net, NetStep};
 use super::options::Options;
 use super::power_cut::Supply;
+use super::seats::Seats;
 use super::store::{self, Users};
 use super::trace::{Listen, Trace, note};
 
@@ -51,6 +52,8 @@ pub enum Happening {
     Work,
     /// A connection of this host has room again.
     Room(usize),
+    /// The overdue write with this number lands.
+    Overdue(u64),
     /// Nothing. A scenario waits for this moment.
     Nothing,
 }
@@ -163,6 +166,7 @@ pub struct World {
     /// Power supply of the device and all hosts.
     pub(crate) supply: Supply,
     pub(crate) users: Users,
+    pub(crate) seats: Seats,
     budget: Budget,
     queue: BinaryHeap<Reverse<Queued>>,
     /// Whether the first event of the queue has already happened. The next new event then takes its
@@ -179,7 +183,7 @@ const STEPS_MAX: u64 = 20_000_000;
 impl World {
     /// A newly formatted volume, and hosts without power.
     pub fn new(options: Options, mut dice: Dice, listen: Listen) -> Self {
-        let layout = options.store.map(|_| store::layout());
+        let layout = options.store.map(|_| store::layout(options.has_seats()));
         let volume = format::format(&mut dice, options.quorum_count, options.clients_max, layout);
         let mut hosts: Vec<Host> = (0..options.hosts())
             .map(|host| Host::new(host, host < options.voters))
@@ -210,6 +214,7 @@ impl World {
             chaos: false,
             supply: Supply::default(),
             users: Users::default(),
+            seats: Seats::default(),
             budget: Budget::default(),
             queue: BinaryHeap::new(),
             spent: false,
@@ -312,6 +317,7 @@ impl World {
             Happening::Reap(proc) => self.crash_process(proc),
             Happening::Work => self.work(),
             Happening::Room(host) => self.touch(host),
+            Happening::Overdue(number) => self.land_overdue_write(number),
             Happening::Nothing => {}
         }
         self.settle();

@@ -17,5 +17,6 @@ mod progress;
 mod promises;
 mod random;
 mod rules;
+mod seats;
 mod specification;
 mod store_mounts;

@@ -102,6 +102,8 @@ pub struct Counts {
     pub answered: u64,
     /// Records that recoveries of the store have applied.
     pub replayed: u64,
+    /// Writes that landed long after W.
+    pub overdue: u64,
 }
 
 /// Largest share of fences that may hit an innocent host, in percent. The measured share is four
@@ -147,6 +149,7 @@ impl Counts {
         self.left += other.left;
         self.answered += other.answered;
         self.replayed += other.replayed;
+        self.overdue += other.overdue;
     }
 }
 
@@ -288,6 +291,8 @@ impl World {
         } = write;
         if self.is_of_2019() {
             return self.landed_2019(proc, first, damaged);
+        } else if self.options.has_seats() {
+            return self.landed_with_seats(first, count);
         }
         for block in first..first + u64::from(count) {
             match self.device.area(block, 1) {
@@ -327,6 +332,8 @@ impl World {
     pub(crate) fn check_submission(&mut self, proc: ProcId, area: Area, first: u64, bytes: &[u8]) {
         if self.is_of_2019() {
             return;
+        } else if self.options.has_seats() {
+            return self.check_submission_with_seats(proc, area, bytes);
         }
         if matches!(area, Area::Region(_)) {
             let read = std::mem::take(&mut self.procs[proc].region_read).count_ones() as usize;
@@ -401,7 +408,13 @@ impl World {
             self.history.push((self.now, id, event));
             return;
         }
+        let has_seats = self.options.has_seats();
+        if has_seats {
+            self.observe_with_seats(id, &event);
+        }
         match &event {
+            Event::Connected { .. } | Event::GaveUp { .. } if has_seats => {}
+            Event::Sealed(_) if has_seats => self.check.counts.sealed += 1,
             Event::Connected { server, .. } => self.client_connected(id, *server),
             Event::Disconnected { .. } => self.procs[id].connected = None,
             Event::Evicted => self.procs[id].told_evicted = true,
@@ -435,6 +448,9 @@ impl World {
             self.answered(id, request.0, status, &body);
         }
         let acts = process.mount.take_acts();
+        if self.options.has_seats() {
+            return;
+        }
         for act in acts {
             if let Act::Started(ballot) | Act::Handled(ballot) = act {
                 self.check_act(id, ballot);
@@ -489,6 +505,7 @@ impl World {
             .options
             .weak
             .is_some_and(|(host, _)| host == self.procs[id].host);
+        let is_device_trusted = !self.options.has_seats();
         let waited = self.has_waited_enough(id);
         let proc = &mut self.procs[id];
         proc.gave_up = proc.ended == Some(Unmounted::NotSteppedDown)
@@ -506,11 +523,13 @@ impl World {
             Some(Unmounted::Farewell | Unmounted::Barrier) if !proc.unmounting => {
                 Some("left without being asked")
             }
-            Some(Unmounted::Farewell | Unmounted::Barrier) if self.check.record(rid).is_some() => {
+            Some(Unmounted::Farewell | Unmounted::Barrier)
+                if is_device_trusted && self.check.record(rid).is_some() =>
+            {
                 Some("was released, but is still in the table")
             }
             Some(Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted)
-                if self.still_leads(rid) =>
+                if is_device_trusted && self.still_leads(rid) =>
             {
                 Some("left as if nothing of it stayed behind, but its ballot leads")
             }

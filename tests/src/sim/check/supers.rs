@@ -254,7 +254,7 @@ impl World {
             .super_block()
             .is_some_and(|state| state.server == Some(ballot) && state.server_addr == Some(addr));
         let listens = self.net.listener(addr) == Some(proc);
-        if !self.procs[proc].cut && (!published || !listens) {
+        if !self.procs[proc].cut && (!published && !self.options.has_seats() || !listens) {
             let name = &self.procs[proc].name;
             violate!(
                 self,

@@ -88,6 +88,13 @@ impl World {
                 after.extend(all.find(|record| record.rid == rid).map(|record| (rid, *record)));
             }
         }
+        if self.options.has_seats() {
+            let stays = |rid: &&Rid| after.get(rid).is_some_and(|record| !record.evicted);
+            self.seats.lapsed.extend(before.keys().filter(|rid| !stays(rid)));
+            self.check.records.retain(|rid, _| !before.contains_key(rid));
+            self.check.records.extend(after);
+            return Vec::new();
+        }
         if self.check.table[block].iter().all(Option::is_none) {
             violate!(self, "both copies of table block {block} are lost");
         }

@@ -55,6 +55,17 @@ struct Plan {
 }
 
 impl Plan {
+    /// A request that times out, and does not land.
+    const fn hanging(limit: Time) -> Self {
+        Self {
+            answer_after: limit,
+            outcome: Err(DiskError::TimedOut),
+            land_within: None,
+            land_from: 0,
+            rest_later: None,
+        }
+    }
+
     /// Applies the plans of a story.
     const fn thicken(&mut self, plot: Plot) {
         self.land_within = plot.lands_after;
@@ -139,15 +150,7 @@ impl World {
         }
         match self.hosts[host].path {
             Path::Failing => return failing(latency.min(limit)),
-            Path::Hanging => {
-                return Plan {
-                    answer_after: limit,
-                    outcome: Err(DiskError::TimedOut),
-                    land_within: None,
-                    land_from: 0,
-                    rest_later: None,
-                };
-            }
+            Path::Hanging => return Plan::hanging(limit),
             Path::Fine => {}
         }
         let fails = self.dice.chance(profile.error_ppm) || refused_once;
@@ -259,6 +262,9 @@ impl World {
         let plotted = |plot: &mut Plot| (plot.kind)(area);
         if let Some(plot) = self.hosts[host].plot.take_if(plotted) {
             plan.thicken(plot);
+        }
+        if self.perhaps_overdue(proc, first, bytes) {
+            plan = Plan::hanging(self.hosts[host].clock.true_span(limit));
         }
         let mut target = first;
         if plan.outcome.is_ok() {

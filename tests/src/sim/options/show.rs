@@ -119,6 +119,11 @@ impl Display for Silence {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Fence => f.write_str("fences"),
+            Self::Seats(late) => write!(
+                f,
+                "seats, {} ppm of writes hang and {} echo",
+                late.hangs_ppm, late.echoes_ppm
+            ),
             Self::Lease(ms) => write!(f, "leases of {ms} ms"),
             Self::Both(ms) => write!(f, "leases of {ms} ms, or fences by every other host"),
         }

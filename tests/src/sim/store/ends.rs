@@ -7,7 +7,7 @@ use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
 use ostrakon_core::store::{
     Application, Areas, Block, CACHE_PAGES_MIN, CALLS_MIN, CallSlot, Client, Failure, Frame, LOG_BLOCKS_MIN,
-    Lane, Needs, Parallel, Piece, SeatSlot, Store, StoreMemory,
+    Lane, Needs, Parallel, Piece, SeatHolder, SeatNumber, SeatSlot, Store, StoreMemory,
 };
 
 use super::ledger::Version;
@@ -21,7 +21,7 @@ pub(crate) struct Ends {
 }
 
 impl Ends {
-    pub(crate) fn new(profile: StoreProfile) -> Box<Self> {
+    pub(crate) fn new(profile: StoreProfile, seat: Option<(SeatNumber, SeatHolder)>) -> Box<Self> {
         let memory = Smallest {
             calls: vec![CallSlot::EMPTY; CALLS_MIN + profile.more_calls],
             ..Smallest::default()
@@ -30,9 +30,13 @@ impl Ends {
             writes: profile.writes,
             ..Parallel::ONE
         };
+        let store = Store::new(memory, parallel);
         Box::new(Self {
             backend: Watched {
-                store: Store::new(memory, parallel),
+                store: match seat {
+                    Some((number, holder)) => store.with_seat(number, holder),
+                    None => store,
+                },
                 was_driven: false,
             },
             client: Client::new(Desk::default()),
@@ -98,6 +102,9 @@ impl Watched {
 impl Backend for Watched {
     fn start(&mut self, site: &Site) {
         self.store.start(site);
+    }
+    fn has_seat(&self) -> bool {
+        self.store.has_seat()
     }
     fn finish(&mut self) -> bool {
         self.store.finish()

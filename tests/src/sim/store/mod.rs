@@ -43,8 +43,9 @@ pub const WRITTEN: [Kind; 5] = [
 ];
 
 /// A small store, so that its rings wrap and its history is compacted in a short run.
-pub(super) fn layout() -> Layout {
-    Layout::plan_for(448, VALUE_BYTES_MAX + 256).expect("the store fits")
+pub(super) fn layout(has_seats: bool) -> Layout {
+    let layout = Layout::plan_for(448, VALUE_BYTES_MAX + 256).expect("the store fits");
+    if has_seats { layout.with_seats() } else { layout }
 }
 
 /// How the store is used.
@@ -188,20 +189,23 @@ impl World {
                 Notice::Recovered { records, .. } => self.check.counts.replayed += records,
                 Notice::Unreadable(_) if lacks_label => {}
                 Notice::Unwritable(_) => {}
-                Notice::Superseded if self.procs[process.id].cut => {}
+                Notice::Superseded if self.procs[process.id].cut || self.options.has_seats() => {}
                 _ => violate!(self, "the store of {name} reports {notice:?}"),
             }
         }
         for (lane, heard) in std::mem::take(&mut ends.client.application.heard) {
             note!(self, &name, "hears {heard:?} on {lane:?}");
             self.check.counts.answered += u64::from(heard == ends::Heard::Ended(Ok(())));
-            if lacks_label && heard == ends::Heard::Ended(Err(Failure::NoStore)) {
+            // A mount that was forgotten has lost its session, and may have been admitted again.
+            let may_fail = lacks_label || self.seats.lapsed.contains(&rid);
+            if may_fail && heard == ends::Heard::Ended(Err(Failure::NoStore)) {
                 self.users.ledger.forget((rid, lane));
             } else if let Err(wrong) = self.users.ledger.hear((rid, lane), heard) {
                 violate!(self, "{name} hears {heard:?} on {lane:?}: {wrong}");
             }
         }
         let stays = |rid: &&_| self.check.record(**rid).is_some() && !self.procs[self.by_rid[rid]].unmounting;
+        let stays = |rid: &&_| stays(rid) && !self.seats.lapsed.contains(*rid);
         if let [one, other, ..] = Vec::from_iter(self.users.ledger.holders.iter().filter(stays))[..] {
             violate!(self, "{one} and {other} hold the lock, and both are mounted");
         }
@@ -238,8 +242,12 @@ impl World {
         }
         self.run_until_so("a lock without a departed holder", |world| {
             let owner = world.users.ledger.refused_by;
-            let is_mounted = |rid: &_| world.check.record(*rid).is_some();
-            let mut mounted = world.check.records.keys().copied().filter(is_mounted);
+            // With seats, the device may lack the record of a mount that the server knows.
+            let is_mounted = |rid: &_| match world.options.has_seats() {
+                true => !world.procs[world.by_rid[rid]].dead,
+                false => world.check.record(*rid).is_some(),
+            };
+            let mut mounted = world.by_rid.keys().copied().filter(is_mounted);
             let is_stale = owner.is_some_and(|owner| !mounted.any(|rid| LeaseId::of_mount(rid) == owner));
             let user = world.store_users().next();
             if let Some(host) = user.filter(|_| is_stale && world.is_store_idle()) {

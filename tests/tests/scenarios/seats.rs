@@ -1,0 +1,106 @@
+//! Whole mounts on a volume without a fence. `src/sim/seats.rs` says what is checked.
+
+use ostrakon_core::platform::event::Event;
+use ostrakon_tests::sim::disk::{Area, Plot};
+use ostrakon_tests::sim::machine::Rules;
+use ostrakon_tests::sim::run::random_run_under;
+use ostrakon_tests::sim::runner::replay_line;
+use ostrakon_tests::sim::store::Ask;
+use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::{World, voters};
+
+fn settled(world: &mut World) -> usize {
+    world.expect_connected_all();
+    world.run_for(100);
+    world.expect_server()
+}
+
+fn ask(world: &mut World, host: usize, ask: Ask) {
+    assert!(world.ask_store(host, ask));
+    world.expect("the answer", World::is_store_idle);
+}
+
+#[test]
+fn random_runs_without_a_fence_end_well() {
+    let (mut answered, mut overdue, mut served) = (0, 0, 0);
+    for seed in 0..150 {
+        let outcome = random_run_under(Rules::WithSeats, seed, Listen::Nobody);
+        let replay = replay_line(Rules::WithSeats, None, seed);
+        assert_eq!(outcome.verdict.failure(), None, "{replay}");
+        answered += outcome.counts.answered;
+        overdue += outcome.counts.overdue;
+        served += outcome.counts.served;
+    }
+    assert!(
+        answered > 5_000 && overdue > 300 && served > 250,
+        "{answered}, {overdue}, {served}"
+    );
+}
+
+#[test]
+fn a_frozen_leader_is_replaced_within_a_second_and_a_half_and_stops_when_it_wakes() {
+    voters(2).quorum(1).clients(1).seats().play(|world| {
+        let leader = settled(world);
+        ask(world, 2, Ask::Count(0));
+        world.pause(leader);
+        world.run_for(1_500);
+        assert_eq!(world.server(), Some(1 - leader));
+        ask(world, 2, Ask::Count(0));
+        world.resume(leader);
+        assert_eq!(settled(world), 1 - leader);
+        ask(world, leader, Ask::Read(0));
+    });
+}
+
+#[test]
+fn a_voter_without_a_seat_votes_and_never_leads() {
+    voters(3).quorum(2).seats().play(|world| {
+        let leader = settled(world);
+        world.power_off(leader);
+        assert_eq!(world.expect_server(), 1 - leader);
+        world.power_off(1 - leader);
+        world.run_for(20_000);
+        let of_third = |(_, proc, _): &&(_, usize, Event)| world.procs[*proc].host == 2;
+        let asks = |(.., event): &(_, _, Event)| matches!(event, Event::Asking { .. } | Event::Elected(_));
+        assert!(!world.history.iter().filter(of_third).any(asks));
+    });
+}
+
+/// Without the wait, the check of F2 fails.
+#[test]
+fn a_new_mount_takes_no_turn_while_a_write_of_its_host_may_land() {
+    voters(1).quorum(1).seats().play(|world| {
+        settled(world);
+        world.hosts[0].plot = Some(Plot {
+            kind: |area| area == Area::Store,
+            lands_after: Some(800_000),
+            rest_later: None,
+            fails: false,
+        });
+        assert!(world.ask_store(0, Ask::Put(0)));
+        world.expect("the write", |world| world.hosts[0].plot.is_none());
+        world.crash(0);
+        world.restart(0);
+        let crashed_at = world.now;
+        world.expect_server();
+        assert!(world.now - crashed_at >= world.options.write_time_max_ms * 990);
+        ask(world, 0, Ask::Read(0));
+    });
+}
+
+#[test]
+fn late_writes_that_name_a_stopped_leader_do_not_keep_it_from_voting() {
+    voters(2).quorum(2).seats().play(|world| {
+        let leader = settled(world);
+        let old = [0, 1].map(|copy| world.super_copy(copy));
+        world.lose_disk(leader, false);
+        world.run_for(1_000);
+        world.find_disk(leader);
+        let leader = settled(world);
+        world.power_off(leader);
+        (0..2).for_each(|copy| world.land_overdue(copy, &old[copy]));
+        world.restart(leader);
+        let leader = settled(world);
+        ask(world, leader, Ask::Put(0));
+    });
+}
