@@ -6,8 +6,9 @@ use ostrakon_core::Duration;
 use ostrakon_core::server::stream::Caller;
 use ostrakon_core::store::*;
 
+use crate::machine::Machine;
 use crate::scenarios::{exists, put, world};
-use crate::world::{Machine, World};
+use crate::world::World;
 
 const MOMENT: Duration = Duration::from_millis(100);
 

@@ -6,9 +6,11 @@ use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
 
+use crate::answers::Call;
 use crate::device::Device;
+use crate::machine::Machine;
 use crate::scenarios::{control, exists, key, put, put_with, world};
-use crate::world::{Call, Machine, World, rid};
+use crate::world::{World, rid};
 
 const KEYS: u64 = 150;
 

@@ -8,7 +8,9 @@ use ostrakon_core::store::*;
 use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableTable, TableDefinition};
 
-use crate::world::{Line, Machine, World, show};
+use crate::answers::{Line, show};
+use crate::machine::Machine;
+use crate::world::World;
 
 type Table<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
 

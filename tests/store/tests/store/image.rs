@@ -6,8 +6,10 @@ mod sizes;
 
 use ostrakon_core::store::*;
 
+use crate::answers::show;
+use crate::machine::Machine;
 use crate::scenarios::key;
-use crate::world::{Machine, World, show};
+use crate::world::World;
 
 const ITEMS: u64 = 10_000;
 

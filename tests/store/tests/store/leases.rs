@@ -3,8 +3,10 @@
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
 
+use crate::answers::{Call, show};
+use crate::machine::Machine;
 use crate::scenarios::{control, exists, first_format, grant, key, put, put_with, world};
-use crate::world::{Call, Machine, World, show};
+use crate::world::World;
 
 fn ask(world: &mut World, extension: Extension<'_>) -> Call {
     let mut bytes = vec![0; extension.encode(&mut []).unwrap_err()];

@@ -5,8 +5,9 @@ use ostrakon_core::server::stream::Action;
 use ostrakon_core::store::*;
 
 use crate::device::Flight;
+use crate::machine::Machine;
 use crate::scenarios::{key, put, world};
-use crate::world::{Machine, World};
+use crate::world::World;
 
 /// Gives each free lane a put of a random key.
 fn keep_busy(world: &mut World) {

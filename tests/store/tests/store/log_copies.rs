@@ -4,8 +4,9 @@ use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
 
 use crate::damage::{is_of, read_all, restart_on};
+use crate::machine::Machine;
 use crate::scenarios::{first_format, key, put, world};
-use crate::world::{Machine, World};
+use crate::world::World;
 
 fn log_blocks(world: &World) -> Vec<u64> {
     let blocks = world

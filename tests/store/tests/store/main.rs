@@ -2,11 +2,13 @@
 //!
 //! - `device`: a disk that tears, loses and delays writes.
 //! - `world`: servers, clients and their streams.
+//! - `machine`, `answers`: the memory of a server, and what a client has heard.
 //! - `oracle`: a plain map that every answer is compared with.
 //! - `random`: random requests under random faults.
 //! - `differential`: the same random operations on the store and on redb.
 //! - The other modules: single properties.
 
+mod answers;
 mod calls;
 mod damage;
 mod device;
@@ -15,11 +17,13 @@ mod image;
 mod leases;
 mod load;
 mod log_copies;
+mod machine;
 mod oracle;
 mod patrol;
 mod random;
 mod read_ahead;
 mod scenarios;
+mod seats;
 mod sessions;
 mod watches;
 mod world;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ostrakon_core::store::*;
 
-use crate::world::{Line, item_line, show};
+use crate::answers::{Line, item_line, show};
 
 #[derive(Clone, Default)]
 struct Version {

@@ -7,8 +7,9 @@ use ostrakon_core::store::*;
 use ostrakon_core::{BlockNo, Duration};
 
 use crate::damage::{is_of, leaves_with, mend_checksum};
+use crate::machine::Machine;
 use crate::scenarios::{exists, key, put, world};
-use crate::world::{Machine, World};
+use crate::world::World;
 
 /// Keys of this length make a tree of several levels.
 fn long_key(number: u64) -> Vec<u8> {

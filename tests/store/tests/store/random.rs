@@ -9,8 +9,10 @@ use fastrand::Rng;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
 
+use crate::answers::Call;
+use crate::machine::Machine;
 use crate::oracle::Oracle;
-use crate::world::{Call, Machine, World};
+use crate::world::World;
 
 const USERS: usize = 3;
 
@@ -237,6 +239,7 @@ fn machine(rng: &mut Rng) -> Machine {
 fn cause_fault(world: &mut World, plan: &Plan, rng: &mut Rng) {
     world.machine = machine(rng);
     match rng.u8(..4) {
+        1 | 2 if plan.layout.has_seats() => crate::seats::take_over(world, rng),
         0 => world.disconnect(rng.usize(..USERS)),
         1 if plan.lacks_fence && world.has_one_leader() => {
             world.elect();
@@ -259,7 +262,34 @@ fn cause_fault(world: &mut World, plan: &Plan, rng: &mut Rng) {
 /// writes.
 fn run(seed: u64, rules: Rules, cut_at: Option<u64>) -> u64 {
     let mut rng = Rng::with_seed(seed);
-    let plan = Plan::new(&mut rng);
+    play(seed, (Plan::new(&mut rng), rng), rules, cut_at)
+}
+
+/// Runs a seed in a small store with seats, whose rings and pages are soon used again.
+pub(crate) fn run_with_seats(seed: u64, rules: Rules) {
+    let mut rng = Rng::with_seed(seed);
+    let plan = Plan {
+        layout: Layout::plan_for(420, 16_000)
+            .unwrap()
+            .with_history(30_000)
+            .with_seats(),
+        compacts: true,
+        lacks_fence: false,
+        requests: 150,
+        steps_per_fault: [60, 400][rng.usize(..2)],
+        ..Plan::new(&mut rng)
+    };
+    play(seed, (plan, rng), rules, None);
+}
+
+/// The seeds of `OSTRAKON_STORE_SEEDS`, or else the usual ones.
+pub(crate) fn seeds(usual: &str) -> std::ops::Range<u64> {
+    let seeds = std::env::var("OSTRAKON_STORE_SEEDS").unwrap_or_else(|_| usual.to_owned());
+    let (first, end) = seeds.split_once("..").expect("a range of seeds");
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+fn play(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Option<u64>) -> u64 {
     let mut world = World::new(seed, plan.layout, machine(&mut rng), USERS);
     (world.rules, world.read_errors) = (rules, [0, 0, 10][rng.usize(..3)]);
     let (mut sent, mut held) = (Vec::<Sent<'_>>::new(), None);
@@ -460,11 +490,8 @@ fn check_that_no_page_leaks(world: &mut World) {
 
 #[test]
 fn every_answer_is_that_of_a_plain_map() {
-    let seeds = std::env::var("OSTRAKON_STORE_SEEDS").unwrap_or_else(|_| "0..80".to_owned());
-    let (first, end) = seeds.split_once("..").expect("a range of seeds");
-    let seeds = first.parse().unwrap()..end.parse().unwrap();
     let failed = Vec::from_iter(
-        seeds
+        seeds("0..80")
             .filter(|&seed| catch_unwind(|| run(seed, Rules::ALL, None)).is_err())
             .take(3),
     );

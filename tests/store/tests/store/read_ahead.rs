@@ -4,8 +4,9 @@ use ostrakon_core::server::stream::Action;
 use ostrakon_core::store::*;
 
 use crate::device::Flight;
+use crate::machine::Machine;
 use crate::scenarios::{key, put, world};
-use crate::world::{Machine, World};
+use crate::world::World;
 
 const KEYS: u64 = 1_500;
 

@@ -3,7 +3,9 @@
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
 
-use crate::world::{Machine, World, rid, show};
+use crate::answers::show;
+use crate::machine::Machine;
+use crate::world::{World, rid};
 
 pub(crate) fn world(blocks: u64, machine: Machine) -> World {
     World::new(1, Layout::plan(blocks).unwrap(), machine, 2)

@@ -3,8 +3,9 @@
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
 
+use crate::machine::Machine;
 use crate::scenarios::{first_format, put, world};
-use crate::world::{Machine, World};
+use crate::world::World;
 
 /// A put is carried out, but its answer is lost, and its mount is evicted. The next leader has lost
 /// the client table, and admits the mount. Returns the put's result and the key.

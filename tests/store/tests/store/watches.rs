@@ -3,8 +3,9 @@
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
 
+use crate::machine::Machine;
 use crate::scenarios::put;
-use crate::world::{Machine, World};
+use crate::world::World;
 
 #[test]
 fn each_kind_of_watch_gets_just_its_changes_beside_others() {

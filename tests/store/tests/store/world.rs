@@ -13,81 +13,12 @@ use ostrakon_core::{
     BlockNo, DiskError, DiskOutcome, Duration, Geometry, Instant, Rid, SuperBlock, VolumeId, VolumeKey,
 };
 
+use crate::answers::{Call, Calls, LANES};
 use crate::device::{Device, Flight};
+use crate::machine::{Heap, Machine};
+use crate::seats::{holder, name_holders};
 
-pub(crate) const LANES: usize = 3;
 const VOLUME: VolumeId = VolumeId([7; 16]);
-
-/// The memory and the disk requests of a server.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Machine {
-    pub(crate) pages: usize,
-    pub(crate) log_blocks: usize,
-    pub(crate) calls: usize,
-    pub(crate) transfer_blocks: usize,
-    pub(crate) parallel: Parallel,
-}
-
-impl Machine {
-    pub(crate) const SMALLEST: Self = Self {
-        pages: CACHE_PAGES_MIN,
-        log_blocks: LOG_BLOCKS_MIN,
-        calls: CALLS_MIN,
-        transfer_blocks: 1,
-        parallel: Parallel::ONE,
-    };
-
-    pub(crate) const LARGE: Self = Self {
-        pages: 256,
-        log_blocks: 32,
-        calls: 32,
-        transfer_blocks: 16,
-        parallel: Parallel {
-            reads: 8,
-            writes: 3,
-            write_blocks: 7,
-        },
-    };
-}
-
-struct Heap {
-    machine: Machine,
-    blocks: Vec<Block>,
-    frames: Vec<Frame>,
-    maps: Vec<u8>,
-    requests: Vec<u8>,
-    calls: Vec<CallSlot>,
-    seats: Vec<SeatSlot>,
-}
-
-impl StoreMemory for Heap {
-    fn prepare(&mut self, needs: &Needs) {
-        self.maps = vec![0xa5; needs.map_bytes];
-        self.requests = vec![0xa5; needs.request_bytes];
-        self.seats = vec![SeatSlot::EMPTY; needs.seats];
-    }
-
-    fn areas(&mut self) -> Areas<'_> {
-        let (pages, log) = self.blocks.split_at_mut(self.machine.pages);
-        let Self {
-            frames,
-            maps,
-            requests,
-            calls,
-            seats,
-            ..
-        } = self;
-        Areas {
-            pages,
-            frames,
-            log,
-            maps,
-            requests,
-            calls,
-            seats,
-        }
-    }
-}
 
 struct Server {
     store: Store<Heap>,
@@ -96,106 +27,15 @@ struct Server {
     flights: Vec<Flight>,
     phase: Phase,
     has_input: bool,
+    seat: Option<SeatNumber>,
+    /// The steps for which this server stands still, with its transfers.
+    pause: u32,
 }
 
-/// A piece of an answer, as text. The value of an item is put together.
-pub(crate) type Line = String;
-
-/// A request with its answer.
-#[derive(Clone, Default, Debug)]
-pub(crate) struct Call {
-    pub(crate) request: Vec<u8>,
-    /// The revision and the success of the outcome.
-    pub(crate) outcome: Option<(u64, bool)>,
-    pub(crate) lines: Vec<Line>,
-    pub(crate) through: u64,
-    pub(crate) usage: Option<Usage>,
-    pub(crate) lease: Option<(LeaseId, u64)>,
-    pub(crate) result: Option<Result<(), Failure>>,
-    /// The item whose value is not complete: its line, its value so far, and its length.
-    partial: Option<(Line, Vec<u8>, usize)>,
-}
-
-pub(crate) fn item_line(item: &Item<'_>) -> Line {
-    let Item {
-        role,
-        created,
-        modified,
-        version,
-        lease,
-        ..
-    } = item;
-    format!(
-        "{role:?} {} c{created} m{modified} v{version} l{}",
-        show(item.key),
-        lease.0
-    )
-}
-
-/// Long bytes are shown by their beginning and their checksum.
-pub(crate) fn show(bytes: &[u8]) -> String {
-    match bytes.len() {
-        ..=12 => bytes.escape_ascii().to_string(),
-        length => format!(
-            "{}..{length}:{:x}",
-            bytes[..6].escape_ascii(),
-            crc32c::crc32c(bytes)
-        ),
-    }
-}
-
-#[derive(Default)]
-pub(crate) struct Calls {
-    pub(crate) all: Vec<Call>,
-    on_lane: [usize; LANES],
-    /// The highest revision that an answer has shown.
-    pub(crate) seen: u64,
-}
-
-impl Application for Calls {
-    fn request(&self, lane: Lane) -> &[u8] {
-        &self.all[self.on_lane[usize::from(lane.0)]].request
-    }
-
-    fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
-        let call = &mut self.all[self.on_lane[usize::from(lane.0)]];
-        assert!(
-            call.partial.is_none() || matches!(piece, Piece::Value(_) | Piece::Lost(_)),
-            "a value is cut"
-        );
-        match piece {
-            Piece::Outcome { revision, succeeded } => {
-                assert!(
-                    call.outcome.replace((revision, succeeded)).is_none(),
-                    "two outcomes"
-                );
-                self.seen = self.seen.max(revision);
-            }
-            Piece::Item(item) => {
-                self.seen = self.seen.max(item.modified);
-                call.partial = Some((item_line(&item), item.value.to_vec(), item.value_bytes as usize));
-            }
-            Piece::Value(bytes) => call.partial.as_mut().expect("an item").1.extend(bytes),
-            Piece::Done { count, more } => call.lines.push(format!("done {count} {more}")),
-            Piece::Lost(block) => {
-                call.partial = None;
-                call.lines.push(format!("lost {}", block.0));
-            }
-            Piece::Through(revision) => call.through = revision,
-            Piece::Lease { id, left_ms, .. } => {
-                call.lease = Some((id, left_ms));
-                call.lines.push(format!("lease {}", id.0));
-            }
-            Piece::Usage(usage) => call.usage = Some(usage),
-        }
-        if let Some((line, value, _)) = call.partial.take_if(|(_, value, length)| value.len() == *length) {
-            call.lines.push(format!("{line} {}", show(&value)));
-        }
-    }
-
-    fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
-        self.all[self.on_lane[usize::from(lane.0)]].result = Some(result);
-    }
+struct Late {
+    term: u64,
+    seat: Option<SeatNumber>,
+    flight: Flight,
 }
 
 pub(crate) struct User {
@@ -230,8 +70,9 @@ pub(crate) struct World {
     site: Site,
     /// The last one leads. The others were not fenced.
     servers: Vec<Server>,
-    /// Writes of dead servers that may still land, with their terms.
-    late: Vec<(u64, Flight)>,
+    /// Writes of dead servers that may still land.
+    late: Vec<Late>,
+    has_seats: bool,
     /// The term of the last server that has recovered.
     recovered_term: u64,
     buffer: Vec<u8>,
@@ -244,6 +85,11 @@ pub(crate) fn rid(user: usize) -> Rid {
 impl World {
     pub(crate) fn new(seed: u64, layout: Layout, machine: Machine, users: usize) -> Self {
         let geometry = Geometry::plan(layout.blocks() + 1000, users as u32).unwrap();
+        let geometry = if layout.has_seats() {
+            geometry.with_seats()
+        } else {
+            geometry
+        };
         let (state, mut device) = (
             SuperBlock::of_new_volume(VOLUME, VolumeKey([1; 32]), 1, geometry),
             Device::default(),
@@ -255,6 +101,9 @@ impl World {
         NewStore::new(&state, layout, crc32c::crc32c)
             .lay_out(&mut [0; BLOCK_BYTES], write)
             .unwrap();
+        if layout.has_seats() {
+            name_holders(&state, &mut device);
+        }
         let user = |_| User {
             client: Client::new(Calls::default()),
             is_mounted: true,
@@ -284,6 +133,7 @@ impl World {
             },
             servers: Vec::new(),
             late: Vec::new(),
+            has_seats: layout.has_seats(),
             recovered_term: 0,
             buffer: Vec::new(),
         }
@@ -296,22 +146,28 @@ impl World {
 
     /// Starts a leader. Earlier ones that still run have no fence.
     pub(crate) fn elect(&mut self) {
+        let seat = self.has_seats.then(|| SeatNumber::ALL[self.rng.usize(..2)]);
+        self.elect_in(seat);
+    }
+
+    /// The same with this seat. Its earlier leader ends, and so do that leader's writes (F2).
+    pub(crate) fn elect_in(&mut self, seat: Option<SeatNumber>) {
         self.site.term.0 += 1;
-        let (term, machine) = (self.site.term.0, self.machine);
-        // The turn of a generation comes again after four numbers, and a leader may take two.
-        self.servers.retain(|server| server.term + 2 >= term);
-        self.late.retain(|&(late, _)| late + 2 >= term);
-        let heap = Heap {
-            machine,
-            blocks: vec![[0xa5; BLOCK_BYTES]; machine.pages + machine.log_blocks],
-            frames: vec![Frame::EMPTY; machine.pages],
-            maps: Vec::new(),
-            requests: Vec::new(),
-            calls: vec![CallSlot::EMPTY; machine.calls],
-            seats: Vec::new(),
-        };
-        let mut store = Store::new(heap, machine.parallel).with_rules(self.rules);
-        store.start(&self.site);
+        let (term, machine, mut site) = (self.site.term.0, self.machine, self.site);
+        let mut store = Store::new(Heap::new(machine), machine.parallel).with_rules(self.rules);
+        if let Some(number) = seat {
+            self.end_servers(|server| server.seat == seat);
+            for mut late in self.late.extract_if(.., |late| late.seat == seat) {
+                self.device.complete(&mut late.flight);
+            }
+            // An election without a fence may repeat a term.
+            (store, site.term) = (store.with_seat(number, holder(number)), Term(1));
+        } else {
+            // The turn of a generation comes again after four numbers, and a leader may take two.
+            self.servers.retain(|server| server.term + 2 >= term);
+            self.late.retain(|late| late.term + 2 >= term);
+        }
+        store.start(&site);
         self.servers.push(Server {
             store,
             term,
@@ -319,18 +175,31 @@ impl World {
             flights: Vec::new(),
             phase: Phase::Starting,
             has_input: true,
+            seat,
+            pause: 0,
         });
+    }
+
+    /// Lets the leader of a seat stand still for so many steps, or go on.
+    pub(crate) fn pause(&mut self, seat: SeatNumber, steps: u32) {
+        let of_seat = self.servers.iter_mut().filter(|server| server.seat == Some(seat));
+        of_seat.for_each(|server| server.pause = steps);
     }
 
     /// Ends all servers. Each write under way is lost, whole, torn or late.
     pub(crate) fn crash(&mut self) {
-        for server in std::mem::take(&mut self.servers) {
+        self.end_servers(|_| true);
+    }
+
+    fn end_servers(&mut self, ends: impl Fn(&Server) -> bool) {
+        for server in self.servers.extract_if(.., |server| ends(server)) {
+            let (term, seat) = (server.term, server.seat);
             for mut flight in server.flights.into_iter().filter(Flight::is_write) {
                 match self.rng.u8(..5) {
                     0 => {}
                     1 => _ = self.device.complete(&mut flight),
                     2 => self.device.tear(&flight, &mut self.rng),
-                    _ => self.late.push((server.term, flight)),
+                    _ => self.late.push(Late { term, seat, flight }),
                 }
             }
         }
@@ -454,7 +323,7 @@ impl World {
     pub(crate) fn step(&mut self) {
         self.now += Duration(20);
         if !self.late.is_empty() && self.rng.u32(..150) == 0 {
-            let (_, mut flight) = self.late.swap_remove(self.rng.usize(..self.late.len()));
+            let Late { mut flight, .. } = self.late.swap_remove(self.rng.usize(..self.late.len()));
             self.device.complete(&mut flight);
         }
         let mut is_active = false;
@@ -464,14 +333,21 @@ impl World {
         for server in 0..self.servers.len() {
             is_active |= self.turn(server);
         }
-        self.servers
-            .retain(|server| !matches!(server.phase, Phase::Failed(_)));
+        let has_failed = |server: &Server| matches!(server.phase, Phase::Failed(_));
+        match self.has_seats {
+            true => self.end_servers(has_failed),
+            false => self.servers.retain(|server| !has_failed(server)),
+        }
         if self
             .servers
             .last()
             .is_none_or(|server| server.term < self.site.term.0)
         {
-            self.fail_over();
+            if self.has_seats {
+                self.elect()
+            } else {
+                self.fail_over()
+            }
         } else if !is_active {
             self.now += Duration::from_millis(10);
         }
@@ -500,7 +376,8 @@ impl World {
             user.up.push_back(frame[..length].to_vec());
         }
         let is_active = !user.up.is_empty() || !user.down.is_empty() && !user.is_deaf;
-        if self.rng.bool()
+        if server.pause == 0
+            && self.rng.bool()
             && let Some(frame) = user.up.pop_front()
         {
             match server.phase {
@@ -525,6 +402,10 @@ impl World {
     /// Completes a transfer, and polls the store if that is due. So a lost wake-up stops the world.
     fn turn(&mut self, index: usize) -> bool {
         let (server, now) = (&mut self.servers[index], self.now);
+        if server.pause > 0 {
+            server.pause -= 1;
+            return true;
+        }
         if !server.flights.is_empty() && self.rng.u8(..3) == 0 {
             let mut flight = server.flights.swap_remove(self.rng.usize(..server.flights.len()));
             let (tag, fails) = (flight.transfer.tag, self.rng.u32(..1000) < self.read_errors);

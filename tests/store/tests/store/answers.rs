@@ -1,0 +1,105 @@
+//! Collects the answers of a client, as lines of text.
+
+use ostrakon_core::store::*;
+
+pub(crate) const LANES: usize = 3;
+
+/// A piece of an answer, as text. The value of an item is put together.
+pub(crate) type Line = String;
+
+/// A request with its answer.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Call {
+    pub(crate) request: Vec<u8>,
+    /// The revision and the success of the outcome.
+    pub(crate) outcome: Option<(u64, bool)>,
+    pub(crate) lines: Vec<Line>,
+    pub(crate) through: u64,
+    pub(crate) usage: Option<Usage>,
+    pub(crate) lease: Option<(LeaseId, u64)>,
+    pub(crate) result: Option<Result<(), Failure>>,
+    /// The item whose value is not complete: its line, its value so far, and its length.
+    pub(crate) partial: Option<(Line, Vec<u8>, usize)>,
+}
+
+pub(crate) fn item_line(item: &Item<'_>) -> Line {
+    let Item {
+        role,
+        created,
+        modified,
+        version,
+        lease,
+        ..
+    } = item;
+    format!(
+        "{role:?} {} c{created} m{modified} v{version} l{}",
+        show(item.key),
+        lease.0
+    )
+}
+
+/// Long bytes are shown by their beginning and their checksum.
+pub(crate) fn show(bytes: &[u8]) -> String {
+    match bytes.len() {
+        ..=12 => bytes.escape_ascii().to_string(),
+        length => format!(
+            "{}..{length}:{:x}",
+            bytes[..6].escape_ascii(),
+            crc32c::crc32c(bytes)
+        ),
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Calls {
+    pub(crate) all: Vec<Call>,
+    pub(crate) on_lane: [usize; LANES],
+    /// The highest revision that an answer has shown.
+    pub(crate) seen: u64,
+}
+
+impl Application for Calls {
+    fn request(&self, lane: Lane) -> &[u8] {
+        &self.all[self.on_lane[usize::from(lane.0)]].request
+    }
+
+    fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
+        let call = &mut self.all[self.on_lane[usize::from(lane.0)]];
+        assert!(
+            call.partial.is_none() || matches!(piece, Piece::Value(_) | Piece::Lost(_)),
+            "a value is cut"
+        );
+        match piece {
+            Piece::Outcome { revision, succeeded } => {
+                assert!(
+                    call.outcome.replace((revision, succeeded)).is_none(),
+                    "two outcomes"
+                );
+                self.seen = self.seen.max(revision);
+            }
+            Piece::Item(item) => {
+                self.seen = self.seen.max(item.modified);
+                call.partial = Some((item_line(&item), item.value.to_vec(), item.value_bytes as usize));
+            }
+            Piece::Value(bytes) => call.partial.as_mut().expect("an item").1.extend(bytes),
+            Piece::Done { count, more } => call.lines.push(format!("done {count} {more}")),
+            Piece::Lost(block) => {
+                call.partial = None;
+                call.lines.push(format!("lost {}", block.0));
+            }
+            Piece::Through(revision) => call.through = revision,
+            Piece::Lease { id, left_ms, .. } => {
+                call.lease = Some((id, left_ms));
+                call.lines.push(format!("lease {}", id.0));
+            }
+            Piece::Usage(usage) => call.usage = Some(usage),
+        }
+        if let Some((line, value, _)) = call.partial.take_if(|(_, value, length)| value.len() == *length) {
+            call.lines.push(format!("{line} {}", show(&value)));
+        }
+    }
+
+    fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
+        self.all[self.on_lane[usize::from(lane.0)]].result = Some(result);
+    }
+}

@@ -1,0 +1,89 @@
+//! The memory of a server.
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::store::*;
+
+/// The memory and the disk requests of a server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Machine {
+    pub(crate) pages: usize,
+    pub(crate) log_blocks: usize,
+    pub(crate) calls: usize,
+    pub(crate) transfer_blocks: usize,
+    pub(crate) parallel: Parallel,
+}
+
+impl Machine {
+    pub(crate) const SMALLEST: Self = Self {
+        pages: CACHE_PAGES_MIN,
+        log_blocks: LOG_BLOCKS_MIN,
+        calls: CALLS_MIN,
+        transfer_blocks: 1,
+        parallel: Parallel::ONE,
+    };
+
+    pub(crate) const LARGE: Self = Self {
+        pages: 256,
+        log_blocks: 32,
+        calls: 32,
+        transfer_blocks: 16,
+        parallel: Parallel {
+            reads: 8,
+            writes: 3,
+            write_blocks: 7,
+        },
+    };
+}
+
+pub(crate) struct Heap {
+    machine: Machine,
+    blocks: Vec<Block>,
+    frames: Vec<Frame>,
+    maps: Vec<u8>,
+    requests: Vec<u8>,
+    calls: Vec<CallSlot>,
+    seats: Vec<SeatSlot>,
+}
+
+impl Heap {
+    pub(crate) fn new(machine: Machine) -> Self {
+        Self {
+            machine,
+            blocks: vec![[0xa5; BLOCK_BYTES]; machine.pages + machine.log_blocks],
+            frames: vec![Frame::EMPTY; machine.pages],
+            maps: Vec::new(),
+            requests: Vec::new(),
+            calls: vec![CallSlot::EMPTY; machine.calls],
+            seats: Vec::new(),
+        }
+    }
+}
+
+impl StoreMemory for Heap {
+    fn prepare(&mut self, needs: &Needs) {
+        self.maps = vec![0xa5; needs.map_bytes];
+        self.requests = vec![0xa5; needs.request_bytes];
+        self.seats = vec![SeatSlot::EMPTY; needs.seats];
+    }
+
+    fn areas(&mut self) -> Areas<'_> {
+        let (pages, log) = self.blocks.split_at_mut(self.machine.pages);
+        let Self {
+            frames,
+            maps,
+            requests,
+            calls,
+            seats,
+            ..
+        } = self;
+        Areas {
+            pages,
+            frames,
+            log,
+            maps,
+            requests,
+            calls,
+            seats,
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! The store without a fence. A leader may stand still at any step, and goes on when it wakes.
+
+use std::panic::catch_unwind;
+
+use fastrand::Rng;
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::HostId;
+use ostrakon_core::server::stream::Action;
+use ostrakon_core::store::rules::{Marker, Rule, Rules, SEAT_TURNS, TURNS};
+use ostrakon_core::store::tools::Codec;
+use ostrakon_core::store::*;
+use ostrakon_core::{Duration, SuperBlock};
+
+use crate::answers::Line;
+use crate::device::Device;
+use crate::machine::Machine;
+use crate::random::{run_with_seats, seeds};
+use crate::world::{World, rid};
+
+const ONE: SeatNumber = SeatNumber::One;
+const TWO: SeatNumber = SeatNumber::Two;
+
+pub(crate) fn holder(seat: SeatNumber) -> SeatHolder {
+    SeatHolder::new(HostId(seat.index()), ([10, 0, 0, 1], 340).into())
+}
+
+fn codec(state: &SuperBlock, device: &mut Device) -> Codec {
+    Codec::of_label(state, crc32c::crc32c, device.block(0), 0)
+        .unwrap()
+        .0
+}
+
+pub(crate) fn name_holders(state: &SuperBlock, device: &mut Device) {
+    let codec = codec(state, device);
+    for turn in 0..TURNS {
+        let (number, host) = (0, Some(holder(SeatNumber::ALL[(turn / SEAT_TURNS) as usize])));
+        for at in Codec::seat_marker_blocks(turn) {
+            *device.block(at) = codec.seat_marker(at, Marker { number, host }).1.to_vec();
+        }
+    }
+}
+
+/// A fault of a random run: one seat stands still, often within its recovery, and the other leads.
+pub(crate) fn take_over(world: &mut World, rng: &mut Rng) {
+    let (old, new) = [(ONE, TWO), (TWO, ONE)][rng.usize(..2)];
+    if rng.bool() {
+        world.elect_in(Some(old));
+        (0..rng.u32(..300)).for_each(|_| world.step());
+    }
+    world.pause(old, [0, 100, 3000][rng.usize(..3)]);
+    world.elect_in(Some(new));
+    for user in 0..world.users.len() {
+        if rng.u8(..4) > 0 {
+            world.disconnect(user);
+        }
+    }
+}
+
+fn world(rules: Rules) -> World {
+    let layout = Layout::plan_for(420, 4_000).unwrap().with_seats();
+    let mut world = World::new(1, layout, Machine::LARGE, 2);
+    world.rules = rules;
+    world
+}
+
+/// Lets a seat lead, with all users.
+fn lead(world: &mut World, seat: SeatNumber) {
+    world.elect_in(Some(seat));
+    (0..world.users.len()).for_each(|user| world.disconnect(user));
+}
+
+fn put(world: &mut World, value: &[u8]) {
+    assert_eq!(
+        world.ask(0, &Request::of(&[Op::put(b"k", value)])).result,
+        Some(Ok(()))
+    );
+}
+
+fn get(world: &mut World, key: &[u8]) -> Vec<Line> {
+    let call = world.ask(0, &Request::of(&[Op::get(key)]));
+    assert_eq!(call.result, Some(Ok(())));
+    call.lines
+}
+
+/// Seat 1 stands still after so many steps of its recovery. Seat 2 then leads twice, and so uses
+/// its rings again. Seat 1 wakes, and no answered put may be lost.
+fn wake_within_the_recovery(rules: Rules, steps: u32, leaderships: usize) {
+    let mut world = world(rules);
+    world.machine = Machine::SMALLEST;
+    lead(&mut world, TWO);
+    (0..3).for_each(|value| put(&mut world, &[value]));
+    world.crash();
+    lead(&mut world, ONE);
+    (0..steps).for_each(|_| world.step());
+    world.pause(ONE, u32::MAX);
+    for _ in 0..leaderships {
+        lead(&mut world, TWO);
+        put(&mut world, b"later");
+    }
+    let before = get(&mut world, b"k");
+    world.pause(ONE, 0);
+    world.run_for(Duration::from_millis(100));
+    world.fail_over();
+    assert_eq!(get(&mut world, b"k"), before);
+}
+
+fn wakes_everywhere(rules: Rules) {
+    for (steps, leaderships) in (0..300).step_by(3).flat_map(|steps| [(steps, 1), (steps, 3)]) {
+        wake_within_the_recovery(rules, steps, leaderships);
+    }
+}
+
+#[test]
+fn every_answer_is_that_of_a_plain_map() {
+    let fails = |&seed: &u64| catch_unwind(|| run_with_seats(seed, Rules::ALL)).is_err();
+    let failed = Vec::from_iter(seeds("0..40").filter(fails).take(3));
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+#[test]
+fn a_run_fails_without_a_rule() {
+    for rule in [
+        Rule::OwnSeat,
+        Rule::OtherTurn,
+        Rule::LookAtAll,
+        Rule::LookForSuccessor,
+    ] {
+        let fails = |seed| catch_unwind(|| run_with_seats(seed, Rules::without(rule))).is_err();
+        assert!((0..600).any(fails), "{rule:?}");
+    }
+}
+
+#[test]
+fn a_leader_may_wake_at_any_step_of_its_recovery() {
+    wakes_everywhere(Rules::ALL);
+}
+
+/// The transfers of a recovery: `L` is a look, `M` a marker, `W` another write and `r` another read.
+fn recovery_steps(world: &mut World, seat: SeatNumber) -> String {
+    let markers = Codec::seat_marker_blocks(0)[0]..=Codec::seat_marker_blocks(TURNS - 1)[1];
+    world.crash();
+    lead(world, seat);
+    let mut steps = String::new();
+    while !world.has_one_leader() {
+        for flight in std::mem::take(world.flights()) {
+            steps.push(
+                match (flight.transfer.action, markers.contains(&flight.transfer.first)) {
+                    (Action::Read, true) => 'L',
+                    (Action::Read, false) => 'r',
+                    (_, true) => 'M',
+                    (_, false) => 'W',
+                },
+            );
+            world.complete(flight);
+        }
+        world.step();
+    }
+    while steps.contains("rr") || steps.contains("WW") {
+        steps = steps.replace("rr", "r").replace("WW", "W");
+    }
+    steps
+}
+
+#[test]
+fn a_recovery_looks_before_it_copies_the_log_and_before_its_first_root() {
+    let steps = |rules| recovery_steps(&mut world(rules), TWO);
+    assert_eq!(steps(Rules::ALL), "rLMMrLrLWL");
+    assert_eq!(steps(Rules::without(Rule::LookBeforeRoot)), "rLMMrLrWL");
+}
+
+#[test]
+fn a_root_with_one_copy_is_completed_before_the_turn_of_its_fallback_is_used() {
+    let whole_roots = |rules| {
+        let mut world = world(rules);
+        recovery_steps(&mut world, ONE);
+        let newest = Codec::ROOTS
+            .rev()
+            .find(|at| world.device.blocks.contains_key(at))
+            .unwrap();
+        world.device.block(newest).fill(0);
+        recovery_steps(&mut world, ONE);
+        world.device.block(newest)[..] != [0; BLOCK_BYTES]
+    };
+    assert!(whole_roots(Rules::ALL));
+    assert!(!whole_roots(Rules::without(Rule::SpareFallback)));
+}
+
+#[test]
+fn one_bad_copy_of_any_marker_costs_nothing() {
+    for at in (0..TURNS).flat_map(Codec::seat_marker_blocks) {
+        let mut world = world(Rules::ALL);
+        lead(&mut world, ONE);
+        put(&mut world, b"a");
+        world.device.unreadable.insert(at);
+        put(&mut world, b"b");
+        let before = get(&mut world, b"k");
+        assert!(!world.notices.contains(&Notice::Superseded));
+        lead(&mut world, TWO);
+        assert_eq!(get(&mut world, b"k"), before);
+    }
+}
+
+#[test]
+fn a_marker_without_a_valid_copy_stops_the_store_and_is_named() {
+    let mut world = world(Rules::ALL);
+    lead(&mut world, ONE);
+    put(&mut world, b"a");
+    let copies = Codec::seat_marker_blocks(3);
+    copies.into_iter().for_each(|at| world.device.block(at)[70] ^= 1);
+    let call = world.ask(0, &Request::of(&[Op::get(b"k")]));
+    assert_eq!(call.result, Some(Err(Failure::NoStore)));
+    assert!(
+        world
+            .notices
+            .contains(&Notice::Unreadable(world.block_number(copies[0])))
+    );
+}
+
+#[test]
+fn a_new_leader_keeps_the_locks_of_an_unknown_mount_for_a_second() {
+    let mut world = world(Rules::ALL);
+    lead(&mut world, ONE);
+    let lock = Op::Put {
+        key: b"lock",
+        value: b"",
+        lease: LeaseId::of_mount(rid(1)),
+        previous: false,
+    };
+    assert_eq!(world.ask(1, &Request::of(&[lock])).result, Some(Ok(())));
+    let held = get(&mut world, b"lock");
+    world.crash();
+    world.evict(1);
+    lead(&mut world, TWO);
+    world.run_for(Duration::from_millis(900));
+    assert_eq!(get(&mut world, b"lock"), held);
+    world.run_for(Duration::from_millis(300));
+    assert_eq!(get(&mut world, b"lock"), ["done 0 false"]);
+}
