@@ -42,6 +42,10 @@ pub(super) struct Args {
     /// Put a key-value store on the volume, for `ostrakon kv` and `ostrakon lock`
     #[arg(long)]
     store: bool,
+    /// Let two hosts serve that store without a fence, each with its --seat. Such a volume runs no
+    /// program
+    #[arg(long, requires = "store", conflicts_with = "store_for_firmware")]
+    no_fence: bool,
     #[command(flatten)]
     limits: StoreArgs,
 }
@@ -105,9 +109,12 @@ pub(super) fn run(args: &Args) -> Exit {
     if args.store && args.clients_max == 0 {
         return Exit::Usage.because("--store needs a server, and a volume with --clients-max 0 has none");
     }
-    let store = args
-        .store
-        .then_some((args.limits.options(), args.limits.leaders()));
+    let leaders = if args.no_fence {
+        Leaders::Seats
+    } else {
+        args.limits.leaders()
+    };
+    let store = args.store.then_some((args.limits.options(), leaders));
     match format_for(&args.device, &options, store) {
         Ok(formatted) => {
             let (state, device) = (&formatted.state, args.device.display());
@@ -133,6 +140,11 @@ pub(super) fn run(args: &Args) -> Exit {
                     .store
                     .map(|layout| format!("{device}: {}", describe(&layout))),
             );
+            if args.no_fence {
+                lines.push(format!(
+                    "{device}: no fence; give --seat 1 to the voter of one host, and --seat 2 to the other"
+                ));
+            }
             print_line(&lines.join("\n"))
         }
         Err(error) => exit_of(&error).because(error),

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::Exit;
 use super::exit::store_refusal;
 use super::format::{StoreArgs, describe};
+use super::seat::Stopped;
 use super::show::print_line;
 use crate::offline::exclusive::write_durably;
 use crate::offline::store::rewrite::{Growth, grow};
@@ -22,9 +23,14 @@ pub(super) struct Args {
     store: bool,
     #[command(flatten)]
     limits: StoreArgs,
+    #[command(flatten)]
+    stopped: Stopped,
 }
 
 pub(super) fn run(args: &Args) -> Exit {
+    if let Err(exit) = args.stopped.check(&args.device) {
+        return exit;
+    }
     let growth = Growth {
         adds_store: args.store,
         options: args.limits.options(),

@@ -18,6 +18,7 @@ mod panic;
 mod rekey;
 mod rescue_journal;
 mod run;
+mod seat;
 mod service;
 mod set_quorum_count;
 mod show;
@@ -88,6 +89,7 @@ enum Command {
     Kv(kv::Command),
     Lock(kv::lock::Args),
     Etcd(Box<etcd::Args>),
+    Seat(seat::Args),
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
     Upgrade(upgrade::Args),
@@ -159,6 +161,7 @@ pub fn main() -> ExitCode {
         Command::Kv(command) => kv::run(&command),
         Command::Lock(args) => return kv::lock::run(&args),
         Command::Etcd(args) => return etcd::run(&args).unwrap_or_else(|code| code),
+        Command::Seat(args) => seat::run(&args).unwrap_or_else(|exit| exit),
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
@@ -198,8 +201,8 @@ fn expand_service_file(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Optio
     if let [_, command, service, given @ ..] = &arguments[..]
         && (command == "run" || command == "check")
         && let Some(missing) = ServiceFile::missing(service)
-        // Only a command line with a fence can do without a file.
-        && !given.iter().any(|word| ["--fence", "--help", "-h"].iter().any(|start| word.to_string_lossy().starts_with(start)))
+        // Only a command line with a fence or a seat can do without a file.
+        && !given.iter().any(|word| ["--fence", "--seat", "--help", "-h"].iter().any(|start| word.to_string_lossy().starts_with(start)))
     {
         return Err(missing);
     }

@@ -3,10 +3,13 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use clap::builder::ArgPredicate;
 use ostrakon_core::format::FenceParam;
 use ostrakon_core::platform::time::Duration;
+use ostrakon_core::store::SeatNumber;
 
 use crate::cli::help;
+use crate::cli::seat::parse_seat;
 use crate::fence::{FenceAgent, Volatile, fence_param};
 use crate::setup::{Fence, Options, Pretence};
 use crate::sys::root::Root;
@@ -82,9 +85,15 @@ pub(super) struct Args {
     server_addr: Option<SocketAddr>,
     /// What stops earlier leaders: agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile or lease.
     ///
-    /// Required for a voter, may be repeated.
+    /// Required for a voter, unless the volume has no fence. May be repeated.
     #[arg(long, help_heading = help::FENCING, value_name = "HOW", value_parser = parse_fence)]
     fence: Vec<Fence>,
+    /// The seat of this host on a volume from `format --no-fence`: 1 or 2.
+    ///
+    /// Only the two hosts with a seat lead there, and further voters only vote. The first host that
+    /// names a seat keeps it, with its --server-addr. `ostrakon seat` gives it to another.
+    #[arg(long, help_heading = help::FENCING, value_name = "N", requires = "server_addr", value_parser = parse_seat)]
+    seat: Option<SeatNumber>,
     /// Plug of this host at its power switch or hypervisor.
     ///
     /// Some agents need it: NAME, plug=NAME, port=NAME or nodename=NAME, at most 40 bytes.
@@ -122,11 +131,12 @@ pub(super) struct Args {
     /// An I/O that takes longer has failed.
     #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
     io_timeout_ms: u64,
-    /// Silence after which a peer counts as disconnected.
+    /// Silence after which a peer counts as disconnected. With --seat the default is 1500.
     ///
     /// Plain clients get more time if there are thousands of them. A leader may be fenced if it
     /// stands still for 1.2 s plus an eighth of this time.
     #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 3_000, value_parser = milliseconds(100))]
+    #[arg(default_value_if("seat", ArgPredicate::IsPresent, "1500"))]
     silence_ms: u64,
     /// How long a server waits for absent clients before it evicts them.
     ///
@@ -189,7 +199,7 @@ pub(super) struct Args {
     io_stall_file: Option<PathBuf>,
 }
 
-fn parse_server_addr(text: &str) -> Result<SocketAddr, String> {
+pub(super) fn parse_server_addr(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| {
         "expected an IP address and a port, as in 10.0.0.1:340 or [fd00::1]:340; host names are not accepted"
             .to_owned()
@@ -230,6 +240,8 @@ impl Args {
             device: self.device.clone(),
             server_addr: self.server_addr,
             fences: self.fence.clone(),
+            seat: self.seat,
+            lacks_fence: false,
             fence_param: self.fence_param,
             fence_map: self.fence_map.clone(),
             fence_timeout: self.fence_timeout_ms.map(ms),

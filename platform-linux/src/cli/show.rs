@@ -5,12 +5,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::Mark;
 use ostrakon_core::format::{ClientRecord, FenceParam, LogEntry, QuorumHead, SuperBlock, VoteKind};
-use ostrakon_core::store::{Layout, RootSummary};
+use ostrakon_core::store::{Layout, RootSummary, SeatNumber};
 use ostrakon_core::superblock::Copies;
 use serde_json::{Value, json};
 
 use crate::fence::published;
 use crate::offline::first_layout::FenceRecord;
+use crate::offline::seats::Tenant;
 use crate::report::ballot;
 use crate::untrusted::printable;
 
@@ -157,6 +158,15 @@ pub(super) fn print_line(text: &str) -> super::Exit {
 }
 
 /// The label of a store.
+pub(super) fn seat(seat: SeatNumber, tenants: [Tenant; 2]) -> Value {
+    let tenant = tenants[seat.index() as usize];
+    let addr = match tenant {
+        Tenant::Host(holder) => Some(holder.addr.to_string()),
+        Tenant::Nobody | Tenant::Unsettled => None,
+    };
+    json!({ "seat": seat.index() + 1, "holder": tenant.to_string(), "addr": addr })
+}
+
 pub(super) fn store_label(layout: &Layout) -> Value {
     json!({
         "version": layout.version(),

@@ -4,12 +4,14 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ostrakon_core::bounds::{REGION_BLOCKS, SEAL_BLOCKS};
+use ostrakon_core::store::SeatNumber;
 use serde_json::{Value, json};
 
 use super::service::file::ServiceFile;
 use super::{Exit, service, show};
 use crate::disk::Access;
 use crate::offline::first_layout::FenceRing;
+use crate::offline::seats::Seats;
 use crate::offline::store::{Scope, Source, Survey};
 use crate::offline::{Region, StoreHead, Table, Volume};
 use crate::untrusted::printable_json;
@@ -121,6 +123,7 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
             "label": store.layout().as_ref().map(show::store_label),
             "root": store.newest_root().as_ref().map(show::store_root),
         })),
+        "seats": Seats::tenants(volume).ok().flatten().map(|tenants| SeatNumber::ALL.map(|seat| show::seat(seat, tenants))),
         "fenced": show::mark(state.silent_up_to),
         "fences": Vec::from_iter(FenceRing::read(volume).records.iter().map(|(_, record)| show::fence_record(record))),
         "damaged": damaged,
@@ -191,6 +194,8 @@ fn text(status: &Value) -> String {
             .iter()
             .map(|entry| entry_line(entry, status)),
     );
+    let seat_line = |seat: &Value| format!("seat {}        {}", seat["seat"], word(&seat["holder"]));
+    lines.extend(items(&status["seats"]).iter().map(seat_line));
     lines.extend(store_line(&status["store"]).map(|line| format!("store         {line}")));
     lines.push(format!(
         "disk          all of this was read in {:.1} ms",

@@ -226,6 +226,11 @@ impl<S: Service> Host<S> {
         Ok(Self { mount, system })
     }
 
+    /// See [`Mount::skip_seat_wait`].
+    pub(crate) fn skip_seat_wait(&mut self) {
+        self.mount.skip_seat_wait();
+    }
+
     /// Completes the options of the program.
     pub(crate) fn set_process(&mut self, process: ProcessSettings) {
         if let Some(runner) = &mut self.system.duties.runner {

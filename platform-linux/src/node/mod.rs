@@ -2,6 +2,7 @@
 //!
 //! - `mount`: prepares and runs one mount.
 //! - `claim`, `reserve`: its claim of the device, and its registration for `--fence scsi`.
+//! - `seat`: its seat on a volume without a fence.
 //! - `companion`: the process of the etcd front.
 
 mod claim;
@@ -9,6 +10,7 @@ mod companion;
 mod mount;
 mod profile;
 mod reserve;
+mod seat;
 mod signals;
 
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use ostrakon_core::platform::event::{Event, Unmounted};
 use super::claim::claim;
 use super::profile::{examination, profile};
 use super::reserve::{self, neighbour};
+use super::seat::Seat;
 use super::{Node, failed};
 use crate::disk::{Access, Stack};
 use crate::entropy;
@@ -28,7 +29,7 @@ impl Node {
             return Ok(Unmounted::NeverMounted);
         };
         let options = &self.setup.options;
-        let mut notices = self.setup.examine_device(&stack).accept()?;
+        let mut notices = self.setup.examine_device(&volume, &stack).accept()?;
         notices.append(&mut self.warnings);
         let (id, rid) = (volume.state().volume, entropy::rid());
         if let (Some(program), false) = (&self.setup.program, self.lasting.has_mounted) {
@@ -39,6 +40,14 @@ impl Node {
         }
         let claim = claim(&options.device, || neighbour(id, rid).is_some());
         notices.extend(claim.as_ref().err().cloned());
+        let seat = match options
+            .seat()
+            .map(|seat| self.take_seat(seat, &volume, rid))
+            .transpose()?
+        {
+            Some(None) => return Ok(Unmounted::NeverMounted),
+            seat => seat.flatten(),
+        };
         let barrier = volume.state().unmount_barrier;
         self.reporter.begin(rid, id, options.server_addr);
         let leader = options.is_scsi().then(|| leader(&volume)).flatten();
@@ -54,17 +63,22 @@ impl Node {
         notices.extend(means.and_then(Means::missing_line).map(Notice::NotInMap));
         let param = host.config.voter.map(|voter| voter.fence_param);
         self.join_placement(id, param.unwrap_or_default(), &notices)?;
-        self.drive(host, &notices, barrier)
+        let how = self.drive(host, seat.as_ref(), &notices, barrier)?;
+        seat.into_iter().for_each(Seat::end);
+        Ok(how)
     }
 
     /// `None` if the order to leave came first.
     fn open(&self) -> Result<Option<(Volume, Stack)>, Failure> {
-        self.setup.open(Access::ReadWrite, || {
-            if notify::heartbeat_interval().is_some() {
-                self.reporter.notify().tell("WATCHDOG=1");
-            }
-            self.orders.standing() == Order::Stay
-        })
+        self.setup.options.open(Access::ReadWrite, || self.stays())
+    }
+
+    /// Whether a wait before the mount goes on. The service manager gets a sign of life.
+    pub(super) fn stays(&self) -> bool {
+        if notify::heartbeat_interval().is_some() {
+            self.reporter.notify().tell("WATCHDOG=1");
+        }
+        self.orders.standing() == Order::Stay
     }
 
     fn host_options(&self, volume: Volume, rid: Rid) -> Result<HostOptions, Failure> {
@@ -156,10 +170,22 @@ impl Node {
     }
 
     /// Runs the mount to its end. The `notices` are told when it has started.
-    fn drive(&mut self, host: HostOptions, notices: &[Notice], barrier: u64) -> Result<Unmounted, Failure> {
+    fn drive(
+        &mut self,
+        host: HostOptions,
+        seat: Option<&Seat>,
+        notices: &[Notice],
+        barrier: u64,
+    ) -> Result<Unmounted, Failure> {
         let reservation = host.means.as_ref().and_then(|means| means.reservation.clone());
-        let mut host =
-            Host::start(host, with_store(Board::default())).map_err(|error| Cause::Host.because(error))?;
+        let mut service = with_store(Board::default());
+        if let Some(seat) = seat {
+            service.backend = service.backend.with_seat(seat.number, seat.holder);
+        }
+        let mut host = Host::start(host, service).map_err(|error| Cause::Host.because(error))?;
+        if seat.is_some_and(Seat::is_quiet) {
+            host.skip_seat_wait();
+        }
         if let Some(service) = &self.setup.options.service {
             host.set_process(service.process.clone());
         }

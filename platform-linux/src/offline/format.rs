@@ -44,12 +44,14 @@ pub struct StoreOptions {
     pub history_bytes: Option<u64>,
 }
 
-/// The hosts with the least memory that may serve a store.
+/// The hosts that may serve a store. Those with the least memory count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Leaders {
     #[default]
     Linux,
     Firmware,
+    /// Two Linux hosts without a fence.
+    Seats,
 }
 
 impl StoreOptions {
@@ -61,19 +63,29 @@ impl StoreOptions {
     }
 
     pub(super) fn plan(&self, geometry: &Geometry, leaders: Leaders) -> Result<Layout, FormatError> {
-        let blocks = self.blocks(geometry);
+        let seats = if geometry.has_seats() {
+            Layout::SEAT_BLOCKS
+        } else {
+            0
+        };
+        let blocks = self.blocks(geometry).saturating_sub(seats);
         let planned = match self.request_bytes {
             Some(bytes) => Layout::plan_for(blocks, bytes),
             None => Layout::plan(blocks),
         };
         let layout = planned.map_err(|expected| FormatError::StoreTooSmall {
-            found: blocks,
-            expected,
+            found: self.blocks(geometry),
+            expected: expected + seats,
             others: geometry.reserved.0,
         })?;
         let layout = match leaders {
-            Leaders::Linux => layout.for_large_caches(),
+            Leaders::Linux | Leaders::Seats => layout.for_large_caches(),
             Leaders::Firmware => layout,
+        };
+        let layout = if geometry.has_seats() {
+            layout.with_seats()
+        } else {
+            layout
         };
         Ok(self
             .history_bytes
@@ -256,6 +268,10 @@ fn format_existing(
         found: blocks,
         expected,
     })?;
+    let geometry = match store {
+        Some((_, Leaders::Seats)) => geometry.with_seats(),
+        _ => geometry,
+    };
     let store = store
         .map(|(store, leaders)| store.plan(&geometry, leaders))
         .transpose()?;

@@ -5,6 +5,7 @@
 //! - [`format`](mod@format): creates a volume.
 //! - [`change`]: changes the number of votes.
 //! - `upgrade`, `first_layout`: convert a volume of an earlier format.
+//! - `seats`: the hosts that lead a volume without a fence.
 //! - `store`: verifies, repairs, upgrades and grows the store.
 
 pub(crate) mod allocation;
@@ -16,6 +17,7 @@ pub(crate) mod exclusive;
 pub(crate) mod first_layout;
 pub mod format;
 mod region;
+pub(crate) mod seats;
 pub(crate) mod store;
 mod table;
 pub(crate) mod upgrade;

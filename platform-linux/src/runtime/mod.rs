@@ -23,6 +23,7 @@
 //! may be able to write there.
 
 mod note;
+mod seat;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -36,6 +37,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags};
 
 pub(crate) use note::{Note, write_note};
+pub(crate) use seat::{LastMount, SeatLock};
 
 use crate::complain::complain;
 use crate::machine;

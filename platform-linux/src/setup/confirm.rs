@@ -28,6 +28,10 @@ pub(crate) fn left_to_operator(options: &Options) -> Vec<&'static str> {
             "Nobody restores a host with its old memory, or the volume from a backup.",
         ),
         (
+            options.seat.is_some(),
+            "No copy of this machine runs with the same address.",
+        ),
+        (
             !options.agents().is_empty(),
             "A real fence has silenced each host once: `ostrakon drill NAME --fence HOST`.",
         ),

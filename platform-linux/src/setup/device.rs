@@ -28,7 +28,7 @@ pub(super) const FIND_DISK: &str =
 /// The remedy for a lease on a driver that never gives up.
 const NO_SETTING: &str = "No setting changes that. Give --watchdog too, or use a fence agent without a lease";
 
-impl Setup {
+impl Options {
     /// Opens the volume in its own thread, so that a device that hangs is reported. `None` if the
     /// caller no longer `waits`.
     pub(crate) fn open(
@@ -37,7 +37,7 @@ impl Setup {
         waits: impl Fn() -> bool,
     ) -> Result<Option<(Volume, Stack)>, Failure> {
         let (send, opened) = mpsc::channel();
-        let (path, pretence) = (self.options.device.clone(), self.options.pretence.clone());
+        let (path, pretence) = (self.device.clone(), self.pretence.clone());
         let started = std::thread::Builder::new().spawn(move || {
             // The receiver is gone once the limit has passed.
             let _ = send.send(open_now(&path, access, pretence));
@@ -47,7 +47,7 @@ impl Setup {
                 "no thread to open the device: {error}. Raise the limit of tasks"
             ))
         })?;
-        let limit = clock::std_duration(self.options.io_timeout) * OPEN_TIMEOUTS;
+        let limit = clock::std_duration(self.io_timeout) * OPEN_TIMEOUTS;
         let begun = Instant::now();
         loop {
             match opened.recv_timeout(ASK_INTERVAL) {
@@ -57,18 +57,21 @@ impl Setup {
                 Err(_) => {
                     return Err(Cause::Host.because(format_args!(
                         "{} does not answer within {} ms",
-                        self.options.device.display(),
+                        self.device.display(),
                         limit.as_millis()
                     )));
                 }
             }
         }
     }
+}
 
+impl Setup {
     /// Refuses a device on which this voter could not lead, or could not be succeeded safely.
-    pub(crate) fn examine_device(&self, stack: &Stack) -> Findings {
+    pub(crate) fn examine_device(&self, volume: &Volume, stack: &Stack) -> Findings {
         let (options, mut findings) = (&self.options, Findings::default());
         if options.is_voter() {
+            super::seat::examine(options, volume, &mut findings);
             disks_are_named(options, &mut findings);
             sysfs(options, &mut findings);
             layers(&options.device, stack, &mut findings);
@@ -224,6 +227,10 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
         disk.patience(),
         limit.as_millis_ceil()
     );
+    if options.lacks_fence {
+        // No host waits for another, and this one waits for the kernel.
+        return;
+    }
     // A write that hangs outlives the lease. A reset of its host ends it. An agent does not count,
     // because the next leader relies on the lease when the agent fails.
     if options.is_lease_alone() {

@@ -11,7 +11,7 @@ use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
 
 use super::{Finding, Findings, Options, Setup, Topic};
-use super::{advice, boot_mounts, device, fence, head, power, rehearsal, rules, service};
+use super::{advice, boot_mounts, device, fence, head, power, rehearsal, rules, seat, service};
 use crate::disk::Access;
 use crate::entropy;
 use crate::untrusted::shell_line;
@@ -23,6 +23,7 @@ impl Setup {
     /// Examines all but the volume. The set-up may be used only if no finding is a refusal.
     pub(crate) fn examine(mut options: Options) -> (Self, Findings) {
         let mut findings = Findings::default();
+        options.lacks_fence = seat::is_meant_to_lack_a_fence(&options);
         rules::apply(&options, &mut findings);
         let service = options.service.as_ref();
         let mut program = service.map(|service| service::examine(&options, service, &mut findings));
@@ -56,7 +57,7 @@ impl Setup {
     /// Finds all that a start would refuse, in the same order, and all else that this host can see.
     pub(crate) fn examine_all(options: Options) -> (Self, Findings) {
         let (setup, mut findings) = Self::examine(options);
-        let (options, opened) = (&setup.options, setup.open(Access::Read, || true));
+        let (options, opened) = (&setup.options, setup.options.open(Access::Read, || true));
         let volume = opened.as_ref().ok().and_then(Option::as_ref);
         let id = volume.map_or(ANY_VOLUME, |(volume, _)| volume.state().volume);
         let runs_here = rehearsal::runs_here(options, id);
@@ -73,11 +74,11 @@ impl Setup {
                 .about(Topic::Volume)
                 .refuse_error(failure.cause, why, remedy);
         }
-        if let Some((_, stack)) = volume {
+        if let Some((volume, stack)) = volume {
             findings
                 .about(Topic::Volume)
                 .good(format!("{} holds the volume {id}", options.device.display()));
-            findings.append(setup.examine_device(stack));
+            findings.append(setup.examine_device(volume, stack));
             rehearsal::after_volume(&setup, id, runs_here, &mut findings);
         }
         let leader = volume.and_then(|(volume, _)| device::leader(volume));

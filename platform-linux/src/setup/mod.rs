@@ -8,6 +8,7 @@
 //! - `service`, `unit`, `boot_mounts`: what a service needs of this host.
 //! - `fence`: agents, their map, and reservations.
 //! - `device`: the volume, which is examined again for each mount.
+//! - `seat`: a volume without a fence.
 //! - `power`, `head`: questions to the fence agents, and to the disks.
 //! - `rehearsal`: the port, the watchdog and the files that a start takes.
 //! - `advice`: warnings about settings of this host.
@@ -26,6 +27,7 @@ mod port;
 mod power;
 mod rehearsal;
 mod rules;
+mod seat;
 mod service;
 mod unit;
 

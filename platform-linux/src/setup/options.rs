@@ -9,6 +9,7 @@ use ostrakon_core::format::FenceParam;
 use ostrakon_core::format::ids::Rid;
 use ostrakon_core::platform::config::{Config, VoterConfig};
 use ostrakon_core::platform::time::Duration;
+use ostrakon_core::store::{SeatHolder, SeatNumber};
 
 use super::unit;
 use crate::fence::coverage::Silencing;
@@ -27,6 +28,9 @@ pub(crate) struct Options {
     pub(crate) device: PathBuf,
     pub(crate) server_addr: Option<SocketAddr>,
     pub(crate) fences: Vec<Fence>,
+    pub(crate) seat: Option<SeatNumber>,
+    /// Whether this is a voter for a volume without a fence. The examination finds that out.
+    pub(crate) lacks_fence: bool,
     pub(crate) fence_param: Option<FenceParam>,
     pub(crate) fence_map: Option<PathBuf>,
     /// If the operator has set none, the examination asks the agents.
@@ -94,6 +98,11 @@ impl Options {
         self.server_addr.is_some()
     }
 
+    /// The seat of this host, and how the device names this host.
+    pub(crate) fn seat(&self) -> Option<(SeatNumber, SeatHolder)> {
+        Some((self.seat?, SeatHolder::new(machine::host_id(), self.server_addr?)))
+    }
+
     /// Whether the volume is no block device, as in a trial.
     pub(crate) fn is_on_image(&self) -> bool {
         self.root.disk(&self.device).is_none()
@@ -143,7 +152,7 @@ impl Options {
     /// How others silence this mount when it led, if it is a voter.
     pub(crate) fn silencing(&self) -> Option<Silencing> {
         let agents = self.agents();
-        self.is_voter().then(|| Silencing {
+        (self.is_voter() && !self.lacks_fence).then(|| Silencing {
             agent: !agents.is_empty(),
             kill: agents.iter().any(FenceAgent::is_kill),
             scsi: self.is_scsi(),

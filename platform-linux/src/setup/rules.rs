@@ -22,6 +22,7 @@ pub(super) fn apply(options: &Options, findings: &mut Findings) {
         findings,
         all_hold: true,
     };
+    rules.seats();
     if let Some(service) = &options.service {
         rules.launch(service);
         rules.fence_of_service(&service.parts);
@@ -117,6 +118,25 @@ impl Rules<'_> {
         );
     }
 
+    fn seats(&mut self) {
+        let options = self.options;
+        let hooks = [&options.on_elected, &options.on_deposed, &options.on_connected];
+        self.refuse_if(
+            options.lacks_fence && (options.service.is_some() || hooks.iter().any(|hook| hook.is_some())),
+            "a voter without a fence runs no program, service or hook: an earlier leader may still run beside it, \
+             which only the store can bear",
+            "Use `ostrakon mount` or `ostrakon etcd` without hooks. A service needs a volume of its own, with --fence",
+        );
+        self.refuse_if(
+            options.lacks_fence
+                && (!options.fences.is_empty()
+                    || options.fence_param.is_some()
+                    || options.named_disks.is_some()),
+            "--fence, --fence-param and --disk are not for a volume with seats, where nobody is fenced",
+            "Give either these or --seat",
+        );
+    }
+
     fn scsi(&mut self) {
         let options = self.options;
         if !options.is_scsi() {
@@ -169,11 +189,11 @@ impl Rules<'_> {
             "Give --server-addr too, or leave them out for a plain client",
         );
         self.refuse_if(
-            options.is_voter() && options.fences.is_empty(),
+            options.is_voter() && options.fences.is_empty() && !options.lacks_fence,
             "a voter needs --fence, which says how earlier leaders are kept from writing",
             "Give --fence agent:PROGRAM for a fence agent, --fence scsi for a disk with reservations, or \
-             --fence lease for hosts without either. `ostrakon mount --help` says what each covers. For a \
-             plain client, leave out --server-addr",
+             --fence lease for hosts without either. `ostrakon mount --help` says what each covers. A \
+             volume from `format --no-fence` needs --seat instead. For a plain client, leave out --server-addr",
         );
         if let Some(addr) = options.server_addr {
             self.refuse_if(

@@ -8,6 +8,7 @@ use super::archive::set_bytes;
 use super::progress;
 use super::session::Stop;
 use crate::cli::Exit;
+use crate::cli::seat::Stopped;
 use crate::cli::show::print_line;
 use crate::disk::Access;
 use crate::offline::Volume;
@@ -24,6 +25,14 @@ pub(in crate::cli) struct Args {
     /// Print JSON, one object a line
     #[arg(long)]
     json: bool,
+}
+
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct RepairArgs {
+    #[command(flatten)]
+    args: Args,
+    #[command(flatten)]
+    stopped: Stopped,
 }
 
 impl Args {
@@ -93,7 +102,10 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
     Ok(exit)
 }
 
-pub(super) fn repair(args: &Args) -> Result<Exit, Stop> {
+pub(super) fn repair(RepairArgs { args, stopped }: &RepairArgs) -> Result<Exit, Stop> {
+    if let Err(exit) = stopped.check(&args.device) {
+        return Ok(exit);
+    }
     let mut has_lost = false;
     let tell = |flaws: &[Flaw], losses: &[Loss]| {
         has_lost = !losses.is_empty();

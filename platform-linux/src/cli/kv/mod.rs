@@ -75,7 +75,7 @@ pub(super) enum Command {
     ///
     /// Only the keys in damaged leaves are lost, and their range is named. `kv verify` shows that
     /// beforehand. If the command is interrupted, run it again.
-    Repair(damage::Args),
+    Repair(damage::RepairArgs),
 }
 
 pub(super) fn run(command: &Command) -> Exit {

@@ -5,11 +5,13 @@ use ostrakon_core::format::ids::Term;
 use ostrakon_core::platform::disk::{DiskError, DiskOutcome};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::stream::{Action, Backend, Phase, Site, Transfer};
+use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{Areas, CALLS_MIN, CallSlot, Frame, Notice, Parallel, Store};
 
 use super::{Result, Source, StoreError};
 use crate::offline::change::ChangeError;
 use crate::offline::checksum;
+use crate::offline::seats::Seats;
 
 /// No leader has this term.
 pub(super) const TOOLS_TERM: Term = Term(0);
@@ -22,6 +24,12 @@ const NOW: Instant = Instant(0);
 
 /// Recovers the store, and stops it cleanly. Its newest root then needs no log.
 pub(super) fn replay(source: &mut Source<'_>) -> Result<()> {
+    if source.codec.layout().has_seats() {
+        // This generation has no seat, and needs none in memory.
+        let (highest, fenced) = (Seats::read(source)?.highest(), source.codec.without_seats());
+        source.change(Codec::LABELS.map(|at| fenced.label(at, false)));
+        source.change(Codec::MARKERS.map(|at| fenced.marker(at, highest)));
+    }
     let (layout, state) = (*source.codec.layout(), source.volume.state());
     let mut bytes = vec![0; (CACHE_PAGES + LOG_BLOCKS) * BLOCK_BYTES];
     let (pages, log) = bytes.as_chunks_mut().0.split_at_mut(CACHE_PAGES);

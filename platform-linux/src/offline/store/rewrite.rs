@@ -20,6 +20,7 @@ use crate::offline::allocation::allocate;
 use crate::offline::change::{self, ChangeError};
 use crate::offline::exclusive::{Write, check_idle, super_copies, write_all};
 use crate::offline::format::{Leaders, StoreOptions};
+use crate::offline::seats::Seats;
 use crate::offline::volume::size_blocks;
 use crate::offline::{Region, Table, Volume, checksum};
 
@@ -30,7 +31,7 @@ const GROWTH_STEP_BLOCKS: usize = 256;
 const GROWTH_STEPS_MAX: usize = 1024;
 
 /// A volume that nobody has mounted. Its clean stop shows that no write of an earlier leader can
-/// land (R9), so their zones are free.
+/// land (R9), so their zones are free. On a volume with seats, the operator has confirmed that.
 struct Held {
     volume: Volume,
     region: Region,
@@ -83,9 +84,14 @@ impl Held {
             .filter(|at| Codec::ROOTS.contains(at) && checkpoint.iter().all(|(written, _)| written != at));
         let erased = Vec::from_iter(bad_roots.map(|at| (at, [0; _])));
         let markers = Codec::MARKERS.map(|at| codec.marker(at, draft.root.name.generation.number));
+        let seats = match codec.layout().has_seats() {
+            true => Seats::read(source)?.repaired(draft.root.name.generation.number)?,
+            false => Vec::new(),
+        };
         self.write(
             source,
             markers
+                .chain(seats)
                 .chain(checkpoint)
                 .chain(erased)
                 .chain(labels(source, &codec, false)),

@@ -13,8 +13,8 @@ use crate::offline::{Volume, change, checksum};
 
 /// A store on a device, below a layer of changes that exist only in memory.
 pub(crate) struct Source<'a> {
-    pub(super) volume: &'a Volume,
-    pub(super) codec: Codec,
+    pub(in crate::offline) volume: &'a Volume,
+    pub(in crate::offline) codec: Codec,
     /// The copy of the label that counts.
     pub(super) label: u64,
     /// An upgrade or a growth was interrupted.
@@ -56,12 +56,12 @@ impl<'a> Source<'a> {
     }
 
     /// The number of a block in the volume.
-    pub(super) fn number(&self, at: u64) -> BlockNo {
+    pub(in crate::offline) fn number(&self, at: u64) -> BlockNo {
         BlockNo(self.volume.state().geometry.reserved.0 + at)
     }
 
     /// A block. It has no bytes if the medium is bad.
-    pub(super) fn read(&self, at: u64) -> Result<Vec<u8>> {
+    pub(in crate::offline) fn read(&self, at: u64) -> Result<Vec<u8>> {
         self.changes
             .get(&at)
             .map_or_else(|| read(self.volume, at), |block| Ok(block.to_vec()))

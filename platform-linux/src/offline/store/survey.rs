@@ -221,6 +221,15 @@ impl Pass<'_> {
                 damaged.push(at);
             }
         }
+        for at in source.codec.seat_blocks() {
+            damaged.extend(
+                source
+                    .codec
+                    .read_seat_marker(&source.read(at)?, at)
+                    .is_none()
+                    .then_some(at),
+            );
+        }
         damaged.into_iter().for_each(|at| self.flaw(at, Part::Head, 0));
         if source.is_closed || source.is_half_closed {
             self.flaw(source.label, Part::ClosedLabel, 0);

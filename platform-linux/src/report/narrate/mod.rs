@@ -464,6 +464,7 @@ pub(super) fn fault_words(fault: &Fault) -> (&'static str, String) {
             "rid_in_use",
             "another host writes under this rid, perhaps a clone of this machine; this mount ends".to_owned(),
         ),
+        Fault::SeatTaken => ("seat_taken", store::SEAT_TAKEN.to_owned()),
         other => ("other", format!("{other:?}")),
     }
 }

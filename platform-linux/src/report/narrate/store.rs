@@ -6,6 +6,9 @@ use serde_json::json;
 
 use super::{Description, say};
 
+pub(super) const SEAT_TAKEN: &str =
+    "the seat of this voter was given to another host, so it cannot serve. End this voter";
+
 /// `age` is the time since this leader began to open the store.
 pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
     match notice {
@@ -39,7 +42,7 @@ pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
             "store_off",
             json!({ "why": "unreadable", "block": block.0 }),
             format!(
-                "block {block} cannot be read, so no store can be opened: check the device. This leader \
+                "block {block} cannot be read or is damaged, so no store can be opened: check the device. This leader \
                  tries again"
             ),
         ),

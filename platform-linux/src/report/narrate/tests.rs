@@ -225,6 +225,7 @@ fn every_fault_has_a_kind_and_words_of_its_own() {
         Fault::LeaseRanOut,
         Fault::ClockWentBack,
         Fault::RidInUse,
+        Fault::SeatTaken,
     ];
     let mut kinds: Vec<_> = faults.iter().map(|fault| fault_words(fault).0).collect();
     kinds.sort_unstable();

@@ -1,0 +1,141 @@
+//! `ostrakon seat`, and what other commands need on a volume without a fence.
+
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ostrakon_core::store::{SeatHolder, SeatNumber};
+
+use super::Exit;
+use super::exit::store_refusal;
+use super::mount_args::{milliseconds, parse_server_addr};
+use super::show::print_line;
+use crate::disk::{Access, Hold};
+use crate::machine;
+use crate::offline::exclusive::write_durably;
+use crate::offline::seats::{Seats, Tenant};
+use crate::offline::store::{Source, StoreError};
+use crate::offline::{Table, Volume};
+use crate::runtime::{LastMount, RuntimeDir};
+use crate::setup::hold_port;
+
+/// How long a server has to show that it lives.
+const CONNECT_TIME: Duration = Duration::from_secs(1);
+
+/// Give a seat of a volume without a fence to this host.
+///
+/// Run this on the host that replaces a broken one, or when a host gets another --server-addr. The
+/// other seat serves meanwhile. If the command is interrupted, run it again.
+#[derive(clap::Args, Debug)]
+pub(super) struct Args {
+    /// Block device or image file
+    device: PathBuf,
+    /// The seat: 1 or 2
+    #[arg(value_parser = parse_seat)]
+    seat: SeatNumber,
+    /// The address that the voter of this host will have
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
+    server_addr: SocketAddr,
+    /// Confirm that the old voter of this seat has ended, or that its host is off. A pause is not
+    /// enough
+    #[arg(long)]
+    old_host_is_off: bool,
+    /// Longest time of a write of the old host. The command waits for that long
+    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
+    io_timeout_ms: u64,
+}
+
+pub(super) fn parse_seat(text: &str) -> Result<SeatNumber, &'static str> {
+    let seat = SeatNumber::ALL.into_iter().find(|seat| seat.to_string() == text);
+    seat.ok_or("expected 1 or 2")
+}
+
+pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
+    let (device, seat) = (args.device.display(), args.seat);
+    let failed = |error: StoreError| store_refusal(&args.device, error);
+    let mut volume = Volume::open(&args.device, Access::ReadWrite).map_err(|error| failed(error.into()))?;
+    let Some(tenants) = Seats::tenants(&volume).map_err(failed)? else {
+        return Err(Exit::Usage.because(format_args!(
+            "{device} has no seats, because it was formatted without --no-fence"
+        )));
+    };
+    let holder = SeatHolder::new(machine::host_id(), args.server_addr);
+    let (old, new) = (tenants[seat.index() as usize], Tenant::Host(holder));
+    if old == new {
+        return Ok(print_line(&format!(
+            "{device}: seat {seat} belongs to this host already"
+        )));
+    } else if tenants.contains(&new) {
+        return Err(
+            Exit::Refused.because("this host has the other seat already. Each seat needs a host of its own")
+        );
+    } else if !args.old_host_is_off {
+        return Err(Exit::Refused.because(format_args!(
+            "seat {seat} belongs to {old}. If that host writes again, the store may lose data. Switch it off, and \
+             then give --old-host-is-off"
+        )));
+    }
+    if !volume.device().hold(Hold::Shared).is_ok_and(|is_held| is_held) {
+        return Err(Exit::Refused.because("another tool changes the volume. Wait until that has ended"));
+    }
+    let lock = RuntimeDir::default_dir().lock_seat(volume.state().volume, seat);
+    let lock = lock.map_err(|error| Exit::Failed.because(format_args!("cannot lock the seat: {error}")))?;
+    let lock = lock
+        .filter(|lock| lock.last_mount() != LastMount::Hangs)
+        .ok_or_else(|| {
+            Exit::Refused.because(format_args!(
+                "a process of this host uses seat {seat}. End it first"
+            ))
+        })?;
+    let _port = hold_port(args.server_addr).map_err(|why| Exit::from(why.cause).because(why.why))?;
+    std::thread::sleep(Duration::from_millis(args.io_timeout_ms));
+    volume.reread().map_err(|error| failed(error.into()))?;
+    if let Tenant::Host(old) = old
+        && is_alive(&volume, old.addr)
+    {
+        return Err(Exit::Refused.because(format_args!(
+            "the voter at {} still leads or is mounted. Switch its host off. If that is done, try again in 10 s",
+            old.addr
+        )));
+    }
+    let source = Source::open(&volume).map_err(failed)?;
+    let seats = Seats::read(&source).map_err(failed)?;
+    seats
+        .hand_over(seat, holder, &mut write_durably)
+        .map_err(failed)?;
+    lock.end_quietly();
+    Ok(print_line(&format!("{device}: seat {seat} belongs to {new} now")))
+}
+
+/// Whether a server answers that counts this voter as mounted. It evicts one that is off.
+fn is_alive(volume: &Volume, voter: SocketAddr) -> bool {
+    let (state, table) = (volume.state(), Table::read(volume));
+    let mut records = table.records(state.unmount_barrier);
+    records.any(|record| record.addr == Some(voter) && !record.evicted)
+        && state
+            .server_addr
+            .is_some_and(|server| TcpStream::connect_timeout(&server, CONNECT_TIME).is_ok())
+}
+
+// The option of the commands that rewrite a store.
+#[derive(clap::Args, Debug)]
+pub(super) struct Stopped {
+    /// Confirm that the voters of both seats have ended. Only a volume without a fence needs this
+    #[arg(long)]
+    voters_are_stopped: bool,
+}
+
+impl Stopped {
+    /// Nobody ends a paused leader of a volume without a fence, and the device does not show it.
+    pub(super) fn check(&self, device: &Path) -> Result<(), Exit> {
+        let has_seats = |volume: Volume| volume.state().geometry.has_seats();
+        match !self.voters_are_stopped && Volume::open(device, Access::Read).is_ok_and(has_seats) {
+            false => Ok(()),
+            true => Err(Exit::Refused.because(format_args!(
+                "{} has no fence, so a paused voter could write into the new store. End the voter on the hosts of \
+                 both seats, or switch them off. Then give --voters-are-stopped",
+                device.display()
+            ))),
+        }
+    }
+}

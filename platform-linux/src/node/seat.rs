@@ -1,0 +1,116 @@
+//! Takes the seat of this host for one mount (F1, F2).
+
+use std::time::{Duration, Instant};
+
+use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::store::{SeatHolder, SeatNumber};
+
+use super::{Node, failed};
+use crate::clock;
+use crate::complain::complain;
+use crate::offline::Volume;
+use crate::offline::exclusive::write_durably;
+use crate::offline::seats::{Seats, Tenant};
+use crate::offline::store::{Source, StoreError};
+use crate::runtime::{Found, LastMount, RuntimeDir, SeatLock};
+use crate::setup::{Cause, Failure};
+
+/// How often a mount looks whether the requests of an earlier one have ended.
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// After this time, the mount says what it waits for.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The seat of one mount.
+pub(super) struct Seat {
+    pub(super) number: SeatNumber,
+    pub(super) holder: SeatHolder,
+    lock: SeatLock,
+    mount: (VolumeId, Rid),
+    /// When no write of an earlier mount can land.
+    quiet_at: Instant,
+}
+
+impl Seat {
+    pub(super) fn is_quiet(&self) -> bool {
+        Instant::now() >= self.quiet_at
+    }
+
+    /// The mount has ended. It has removed its lock file if no write of it can land.
+    pub(super) fn end(self) {
+        let (volume, rid) = self.mount;
+        if self.is_quiet() && matches!(RuntimeDir::default_dir().look(volume, rid), Found::Unknown) {
+            self.lock.end_quietly();
+        }
+    }
+}
+
+impl Node {
+    /// `None` if the order to leave came first.
+    pub(super) fn take_seat(
+        &self,
+        (number, holder): (SeatNumber, SeatHolder),
+        volume: &Volume,
+        rid: Rid,
+    ) -> Result<Option<Seat>, Failure> {
+        let id = volume.state().volume;
+        let lock = RuntimeDir::default_dir().lock_seat(id, number);
+        let lock = lock.map_err(failed("cannot lock the seat"))?.ok_or_else(|| {
+            Cause::Unusable.because(format_args!(
+                "--seat {number}: another process of this host uses this seat. End it first"
+            ))
+        })?;
+        if !self.outwait(&lock) {
+            return Ok(None);
+        }
+        let is_new = claim_if_free(volume, (number, holder))?;
+        let wait = match is_new || lock.last_mount() == LastMount::Quiet {
+            true => Duration::ZERO,
+            false => clock::std_duration(self.setup.options.io_timeout),
+        };
+        lock.begin(rid)
+            .map_err(failed("cannot note the mount of the seat"))?;
+        Ok(Some(Seat {
+            number,
+            holder,
+            lock,
+            mount: (id, rid),
+            quiet_at: Instant::now() + wait,
+        }))
+    }
+
+    /// Waits while a request of the last mount hangs. `false` if the order to leave came first.
+    fn outwait(&self, lock: &SeatLock) -> bool {
+        let mut tell_at = Some(Instant::now() + PATIENCE);
+        while lock.last_mount() == LastMount::Hangs {
+            if tell_at.take_if(|at| Instant::now() >= *at).is_some() {
+                complain(
+                    "a disk request of the last mount with this seat hangs. This mount waits for its end",
+                );
+            }
+            if !self.stays() {
+                return false;
+            }
+            std::thread::sleep(LOOK_INTERVAL);
+        }
+        true
+    }
+}
+
+/// Returns whether the seat was free. The examination has refused a seat of another host.
+fn claim_if_free(volume: &Volume, (number, holder): (SeatNumber, SeatHolder)) -> Result<bool, Failure> {
+    let failed = |error: StoreError| Cause::Host.because(format_args!("cannot take seat {number}: {error}"));
+    let tenants = Seats::tenants(volume).map_err(failed)?;
+    if tenants.is_some_and(|tenants| tenants[number.index() as usize] == Tenant::Host(holder)) {
+        return Ok(false);
+    }
+    let source = Source::open(volume).map_err(failed)?;
+    let seats = Seats::read(&source).map_err(failed)?;
+    match seats.claim(number, holder, &mut write_durably).map_err(failed)? {
+        true => Ok(true),
+        false => Err(Cause::Unusable.because(format_args!(
+            "--seat {number}: another host has asked for this seat at the same moment. Give each host a seat of its \
+             own, and start again"
+        ))),
+    }
+}

@@ -1,0 +1,204 @@
+//! Says which hosts have the seats of a volume without a fence, and gives a seat to a host (F1).
+
+mod claim;
+
+use std::fmt;
+
+use ostrakon_core::store::rules::{Marker, MarkerCopies, MarkerWrites, Markers, Rules, SEAT_TURNS, TURNS};
+use ostrakon_core::store::tools::{Codec, Placed};
+use ostrakon_core::store::{SeatHolder, SeatNumber};
+
+use super::Volume;
+use super::exclusive::{Write, write_all};
+use super::store::{Source, StoreError};
+use crate::entropy;
+use claim::Claim;
+
+type Result<T> = std::result::Result<T, StoreError>;
+
+/// Who has a seat.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Tenant {
+    /// The next host that mounts with this seat gets it.
+    Nobody,
+    Host(SeatHolder),
+    /// A claim or a hand-over was cut off, or is under way.
+    Unsettled,
+}
+
+impl fmt::Display for Tenant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nobody => f.write_str("no host yet"),
+            Self::Host(holder) => write!(f, "{} on machine {}", holder.addr, holder.host),
+            Self::Unsettled => f.write_str("no host, because a claim or a hand-over has not ended"),
+        }
+    }
+}
+
+/// The seats of a store, as they were read.
+pub(crate) struct Seats<'a> {
+    source: &'a Source<'a>,
+    markers: Markers<SeatHolder>,
+}
+
+fn turns(seat: SeatNumber) -> std::ops::Range<u64> {
+    seat.index() * SEAT_TURNS..(seat.index() + 1) * SEAT_TURNS
+}
+
+impl<'a> Seats<'a> {
+    /// The store must have seats.
+    pub(crate) fn read(source: &'a Source<'a>) -> Result<Self> {
+        let mut seats = Self {
+            source,
+            markers: Markers::default(),
+        };
+        for turn in 0..TURNS {
+            let [first, second] = Codec::seat_marker_blocks(turn).map(|at| seats.block(at));
+            seats.markers[turn as usize] = [first?, second?];
+        }
+        Ok(seats)
+    }
+
+    /// Who has each seat. `None` if the volume has a fence.
+    pub(crate) fn tenants(volume: &Volume) -> Result<Option<[Tenant; 2]>> {
+        if !volume.state().geometry.has_seats() {
+            return Ok(None);
+        }
+        let source = Source::open(volume)?;
+        let seats = Seats::read(&source)?;
+        let [one, two] = SeatNumber::ALL.map(|seat| seats.tenant(seat));
+        Ok(Some([one?, two?]))
+    }
+
+    fn block(&self, at: u64) -> Result<Option<Marker<SeatHolder>>> {
+        Ok(self.source.codec.read_seat_marker(&self.source.read(at)?, at))
+    }
+
+    fn write(&self, at: u64, marker: Marker<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
+        let (at, block) = self.source.codec.seat_marker(at, marker);
+        Ok(write_all(
+            self.source.volume,
+            [(self.source.number(at), block)],
+            write,
+        )?)
+    }
+
+    /// The hosts that the valid copies of a seat's markers name.
+    fn named(&self, seat: SeatNumber) -> impl Iterator<Item = Option<SeatHolder>> {
+        turns(seat).flat_map(|turn| {
+            self.markers[turn as usize]
+                .into_iter()
+                .flatten()
+                .map(|copy| copy.host)
+        })
+    }
+
+    fn is_door_open(&self, seat: SeatNumber) -> Result<bool> {
+        let [_, door] = Codec::claim_blocks(seat);
+        Ok(self.block(door)?.is_some_and(|door| door.host.is_none()))
+    }
+
+    fn tenant(&self, seat: SeatNumber) -> Result<Tenant> {
+        Ok(match self.named(seat).flatten().next() {
+            Some(holder) if Rules::ALL.has_seat(seat.index(), holder, &self.markers) => Tenant::Host(holder),
+            None if self.is_door_open(seat)? => Tenant::Nobody,
+            _ => Tenant::Unsettled,
+        })
+    }
+
+    /// Takes a seat that no host has had. Returns `false` if another host has come between.
+    pub(crate) fn claim(&self, seat: SeatNumber, holder: SeatHolder, write: &mut Write<'_>) -> Result<bool> {
+        let (number, host) = (u64::from_ne_bytes(entropy::bytes()) >> 2, Some(holder));
+        let mut claimant = Claimant {
+            seats: self,
+            seat,
+            name: Marker { number, host },
+            write,
+        };
+        let has_won = Claim::run(&mut claimant)?;
+        if has_won {
+            self.name(seat, holder, write)?;
+        }
+        Ok(has_won)
+    }
+
+    /// Gives a seat to another host. No write of its old host may have landed since it was read (F2).
+    pub(crate) fn hand_over(
+        &self,
+        seat: SeatNumber,
+        holder: SeatHolder,
+        write: &mut Write<'_>,
+    ) -> Result<()> {
+        let ([_, door], host) = (Codec::claim_blocks(seat), Some(holder));
+        self.write(door, Marker { number: 0, host }, write)?;
+        self.name(seat, holder, write)
+    }
+
+    fn name(&self, seat: SeatNumber, holder: SeatHolder, write: &mut Write<'_>) -> Result<()> {
+        for turn in turns(seat) {
+            let (old, mut blocks) = (&self.markers[turn as usize], Codec::seat_marker_blocks(turn));
+            let marker = Rules::ALL.handed_over(old, holder);
+            let marker = marker.ok_or(StoreError::NeedsRepair(self.source.number(blocks[0])))?;
+            if Rules::ALL.marker_writes(old) == MarkerWrites::Backward {
+                blocks.reverse();
+            }
+            blocks
+                .into_iter()
+                .try_for_each(|at| self.write(at, marker, write))?;
+        }
+        Ok(())
+    }
+
+    /// The highest number in any valid marker.
+    pub(super) fn highest(&self) -> u64 {
+        let number = |copies: &MarkerCopies<SeatHolder>| Rules::ALL.marker_number(copies);
+        self.markers.iter().filter_map(number).max().unwrap_or(0)
+    }
+
+    /// All blocks of the seats, whole, and with at least this generation. Each seat keeps its host.
+    pub(super) fn repaired(&self, generation: u64) -> Result<Vec<Placed>> {
+        let (number, mut blocks) = (generation.max(self.highest()), Vec::new());
+        for seat in SeatNumber::ALL {
+            let holder = self.named(seat).flatten().next();
+            for at in turns(seat)
+                .flat_map(Codec::seat_marker_blocks)
+                .chain(Codec::claim_blocks(seat))
+            {
+                let host = self.block(at)?.map_or(holder, |valid| valid.host);
+                blocks.push(self.source.codec.seat_marker(at, Marker { number, host }));
+            }
+        }
+        Ok(blocks)
+    }
+}
+
+struct Claimant<'a, 'b> {
+    seats: &'a Seats<'a>,
+    seat: SeatNumber,
+    name: Marker<SeatHolder>,
+    write: &'a mut Write<'b>,
+}
+
+impl claim::Blocks for Claimant<'_, '_> {
+    type Error = StoreError;
+
+    fn write_name(&mut self) -> Result<()> {
+        let [name, _] = Codec::claim_blocks(self.seat);
+        self.seats.write(name, self.name, self.write)
+    }
+
+    fn has_own_name(&mut self) -> Result<bool> {
+        let [name, _] = Codec::claim_blocks(self.seat);
+        Ok(self.seats.block(name)? == Some(self.name))
+    }
+
+    fn close_door(&mut self) -> Result<()> {
+        let [_, door] = Codec::claim_blocks(self.seat);
+        self.seats.write(door, self.name, self.write)
+    }
+
+    fn is_door_open(&mut self) -> Result<bool> {
+        self.seats.is_door_open(self.seat)
+    }
+}

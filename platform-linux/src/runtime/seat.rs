@@ -1,0 +1,113 @@
+//! The lock by which a host runs one process for its seat (F2). Its file says how the last mount
+//! with that seat has ended.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+
+use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::store::SeatNumber;
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
+
+use super::{Found, RuntimeDir};
+use crate::machine;
+
+/// Held while a process uses a seat.
+#[derive(Debug)]
+pub(crate) struct SeatLock {
+    file: File,
+    dir: RuntimeDir,
+    volume: VolumeId,
+}
+
+/// What the last mount with a seat has left on this host.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LastMount {
+    /// No write of it can land.
+    Quiet,
+    /// The kernel still has a request of it.
+    Hangs,
+    /// A write that has failed, or that was issued before a boot, may land within W.
+    Unknown,
+}
+
+impl RuntimeDir {
+    /// `None` if another process has the lock.
+    pub(crate) fn lock_seat(&self, volume: VolumeId, seat: SeatNumber) -> io::Result<Option<SeatLock>> {
+        let path = self.make_dir(volume)?.join(format!("seat{seat}"));
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let mut options = OpenOptions::new();
+        let file = options
+            .read(true)
+            .write(true)
+            .create(true)
+            .mode(0o600)
+            .open(&path);
+        let (file, dir) = (file.map_err(named)?, self.clone());
+        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(Some(SeatLock { file, dir, volume })),
+            Err(Errno::WOULDBLOCK) => Ok(None),
+            Err(errno) => Err(named(errno.into())),
+        }
+    }
+}
+
+impl SeatLock {
+    pub(crate) fn last_mount(&self) -> LastMount {
+        let mut bytes = [0; 64];
+        let length = self.file.read_at(&mut bytes, 0).unwrap_or(0);
+        let text = String::from_utf8_lossy(&bytes[..length]);
+        let rid = |hex| Rid::new(u64::from_str_radix(hex, 16).ok()?);
+        let lives = |rid| matches!(self.dir.look(self.volume, rid), Found::Alive(_));
+        match text.split_once(' ') {
+            Some(("quiet", boot)) if machine::is_this_boot(boot, &self.file) => LastMount::Quiet,
+            Some(("mount", hex)) if rid(hex).is_some_and(lives) => LastMount::Hangs,
+            _ => LastMount::Unknown,
+        }
+    }
+
+    /// Notes the mount that uses the seat from now on.
+    pub(crate) fn begin(&self, rid: Rid) -> io::Result<()> {
+        self.note(&format!("mount {:x}", rid.value()))
+    }
+
+    /// Notes that no write for this seat can land.
+    pub(crate) fn end_quietly(&self) {
+        // Without the note, the next mount waits for W.
+        let _ = self.note(&format!("quiet {}", machine::boot_id()));
+    }
+
+    fn note(&self, text: &str) -> io::Result<()> {
+        self.file.set_len(0)?;
+        self.file.write_all_at(text.as_bytes(), 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seat_has_one_process_and_its_next_mount_knows_how_the_last_one_ended() {
+        let folder = tempfile::tempdir().unwrap();
+        let (dir, volume, rid) = (
+            RuntimeDir::at(folder.path()),
+            VolumeId([1; 16]),
+            Rid::new(7).unwrap(),
+        );
+        let seat = dir.lock_seat(volume, SeatNumber::One).unwrap().unwrap();
+        assert!(dir.lock_seat(volume, SeatNumber::One).unwrap().is_none());
+        assert!(dir.lock_seat(volume, SeatNumber::Two).unwrap().is_some());
+        assert_eq!(seat.last_mount(), LastMount::Unknown);
+        seat.end_quietly();
+        assert_eq!(seat.last_mount(), LastMount::Quiet);
+        let mount = dir.lock(volume, rid).unwrap();
+        seat.begin(rid).unwrap();
+        assert_eq!(seat.last_mount(), LastMount::Hangs);
+        mount.remove();
+        assert_eq!(seat.last_mount(), LastMount::Unknown);
+        seat.note("quiet 0123").unwrap();
+        assert_eq!(seat.last_mount(), LastMount::Unknown, "of another boot");
+    }
+}

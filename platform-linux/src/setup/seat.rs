@@ -1,0 +1,101 @@
+//! Examines a voter of a volume without a fence, and its seat.
+
+use std::path::Path;
+
+use ostrakon_core::store::{SeatHolder, SeatNumber};
+
+use super::{Cause, Findings, Options, Topic};
+use crate::disk::Access;
+use crate::offline::Volume;
+use crate::offline::seats::{Seats, Tenant};
+use crate::untrusted::shell_line;
+
+/// A voter with neither a fence nor a seat only votes, if its volume has no fence.
+pub(super) fn is_meant_to_lack_a_fence(options: &Options) -> bool {
+    let has_seats = |(volume, _): (Volume, _)| volume.state().geometry.has_seats();
+    let may_only_vote = options.is_voter() && options.fences.is_empty();
+    options.seat.is_some()
+        || may_only_vote
+            && options
+                .open(Access::Read, || true)
+                .ok()
+                .flatten()
+                .is_some_and(has_seats)
+}
+
+/// Refuses a voter whose options are for the other kind of volume, and a seat of another host.
+pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Findings) {
+    let (mut about, device) = (findings.about(Topic::Volume), options.device.display());
+    match (volume.state().geometry.has_seats(), options.lacks_fence) {
+        (true, false) => {
+            return about.refuse(
+                Cause::Options,
+                format!(
+                    "{device} was formatted with --no-fence. An earlier leader may still run there, which only the \
+                     store can bear. So its voters take no --fence, and run no program, service or hook"
+                ),
+                "Give --seat 1 or --seat 2 in place of --fence. A service needs a volume of its own",
+            );
+        }
+        (false, true) => {
+            return about.refuse(
+                Cause::Options,
+                format!(
+                    "--seat is for a volume without a fence, but {device} was formatted without --no-fence"
+                ),
+                "Give --fence in place of --seat, or move the keys to a new volume with `ostrakon kv export`",
+            );
+        }
+        _ => {}
+    }
+    let Some((seat, holder)) = options.seat() else {
+        if options.lacks_fence {
+            about.warn(
+                "this voter has no seat, so it votes and never leads",
+                "Give --seat 1 or --seat 2, unless two other hosts have them",
+            );
+        }
+        return;
+    };
+    match Seats::tenants(volume).map(|tenants| refusal(&options.device, (seat, holder), tenants?)) {
+        Ok(None) => about.good(format!("seat {seat} is that of this host, or is free")),
+        Ok(Some((why, remedy))) => about.refuse(Cause::Unusable, why, remedy),
+        Err(error) => about.refuse_error(
+            Cause::NoVolume,
+            format!("the seats of {device} cannot be read: {error}"),
+            "Run `ostrakon kv verify`",
+        ),
+    }
+}
+
+/// Why a host may not use a seat, and what to do.
+fn refusal(
+    device: &Path,
+    (seat, holder): (SeatNumber, SeatHolder),
+    tenants: [Tenant; 2],
+) -> Option<(String, String)> {
+    let (own, index) = (Tenant::Host(holder), seat.index() as usize);
+    let other = SeatNumber::ALL[1 - index];
+    let (number, addr) = (seat.to_string(), holder.addr.to_string());
+    let device = device.to_string_lossy();
+    let command = shell_line(&["ostrakon", "seat", &device, &number, "--server-addr", &addr]);
+    let hand_over = format!("switch the old host off, and run `{command} --old-host-is-off` here");
+    match (tenants[index], tenants[1 - index]) {
+        (tenant, _) if tenant == own => None,
+        (_, tenant) if tenant == own => Some((
+            format!("--seat {seat}: this host has seat {other} already"),
+            format!("Give --seat {other}"),
+        )),
+        (Tenant::Nobody, _) => None,
+        (tenant, Tenant::Nobody) => Some((
+            format!("--seat {seat}: this seat belongs to {tenant}, but this host is {own}"),
+            format!("Give --seat {other}, which is free. To replace a host instead, {hand_over}"),
+        )),
+        (tenant, _) => Some((
+            format!("--seat {seat}: this seat belongs to {tenant}, but this host is {own}"),
+            format!(
+                "For a voter that never leads, leave out --seat. To replace a host or its address, {hand_over}"
+            ),
+        )),
+    }
+}
