@@ -312,6 +312,9 @@ impl World {
             "an overdue write lands on copy {copy} of the super block"
         );
         self.device.write_sectors(SUPER_COPIES[copy].0, 0, bytes);
+        if self.options.has_seats() {
+            self.landed_with_seats(SUPER_COPIES[copy].0, 1);
+        }
     }
 
     /// Damages the older copy of a table block, if both are valid and neither is being written. Not

@@ -93,13 +93,18 @@ fn late_writes_that_name_a_stopped_leader_do_not_keep_it_from_voting() {
     voters(2).quorum(2).seats().play(|world| {
         let leader = settled(world);
         let old = [0, 1].map(|copy| world.super_copy(copy));
+        world.pause(1 - leader);
         world.lose_disk(leader, false);
         world.run_for(1_000);
         world.find_disk(leader);
-        let leader = settled(world);
-        world.power_off(leader);
+        world.expect("the clean stop", |world| {
+            world.told(leader, |event| {
+                matches!(event, Event::StoppedServing { clean: true, .. })
+            }) == 1
+        });
         (0..2).for_each(|copy| world.land_overdue(copy, &old[copy]));
-        world.restart(leader);
+        world.run_for(3_000);
+        world.resume(1 - leader);
         let leader = settled(world);
         ask(world, leader, Ask::Put(0));
     });

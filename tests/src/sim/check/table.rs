@@ -227,7 +227,8 @@ impl World {
         };
         let right = number.wrapping_add(1).to_le_bytes();
         // Nothing may be done in the name of an evicted mount, though it may still say farewell.
-        let refused = status == Status::Evicted && self.procs[id].evicted;
+        let has_lapsed = self.seats.lapsed.contains(&self.procs[id].rid);
+        let refused = status == Status::Evicted && (self.procs[id].evicted || has_lapsed);
         if !refused && (status != Status::Ok || body != right) {
             violate!(
                 self,

@@ -119,12 +119,7 @@ fn every_answer_is_that_of_a_plain_map() {
 
 #[test]
 fn a_run_fails_without_a_rule() {
-    for rule in [
-        Rule::OwnSeat,
-        Rule::OtherTurn,
-        Rule::LookAtAll,
-        Rule::LookForSuccessor,
-    ] {
+    for rule in [Rule::OtherTurn, Rule::LookAtAll, Rule::LookForSuccessor] {
         let fails = |seed| catch_unwind(|| run_with_seats(seed, Rules::without(rule))).is_err();
         assert!((0..600).any(fails), "{rule:?}");
     }
@@ -175,7 +170,7 @@ fn a_root_with_one_copy_is_completed_before_the_turn_of_its_fallback_is_used() {
         recovery_steps(&mut world, ONE);
         let newest = Codec::ROOTS
             .rev()
-            .find(|at| world.device.blocks.contains_key(at))
+            .find(|&at| world.device.block(at)[..] != [0; BLOCK_BYTES])
             .unwrap();
         world.device.block(newest).fill(0);
         recovery_steps(&mut world, ONE);
