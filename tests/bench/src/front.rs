@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::cargo::build;
 use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::fronts::Fault;
 use ostrakon_load::key;
 
 use crate::Bench;
@@ -16,13 +17,19 @@ use crate::peers::Etcd;
 use crate::report::number;
 use crate::store::etcd::{self, Connection};
 use crate::store::{percentiles, repeat};
-use system::System;
+use system::{System, Volume};
 
 const TEXT: &str = "\
 The same gRPC client for all. The front has two hosts. Gets are linearizable. Processor time is that
 of all servers, and memory that of all processes of the leader's host.";
 
-const HEAD: [&str; 4] = ["", "ostrakon etcd", "etcd, one member", "etcd, three members"];
+const HEAD: [&str; 5] = [
+    "",
+    "with a fence",
+    "without a fence",
+    "etcd, one member",
+    "etcd, three members",
+];
 
 const CLIENTS: [usize; 3] = [1, 64, 256];
 
@@ -48,9 +55,11 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         build("ostrakon-etcd", !cfg!(debug_assertions))?;
     }
     // A failure must not lose the rows that were measured before it.
-    let mut columns: [Column; 3] = Default::default();
-    let ours = System::fronts(bench).and_then(|system| measure(bench, system, &mut columns[0]));
-    for (members, index) in [(1, 1), (3, 2)] {
+    let mut columns: [Column; 4] = Default::default();
+    let ours = [(Volume::Fenced, 0), (Volume::Unfenced, 1)]
+        .into_iter()
+        .try_for_each(|(volume, index)| measure(bench, System::fronts(bench, volume)?, &mut columns[index]));
+    for (members, index) in [(1, 2), (3, 3)] {
         let etcd = Etcd::start_members(bench, members, false);
         let measured = etcd.and_then(|etcd| measure(bench, System::Etcd(etcd), &mut columns[index]));
         bench.report.optional(HEAD[1 + index], measured);
@@ -108,7 +117,13 @@ fn measure(bench: &Bench, mut system: System, column: &mut Column) -> Result<()>
     column.push((name.to_owned(), percentiles(&mut times, &[50, 99])));
 
     if system.hosts() > 1 {
-        column.extend(pauses::measure(&mut system, if bench.quick { 1 } else { 7 })?);
+        for fault in [Fault::Kill, Fault::Freeze] {
+            column.extend(pauses::measure(
+                &mut system,
+                fault,
+                if bench.quick { 1 } else { 7 },
+            )?);
+        }
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 //! - [`client`], [`messages`] and [`requests`]: a small blocking client of etcd v3.
 //! - [`compare`]: sends random requests to real etcd and to the front.
 //! - [`history`]: records concurrent clients through fail-overs, and checks what they saw.
+//! - [`steady`]: full load on two hosts without a fence.
 
 #![forbid(unsafe_code)]
 
@@ -11,3 +12,4 @@ pub mod compare;
 pub mod history;
 pub mod messages;
 pub mod requests;
+pub mod steady;

@@ -8,10 +8,12 @@ mod patroni;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use ostrakon_etcd_tests::compare::{self, Mix};
-use ostrakon_etcd_tests::history::{self, Plan};
+use ostrakon_etcd_tests::history::{self, Faults, Freeze, Plan};
+use ostrakon_etcd_tests::steady;
 use ostrakon_harness::cargo::build_with_front;
 use ostrakon_harness::failure::{During, Result, exit};
 use ostrakon_harness::fronts::Fault;
@@ -52,6 +54,21 @@ enum Test {
         /// Decides the requests [default: a random one]
         #[arg(long)]
         seed: Option<u64>,
+    },
+    /// The same without a fence: freeze the leader, and thaw it after one to ten further leaders
+    Freezes {
+        /// The number of freezes
+        #[arg(long, value_name = "N", default_value_t = 1000)]
+        count: usize,
+        /// Decides the requests and the freezes [default: a random one]
+        #[arg(long)]
+        seed: Option<u64>,
+    },
+    /// Put two hosts without a fence under full load, and fail at any election
+    Steady {
+        /// For how long
+        #[arg(long, default_value_t = 60)]
+        minutes: u32,
     },
     /// Run an API server of Kubernetes on each of two hosts, and kubectl through fail-overs
     ///
@@ -107,13 +124,37 @@ fn run(arguments: Arguments) -> Result<()> {
             };
             let plan = Plan {
                 seed: seed.unwrap_or_else(|| fastrand::u64(..)),
-                faults: (1..=fail_overs).map(fault).collect(),
+                faults: Faults::Fenced((1..=fail_overs).map(fault).collect()),
                 workers: 3,
                 late_watchers: 1,
             };
             println!(
                 "linearizable through {fail_overs} fail-overs: {}",
                 history::run(&binary, &plan)?
+            );
+        }
+        Test::Freezes { count, seed } => {
+            let seed = seed.unwrap_or_else(|| fastrand::u64(..));
+            let freezes = Freeze::draw(count, &mut fastrand::Rng::with_seed(seed));
+            let (short, leaders) = (
+                freezes.len() - count,
+                freezes.iter().map(|freeze| freeze.leaders).sum::<usize>(),
+            );
+            let plan = Plan {
+                seed,
+                faults: Faults::Unfenced(freezes),
+                workers: 2,
+                late_watchers: 1,
+            };
+            let tally = history::run(&binary, &plan)?;
+            println!(
+                "linearizable through {count} freezes with {leaders} further leaders, and {short} short ones: {tally}"
+            );
+        }
+        Test::Steady { minutes } => {
+            let (answers, longest) = steady::run(&binary, Duration::from_secs(60) * minutes)?;
+            println!(
+                "no election in {minutes} minutes: {answers} requests answered, longest wait {longest:.0?}"
             );
         }
         Test::Kubernetes { bin } => kubernetes::run(&binary, &install::kubernetes(bin)?)?,

@@ -30,13 +30,16 @@ pub enum Role {
 pub enum Fault {
     /// SIGKILL.
     Kill,
-    /// SIGSTOP. The voter must lead, so that the fence of its successor kills it.
+    /// SIGSTOP. The voter must lead, so that the fence of its successor kills it. Without a fence,
+    /// it is thawed.
     Freeze,
 }
 
 struct Host {
     role: Role,
     clients: SocketAddr,
+    /// A seat belongs to one address.
+    seat_addr: Option<SocketAddr>,
     arguments: Vec<String>,
     mount: Option<MountId>,
 }
@@ -46,13 +49,41 @@ pub struct Fronts {
     /// The volume and all processes.
     pub cluster: Cluster,
     hosts: Vec<Host>,
+    has_seats: bool,
 }
 
 impl Fronts {
     /// Hosts for the image of this cluster, which must be formatted before the first one starts.
     pub fn on(cluster: Cluster) -> Self {
         let hosts = Vec::new();
-        Self { cluster, hosts }
+        Self {
+            cluster,
+            hosts,
+            has_seats: false,
+        }
+    }
+
+    /// The same for a volume without a fence. The first two hosts get its seats.
+    pub fn with_seats(cluster: Cluster) -> Self {
+        Self {
+            has_seats: true,
+            ..Self::on(cluster)
+        }
+    }
+
+    /// Like [`start`](Self::start), without a fence. The voters get further arguments.
+    pub fn start_with_seats(binary: &Path, size: &str, roles: &[Role], arguments: &[&str]) -> Result<Self> {
+        let mut fronts = Self::with_seats(Cluster::unformatted(binary, &target_folder(), "seats")?);
+        fronts.cluster.tool().format_seats(size)?;
+        for &role in roles {
+            fronts.add(role, if role == Role::Front { &[] } else { arguments })?;
+        }
+        Ok(fronts)
+    }
+
+    /// Whether the volume has no fence.
+    pub const fn has_seats(&self) -> bool {
+        self.has_seats
     }
 
     /// Formats a volume of a size such as `64M`, starts these hosts, and waits until they serve.
@@ -70,6 +101,7 @@ impl Fronts {
         self.hosts.push(Host {
             role,
             clients: self.cluster.free_addr()?,
+            seat_addr: self.has_seats.then(|| self.cluster.free_addr()).transpose()?,
             arguments: arguments.iter().map(|&word| word.to_owned()).collect(),
             mount: None,
         });
@@ -111,11 +143,12 @@ impl Fronts {
     /// Starts a host that does not run, and waits until it serves.
     pub fn boot(&mut self, host: usize) -> Result<()> {
         let Host { role, clients, .. } = self.hosts[host];
-        let mut options = match role {
-            Role::Front => Options::client(),
-            Role::Both | Role::Voter => Options::voter(self.cluster.free_addr()?),
+        let mut options = match (role, self.hosts[host].seat_addr) {
+            (Role::Front, _) => Options::client(),
+            (_, Some(addr)) => Options::seated(addr, host + 1),
+            (_, None) => Options::voter(self.cluster.free_addr()?),
         };
-        options.more.clone_from(&self.hosts[host].arguments);
+        options.more.extend_from_slice(&self.hosts[host].arguments);
         let command = match role {
             Role::Voter => self.cluster.tool().mount_command(&options),
             Role::Both | Role::Front => self.cluster.tool().etcd_command(&options, clients),
@@ -140,6 +173,19 @@ impl Fronts {
         }
     }
 
+    /// Lets a frozen voter go on.
+    pub fn thaw(&mut self, host: usize) -> Result<()> {
+        let mount = self.mount(host);
+        self.cluster.get_mut(mount).thaw()
+    }
+
+    /// Waits until the voter of a host begins to serve.
+    pub fn wait_serving(&self, host: usize, from: Mark) -> Result<()> {
+        self.cluster
+            .wait_event(self.mount(host), Kind::Serving, from)
+            .map(drop)
+    }
+
     /// Waits until the voter of a host has ended, and its front listens no more.
     pub fn wait_down(&mut self, host: usize) -> Result<()> {
         let (mount, clients) = (self.mount(host), self.addr(host));
@@ -159,7 +205,10 @@ impl Fronts {
         self.cluster.wait(mark, PATIENCE, "a successor", |record| {
             (record.mount != victim && record.event.kind == Kind::Serving).then_some(())
         })?;
-        self.revive(leader)
+        match fault {
+            Fault::Freeze if self.has_seats => self.thaw(leader),
+            Fault::Freeze | Fault::Kill => self.revive(leader),
+        }
     }
 
     /// Waits for the end of a host that was struck, and starts it again.

@@ -1,4 +1,4 @@
-//! How long clients on another host wait when the leader's process is killed.
+//! How long clients on another host wait when the leader's process is killed or frozen.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::fronts::Fault;
 
 use super::system::System;
 use super::{Column, VALUE_BYTES};
@@ -19,7 +20,7 @@ const HASTE: Duration = Duration::from_millis(100);
 /// Bounds the attempts while a server refuses at once.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
-pub(super) fn measure(system: &mut System, kills: usize) -> Result<Column> {
+pub(super) fn measure(system: &mut System, fault: Fault, kills: usize) -> Result<Column> {
     let (mut patient, mut hasty, mut failed) = (Vec::new(), Vec::new(), 0);
     for _ in 0..kills {
         let leader = system.leader()?;
@@ -28,7 +29,7 @@ pub(super) fn measure(system: &mut System, kills: usize) -> Result<Column> {
             let clients =
                 [PATIENCE, HASTE].map(|patience| scope.spawn(move || put_through(addr, patience, killed)));
             std::thread::sleep(Duration::from_millis(fastrand::u64(500..1000)));
-            let signal = system.kill(leader);
+            let signal = system.strike(leader, fault);
             killed.get_or_init(Instant::now);
             (
                 signal,
@@ -40,18 +41,22 @@ pub(super) fn measure(system: &mut System, kills: usize) -> Result<Column> {
         patient.push(wait);
         failed += errors;
         hasty.push(second?.0);
-        system.restart(leader)?;
+        system.restart(leader, fault)?;
     }
     let rows = [
         ("longest wait, ms".to_owned(), spread(&patient)),
-        (format!("failed puts in {kills} kills"), failed.to_string()),
+        (format!("failed puts in {kills} rounds"), failed.to_string()),
         (
             format!("longest wait with a new put after {HASTE:?}, ms"),
             spread(&hasty),
         ),
     ];
+    let what_happens = match fault {
+        Fault::Kill => "killed",
+        Fault::Freeze => "frozen",
+    };
     Ok(rows
-        .map(|(what, value)| (format!("leader killed: {what}"), value))
+        .map(|(what, value)| (format!("leader {what_happens}: {what}"), value))
         .into())
 }
 

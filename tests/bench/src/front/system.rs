@@ -13,19 +13,32 @@ use crate::peers::{Etcd, fill, until};
 
 const FRONT_HOSTS: usize = 2;
 
+/// A seat that was killed leads again after W, and a thawed one when it has noticed its successor.
+const SEAT_PAUSE: Duration = Duration::from_millis(4500);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Volume {
+    Fenced,
+    Unfenced,
+}
+
 pub(super) enum System {
     Fronts(Fronts),
     Etcd(Etcd),
 }
 
 impl System {
-    pub(super) fn fronts(bench: &Bench) -> Result<Self> {
+    pub(super) fn fronts(bench: &Bench, volume: Volume) -> Result<Self> {
         let cluster = bench.sandbox("front")?;
         // A write to a hole of a file also waits for the journal of its filesystem.
         fill(cluster.image(), if bench.quick { 256 } else { 1024 })?;
         let mut format = cluster.tool().command(&["format", "--store", "--quorum-count=1"]);
+        format.args((volume == Volume::Unfenced).then_some("--no-fence"));
         output(format.arg(cluster.image()))?;
-        let mut fronts = Fronts::on(cluster);
+        let mut fronts = match volume {
+            Volume::Fenced => Fronts::on(cluster),
+            Volume::Unfenced => Fronts::with_seats(cluster),
+        };
         for _ in 0..FRONT_HOSTS {
             fronts.add(Role::Both, &[])?;
         }
@@ -53,16 +66,25 @@ impl System {
         }
     }
 
-    pub(super) fn kill(&mut self, host: usize) -> Result<()> {
-        match self {
-            Self::Fronts(fronts) => fronts.strike(host, Fault::Kill),
-            Self::Etcd(etcd) => etcd.cluster.get_mut(etcd.members[host]).kill(),
+    pub(super) fn strike(&mut self, host: usize, fault: Fault) -> Result<()> {
+        match (self, fault) {
+            (Self::Fronts(fronts), _) => fronts.strike(host, fault),
+            (Self::Etcd(etcd), Fault::Kill) => etcd.cluster.get_mut(etcd.members[host]).kill(),
+            (Self::Etcd(etcd), Fault::Freeze) => etcd.cluster.get_mut(etcd.members[host]).freeze(),
         }
     }
 
-    /// Starts a killed host again, and waits until it answers.
-    pub(super) fn restart(&mut self, host: usize) -> Result<()> {
+    /// Brings a host back that was struck, and waits until it answers.
+    pub(super) fn restart(&mut self, host: usize, fault: Fault) -> Result<()> {
         match self {
+            Self::Fronts(fronts) if fronts.has_seats() => {
+                match fault {
+                    Fault::Kill => fronts.revive(host)?,
+                    Fault::Freeze => fronts.thaw(host)?,
+                }
+                std::thread::sleep(SEAT_PAUSE);
+                Ok(())
+            }
             Self::Fronts(fronts) => fronts.revive(host),
             Self::Etcd(etcd) => etcd.restart(host).map(drop),
         }

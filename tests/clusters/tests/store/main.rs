@@ -3,6 +3,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod hyphens;
+mod seats;
 mod upkeep;
 
 use std::fs::{self, File};

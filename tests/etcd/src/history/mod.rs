@@ -4,6 +4,7 @@
 
 mod check;
 mod clients;
+mod faults;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -17,11 +18,12 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use ostrakon_harness::failure::{Failure, Result, ensure};
-use ostrakon_harness::fronts::{Fault, Fronts, Role, until};
+use ostrakon_harness::fronts::{Fronts, Role, until};
 
 use crate::client::Client;
 use crate::requests::get_all;
 use clients::{Front, Shared};
+pub use faults::{Faults, Freeze};
 use record::{Action, History, KEYS, Operation};
 
 const ROLES: [Role; 3] = [Role::Both, Role::Both, Role::Front];
@@ -30,13 +32,16 @@ const SURVIVOR: usize = 2;
 /// Each front gives this many answers between two fail-overs, and up to as many more.
 const ANSWERS_BETWEEN: u64 = 30;
 
+/// A seat that was killed leads only after this time. The default would make a run slow.
+const SHORT_WRITES: [&str; 2] = ["--io-timeout-ms", "600"];
+
 /// The clients and the faults of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// Decides the requests. The timing is real, so a seed does not repeat a run.
     pub seed: u64,
-    /// What happens to the leader, in order.
-    pub faults: Vec<Fault>,
+    /// What happens to the leaders.
+    pub faults: Faults,
     /// Clients of each front that read and write.
     pub workers: usize,
     /// Clients of each front that begin watches at old revisions.
@@ -77,8 +82,12 @@ impl fmt::Display for Tally {
 }
 
 /// Plays a plan. Fails if the history breaks a rule, or if a surviving front gave an error.
+/// Without a fence, such errors are only counted: a late write may evict a healthy mount.
 pub fn run(binary: &Path, plan: &Plan) -> Result<Tally> {
-    let mut hosts = Fronts::start(binary, "256M", &ROLES)?;
+    let mut hosts = match plan.faults {
+        Faults::Fenced(_) => Fronts::start(binary, "256M", &ROLES)?,
+        Faults::Unfenced(_) => Fronts::start_with_seats(binary, "256M", &ROLES, &SHORT_WRITES)?,
+    };
     let fronts = [0, 1, 2].map(|host| Front {
         addr: hosts.addr(host),
         life: AtomicU64::new(0),
@@ -101,7 +110,12 @@ pub fn run(binary: &Path, plan: &Plan) -> Result<Tally> {
     let errors = shared.errors.into_inner().unwrap_or_else(PoisonError::into_inner);
     let tally = tally(&history, errors.len());
     let mut complaints = Vec::from_iter(played.err().map(|failure| failure.to_string()));
-    complaints.extend(errors.into_iter().take(10));
+    for error in errors.into_iter().take(10) {
+        match hosts.has_seats() {
+            true => eprintln!("{error}"),
+            false => complaints.push(error),
+        }
+    }
     if let Err((rule, evidence)) = check::check(&history) {
         complaints.push(format!("the history breaks the rule {rule:?}: {evidence}"));
     }
@@ -148,7 +162,7 @@ fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn strike_leaders(hosts: &mut Fronts, fronts: &[Front], faults: &[Fault], rng: &mut Rng) -> Result<()> {
+fn strike_leaders(hosts: &mut Fronts, fronts: &[Front], faults: &Faults, rng: &mut Rng) -> Result<()> {
     let mut wait_for_answers = || {
         let more = ANSWERS_BETWEEN + rng.u64(..ANSWERS_BETWEEN);
         let goals = Vec::from_iter(fronts.iter().map(|front| front.answers.load(SeqCst) + more));
@@ -160,6 +174,15 @@ fn strike_leaders(hosts: &mut Fronts, fronts: &[Front], faults: &[Fault], rng: &
             })
         })
     };
+    let (faults, freezes) = match faults {
+        Faults::Fenced(faults) => (&faults[..], &[][..]),
+        Faults::Unfenced(freezes) => (&[][..], &freezes[..]),
+    };
+    for (number, freeze) in (1..).zip(freezes) {
+        wait_for_answers()?;
+        let outcome = freeze.play(hosts, fronts);
+        outcome.map_err(|failure| Failure::new(format!("freeze {number} ({freeze:?}): {failure}")))?;
+    }
     for (number, &fault) in (1..).zip(faults) {
         wait_for_answers()?;
         let life = &fronts[hosts.leader()?].life;

@@ -5,9 +5,10 @@ mod reports;
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use ostrakon_etcd_tests::compare::{self, Mix, Tally};
-use ostrakon_etcd_tests::history::{self, Plan};
+use ostrakon_etcd_tests::history::{self, Faults, Freeze, Plan};
 use ostrakon_harness::cargo::build_with_front;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::Fault;
@@ -50,7 +51,24 @@ fn random_requests_and_watches_get_the_answers_of_etcd() -> Result<()> {
 fn clients_are_linearizable_through_killed_and_frozen_leaders() -> Result<()> {
     let plan = Plan {
         seed: 1,
-        faults: vec![Fault::Kill, Fault::Freeze, Fault::Kill, Fault::Kill],
+        faults: Faults::Fenced(vec![Fault::Kill, Fault::Freeze, Fault::Kill, Fault::Kill]),
+        workers: 3,
+        late_watchers: 0,
+    };
+    let tally = history::run(binary(), &plan)?;
+    assert!(tally.answered > 400 && tally.events > 100, "{tally}");
+    Ok(())
+}
+
+#[test]
+fn clients_are_linearizable_without_a_fence_when_frozen_leaders_wake() -> Result<()> {
+    let freeze = |(leaders, ms)| Freeze {
+        leaders,
+        then: Duration::from_millis(ms),
+    };
+    let plan = Plan {
+        seed: 1,
+        faults: Faults::Unfenced([(1, 0), (0, 700), (3, 200), (1, 20)].map(freeze).into()),
         workers: 3,
         late_watchers: 0,
     };

@@ -116,7 +116,7 @@ fn a_quiet_watch_reports_the_revision_of_other_keys() -> Result<()> {
 fn watches_from_old_revisions_lose_no_event_during_writes_and_fail_overs() -> Result<()> {
     let plan = Plan {
         seed: 2,
-        faults: vec![Fault::Kill; 3],
+        faults: history::Faults::Fenced(vec![Fault::Kill; 3]),
         workers: 1,
         late_watchers: 3,
     };

@@ -60,6 +60,15 @@ impl Options {
         }
     }
 
+    /// Options of a voter with seat 1 or 2.
+    pub fn seated(addr: SocketAddr, seat: usize) -> Self {
+        Self {
+            server_addr: Some(addr),
+            fence: None,
+            more: vec!["--seat".to_owned(), seat.to_string()],
+        }
+    }
+
     /// Adds further arguments.
     #[must_use]
     pub fn with(mut self, more: &[&str]) -> Self {

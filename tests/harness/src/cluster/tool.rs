@@ -80,6 +80,15 @@ impl Tool {
             .map(drop)
     }
 
+    /// The same without a fence.
+    pub fn format_seats(&self, size: &str) -> Result<()> {
+        self.succeed(
+            "format",
+            &["--quorum-count", "1", "--store", "--no-fence", "--size", size],
+        )
+        .map(drop)
+    }
+
     fn succeed(&self, verb: &str, arguments: &[&str]) -> Result<String> {
         output(self.command(&[verb]).arg(&self.image).args(arguments))
     }

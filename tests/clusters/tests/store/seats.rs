@@ -1,0 +1,220 @@
+//! A volume without a fence, through the commands.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use ostrakon_harness::cargo::{binary_under_test, target_folder};
+use ostrakon_harness::cluster::event::{Kind, Record};
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::cluster::{Cluster, MountId, Options, PATIENCE};
+
+/// W of all voters.
+const WRITE_TIME: Duration = Duration::from_millis(1500);
+
+struct Pair {
+    cluster: Cluster,
+    addrs: [SocketAddr; 3],
+}
+
+impl Pair {
+    fn new() -> Self {
+        let cluster = Cluster::unformatted(binary_under_test(), &target_folder(), "seats").unwrap();
+        cluster.tool().format_seats("16M").unwrap();
+        let addrs = [(); 3].map(|()| cluster.free_addr().unwrap());
+        Self { cluster, addrs }
+    }
+
+    /// Starts a voter at one of the addresses, and waits until it is mounted.
+    fn start(&mut self, addr: usize, seat: usize) -> MountId {
+        let write_ms = WRITE_TIME.as_millis().to_string();
+        let options = Options::seated(self.addrs[addr], seat).with(&["--io-timeout-ms", &write_ms]);
+        let id = self.cluster.mount(&format!("host{addr}"), options).unwrap();
+        self.cluster.wait_event(id, Kind::Connected, Mark::START).unwrap();
+        id
+    }
+
+    fn stop(&mut self, id: MountId) {
+        self.cluster.get_mut(id).terminate().unwrap();
+        self.cluster.wait_clean_exit(id).unwrap();
+    }
+
+    /// Runs a command line with the words IMAGE and ADDR0 to ADDR2. Checks its exit code, and that
+    /// its output has the expected text.
+    fn says(&self, code: i32, line: &str, expected: &str) {
+        let fill = |text: &str| {
+            let text = text.replace("IMAGE", self.cluster.image().to_str().unwrap());
+            (0..3).fold(text, |text, at| {
+                text.replace(&format!("ADDR{at}"), &self.addrs[at].to_string())
+            })
+        };
+        let output = self
+            .cluster
+            .tool()
+            .command(&super::words(&fill(line)))
+            .output()
+            .unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            output.status.code() == Some(code) && said.contains(&fill(expected)),
+            "{line}: {}: {said}",
+            output.status
+        );
+    }
+}
+
+#[test]
+fn voters_refuse_programs_hooks_and_fences_and_say_why() {
+    let pair = Pair::new();
+    for line in [
+        "run IMAGE --server-addr ADDR0 --seat 1 -- true",
+        "run IMAGE --server-addr ADDR0 -- true",
+        "run IMAGE --server-addr ADDR0 --fence lease -- true",
+        "check IMAGE --server-addr ADDR0 --seat 1 -- true",
+        "mount IMAGE --server-addr ADDR0 --fence lease",
+        "mount IMAGE --server-addr ADDR0 --seat 1 --on-elected true --on-deposed true",
+        "mount IMAGE --server-addr ADDR0 --on-connected true",
+    ] {
+        pair.says(2, line, "which only the store can bear");
+    }
+    pair.says(
+        2,
+        "mount IMAGE --server-addr ADDR0 --seat 1 --fence lease",
+        "nobody is fenced",
+    );
+    pair.says(2, "mount IMAGE --server-addr ADDR0 --seat 3", "expected 1 or 2");
+    pair.says(0, "status IMAGE", "seat 1        no host yet");
+    pair.says(2, "format IMAGE --force --quorum-count 1 --no-fence", "--store");
+    pair.says(
+        0,
+        "format IMAGE --force --quorum-count 1 --store",
+        "store with room",
+    );
+    pair.says(
+        2,
+        "mount IMAGE --server-addr ADDR0 --seat 1",
+        "formatted without --no-fence",
+    );
+    pair.says(2, "mount IMAGE --server-addr ADDR0", "a voter needs --fence");
+    pair.says(2, "seat IMAGE 1 --server-addr ADDR0", "has no seats");
+}
+
+#[test]
+fn a_seat_of_another_host_is_refused_until_it_is_handed_over() {
+    let mut pair = Pair::new();
+    let old = pair.start(0, 1);
+    pair.says(
+        3,
+        "mount IMAGE --server-addr ADDR1 --seat 1",
+        "Give --seat 2, which is free",
+    );
+    let other = pair.start(1, 2);
+    pair.says(0, "kv put IMAGE town Delphi", "");
+    pair.says(
+        3,
+        "mount IMAGE --server-addr ADDR2 --seat 1",
+        "this seat belongs to ADDR0",
+    );
+    let hand_over = "seat IMAGE 1 --server-addr ADDR2 --io-timeout-ms 100";
+    pair.says(3, hand_over, "give --old-host-is-off");
+    let hand_over = format!("{hand_over} --old-host-is-off");
+    pair.says(3, &hand_over, "a process of this host uses seat 1");
+    let mut elsewhere = pair
+        .cluster
+        .tool()
+        .command(&["seat", "--old-host-is-off", "--io-timeout-ms=100"]);
+    elsewhere
+        .arg(pair.cluster.image())
+        .args(["1", "--server-addr", &pair.addrs[2].to_string()]);
+    let runtime = tempfile::tempdir().unwrap();
+    let said = elsewhere
+        .env("OSTRAKON_RUNTIME_DIR", runtime.path())
+        .output()
+        .unwrap()
+        .stderr;
+    assert!(
+        String::from_utf8(said)
+            .unwrap()
+            .contains("still leads or is mounted")
+    );
+
+    pair.stop(old);
+    pair.says(
+        3,
+        "mount IMAGE --server-addr ADDR0 --seat 2",
+        "has seat 1 already",
+    );
+    pair.says(0, &hand_over, "seat 1 belongs to ADDR2");
+    pair.says(
+        3,
+        "mount IMAGE --server-addr ADDR0 --seat 1",
+        "this seat belongs to ADDR2",
+    );
+    let new = pair.start(2, 1);
+    pair.cluster.kill(other).unwrap();
+    pair.cluster.wait_event(new, Kind::Serving, Mark::START).unwrap();
+    pair.says(0, "kv get IMAGE town", "Delphi");
+}
+
+#[test]
+fn a_seat_that_was_killed_leads_again_only_after_its_writes_and_a_third_voter_never() {
+    let mut pair = Pair::new();
+    let first = pair.start(0, 1);
+    let options = Options {
+        server_addr: Some(pair.addrs[2]),
+        ..Options::client()
+    };
+    let third = pair.cluster.mount("third", options).unwrap();
+    pair.cluster
+        .wait_event(third, Kind::Connected, Mark::START)
+        .unwrap();
+    pair.cluster.kill(first).unwrap();
+    let begun = Instant::now();
+    let second = pair.start(0, 1);
+    assert!(begun.elapsed() >= WRITE_TIME);
+    let leaders = pair.cluster.log().since(Mark::START).into_iter();
+    let leaders = leaders.filter(|record| record.event.kind == Kind::Elected);
+    assert_eq!(
+        Vec::from_iter(leaders.map(|record| record.mount)),
+        [first, second]
+    );
+}
+
+#[test]
+fn a_store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
+    let mut pair = Pair::new();
+    let voter = pair.start(0, 1);
+    pair.says(0, "kv put IMAGE town Delphi", "");
+    pair.says(0, "kv verify IMAGE", "the store is whole");
+    pair.stop(voter);
+    // Both copies of the marker of turn 0 follow the four markers of a store with a fence.
+    let mut bytes = fs::read(pair.cluster.image()).unwrap();
+    let markers = bytes.chunks_mut(4096).filter(|block| block[10] == 6);
+    markers.skip(4).take(2).for_each(|block| block[70] ^= 1);
+    bytes.resize(32 << 20, 0);
+    fs::write(pair.cluster.image(), bytes).unwrap();
+    let voter = pair.start(0, 1);
+    let is_off = |record: &Record| record.event.kind == Kind::Other("store_off".into());
+    pair.cluster
+        .wait(Mark::START, PATIENCE, "a store that is off", |record| {
+            is_off(record).then_some(())
+        })
+        .unwrap();
+    pair.stop(voter);
+    pair.says(1, "kv verify IMAGE", "damaged");
+    for (line, done) in [
+        ("kv repair IMAGE", "nothing is lost"),
+        ("grow IMAGE", "store with room"),
+    ] {
+        pair.says(3, line, "give --voters-are-stopped");
+        pair.says(0, &format!("{line} --voters-are-stopped"), done);
+    }
+    pair.says(0, "kv verify IMAGE", "the store is whole");
+    pair.says(
+        3,
+        "mount IMAGE --server-addr ADDR1 --seat 1",
+        "this seat belongs to ADDR0",
+    );
+    pair.start(1, 2);
+    pair.says(0, "kv get IMAGE town", "Delphi");
+}

@@ -1,0 +1,69 @@
+//! What happens to the leaders of a history.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use fastrand::Rng;
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::fronts::{Fault, Fronts};
+
+use super::clients::Front;
+
+/// The most leaders during one freeze.
+const LEADERS_MAX: usize = 10;
+
+/// The faults of a run, in their order.
+#[derive(Clone, Debug)]
+pub enum Faults {
+    /// The volume has a fence, which ends a frozen leader.
+    Fenced(Vec<Fault>),
+    /// The volume has none, and each frozen leader is thawed.
+    Unfenced(Vec<Freeze>),
+}
+
+/// A leader is frozen, and thawed later.
+#[derive(Clone, Copy, Debug)]
+pub struct Freeze {
+    /// The leaders that serve meanwhile. All but the last are killed.
+    pub leaders: usize,
+    /// The time from the last one until the thaw.
+    pub then: Duration,
+}
+
+impl Freeze {
+    /// So many freezes with at least one further leader. A quarter of them also get one before,
+    /// which ends at about the time of the election.
+    pub fn draw(count: usize, rng: &mut Rng) -> Vec<Self> {
+        let mut freezes = Vec::new();
+        for _ in 0..count {
+            let (leaders, then) = (0, Duration::from_millis(rng.u64(400..1100)));
+            freezes.extend((rng.u8(..4) == 0).then_some(Self { leaders, then }));
+            let most = [1, 1, 3, LEADERS_MAX][rng.usize(..4)];
+            freezes.push(Self {
+                leaders: rng.usize(1..=most),
+                then: Duration::from_micros(1 << rng.u32(..19)),
+            });
+        }
+        freezes
+    }
+
+    /// The front of the frozen host goes on, so its clients use the further leaders too.
+    pub(super) fn play(self, hosts: &mut Fronts, fronts: &[Front]) -> Result<()> {
+        let (frozen, mut mark) = (hosts.leader()?, hosts.cluster.log().mark());
+        let other = 1 - frozen;
+        hosts.strike(frozen, Fault::Freeze)?;
+        for number in 1..=self.leaders {
+            hosts.wait_serving(other, mark)?;
+            if number < self.leaders {
+                std::thread::sleep(self.then / LEADERS_MAX as u32);
+                mark = hosts.cluster.log().mark();
+                fronts[other].life.fetch_add(1, SeqCst);
+                hosts.strike(other, Fault::Kill)?;
+                hosts.revive(other)?;
+                fronts[other].life.fetch_add(1, SeqCst);
+            }
+        }
+        std::thread::sleep(self.then);
+        hosts.thaw(frozen)
+    }
+}

@@ -1,0 +1,53 @@
+//! Puts two hosts without a fence under full load. Their short time-outs must cause no election.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::fronts::{Fronts, Role};
+
+use crate::client::Client;
+use crate::requests::{get, put};
+
+const ROLES: [Role; 2] = [Role::Both, Role::Both];
+const CLIENTS: usize = 64;
+const KEYS: u32 = 100_000;
+const VALUE_BYTES: usize = 256;
+
+/// Returns the number of answers, and the longest wait for one. Fails at the first error of a
+/// client, or if a voter has lost its server or was elected.
+pub fn run(binary: &Path, time: Duration) -> Result<(u64, Duration)> {
+    let hosts = Fronts::start_with_seats(binary, "1G", &ROLES, &[])?;
+    let (mark, until) = (hosts.cluster.log().mark(), Instant::now() + time);
+    let outcomes = std::thread::scope(|scope| {
+        let addrs = (0..CLIENTS).map(|client| hosts.addr(client % ROLES.len()));
+        let threads = Vec::from_iter(addrs.map(|addr| scope.spawn(move || work(addr, until))));
+        Result::<Vec<_>>::from_iter(
+            threads
+                .into_iter()
+                .map(|thread| thread.join().expect("no client panics")),
+        )
+    });
+    hosts.cluster.expect_undisturbed(mark)?;
+    let add = |(answers, longest): (u64, Duration), (more, wait)| (answers + more, longest.max(wait));
+    Ok(hosts
+        .explain(outcomes)?
+        .into_iter()
+        .fold((0, Duration::ZERO), add))
+}
+
+/// Three puts and a get in turn, without a pause.
+fn work(addr: SocketAddr, until: Instant) -> Result<(u64, Duration)> {
+    let (client, value) = (Client::connect(addr)?, "v".repeat(VALUE_BYTES));
+    let (mut answers, mut longest) = (0_u64, Duration::ZERO);
+    while let Some(begun) = Some(Instant::now()).filter(|&now| now < until) {
+        let key = fastrand::u32(..KEYS).to_string();
+        match answers.is_multiple_of(4) {
+            true => drop(client.call(&get(&key))?),
+            false => drop(client.call(&put(&key, &value))?),
+        }
+        (answers, longest) = (answers + 1, longest.max(begun.elapsed()));
+    }
+    Ok((answers, longest))
+}
