@@ -1,4 +1,4 @@
-//! The commands of the README and of the walk-through, run as they are printed.
+//! The commands of the README, of the store's trial and of the walk-through, run as they are printed.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -14,6 +14,7 @@ use ostrakon_harness::site::NODES;
 use ostrakon_harness::skipped;
 
 const README: &str = include_str!("../../../../README.md");
+const STORE: &str = include_str!("../../../../docs/store.md");
 const WALK_THROUGH: &str = include_str!("../../../../docs/two-hosts.md");
 
 /// Gives a host its own name, `/srv` and `/etc/ostrakon`, and stand-ins for what would change this machine.
@@ -77,11 +78,11 @@ fn scratch() -> Cluster {
 }
 
 #[test]
-fn the_store_of_the_readme_keeps_its_key() {
+fn the_trial_of_the_store_keeps_its_key() {
     let scratch = scratch();
-    let script = commands(README).find(|block| block.contains("--store")).unwrap();
+    let script = commands(STORE).next().unwrap();
     let script = script.replace("127.0.0.1:4790", &scratch.free_addr().unwrap().to_string());
-    let script = format!("trap 'jobs -p | xargs -r kill -9' EXIT\n{script}\nwait $!");
+    let script = format!("trap 'jobs -p | xargs -r kill -9' EXIT\n{script}\nkill $!\nwait $!");
     let said = typed(&scratch.folder().join(NODES[0]), &script, |shell| shell);
     assert!(said.contains("Delphi"), "{said}");
 }
