@@ -157,7 +157,7 @@ pub(super) fn print_line(text: &str) -> super::Exit {
     }
 }
 
-/// The label of a store.
+/// Who has a seat. `holder` is for people, and `addr` for programs.
 pub(super) fn seat(seat: SeatNumber, tenants: [Tenant; 2]) -> Value {
     let tenant = tenants[seat.index() as usize];
     let addr = match tenant {
@@ -167,6 +167,7 @@ pub(super) fn seat(seat: SeatNumber, tenants: [Tenant; 2]) -> Value {
     json!({ "seat": seat.index() + 1, "holder": tenant.to_string(), "addr": addr })
 }
 
+/// The label of a store.
 pub(super) fn store_label(layout: &Layout) -> Value {
     json!({
         "version": layout.version(),

@@ -1,6 +1,7 @@
 #!/bin/bash
 # make.sh FOLDER OSTRAKON [NO_NETWORK]: lets a release write small volumes, and notes what it reads
 # in them. NO_NETWORK is core's example of that release. With it, the script also makes stores.
+# With `--no-fence` in its place, the script makes only stores with seats.
 # Run this once for each new format. Never make the files of a release again.
 set -eu
 [ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=yes exec unshare --map-root-user --mount "$0" "$@"
@@ -16,29 +17,35 @@ mount --bind "$scratch/id" /etc/machine-id
 mount --bind "$scratch/id" /proc/sys/kernel/random/boot_id
 
 await() { timeout 60 sh -c 'until grep -qs "$0" "$1"; do sleep 0.1; done' "$2" "$scratch/$1.log"; }
+no_fence=$([ "${3:-}" != --no-fence ] || echo "$3")
 voter() {
-    "$ostrakon" mount "$1" --json --server-addr "127.0.52.$2:4790" --fence "agent:$ostrakon fence-kill" \
-        --fence-param "plug=outlet-number-$2" >"$scratch/$2.log" &
+    local role=(--fence "agent:$ostrakon fence-kill" --fence-param "plug=outlet-number-$2")
+    [ -z "$no_fence" ] || role=(--seat 1)
+    "$ostrakon" mount "$1" --json --server-addr "127.0.52.$2:4790" "${role[@]}" >"$scratch/$2.log" &
     pid[$2]=$!
 }
 kv() { "$ostrakon" kv "$1" store.img "${@:2}"; }
 
-# Three voters. The first leader dies and is fenced. The copy has a leader that did not stop.
-"$ostrakon" format clean.img --size 1M --clients-max 40 --quorum-count 2
-for host in 1 2 3; do voter clean.img $host; done
-for host in 1 2 3; do await $host '"connected"'; done
-cp clean.img killed.img
-leader=$(basename "$(grep -l '"serving"' "$scratch"/*.log)" .log)
-kill -9 "${pid[$leader]}"
-sleep 20
-kill $(jobs -rp)
-wait
+if [ -z "$no_fence" ]; then
+    # Three voters. The first leader dies and is fenced. The copy has a leader that did not stop.
+    "$ostrakon" format clean.img --size 1M --clients-max 40 --quorum-count 2
+    for host in 1 2 3; do voter clean.img $host; done
+    for host in 1 2 3; do await $host '"connected"'; done
+    cp clean.img killed.img
+    leader=$(basename "$(grep -l '"serving"' "$scratch"/*.log)" .log)
+    kill -9 "${pid[$leader]}"
+    sleep 20
+    kill $(jobs -rp)
+    wait
+fi
 
-if [ $# = 3 ]; then
+if [ $# = 3 ] && [ -z "$no_fence" ]; then
     "$3" format electors.img
     { await elector ACTIVE; echo leave; } | "$3" run electors.img >"$scratch/elector.log"
+fi
 
-    "$ostrakon" format store.img --size 8M --clients-max 40 --quorum-count 1 --store
+if [ $# = 3 ]; then
+    "$ostrakon" format store.img --size 8M --clients-max 40 --quorum-count 1 --store $no_fence
     voter store.img 4
     for group in 1 2 3 4 5 6; do
         kv txn $(for key in $(seq 50); do echo --then put "k/$group/$key" "value-$group-$key"; done)

@@ -222,6 +222,24 @@ fn stores_open_unchanged_with_their_history() {
 }
 
 #[test]
+fn stores_with_seats_open_unchanged_in_either_seat() {
+    for (name, seat) in [("store", 1), ("store-killed", 1), ("store-killed", 2)] {
+        let name = format!("0.3.0/{name}");
+        let mut trial = open(&name);
+        assert_status(&trial, &name, &[]);
+        let addr = trial.cluster.free_addr().unwrap();
+        if seat == 1 {
+            let hand_over = format!("seat IMAGE 1 --server-addr {addr} --old-host-is-off");
+            trial.run(&hand_over).unwrap();
+        }
+        let voter = format!("mount IMAGE --json --server-addr {addr} --seat {seat} --io-timeout-ms 500");
+        trial.start(trial.command(&voter)).unwrap();
+        assert_keys_and_history(&trial, "0.3.0");
+        trial.run("kv put IMAGE town Delphi").unwrap();
+    }
+}
+
+#[test]
 fn an_export_of_format_1_is_imported() {
     let (mut old, mut new) = (open("c2783ba9/store"), Trial::new(binary_under_test()).unwrap());
     new.run("format IMAGE --size 8M --quorum-count 1 --store")
