@@ -17,6 +17,7 @@
 //!    connection are forgotten with it.
 //!
 //! - `suite`: the cryptographic functions, from other crates; `entropy`: the random generator.
+//! - `steps`: the order in which the pattern uses them.
 //! - `initiator`, `responder`: the two sides; `channel`: encrypted frames.
 //! - `wide`, `tag`: the cipher of the frames on large processors.
 
@@ -24,6 +25,7 @@ mod channel;
 mod entropy;
 mod initiator;
 mod responder;
+mod steps;
 mod suite;
 #[cfg(all(target_pointer_width = "64", not(target_os = "none")))]
 mod tag;
@@ -40,7 +42,8 @@ pub use suite::KeyPair;
 use crate::format::SuperBlock;
 use crate::format::hello::{CHALLENGE_BYTES, HANDSHAKE, HELLO_HEAD_BYTES, Offer, hello_head};
 use crate::format::ids::{Fingerprint, VolumeId, VolumeKey};
-use suite::{Handshake, Keys};
+use steps::Handshake;
+use suite::Keys;
 
 /// The secrets that both sides know from the super block.
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +74,7 @@ pub struct Broken;
 type Challenge = [u8; CHALLENGE_BYTES];
 
 impl Secret<'_> {
-    fn handshake(&self, initiates: bool, challenge: &Challenge, keys: &Keys<'_>) -> Handshake {
+    fn handshake<'a>(&self, initiates: bool, challenge: &Challenge, keys: &Keys<'a>) -> Handshake<'a> {
         let mut prologue = [0; 16 + CHALLENGE_BYTES + HELLO_HEAD_BYTES];
         let (volume, rest) = prologue.split_at_mut(16);
         let (middle, head) = rest.split_at_mut(CHALLENGE_BYTES);
@@ -82,20 +85,18 @@ impl Secret<'_> {
         for (byte, server) in psk.iter_mut().zip(self.server.0) {
             *byte ^= server;
         }
-        suite::handshake(initiates, &prologue, &psk, keys)
+        Handshake::new(initiates, &prologue, &psk, keys)
     }
 }
 
 /// Reads what the peer offers in a message of the handshake.
-fn read(handshake: &mut Handshake, shake: &[u8]) -> Result<Offer, Broken> {
+fn read(handshake: &mut Handshake<'_>, shake: &[u8]) -> Result<Offer, Broken> {
     let mut offer = [0; Offer::BYTES];
-    handshake.read_message(shake, &mut offer).map_err(|_| Broken)?;
+    handshake.read_message(shake, &mut offer)?;
     Ok(Offer::decode(&offer))
 }
 
 /// Writes a message of the handshake.
-fn write(handshake: &mut Handshake, offer: Offer, shake: &mut [u8]) -> Result<(), Broken> {
-    handshake
-        .write_message(&offer.encode(), shake)
-        .map_err(|_| Broken)
+fn write(handshake: &mut Handshake<'_>, offer: Offer, shake: &mut [u8]) -> Result<(), Broken> {
+    handshake.write_message(&offer.encode(), shake)
 }

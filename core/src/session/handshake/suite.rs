@@ -3,8 +3,7 @@
 use blake2::{Blake2s256, Digest};
 use chacha20poly1305::aead::AeadInOut;
 use chacha20poly1305::{ChaCha20Poly1305, KeyInit};
-use noise_protocol::patterns::{HandshakePattern, Token};
-use noise_protocol::{Cipher, DH, HandshakeState, Hash};
+use noise_protocol::{Cipher, Hash};
 #[cfg(not(ostrakon_sim))]
 use x25519_dalek::x25519;
 use zeroize::Zeroize;
@@ -12,9 +11,6 @@ use zeroize::Zeroize;
 use super::Entropy;
 use crate::format::ids::Fingerprint;
 use crate::format::wire::TAG_BYTES;
-
-/// A handshake under way.
-pub(super) type Handshake = HandshakeState<X25519, ChaChaPoly, Blake2s>;
 
 /// Key of one direction of a session.
 pub(super) type Key = [u8; 32];
@@ -58,7 +54,16 @@ impl KeyPair {
 
     /// The fingerprint of the public key.
     pub fn fingerprint(&self) -> Fingerprint {
-        fingerprint(&self.0.as_chunks().0[1])
+        fingerprint(self.public())
+    }
+
+    pub(super) fn public(&self) -> &Public {
+        &self.0.as_chunks().0[1]
+    }
+
+    /// The secret that this pair shares with the peer's pair.
+    pub(super) fn agree(&self, peer: &Public) -> [u8; 32] {
+        x25519(self.0.as_chunks().0[0], *peer)
     }
 }
 
@@ -100,60 +105,10 @@ fn public_key(secret: [u8; 32]) -> [u8; 32] {
 }
 
 /// The key pairs of one side: one for this connection, and one that identifies the mount.
+#[derive(Clone, Copy)]
 pub(super) struct Keys<'a> {
     pub(super) ephemeral: Option<&'a KeyPair>,
     pub(super) identity: Option<&'a KeyPair>,
-}
-
-/// A handshake before its first message.
-pub(super) fn handshake(initiates: bool, prologue: &[u8], psk: &[u8; 32], keys: &Keys<'_>) -> Handshake {
-    let hello: &[_] = &[Token::PSK, Token::E, Token::S];
-    let reply: &[_] = &[Token::E, Token::EE, Token::SE, Token::S, Token::ES];
-    let pattern = HandshakePattern::new(&[], &[], &[hello, reply], "IXpsk0");
-    let (identity, ephemeral) = (
-        keys.identity.map(|pair| pair.0),
-        keys.ephemeral.map(|pair| pair.0),
-    );
-    let mut handshake = HandshakeState::new(pattern, initiates, prologue, identity, ephemeral, None, None);
-    handshake.push_psk(psk);
-    handshake
-}
-
-/// The keys of a session: first for the frames that the initiator sends, then for those it
-/// receives.
-pub(super) fn split(handshake: &Handshake) -> (Key, Key) {
-    let (first, second) = handshake.get_ciphers();
-    (first.extract().0, second.extract().0)
-}
-
-fn half(bytes: &[u8]) -> [u8; 32] {
-    let mut half = [0; 32];
-    half.copy_from_slice(bytes);
-    half
-}
-
-pub(super) enum X25519 {}
-
-impl DH for X25519 {
-    type Key = [u8; 64];
-    type Pubkey = Public;
-    type Output = [u8; 32];
-
-    fn name() -> &'static str {
-        "25519"
-    }
-
-    fn genkey() -> [u8; 64] {
-        unreachable!("every handshake is given its keys: core has no randomness of its own")
-    }
-
-    fn pubkey(own: &[u8; 64]) -> Public {
-        half(&own[32..])
-    }
-
-    fn dh(own: &[u8; 64], peer: &Public) -> Result<[u8; 32], ()> {
-        Ok(x25519(half(&own[..32]), *peer))
-    }
 }
 
 pub(super) enum ChaChaPoly {}

@@ -1,7 +1,6 @@
 //! What another implementation computes, and every way in which a handshake or an encrypted frame can be tampered with.
 
 use super::channel::{Channel, first_frame};
-use super::suite::split;
 use super::*;
 use crate::bounds::{FRAMES_PER_KEY_MAX, MESSAGE_BYTES_MAX};
 use crate::format::hello::{HELLO_BYTES, REPLY_BYTES};
@@ -34,8 +33,8 @@ fn agrees_with_another_implementation() {
     let second = pair("bbdb4cdbd309f1a1f2e1456967fe288cadd6f712d65dc7b7793d5e63da6b375b");
     let known = pair("4a3acbfdb163dec651dfa3194dece676d437029c62a408b4c5ea9114246e4893");
     let keys = |ephemeral, identity| Keys { ephemeral, identity };
-    let mut initiator = suite::handshake(true, &prologue, &psk, &keys(Some(&first), Some(&identity)));
-    let mut responder = suite::handshake(false, &prologue, &psk, &keys(Some(&second), Some(&known)));
+    let mut initiator = Handshake::new(true, &prologue, &psk, &keys(Some(&first), Some(&identity)));
+    let mut responder = Handshake::new(false, &prologue, &psk, &keys(Some(&second), Some(&known)));
 
     let payload: [u8; 16] = hex("4c756477696720766f6e204d69736573");
     let (mut sent, mut got) = ([0; 112], [0; 16]);
@@ -51,12 +50,9 @@ fn agrees_with_another_implementation() {
     );
     responder.read_message(&sent, &mut got).unwrap();
     assert_eq!(got, payload);
-    let public: Option<[u8; 32]> = responder.get_rs();
     assert_eq!(
-        public,
-        Some(hex(
-            "6bc3822a2aa7f4e6981d6538692b3cdf3e6df9eea6ed269eb41d93c22757b75a"
-        ))
+        responder.peer_identity,
+        hex("6bc3822a2aa7f4e6981d6538692b3cdf3e6df9eea6ed269eb41d93c22757b75a")
     );
 
     let payload: [u8; 15] = hex("4d757272617920526f746862617264");
@@ -74,16 +70,16 @@ fn agrees_with_another_implementation() {
     initiator.read_message(&sent, &mut got).unwrap();
     assert_eq!(got, payload);
     assert_eq!(
-        initiator.get_hash(),
+        initiator.hash(),
         hex::<32>("b1b098137de2590fa1e149e79d0f2fa3e28a53a240ca35d91a91bf26979cc9dc")
     );
     sealed_alike(&initiator, &responder);
 }
 
-fn sealed_alike(initiator: &Handshake, responder: &Handshake) {
+fn sealed_alike(initiator: &Handshake<'_>, responder: &Handshake<'_>) {
     use noise_protocol::Cipher;
-    let (up, down) = split(initiator);
-    assert_eq!((up, down), split(responder));
+    let (up, down) = initiator.split();
+    assert_eq!((up, down), responder.split());
     // Said in turns, beginning with the initiator.
     let said: [(&Key, u64, &str, &str); 4] = [
         (
