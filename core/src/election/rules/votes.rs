@@ -218,11 +218,14 @@ impl Peers {
 
     fn meet(&mut self, peer: Peer) {
         if self.peers.len() >= self.limit
-            && let Some(&last) = self.peers.last()
-            && let Some(dropped) = least(self.peers.iter_mut(), |peer| peer.advanced())
+            && let Some((last, others)) = self.peers.split_last_mut()
         {
-            // Like `swap_remove`, which would link 1.6 KB of `memmove` on a small target.
-            *dropped = last;
+            // `swap_remove` or an assignment would link 1.6 KB of `memmove` on a small target.
+            if let Some(dropped) = least(others.iter_mut(), |peer| peer.advanced())
+                && dropped.advanced() <= last.advanced()
+            {
+                core::mem::swap(dropped, last);
+            }
             self.peers.pop();
         }
         // Cannot fail: a full list has just lost an entry.
