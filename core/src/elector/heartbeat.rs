@@ -3,6 +3,8 @@
 //!
 //! The heartbeat only decides when an election begins. Safety does not depend on it.
 
+use core::num::NonZeroU64;
+
 use crate::bounds::{BEAT_INTERVAL, BEATS_MISSED_MIN, BLOCK_BYTES};
 use crate::format::ids::{Ballot, BlockNo};
 use crate::format::{Doorbell, SuperBlock};
@@ -34,7 +36,7 @@ enum Step {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Watch {
     /// The number of the last beat in each doorbell.
-    beats: [Option<u64>; 2],
+    beats: [Option<NonZeroU64>; 2],
     /// Readings in a row that showed no new beat. They are counted instead of time, so that a disk
     /// that stalls for all hosts makes no leader seem dead.
     missed: u32,
@@ -51,6 +53,8 @@ enum Verdict {
     #[default]
     Unknown,
     Lives,
+    /// The heartbeat has changed once more, so the first change was no late write.
+    LivesOn,
     Dead,
 }
 
@@ -111,9 +115,16 @@ impl Heartbeat {
     /// The watched leader, while its beats come in time.
     pub(super) const fn living(&self) -> Option<Ballot> {
         match self.role {
-            Role::Watches(leader) if matches!(self.watch.verdict, Verdict::Lives) => Some(leader),
+            Role::Watches(leader) if matches!(self.watch.verdict, Verdict::Lives | Verdict::LivesOn) => {
+                Some(leader)
+            }
             _ => None,
         }
+    }
+
+    /// Whether the heartbeat of the living leader has changed more than once.
+    pub(super) const fn lives_on(&self) -> bool {
+        matches!(self.watch.verdict, Verdict::LivesOn)
     }
 
     /// Whether a beat was missed since the last call.
@@ -233,9 +244,16 @@ impl Heartbeat {
     fn judge(&mut self, leader: Ballot, found: Option<Doorbell>) {
         let (watch, bell) = (&mut self.watch, usize::from(self.bell));
         let beat = found.filter(|found| (found.rid, found.term) == (Some(leader.rid), leader.term));
-        if let Some(beat) = beat.filter(|beat| Some(beat.ring) != watch.beats[bell]) {
-            let lives = watch.beats[bell].replace(beat.ring).is_some() || watch.verdict == Verdict::Lives;
-            watch.verdict = if lives { Verdict::Lives } else { Verdict::Unknown };
+        // A leader counts its writes from 1.
+        let ring = beat.and_then(|beat| NonZeroU64::new(beat.ring));
+        if let Some(ring) = ring.filter(|&ring| Some(ring) != watch.beats[bell]) {
+            let has_changed = watch.beats[bell].replace(ring).is_some();
+            watch.verdict = match (watch.verdict, has_changed) {
+                (Verdict::Lives | Verdict::LivesOn, true) => Verdict::LivesOn,
+                (Verdict::Unknown | Verdict::Dead, true) => Verdict::Lives,
+                (Verdict::Dead, false) => Verdict::Unknown,
+                (verdict, false) => verdict,
+            };
             (watch.missed, watch.rung) = (0, [false; 2]);
             return;
         }

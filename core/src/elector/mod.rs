@@ -165,6 +165,12 @@ impl Elector {
         self.heartbeat.living()
     }
 
+    /// As [`follows`](Self::follows), but only after the heartbeat has changed twice. One change may
+    /// be the last write of a leader that was reset, even of an earlier start of this machine.
+    pub fn sees_alive(&self) -> Option<Ballot> {
+        self.follows().filter(|_| self.heartbeat.lives_on())
+    }
+
     /// This elector's identity.
     pub const fn rid(&self) -> Rid {
         self.election.config().rid
