@@ -13,17 +13,16 @@ const HZ_MIN: u32 = 100;
 
 /// A [`Clock`] from a counter that counts up, wraps to zero, and goes on in sleep.
 ///
-/// The kit reads the counter at least four times in each period. A step of half a period or more
-/// looks like a step back. The clock has then failed for good: core sees it go back and ends, and
-/// the kit starts nothing more.
+/// The kit reads the counter at least four times in each period. A step between half a period and
+/// a whole one looks like a step back. The clock has then failed for good: the board steps down, no
+/// write begins, and the kit starts nothing more. Whole periods between two readings go unnoticed.
 pub struct CounterClock<F> {
     /// Microseconds in a tick, times 2^32. Zero after a failure.
     scale: Cell<u64>,
     /// The ticks since the first reading, which was `first`.
     ticks: Cell<u64>,
     first: u64,
-    /// The most ticks between two readings: one less than half a period.
-    step_max: u64,
+    bits: u32,
     read: F,
 }
 
@@ -47,9 +46,14 @@ impl<F: Fn() -> u64> CounterClock<F> {
             scale: Cell::new((1_000_000_u64 << 32).div_ceil(u64::from(hz))),
             ticks: Cell::new(0),
             first: read(),
-            step_max: (1 << (bits - 1)) - 1,
+            bits,
             read,
         })
+    }
+
+    /// The most ticks between two readings: one less than half a period.
+    const fn step_max(&self) -> u64 {
+        (1 << (self.bits - 1)) - 1
     }
 
     #[inline(never)]
@@ -61,8 +65,8 @@ impl<F: Fn() -> u64> CounterClock<F> {
 impl<F: Fn() -> u64> Clock for CounterClock<F> {
     fn now(&self) -> Instant {
         let ticks = self.ticks.get();
-        let step = (self.read)().wrapping_sub(self.first).wrapping_sub(ticks) & (self.step_max << 1 | 1);
-        if step > self.step_max {
+        let step = (self.read)().wrapping_sub(self.first).wrapping_sub(ticks) & (self.step_max() << 1 | 1);
+        if step > self.step_max() {
             // A jump forward would cut short the wait for another controller's lease.
             self.scale.set(0);
         }
@@ -72,6 +76,10 @@ impl<F: Fn() -> u64> Clock for CounterClock<F> {
 
     fn span(&self) -> Duration {
         // 2^48 ticks take 18 hours at any frequency, and their microseconds fit in 64 bits.
-        Duration(self.microseconds(self.step_max & ((1 << 48) - 1)))
+        Duration(self.microseconds(self.step_max() & ((1 << 48) - 1)))
+    }
+
+    fn has_failed(&self) -> bool {
+        self.scale.get() == 0
     }
 }

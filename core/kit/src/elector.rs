@@ -40,14 +40,12 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// A board that still leads at the end is told once to step down.
     ///
     /// # Errors
-    /// If the disk is lost. Reset the machine then.
+    /// If the disk or the clock is lost. Reset the machine then.
     pub fn run_elector(&mut self, elector: &mut Elector) -> Result<Unmounted, Error> {
         let outcome = loop {
-            if let Some(how) = elector.turn(self) {
-                break Ok(how);
-            }
-            if self.disk.is_lost(&self.clock) {
-                break Err(Error::DiskLost);
+            let how = elector.turn(self);
+            if let Some(outcome) = self.outcome(how) {
+                break outcome;
             }
             let deadline = elector.next_deadline();
             ElectorPlatform::wait(self, elector, deadline);
@@ -63,7 +61,7 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for Kit<C, D, B> {
     }
 
     fn wait(&mut self, elector: &mut Elector, deadline: Option<Instant>) {
-        self.heard = elector.follows().map(|leader| leader.rid).or(self.heard);
+        self.heard = elector.sees_alive().map(|leader| leader.rid).or(self.heard);
         self.board.hear(elector.follows());
         self.sleep(deadline, None);
         let clock = &self.clock;
@@ -85,7 +83,7 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for Kit<C, D, B> {
     }
 
     fn guard(&mut self, until: Option<Instant>) {
-        self.board.guard(self.clock.now(), until);
+        self.set_watchdog(until);
     }
 
     fn tell(&mut self, event: Event) {
@@ -101,6 +99,6 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for Kit<C, D, B> {
     }
 
     fn disk(&mut self, request: DiskRequest) {
-        self.disk.submit(self.clock.now(), request);
+        self.submit(request);
     }
 }

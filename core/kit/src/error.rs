@@ -44,6 +44,10 @@ pub enum Error {
     LineSpeed(u32),
     /// The network has not worked for too long.
     NetworkLost,
+    /// The disk has too few sectors for any volume.
+    SmallDisk,
+    /// Another controller has this board's fence parameter.
+    Twin,
 }
 
 impl fmt::Display for Error {
@@ -58,16 +62,17 @@ impl fmt::Display for Error {
             Self::NoVoter => "the configuration has no voter, which an elector needs",
             Self::VoterFeature => "the mount is to vote: enable the feature `voter` of ostrakon-kit",
             Self::FenceParam => {
-                "the fence parameter is empty or not the board's: let Board::fence_param name this controller"
+                "the fence parameter is all zeros or not the board's: let Board::fence_param name this controller"
             }
             Self::Entropy => "the board gave no random bytes, or constant ones: use a hardware source",
             Self::StillLeads => "the work of an earlier leadership may still run: reset the machine",
             Self::ClockWrapsTooSoon => {
-                "the counter wraps too soon, expected a period of twice write_time_max, lease and linger: \
-                 slow the counter down"
+                "the counter wraps too soon, expected a period of more than twice the sum of write_time_max, \
+                 lease and linger (8 s by default): use a prescaler"
             }
             Self::ClockLost => {
-                "the counter went back, or was not read for half its period: reset the machine"
+                "the counter went back, or was not read for half its period: check that it counts up and has \
+                 that many bits, and reset the machine"
             }
             Self::NoDisk => "the disk does not start, expected a block device that works",
             Self::ReadOnlyDisk => "the disk refuses writes, expected one that every controller may write",
@@ -76,6 +81,8 @@ impl fmt::Display for Error {
                 "wrong addresses, expected an Ethernet device, unicast addresses and a prefix of at most 32"
             }
             Self::NetworkLost => "the network is lost: the card has not worked for too long",
+            Self::SmallDisk => "the disk holds no volume, expected at least 520 KiB: check Driver::sectors",
+            Self::Twin => "the victim has this board's fence parameter, so it is not fenced: give each its own",
         })
     }
 }

@@ -2,7 +2,8 @@
 
 use ostrakon_core::platform::checksum;
 use ostrakon_core::{
-    Ballot, Config, Duration, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains, Rid,
+    Ballot, Config, DiskRequest, Duration, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership,
+    Remains, Rid, Unmounted,
 };
 
 use crate::{Board, Clock, Disk, Error};
@@ -106,8 +107,41 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         self.board.sleep(due.unwrap_or(now).since(now));
     }
 
-    pub(crate) fn lead_or_step_down(&mut self, leadership: Leadership) -> Option<Remains> {
-        let remains = self.board.follow(self.clock.now(), leadership);
+    /// How the run ends after a turn that returned `how`. `None` if it goes on.
+    pub(crate) fn outcome(&self, how: Option<Unmounted>) -> Option<Result<Unmounted, Error>> {
+        match how {
+            _ if self.clock.has_failed() => Some(Err(Error::ClockLost)),
+            Some(how) => Some(Ok(how)),
+            None => self.disk.is_lost(&self.clock).then_some(Err(Error::DiskLost)),
+        }
+    }
+
+    // Core notices a failed clock only at the start of its next turn. Until then each limit seems
+    // far away, so the next three methods check the clock themselves.
+
+    pub(crate) fn submit(&mut self, request: DiskRequest) {
+        let now = self.clock.now();
+        if !self.clock.has_failed() {
+            self.disk.submit(now, request);
+        }
+    }
+
+    pub(crate) fn set_watchdog(&mut self, until: Option<Instant>) {
+        let now = self.clock.now();
+        if until.is_none() || !self.clock.has_failed() {
+            self.board.guard(now, until);
+        }
+    }
+
+    pub(crate) fn lead_or_step_down(&mut self, mut leadership: Leadership) -> Option<Remains> {
+        let now = self.clock.now();
+        if let Leadership::Lead { ballot, .. } | Leadership::StepDown { ballot, .. } = leadership
+            && self.clock.has_failed()
+        {
+            let (by, until) = (now, now);
+            leadership = Leadership::StepDown { ballot, by, until };
+        }
+        let remains = self.board.follow(now, leadership);
         match (leadership, remains) {
             (Leadership::Lead { ballot, .. }, _) => self.leads = Some(ballot),
             (Leadership::StepDown { .. }, Some(Remains::Nothing)) => self.leads = None,
@@ -132,12 +166,11 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
         // The victim is an earlier start of this controller, whose last write may still land. But
         // if this controller has seen it alive, two controllers have the same parameter.
-        let is_twin = self.heard == Some(victim.ballot.rid);
-        Some(if is_twin {
-            FenceOutcome::Failed
-        } else {
-            FenceOutcome::Done
-        })
+        if self.heard != Some(victim.ballot.rid) {
+            return Some(FenceOutcome::Done);
+        }
+        self.board.warn(Error::Twin);
+        Some(FenceOutcome::Failed)
     }
 }
 

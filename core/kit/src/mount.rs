@@ -82,7 +82,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     /// [`Unmounted::Superseded`], start another one.
     ///
     /// # Errors
-    /// If the disk or the network is lost. Reset the machine then.
+    /// If the disk, the clock or the network is lost. Reset the machine then.
     pub fn run_mount<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) -> Result<Unmounted, Error> {
         loop {
             if let Some(outcome) = self.turn_mount(mount) {
@@ -100,9 +100,9 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         &mut self,
         mount: &mut Mount<M, S>,
     ) -> Option<Result<Unmounted, Error>> {
-        let outcome = match mount.turn(self) {
-            Some(how) => Ok(how),
-            None if self.disk.is_lost(&self.clock) => Err(Error::DiskLost),
+        let how = mount.turn(self);
+        let outcome = match self.outcome(how) {
+            Some(outcome) => outcome,
             None if self.network.is_lost(&self.clock) => Err(Error::NetworkLost),
             None => return None,
         };
@@ -140,7 +140,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
     }
 
     fn guard(&mut self, until: Option<Instant>) {
-        self.board.guard(self.clock.now(), until);
+        self.set_watchdog(until);
     }
 
     fn tell(&mut self, event: Event) {
@@ -164,6 +164,10 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
     }
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
+        // With a failed clock, core may have taken a lease for valid that has ended.
+        if self.clock.has_failed() {
+            return Ok(());
+        }
         self.network.send(conn, length)
     }
 
@@ -181,6 +185,6 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
     }
 
     fn disk(&mut self, request: DiskRequest) {
-        self.disk.submit(self.clock.now(), request);
+        self.submit(request);
     }
 }

@@ -5,6 +5,8 @@ use ostrakon_core::{
     Leadership, Remains,
 };
 
+use crate::Error;
+
 /// The things that only you can know of your controller. Only [`sleep`](Self::sleep) may wait.
 ///
 /// `docs/firmware/porting.md` says what the fence and the work as leader must guarantee.
@@ -40,6 +42,9 @@ pub trait Board {
     /// Reports an event, for example to a log.
     fn tell(&mut self, _event: &Event) {}
 
+    /// Reports a mistake that does not end the run, such as [`Error::Twin`].
+    fn warn(&mut self, _error: Error) {}
+
     /// Reports before each sleep of an elector which other leader's heartbeat it hears.
     fn hear(&mut self, _leader: Option<Ballot>) {}
 }
@@ -65,6 +70,11 @@ pub trait Clock {
     /// The longest time that the clock can measure between two readings. Zero after it has failed.
     fn span(&self) -> Duration {
         Duration(u64::MAX)
+    }
+
+    /// Whether the last reading or an earlier one has failed. Every limit then counts as passed.
+    fn has_failed(&self) -> bool {
+        self.span() == Duration::ZERO
     }
 }
 

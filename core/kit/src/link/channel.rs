@@ -57,6 +57,8 @@ pub(super) struct Channel<'a> {
     state: State,
     /// The number of this connection, or of the last one.
     number: u32,
+    /// The connection that begins when the closed one has ended, and its number.
+    next: Option<(ConnId, u32)>,
     /// The position of the first byte of the output.
     acknowledged: u16,
     /// How many bytes of the output were sent in this try.
@@ -84,6 +86,7 @@ impl<'a> Channel<'a> {
             role,
             state: State::Idle,
             number: 0,
+            next: None,
             acknowledged: 0,
             sent: 0,
             received: 0,
@@ -113,21 +116,33 @@ impl<'a> Channel<'a> {
         self.buffers.outgoing.clear();
     }
 
-    /// Begins a connection. The peer takes that as the end of the last one.
+    /// Begins a connection. The peer takes that as the end of the last one, so the output of a
+    /// closed connection goes first.
     pub(super) fn connect(&mut self, conn: ConnId, number: u32) {
-        self.begin(State::Connecting(conn), number);
-    }
-
-    /// Ends the connection when its output has arrived.
-    pub(super) fn close(&mut self) {
-        match self.state {
-            State::Open(_) => self.state = State::Closing,
-            _ => self.abort(),
+        self.next = (self.state == State::Closing).then_some((conn, number));
+        if self.next.is_none() {
+            self.begin(State::Connecting(conn), number);
         }
     }
 
+    /// Ends this connection, if the channel has it, when its output has arrived.
+    pub(super) fn close(&mut self, conn: ConnId) {
+        self.next.take_if(|(next, _)| *next == conn);
+        if self.state == State::Open(conn) {
+            self.state = State::Closing;
+        } else if self.state == State::Connecting(conn) {
+            self.abort();
+        }
+    }
+
+    /// Drops everything of the last mount.
+    pub(super) fn restart(&mut self) {
+        self.next = None;
+        self.abort();
+    }
+
     /// Ends the connection at once. Core is not told.
-    pub(super) fn abort(&mut self) {
+    fn abort(&mut self) {
         if core::mem::replace(&mut self.state, State::Idle) != State::Idle {
             self.owes_reset = Some(self.number);
         }
@@ -228,6 +243,9 @@ impl<'a> Channel<'a> {
         }
         if self.state == State::Closing && (is_sent || now >= self.progress_at + LINGER) {
             self.abort();
+        }
+        if let Some((conn, number)) = self.next.take_if(|_| self.state == State::Idle) {
+            self.begin(State::Connecting(conn), number);
         }
         if let Some(number) = self.owes_reset.take() {
             return Some(

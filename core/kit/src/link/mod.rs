@@ -7,6 +7,8 @@
 mod channel;
 mod frame;
 
+/// The version of `embedded-io` whose traits a port must implement.
+pub use embedded_io;
 use embedded_io::{Read, ReadReady, Write, WriteReady};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::platform::net::NetSink;
@@ -26,7 +28,7 @@ const BITS_PER_BYTE: u32 = 10;
 const ANSWER_TIME: Duration = Duration::from_millis(30);
 /// The bytes that may be on the line before an acknowledgement: a window, and a frame of the peer.
 const ROUND_TRIP_BYTES: usize = (WINDOW_BYTES / PAYLOAD_BYTES_MAX + 1) * WIRE_BYTES_MAX;
-/// A port that takes nothing is asked again after the time of this many bytes.
+/// A port that takes nothing, or has failed, is asked again after the time of this many bytes.
 const RETRY_BYTES: u64 = 4;
 
 /// The reads of one turn, and the bytes of one read. Noise must not keep the loop from the disk.
@@ -75,8 +77,8 @@ pub struct Link<'a, P> {
     incoming: Option<Wire>,
     /// The part of a frame that the port has not taken yet.
     outgoing: Wire,
-    /// More bytes may have come in than the last turn took.
-    has_more: bool,
+    /// When to read the bytes that the last turn may have left.
+    read_at: Option<Instant>,
     /// Whether the server's channel sends next. The channels take turns.
     servers_turn: bool,
     byte_time: Duration,
@@ -106,7 +108,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
             number: 0,
             incoming: Some(Wire::new()),
             outgoing: Wire::new(),
-            has_more: false,
+            read_at: None,
             servers_turn: false,
             byte_time,
             counters: Counters::default(),
@@ -146,17 +148,25 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         self.channels[to as usize].take(now, &frame, self.listens, sink);
     }
 
-    /// Reads without waiting. Returns `None` if the port has nothing.
-    fn read(&mut self, bytes: &mut [u8]) -> Option<usize> {
-        let ready = self.port.read_ready();
-        match ready.and_then(|ready| if ready { self.port.read(bytes) } else { Ok(0) }) {
-            Ok(0) => None,
-            Ok(length) => Some(length),
-            Err(_) => {
-                count(&mut self.counters.port_errors);
-                Some(0)
+    /// Reads for one turn, without waiting. Returns when to read again if no interrupt comes.
+    fn read(&mut self, now: Instant, sink: &mut impl NetSink) -> Option<Instant> {
+        let mut bytes = [0; READ_BYTES];
+        for _ in 0..READS_PER_TURN {
+            let ready = self.port.read_ready();
+            match ready.and_then(|ready| if ready { self.port.read(&mut bytes) } else { Ok(0) }) {
+                Ok(0) => return None,
+                Ok(length) => {
+                    for &byte in bytes.iter().take(length) {
+                        self.take_byte(now, byte, sink);
+                    }
+                }
+                Err(_) => {
+                    count(&mut self.counters.port_errors);
+                    return Some(now + self.byte_time.times(RETRY_BYTES));
+                }
             }
         }
+        Some(now)
     }
 
     /// Writes without waiting. Returns whether the port took anything.
@@ -192,7 +202,7 @@ const fn count(counter: &mut u32) {
 impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
     fn restart(&mut self, seed: u64) {
         (self.listens, self.number) = (false, seed as u32);
-        self.channels.iter_mut().for_each(Channel::abort);
+        self.channels.iter_mut().for_each(Channel::restart);
     }
 
     fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
@@ -207,7 +217,7 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
                 self.number = self.number.wrapping_add(1).max(1);
                 self.channels[Role::Client as usize].connect(conn, self.number);
             }
-            NetRequest::Close(conn) => self.find(conn).map_or((), Channel::close),
+            NetRequest::Close(conn) => self.channels.iter_mut().for_each(|channel| channel.close(conn)),
         }
         Ok(())
     }
@@ -227,7 +237,7 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
     }
 
     fn flush(&mut self, now: Instant) -> Option<Instant> {
-        let more = self.has_more.then_some(now);
+        let more = self.read_at;
         // This ends, because each channel has at most a window to send.
         loop {
             if self.outgoing.is_empty() {
@@ -243,17 +253,7 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
     }
 
     fn receive(&mut self, now: Instant, sink: &mut impl NetSink) {
-        let mut bytes = [0; READ_BYTES];
-        self.has_more = (0..READS_PER_TURN).all(|_| {
-            let Some(length) = self.read(&mut bytes) else {
-                return false;
-            };
-            bytes
-                .iter()
-                .take(length)
-                .for_each(|&byte| self.take_byte(now, byte, sink));
-            true
-        });
+        self.read_at = self.read(now, sink);
         for channel in &mut self.channels {
             channel.offer(now, sink);
         }

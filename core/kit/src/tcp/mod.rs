@@ -9,6 +9,8 @@ use log::{info, trace, warn};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink};
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
+/// The version of smoltcp whose `Device` a card must implement.
+pub use smoltcp;
 use smoltcp::iface::{Interface, PollIngressSingleResult, SocketHandle, SocketSet, SocketStorage};
 use smoltcp::phy::Device;
 use smoltcp::socket::tcp::{Socket, SocketBuffer, State};
@@ -72,6 +74,17 @@ enum Use {
     Open(ConnId),
     /// Core has closed the connection, but TCP has not finished.
     Lingering,
+}
+
+/// What is lost if a socket is taken for another use, from the least to the most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Loss {
+    Nothing,
+    /// The end of a closed connection whose output has arrived.
+    Waiting,
+    Listener,
+    /// The last output of a closed connection.
+    Output,
 }
 
 /// A [`Network`] from any [`Device`] of smoltcp. A frame that arrives must end
@@ -158,10 +171,22 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
         self.sockets.get_mut(self.handles[index])
     }
 
-    /// A free socket. If there is none, takes one that lingers.
-    fn free(&mut self) -> Option<usize> {
-        let free = self.uses.iter().position(|&used| used == Use::Free);
-        let index = free.or_else(|| self.uses.iter().position(|&used| used == Use::Lingering))?;
+    /// What is lost if this socket is taken for another use. `None` if it must not be taken.
+    fn loss(&self, index: usize) -> Option<Loss> {
+        let state = self.sockets.get::<Socket<'_>>(self.handles[index]).state();
+        match (self.uses[index], state) {
+            (Use::Free, _) => Some(Loss::Nothing),
+            (Use::Lingering, State::FinWait2 | State::TimeWait | State::Closed) => Some(Loss::Waiting),
+            (Use::Listening, State::Listen) => Some(Loss::Listener),
+            (Use::Lingering, _) => Some(Loss::Output),
+            _ => None,
+        }
+    }
+
+    /// Frees the socket with the least loss, if that is at most `loss_max`.
+    fn free(&mut self, loss_max: Loss) -> Option<usize> {
+        let losses = (0..SOCKETS).filter_map(|index| Some((self.loss(index)?, index)));
+        let (_, index) = losses.min().filter(|&(loss, _)| loss <= loss_max)?;
         self.socket(index).abort();
         self.socket(index).set_timeout(None);
         self.uses[index] = Use::Free;
@@ -192,7 +217,7 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
                 return Err(Closed);
             }
         };
-        let index = self.free().ok_or(Closed)?;
+        let index = self.free(Loss::Output).ok_or(Closed)?;
         let port = PORTS_FROM + self.next_port;
         self.next_port = (self.next_port + 1) % PORTS;
         let context = self.interface.context();
@@ -281,7 +306,8 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
         let listening = (0..SOCKETS).filter(listens).count();
         let mut stands = listening > 0;
         for _ in listening..LISTENERS {
-            let Some(index) = self.free() else { break };
+            let loss_max = if stands { Loss::Waiting } else { Loss::Output };
+            let Some(index) = self.free(loss_max) else { break };
             if self.socket(index).listen(addr.port()).is_err() {
                 break;
             }

@@ -7,6 +7,8 @@ mod requests;
 mod tests;
 
 use ostrakon_core::{DiskOutcome, DiskRequest, Duration, Instant, IoId};
+/// The version of `virtio-drivers` whose `Hal` and transports the disk takes.
+pub use virtio_drivers;
 use virtio_drivers::Hal;
 use virtio_drivers::transport::Transport;
 

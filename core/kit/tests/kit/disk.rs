@@ -1,9 +1,11 @@
 //! The disk from a blocking driver.
 
+use std::cell::Cell;
+
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::conformance::{Conformance, Side};
-use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, IoId};
-use ostrakon_kit::{BlockingDisk, Clock, Disk, Error};
+use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, Geometry, IoId};
+use ostrakon_kit::{BlockingDisk, Clock, CounterClock, Disk, Error};
 
 use crate::hardware::{Call, DISK_BLOCKS, Medium, Time};
 
@@ -87,6 +89,68 @@ fn a_write_never_begins_after_its_limit_and_a_late_one_has_timed_out() {
 }
 
 #[test]
+fn no_write_begins_after_a_freeze_that_the_counter_cannot_measure() {
+    let (medium, counter) = (Medium::new(&Time::default(), 512), Cell::new(0));
+    let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
+    let (mut disk, mut has_timed_out) = (medium.disk(1), false);
+    disk.submit(clock.now(), write(3, 1, true));
+    counter.set(9 * 4_096);
+    disk.complete(&clock, |_, outcome| {
+        has_timed_out = matches!(outcome, DiskOutcome::Failed(DiskError::TimedOut));
+    });
+    assert_eq!((has_timed_out, medium.calls.take()), (true, vec![]));
+}
+
+fn read(disk: &mut impl Disk, time: &Time) {
+    let (id, first, count, limit) = (IoId(2), BlockNo(0), 1, LIMIT.times(3));
+    disk.submit(
+        time.now(),
+        DiskRequest::Read {
+            id,
+            first,
+            count,
+            limit,
+        },
+    );
+    disk.complete(time, |_, _| {});
+}
+
+#[test]
+fn a_flush_that_had_no_time_left_comes_before_the_next_request() {
+    let mut medium = Medium::new(&Time::default(), 4096);
+    medium.takes = LIMIT;
+    let mut disk = medium.disk(1);
+    disk.submit(medium.time.now(), write(3, 1, true));
+    disk.complete(&medium.time, |_, _| {});
+    (0..2).for_each(|_| read(&mut disk, &medium.time));
+    assert_eq!(
+        medium.calls.take(),
+        [Call::Write(3), Call::Flush, Call::Read(0), Call::Read(0)]
+    );
+}
+
+#[test]
+fn a_disk_is_lost_if_it_only_fails_for_as_long_as_a_write_may_take() {
+    let medium = Medium::new(&Time::default(), 512);
+    let mut disk = medium.disk(1);
+    disk.restart(LIMIT.times(4));
+    let mut is_lost_after = |seconds, error| {
+        medium.read_error.set(error);
+        for _ in 0..seconds {
+            medium.time.pass(LIMIT);
+            read(&mut disk, &medium.time);
+        }
+        disk.is_lost(&medium.time)
+    };
+    assert!(!is_lost_after(4, Some(DiskError::Failed)));
+    assert!(!is_lost_after(1, None));
+    assert!(!is_lost_after(4, Some(DiskError::Failed)));
+    // A disk that reports a bad block is present.
+    assert!(!is_lost_after(10, Some(DiskError::Medium)));
+    assert!(is_lost_after(5, Some(DiskError::Failed)));
+}
+
+#[test]
 fn a_request_beyond_the_disk_or_the_buffer_never_reaches_the_driver() {
     let medium = Medium::new(&Time::default(), 512);
     for (first, count) in [
@@ -108,4 +172,16 @@ fn other_sectors_and_a_short_buffer_are_refused() {
     };
     assert_eq!(error(520, 4096), Some(Error::SectorBytes(520)));
     assert_eq!(error(512, 4095), Some(Error::Buffer));
+}
+
+#[test]
+fn a_disk_that_can_hold_no_volume_is_refused() {
+    let smallest = Geometry::plan(0, 0).unwrap_err() as usize;
+    for sector_bytes in [512, 4096] {
+        for (blocks, error) in [(smallest, None), (smallest - 1, Some(Error::SmallDisk))] {
+            let medium = Medium::new(&Time::default(), sector_bytes);
+            medium.bytes.borrow_mut().truncate(blocks * BLOCK_BYTES);
+            assert_eq!(BlockingDisk::new(medium, &mut [0; BLOCK_BYTES]).err(), error);
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::checksum;
 use ostrakon_core::*;
-use ostrakon_kit::{BlockingDisk, Board, Clock, Driver, Order};
+use ostrakon_kit::{BlockingDisk, Board, Clock, Driver, Error, Order};
 use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
@@ -38,13 +38,14 @@ pub(crate) enum Call {
 /// A disk in memory. Its clones are the same disk.
 #[derive(Clone)]
 pub(crate) struct Medium {
-    bytes: Rc<RefCell<Vec<u8>>>,
+    pub(crate) bytes: Rc<RefCell<Vec<u8>>>,
     pub(crate) calls: Rc<RefCell<Vec<Call>>>,
     pub(crate) sector_bytes: u32,
     pub(crate) time: Time,
     /// How long each call takes.
     pub(crate) takes: Duration,
     pub(crate) flush_error: Option<DiskError>,
+    pub(crate) read_error: Rc<Cell<Option<DiskError>>>,
 }
 
 impl Medium {
@@ -56,6 +57,7 @@ impl Medium {
             time: time.clone(),
             takes: Duration::ZERO,
             flush_error: None,
+            read_error: Rc::default(),
         }
     }
 
@@ -95,7 +97,7 @@ impl Driver for Medium {
         bytes.copy_from_slice(
             &self.bytes.borrow()[sector as usize * self.sector_bytes as usize..][..bytes.len()],
         );
-        Ok(())
+        self.read_error.get().map_or(Ok(()), Err)
     }
 
     fn write(&mut self, sector: u64, bytes: &[u8], _: Duration) -> Result<(), DiskError> {
@@ -122,8 +124,11 @@ pub(crate) struct Played {
     pub(crate) remains: Option<Remains>,
     pub(crate) orders: Vec<Order>,
     pub(crate) events: Vec<Event>,
+    pub(crate) warning: Option<Error>,
     pub(crate) longest_sleep: Duration,
     pub(crate) guarded: Option<Instant>,
+    /// The longest time for which the work or the watchdog was allowed to go on.
+    pub(crate) longest_right: Duration,
 }
 
 pub(crate) fn plug(number: u8) -> FenceParam {
@@ -143,8 +148,10 @@ impl Played {
             remains: Some(Remains::Nothing),
             orders: Vec::new(),
             events: Vec::new(),
+            warning: None,
             longest_sleep: Duration::ZERO,
             guarded: None,
+            longest_right: Duration::ZERO,
         }
     }
 }
@@ -169,7 +176,10 @@ impl Board for Played {
         None
     }
 
-    fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
+    fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
+        if let Leadership::Lead { until, .. } | Leadership::StepDown { until, .. } = leadership {
+            self.longest_right = self.longest_right.max(until.since(now));
+        }
         self.leads =
             matches!(leadership, Leadership::Lead { .. }) || (self.leads && leadership == Leadership::None);
         self.remains
@@ -183,11 +193,16 @@ impl Board for Played {
         self.orders.pop()
     }
 
-    fn guard(&mut self, _: Instant, until: Option<Instant>) {
+    fn guard(&mut self, now: Instant, until: Option<Instant>) {
+        self.longest_right = self.longest_right.max(until.unwrap_or(now).since(now));
         self.guarded = until;
     }
 
     fn tell(&mut self, event: &Event) {
         self.events.push(event.clone());
+    }
+
+    fn warn(&mut self, error: Error) {
+        self.warning = Some(error);
     }
 }

@@ -13,8 +13,6 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 
 use crate::hardware::Time;
 
-/// The bytes that a port takes before it has sent them.
-const QUEUE_BYTES: u64 = 16;
 const DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// One direction.
@@ -23,6 +21,11 @@ pub(crate) struct Wire {
     pub(crate) bytes: VecDeque<(Instant, Option<u8>)>,
     /// One byte in so many meets a fault.
     pub(crate) noise: Option<u32>,
+    /// The receiver keeps so many bytes, and loses those that come on top.
+    pub(crate) room: usize,
+    pub(crate) overflowed: usize,
+    /// The bytes that the sender's port takes before it has sent them.
+    pub(crate) queue_bytes: u64,
     busy_until: Instant,
     random: Xoshiro256PlusPlus,
 }
@@ -41,6 +44,9 @@ pub(crate) fn line(time: &Time, bits_per_second: u32, noise: Option<u32>, seed: 
         Rc::new(RefCell::new(Wire {
             bytes: VecDeque::new(),
             noise,
+            room: usize::MAX,
+            overflowed: 0,
+            queue_bytes: 16,
             busy_until: Instant(0),
             random: Xoshiro256PlusPlus::seed_from_u64(2 * seed + end),
         }))
@@ -79,7 +85,12 @@ impl ErrorType for Port {
 
 impl ReadReady for Port {
     fn read_ready(&mut self) -> Result<bool, ErrorKind> {
-        Ok(self.arrival().is_some_and(|at| at <= self.time.now()))
+        let (wire, now) = (&mut *self.incoming.borrow_mut(), self.time.now());
+        while wire.bytes.get(wire.room).is_some_and(|&(at, _)| at <= now) {
+            wire.bytes.remove(wire.room);
+            wire.overflowed += 1;
+        }
+        Ok(wire.bytes.front().is_some_and(|&(at, _)| at <= now))
     }
 }
 
@@ -94,7 +105,8 @@ impl Read for Port {
 
 impl WriteReady for Port {
     fn write_ready(&mut self) -> Result<bool, ErrorKind> {
-        Ok(self.outgoing.borrow().busy_until < self.time.now() + self.byte_time().times(QUEUE_BYTES))
+        let wire = self.outgoing.borrow();
+        Ok(wire.busy_until < self.time.now() + self.byte_time().times(wire.queue_bytes))
     }
 }
 

@@ -19,18 +19,29 @@ const CLIENT: ConnId = ConnId::CLIENT;
 const SERVED: ConnId = ConnId(0);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum News {
+pub(crate) enum News {
     Accepted,
     Connected,
     Gone(ConnId),
 }
 
 /// Stands for core. It consumes only whole messages, and all have the same length.
-struct Sink {
-    news: Vec<News>,
-    input: BTreeMap<ConnId, Vec<u8>>,
+pub(crate) struct Sink {
+    pub(crate) news: Vec<News>,
+    pub(crate) input: BTreeMap<ConnId, Vec<u8>>,
     message_bytes: usize,
     may_accept: bool,
+}
+
+impl Sink {
+    pub(crate) const fn new() -> Self {
+        Self {
+            news: Vec::new(),
+            input: BTreeMap::new(),
+            message_bytes: 1,
+            may_accept: true,
+        }
+    }
 }
 
 impl NetSink for Sink {
@@ -63,16 +74,10 @@ struct End {
 
 impl End {
     fn new(port: Port, seed: u64) -> Self {
-        let sink = Sink {
-            news: Vec::new(),
-            input: BTreeMap::new(),
-            message_bytes: 1,
-            may_accept: true,
-        };
         Self {
             link: port.link(seed),
             port,
-            sink,
+            sink: Sink::new(),
         }
     }
 
@@ -207,6 +212,24 @@ fn every_byte_arrives_once_and_in_order_whatever_the_line_does() {
 }
 
 #[test]
+fn bytes_that_overflow_a_busy_receiver_are_repeated() {
+    let (mut pair, bytes) = (Pair::connected(None, 1), random_bytes(1, 1_000));
+    pair.ends[1].port.incoming.borrow_mut().room = 128;
+    pair.ends[0].port.outgoing.borrow_mut().queue_bytes = 1_024;
+    pair.ends[0].send(CLIENT, &bytes).unwrap();
+    for _ in 0..100 {
+        // Both ends wait for a disk.
+        pair.time.pass(Duration::from_millis(50));
+        for end in &mut pair.ends {
+            end.link.receive(pair.time.now(), &mut end.sink);
+            end.link.flush(pair.time.now());
+        }
+    }
+    assert!(pair.ends[1].port.incoming.borrow().overflowed > 0);
+    assert!(pair.ends[1].input(SERVED) == bytes);
+}
+
+#[test]
 fn a_good_line_repeats_nothing() {
     let mut pair = Pair::connected(None, 1);
     (0..4).for_each(|_| pair.ends[0].send(CLIENT, &[1; MESSAGE_BYTES_MAX]).unwrap());
@@ -273,6 +296,34 @@ fn the_bytes_before_a_close_still_arrive() {
         assert_eq!(pair.ends[0].input(CLIENT), bytes, "seed {seed}");
         assert_eq!(pair.ends[1].sink.news, []);
     }
+}
+
+#[test]
+fn a_new_connection_waits_for_the_bytes_before_a_close() {
+    let mut pair = Pair::connected(None, 1);
+    pair.ends[0].send(CLIENT, b"goodbye").unwrap();
+    // The first try is given up while it waits.
+    for _ in 0..2 {
+        pair.ends[0].ask(NetRequest::Close(CLIENT));
+        pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
+    }
+    pair.pass(1);
+    assert_eq!(pair.ends[1].input(SERVED), b"goodbye");
+    assert_eq!(pair.ends[1].sink.news, [News::Gone(SERVED), News::Accepted]);
+    assert_eq!(pair.ends[0].sink.news, [News::Connected]);
+}
+
+#[test]
+fn a_port_whose_reads_fail_lets_the_board_sleep() {
+    let mut pair = Pair::connected(None, 1);
+    let (now, end) = (pair.time.now(), &mut pair.ends[1]);
+    end.port.incoming.borrow_mut().bytes.extend([(now, None); 1_000]);
+    end.link.receive(now, &mut end.sink);
+    let sleep = end.link.flush(now).unwrap().since(now);
+    assert!(
+        Duration::ZERO < sleep && sleep < Duration::from_millis(10),
+        "{sleep:?}"
+    );
 }
 
 #[test]

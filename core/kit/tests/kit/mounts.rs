@@ -1,18 +1,19 @@
 //! Two voters elect and fail over: on a noisy serial line, and on a played Ethernet.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
 use ostrakon_core::*;
 use ostrakon_kit::tcp::{Ethernet, Tcp, TcpMemory};
-use ostrakon_kit::{BlockingDisk, Error, Kit, Network, Order};
+use ostrakon_kit::{BlockingDisk, Clock, CounterClock, Error, Kit, Network, Order};
 use smoltcp::phy::{self, Device, DeviceCapabilities};
 use smoltcp::time::Instant as NetTime;
 
 use crate::hardware::{Call, Medium, Played, Time, plug};
 use crate::line::line;
+use crate::link::{News, Sink};
 
 struct Voter<N> {
     kit: Kit<Time, BlockingDisk<'static, Medium>, Played, N>,
@@ -51,7 +52,8 @@ impl<N: Network> Voter<N> {
 }
 
 fn run<N: Network>(medium: &Medium, seconds: u64, voters: &mut [&mut Voter<N>]) {
-    for _ in 0..seconds * 500 {
+    let end = medium.time.now() + Duration::from_secs(seconds);
+    while medium.time.now() < end {
         medium.time.pass(Duration::from_millis(2));
         for voter in voters.iter_mut().filter(|voter| voter.ended.is_none()) {
             voter.kit.wait(voter.mount, None);
@@ -63,8 +65,7 @@ fn run<N: Network>(medium: &Medium, seconds: u64, voters: &mut [&mut Voter<N>]) 
 }
 
 /// `network` gives the network of controller 1 or 2 after power-on.
-fn fail_over<N: Network>(time: &Time, seed: u64, network: impl Fn(u8) -> N) {
-    let medium = &Medium::formatted(time, 8);
+fn fail_over<N: Network>(medium: &Medium, seed: u64, network: impl Fn(u8) -> N) {
     let mut first = Voter::start(medium, 1, 3 * seed, network(1));
     run(medium, 3, &mut [&mut first]);
     let mut second = Voter::start(medium, 2, 3 * seed + 1, network(2));
@@ -100,8 +101,23 @@ fn voters_fail_over_on_a_noisy_line_of_any_speed() {
             [(9_600, 2_000), (115_200, 300)][seed as usize % 2],
         );
         let ports = line(&time, speed, Some(noise), seed);
-        fail_over(&time, seed, |number| ports[usize::from(number) - 1].link(0));
+        fail_over(&Medium::formatted(&time, 8), seed, |number| {
+            ports[usize::from(number) - 1].link(0)
+        });
     }
+}
+
+#[test]
+fn voters_fail_over_beside_a_slow_disk_with_queues_of_1_kib() {
+    let mut medium = Medium::formatted(&Time::default(), 8);
+    medium.takes = Duration::from_millis(20);
+    let ports = line(&medium.time, 115_200, None, 1);
+    for port in &ports {
+        let mut wire = port.incoming.borrow_mut();
+        (wire.room, wire.queue_bytes) = (1_024, 1_024);
+    }
+    fail_over(&medium, 1, |number| ports[usize::from(number) - 1].link(0));
+    assert_eq!(ports.map(|port| port.incoming.borrow().overflowed), [0, 0]);
 }
 
 /// A leader with plug 1, and its client with this plug.
@@ -121,6 +137,7 @@ fn idle_voters_write_nothing() {
     let (medium, mut voters) = leader_and_client(2);
     medium.calls.take();
     run(&medium, 30, &mut voters.each_mut());
+    assert!(voters[0].leads() && voters[1].is_client());
     assert!(
         medium
             .calls
@@ -135,6 +152,44 @@ fn a_server_with_the_same_fence_parameter_is_not_taken_for_an_earlier_start() {
     let (medium, [_, mut twin]) = leader_and_client(1);
     run(&medium, 20, &mut [&mut twin]);
     assert!(!twin.leads() && twin.kit.board().fenced.is_empty());
+}
+
+#[test]
+fn with_a_dead_line_the_survivor_leads_if_it_starts_again_after_its_eviction() {
+    let medium = Medium::formatted(&Time::default(), 8);
+    let ports = line(&medium.time, 115_200, None, 1);
+    let mut voters = [1, 2].map(|n| Voter::start(&medium, n, n.into(), ports[usize::from(n) - 1].link(0)));
+    run(&medium, 10, &mut voters.each_mut());
+    for port in &ports {
+        port.incoming.borrow_mut().room = 0;
+    }
+    run(&medium, 60, &mut voters.each_mut());
+    let [first, second] = &mut voters;
+    assert!(first.leads() != second.leads());
+    let (number, survivor) = if first.leads() { (2, second) } else { (1, first) };
+    run(&medium, 25, &mut [survivor]);
+    assert_eq!(survivor.ended.take(), Some(Ok(Unmounted::Evicted)));
+    let (place, addr) = (Box::leak(Box::new_uninit()), (ip(number), 7000).into());
+    survivor.mount = survivor
+        .kit
+        .start_mount(place, Some(addr), |_| NoService)
+        .unwrap();
+    run(&medium, 8, &mut [survivor]);
+    assert!(survivor.leads());
+}
+
+#[test]
+fn no_message_is_sent_after_the_counter_has_failed() {
+    let (medium, counter) = (Medium::formatted(&Time::default(), 8), Cell::new(1));
+    let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
+    let link = line(&medium.time, 115_200, None, 1)[0].link(0);
+    let mut kit = Kit::new(clock, medium.disk(1), Played::new(1, 1), link);
+    kit.net(NetRequest::Connect(ConnId::CLIENT, (ip(2), 7000).into()))
+        .unwrap();
+    counter.set(0);
+    assert_eq!(kit.now(), Instant(0));
+    (0..2).for_each(|_| kit.send(ConnId::CLIENT, 1_000).unwrap());
+    assert!(kit.network().has_room(ConnId::CLIENT));
 }
 
 type Frames = Rc<RefCell<VecDeque<Vec<u8>>>>;
@@ -178,7 +233,7 @@ impl phy::TxToken for ToSend {
     }
 }
 
-fn tcp(cable: &[Frames; 2], number: u8) -> Tcp<Card, 10> {
+fn tcp<const SOCKETS: usize>(cable: &[Frames; 2], number: u8) -> Tcp<Card, SOCKETS> {
     let end = usize::from(number) - 1;
     let mut card = Card(cable[end].clone(), cable[1 - end].clone());
     card.0.take();
@@ -190,13 +245,46 @@ fn tcp(cable: &[Frames; 2], number: u8) -> Tcp<Card, 10> {
 #[test]
 fn voters_fail_over_on_any_device_of_smoltcp() {
     let cable = Default::default();
-    fail_over(&Time::default(), 1, |number| tcp(&cable, number));
+    fail_over(&Medium::formatted(&Time::default(), 8), 1, |number| {
+        tcp::<10>(&cable, number)
+    });
+}
+
+#[test]
+fn with_few_sockets_a_listener_can_connect_and_the_bytes_before_a_close_arrive() {
+    let (cable, time) = (Default::default(), Time::default());
+    let mut ends = [1, 2].map(|number| (tcp::<4>(&cable, number), Sink::new()));
+    let pass = |ends: &mut [(Tcp<Card, 4>, Sink); 2]| {
+        for _ in 0..100 {
+            time.pass(Duration::from_millis(2));
+            for (tcp, sink) in ends.iter_mut() {
+                tcp.receive(time.now(), sink);
+                tcp.flush(time.now());
+            }
+        }
+    };
+    let addr = (ip(2), 7000).into();
+    for (tcp, _) in &mut ends {
+        tcp.request(NetRequest::Listen(addr)).unwrap();
+    }
+    ends[0]
+        .0
+        .request(NetRequest::Connect(ConnId::CLIENT, addr))
+        .unwrap();
+    pass(&mut ends);
+    // These bytes need several frames.
+    let (server, served) = (&mut ends[1].0, ConnId(0));
+    (0..4).for_each(|_| server.send(served, 1_000).unwrap());
+    server.request(NetRequest::Close(served)).unwrap();
+    pass(&mut ends);
+    assert_eq!(ends[0].1.input[&ConnId::CLIENT].len(), 4_000);
+    assert_eq!(ends[0].1.news, [News::Connected, News::Gone(ConnId::CLIENT)]);
 }
 
 #[test]
 fn a_leader_whose_card_stays_dead_steps_down_and_ends() {
     let medium = Medium::formatted(&Time::default(), 8);
-    let mut voter = Voter::start(&medium, 1, 1, tcp(&Default::default(), 1));
+    let mut voter = Voter::start(&medium, 1, 1, tcp::<10>(&Default::default(), 1));
     voter.kit.network().watch(|_| false, Duration::from_secs(4));
     run(&medium, 3, &mut [&mut voter]);
     assert!(voter.leads());

@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::mem::MaybeUninit;
 
 use ostrakon_core::*;
-use ostrakon_kit::{BlockingDisk, Clock, CounterClock, Disk, Error, Kit, Order};
+use ostrakon_kit::{BlockingDisk, Clock, CounterClock, Disk, Driver, Error, Kit, Order};
 
-use crate::hardware::{Medium, Played, Time, plug};
+use crate::hardware::{Call, DISK_BLOCKS, Medium, Played, Time, plug};
 
 type Parts<C = Time> = Kit<C, BlockingDisk<'static, Medium>, Played>;
 
@@ -30,13 +30,15 @@ fn start(medium: &Medium, plug: u8, seed: u64) -> Controller {
 }
 
 fn run(medium: &Medium, seconds: u64, controllers: &mut [&mut Controller]) {
-    for _ in 0..seconds * 500 {
-        medium.time.pass(Duration::from_millis(2));
-        for Controller { kit, elector } in controllers.iter_mut() {
-            elector.turn(kit);
-            let deadline = elector.next_deadline();
-            kit.wait(elector, deadline);
-        }
+    (0..seconds * 500).for_each(|_| step(medium, controllers));
+}
+
+fn step(medium: &Medium, controllers: &mut [&mut Controller]) {
+    medium.time.pass(Duration::from_millis(2));
+    for Controller { kit, elector } in controllers.iter_mut() {
+        elector.turn(kit);
+        let deadline = elector.next_deadline();
+        kit.wait(elector, deadline);
     }
 }
 
@@ -73,12 +75,30 @@ fn a_controller_never_fences_itself_but_waits_for_its_last_write() {
 }
 
 #[test]
+fn a_heartbeat_that_lands_after_a_reset_does_not_make_a_controller_its_own_twin() {
+    let (medium, mut first) = led();
+    let before = medium.bytes.borrow().clone();
+    while *medium.bytes.borrow() == before {
+        step(&medium, &mut [&mut first]);
+    }
+    let with_late_beat = medium.bytes.replace(before);
+    let mut again = start(&medium, 1, 2);
+    (0..150).for_each(|_| step(&medium, &mut [&mut again]));
+    medium.bytes.replace(with_late_beat);
+    (0..100).for_each(|_| step(&medium, &mut [&mut again]));
+    assert!(again.elector.follows().is_some());
+    run(&medium, 10, &mut [&mut again]);
+    assert!(again.kit.board().leads);
+}
+
+#[test]
 fn a_twin_with_the_same_fence_parameter_is_not_taken_for_an_earlier_start() {
     let (medium, mut first) = led();
     let mut twin = start(&medium, 1, 2);
     run(&medium, 2, &mut [&mut first, &mut twin]);
     run(&medium, 10, &mut [&mut twin]);
     assert!(!twin.kit.board().leads && twin.kit.board().fenced.is_empty());
+    assert_eq!(twin.kit.board().warning, Some(Error::Twin));
 }
 
 #[test]
@@ -173,8 +193,130 @@ fn a_short_counter_limits_sleep_and_times_and_a_failed_one_starts_nothing() {
     counter.set(100);
     elector.turn(&mut kit);
     counter.set(99);
-    assert_eq!(kit.run_elector(elector), Ok(Unmounted::Superseded));
+    assert_eq!(kit.run_elector(elector), Err(Error::ClockLost));
     assert_eq!(kit.start_elector(place(), |_| {}).err(), Some(Error::ClockLost));
+}
+
+#[test]
+fn a_freeze_that_the_counter_cannot_measure_ends_the_lease_at_any_reading() {
+    // A turn that writes a heartbeat, and the wait after it, have more readings than these.
+    for freeze_at in 1..=9 {
+        let medium = Medium::formatted(&Time::default(), 0);
+        let (counter, readings_left) = (Cell::new(0), Cell::new(u32::MAX));
+        let read = || {
+            readings_left.set(readings_left.get().wrapping_sub(1));
+            counter.set(counter.get() + if readings_left.get() == 0 { 9 * 4_096 } else { 0 });
+            counter.get()
+        };
+        let clock = CounterClock::new(read, 16, 4_096).unwrap();
+        let mut kit: Parts<_> = Kit::new(clock, medium.disk(64), Played::new(0, 1), ());
+        let elector = kit.start_elector(place(), |config| lease(config, 2)).unwrap();
+        for _ in 0..2_000 {
+            counter.set(counter.get() + 8);
+            elector.turn(&mut kit);
+            kit.wait(elector, None);
+        }
+        assert!(kit.board().leads);
+        medium.calls.take();
+        kit.board().longest_right = Duration::ZERO;
+        counter.set(counter.get() + 512);
+        readings_left.set(freeze_at);
+        elector.turn(&mut kit);
+        kit.wait(elector, None);
+        assert_eq!(kit.now(), Instant(0), "reading {freeze_at}");
+        assert_eq!(medium.calls.take(), [] as [Call; 0], "reading {freeze_at}");
+        assert_eq!(kit.run_elector(elector), Err(Error::ClockLost));
+        let board = kit.board();
+        assert!(
+            !board.leads && board.longest_right <= Duration::from_secs(2),
+            "reading {freeze_at}"
+        );
+    }
+}
+
+#[test]
+fn a_counter_that_counts_down_ends_the_run() {
+    let (medium, counter) = (Medium::formatted(&Time::default(), 0), Cell::new(1));
+    let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
+    let mut kit: Parts<_> = Kit::new(clock, medium.disk(1), Played::new(1, 1), ());
+    let elector = kit.start_elector(place(), |_| {}).unwrap();
+    counter.set(0);
+    kit.board().orders.push(Order::Force);
+    assert_eq!(kit.run_elector(elector), Err(Error::ClockLost));
+}
+
+#[test]
+fn no_disk_gets_a_request_after_the_counter_has_failed() {
+    let (medium, counter) = (Medium::formatted(&Time::default(), 0), Cell::new(1));
+    let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
+    let mut kit: Parts<_> = Kit::new(clock, medium.disk(1), Played::new(1, 1), ());
+    counter.set(0);
+    let (id, limit) = (IoId(1), Duration::from_secs(4));
+    kit.disk(DiskRequest::Flush { id, limit });
+    assert!(kit.disk_buffer().is_some());
+}
+
+/// A disk, and another medium for the two blocks of the heartbeat.
+struct Split([Medium; 2]);
+
+impl Split {
+    fn at(&mut self, sector: u64) -> &mut Medium {
+        let first = 8 * Geometry::plan(DISK_BLOCKS, 0).unwrap().doorbell.0;
+        &mut self.0[usize::from((first..first + 16).contains(&sector))]
+    }
+}
+
+impl Driver for Split {
+    fn sector_bytes(&self) -> u32 {
+        512
+    }
+    fn sectors(&self) -> u64 {
+        self.0[0].sectors()
+    }
+    fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
+        self.at(sector).read(sector, bytes, limit)
+    }
+    fn write(&mut self, sector: u64, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
+        self.at(sector).write(sector, bytes, limit)
+    }
+    fn flush(&mut self, limit: Duration) -> Result<(), DiskError> {
+        self.0.iter_mut().try_for_each(|medium| medium.flush(limit))
+    }
+}
+
+#[test]
+fn a_heartbeat_on_another_medium_spares_the_disk_and_electors_still_fail_over() {
+    let time = Time::default();
+    let media = [Medium::formatted(&time, 0), Medium::new(&time, 512)];
+    let mut pair = [1, 2].map(|number| {
+        let disk = BlockingDisk::new(Split(media.clone()), vec![0; 64 * 4_096].leak()).unwrap();
+        let mut kit = Kit::new(time.clone(), disk, Played::new(number, number.into()), ());
+        (kit.start_elector(place(), |_| {}).unwrap(), kit)
+    });
+    // Returns who of these controllers leads after 5 s, and whether each medium was written.
+    let mut run = |from: usize, to: usize| {
+        for _ in 0..2_500 {
+            time.pass(Duration::from_millis(2));
+            for (elector, kit) in &mut pair[from..to] {
+                elector.turn(kit);
+                kit.wait(elector, None);
+            }
+        }
+        let is_written = |medium: &Medium| {
+            medium
+                .calls
+                .take()
+                .iter()
+                .any(|call| matches!(call, Call::Write(_)))
+        };
+        (
+            (from..to).find(|&at| pair[at].1.board().leads),
+            media.each_ref().map(is_written),
+        )
+    };
+    assert_eq!(run(0, 1), (Some(0), [true, true]));
+    assert_eq!(run(0, 2), (Some(0), [false, true]));
+    assert_eq!(run(1, 2), (Some(1), [true, true]));
 }
 
 /// A disk that takes no request any more.

@@ -77,7 +77,19 @@ impl Board for AnyBoard {
         self.0.next_order(now)
     }
 
+    fn guard(&mut self, now: Instant, until: Option<Instant>) {
+        self.0.guard(now, until);
+    }
+
     fn tell(&mut self, event: &Event) {
         self.0.tell(event);
+    }
+
+    fn warn(&mut self, error: Error) {
+        self.0.warn(error);
+    }
+
+    fn hear(&mut self, leader: Option<Ballot>) {
+        self.0.hear(leader);
     }
 }
