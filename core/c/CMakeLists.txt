@@ -37,12 +37,21 @@ set(target_options "")
 if(OSTRAKON_RUST_TARGET)
     set(target_options --target "${OSTRAKON_RUST_TARGET}")
 endif()
+
+# With the size of a pointer, find_package refuses the library of a 32-bit board in a host's project.
+get_filename_component(tools "${OSTRAKON_CARGO}" DIRECTORY)
+find_program(OSTRAKON_RUSTC rustc HINTS "${tools}" REQUIRED)
+execute_process(COMMAND "${OSTRAKON_RUSTC}" --print cfg ${target_options}
+    OUTPUT_VARIABLE settings COMMAND_ERROR_IS_FATAL ANY)
+string(REGEX MATCH "target_pointer_width=.([0-9]+)" width "${settings}")
+math(EXPR CMAKE_SIZEOF_VOID_P "${CMAKE_MATCH_1} / 8")
+
 get_filename_component(folder "${OSTRAKON_CARGO_TARGET_DIR}/${OSTRAKON_RUST_TARGET}/firmware" ABSOLUTE)
 set(library "${PROJECT_BINARY_DIR}/libostrakon_c.a")
 
 # This runs in each build, because only cargo knows whether a source has changed.
 add_custom_target(ostrakon_cargo ALL
-    COMMAND "${OSTRAKON_CARGO}" rustc --package ostrakon-c --crate-type staticlib --features ${features}
+    COMMAND "${OSTRAKON_CARGO}" rustc --locked --package ostrakon-c --crate-type staticlib --features ${features}
         --config cmake/firmware.toml --profile firmware ${target_options}
         --target-dir "${OSTRAKON_CARGO_TARGET_DIR}"
     COMMAND "${CMAKE_COMMAND}" -E copy_if_different "${folder}/libostrakon_c.a" "${library}"
@@ -62,7 +71,7 @@ add_dependencies(ostrakon::ostrakon ostrakon_cargo)
 include(CMakePackageConfigHelpers)
 configure_file(cmake/ostrakon-config.cmake.in ostrakon-config.cmake @ONLY)
 configure_file(cmake/ostrakon.pc.in ostrakon.pc @ONLY)
-write_basic_package_version_file(ostrakon-config-version.cmake COMPATIBILITY SameMajorVersion ARCH_INDEPENDENT)
+write_basic_package_version_file(ostrakon-config-version.cmake COMPATIBILITY SameMajorVersion)
 install(FILES "${library}" DESTINATION lib)
 install(FILES include/ostrakon.h DESTINATION include)
 install(FILES "${PROJECT_BINARY_DIR}/ostrakon.pc" DESTINATION lib/pkgconfig)

@@ -16,6 +16,7 @@ use ostrakon_harness::skipped;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const SOURCE: &str = env!("CARGO_MANIFEST_DIR");
+const BOARD: &str = "thumbv7em-none-eabi";
 
 fn has_tools(test: &str) -> bool {
     let missing = ["cmake", "make", "pkg-config", "gcc"]
@@ -46,11 +47,14 @@ fn cmake(folder: &Path, arguments: &[&str]) -> Command {
     command
 }
 
+/// Other tests have built the library for the host there.
+fn cargo_folder() -> String {
+    format!("-DOSTRAKON_CARGO_TARGET_DIR={}", target_folder().display())
+}
+
 /// Installs the library, and returns the prefix. The prefix is moved, as into a sysroot.
 fn install(folder: &Path, options: &[&str]) -> PathBuf {
-    // Other tests have built the library for the host there.
-    let cargo = format!("-DOSTRAKON_CARGO_TARGET_DIR={}", target_folder().display());
-    succeed(cmake(folder, &["-S", SOURCE, "-B", "library", &cargo]).args(options));
+    succeed(cmake(folder, &["-S", SOURCE, "-B", "library", &cargo_folder()]).args(options));
     succeed(&mut cmake(folder, &["--build", "library"]));
     succeed(&mut cmake(
         folder,
@@ -68,17 +72,23 @@ fn from_guide(language: &str) -> String {
     rest.split_once("```").unwrap().0.to_owned()
 }
 
-/// Builds the example in both ways, and returns the two programs.
-fn build_examples(folder: &Path, prefix: &Path, compiler: &str) -> [PathBuf; 2] {
+/// Copies the example, and the guide's two files that build it.
+fn write_project(folder: &Path) {
     let example = Path::new(SOURCE).join("examples/two_controllers.c");
     fs::copy(example, folder.join("two_controllers.c")).unwrap();
     fs::write(folder.join("CMakeLists.txt"), from_guide("cmake")).unwrap();
     fs::write(folder.join("Makefile"), from_guide("make")).unwrap();
+}
+
+/// Builds the example in both ways, and returns the two programs.
+fn build_examples(folder: &Path, prefix: &Path, compiler: &str) -> [PathBuf; 2] {
+    write_project(folder);
     let found = format!("-DCMAKE_PREFIX_PATH={}", prefix.display());
     succeed(cmake(folder, &["-S", ".", "-B", "build", &found]).env("CC", compiler));
     succeed(&mut cmake(folder, &["--build", "build"]));
     let mut make = Command::new("make");
-    make.current_dir(folder).env("CC", compiler);
+    // Flags on the command line replace those of the Makefile.
+    make.arg("CFLAGS=-O1").current_dir(folder).env("CC", compiler);
     succeed(make.env("PKG_CONFIG_PATH", prefix.join("lib/pkgconfig")));
     ["build/two_controllers", "two_controllers"].map(|name| folder.join(name))
 }
@@ -123,6 +133,44 @@ fn the_installed_library_builds_the_example_with_cmake_and_with_make() {
 }
 
 #[test]
+fn the_example_is_built_with_add_subdirectory() {
+    if !has_tools("the_example_is_built_with_add_subdirectory") {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    write_project(folder.path());
+    let (lines, find) = (from_guide("cmake"), "find_package(ostrakon 0.2 REQUIRED)");
+    let lines = lines.replace(find, &format!("add_subdirectory(\"{SOURCE}\" ostrakon)"));
+    fs::write(folder.path().join("CMakeLists.txt"), lines).unwrap();
+    succeed(&mut cmake(
+        folder.path(),
+        &["-S", ".", "-B", "build", &cargo_folder()],
+    ));
+    succeed(&mut cmake(folder.path(), &["--build", "build"]));
+    leads(&["env"], &folder.path().join("build/two_controllers"));
+}
+
+#[test]
+fn a_host_project_refuses_the_package_of_a_board() {
+    if !has_tools("a_host_project_refuses_the_package_of_a_board") {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    write_project(folder.path());
+    let target = format!("-DOSTRAKON_RUST_TARGET={BOARD}");
+    succeed(&mut cmake(
+        folder.path(),
+        &["-S", SOURCE, "-B", "library", &target],
+    ));
+    let found = format!("-Dostrakon_DIR={}", folder.path().join("library").display());
+    let output = cmake(folder.path(), &["-S", ".", "-B", "build", &found])
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && text.contains("(32bit)"), "{text}");
+}
+
+#[test]
 fn a_cross_build_without_a_rust_target_is_refused() {
     if !has_tools("a_cross_build_without_a_rust_target_is_refused") {
         return;
@@ -152,13 +200,20 @@ fn the_example_is_cross_built_in_both_ways_and_runs_under_qemu() {
 }
 
 #[test]
-#[ignore = "builds core for another target; `cargo xtask release cross` runs it"]
-fn a_library_with_the_store_is_installed_for_a_bare_target() {
+fn a_library_with_all_options_is_installed_for_a_bare_target() {
+    let test = "a_library_with_all_options_is_installed_for_a_bare_target";
+    if let Some(reason) = skipped::without_target(BOARD).unwrap() {
+        return skipped::note(test, &reason);
+    }
+    if !has_tools(test) {
+        return;
+    }
     let folder = tempfile::tempdir().unwrap();
     let options = [
         "-DCMAKE_SYSTEM_NAME=Generic",
-        "-DOSTRAKON_RUST_TARGET=thumbv7em-none-eabi",
+        &format!("-DOSTRAKON_RUST_TARGET={BOARD}"),
         "-DOSTRAKON_STORE=ON",
+        "-DOSTRAKON_PLATFORM_CHECKSUM=ON",
     ];
     let prefix = install(folder.path(), &options);
     let library = succeed(
@@ -167,6 +222,7 @@ fn a_library_with_the_store_is_installed_for_a_bare_target() {
             .arg(prefix.join("lib/libostrakon_c.a")),
     );
     assert!(library.contains(" ARM\n") && library.contains(" ostrakon_store_begin\n"));
+    assert!(library.contains(" UND ostrakon_platform_crc32c\n"));
     let flags = succeed(
         Command::new("pkg-config")
             .arg("--cflags")
