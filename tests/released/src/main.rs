@@ -34,7 +34,7 @@ enum Check {
     Crates,
     /// The Debian package
     Debian,
-    /// cmake --install of the C library for two other targets
+    /// cmake --install of the C library for s390x, and the example under QEMU
     Cross,
 }
 

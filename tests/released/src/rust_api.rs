@@ -11,7 +11,17 @@ use ostrakon_harness::released::{self, VERSION_0_1_0};
 
 use crate::signatures;
 
-const LIBRARIES: [&str; 3] = ["ostrakon_core", "ostrakon_c", "ostrakon_linux"];
+/// Each library with its folder, and the features that show its interface.
+const LIBRARIES: [(&str, &str, &[&str]); 4] = [
+    ("ostrakon-core", "core", &[]),
+    ("ostrakon-c", "core/c", &["store"]),
+    (
+        "ostrakon-kit",
+        "core/kit",
+        &["voter", "store", "blocking", "virtio", "counter", "tcp", "link"],
+    ),
+    ("ostrakon-linux", "platform-linux", &[]),
+];
 const EXAMPLES: [&str; 3] = [
     "core/examples/no_network.rs",
     "core/examples/two_controllers.rs",
@@ -20,15 +30,18 @@ const EXAMPLES: [&str; 3] = [
 
 pub(crate) fn check() -> Result<()> {
     let sources = released::sources(VERSION_0_1_0)?;
-    let (old, new) = (describe(&sources, "released")?, describe(&workspace(), "today")?);
+    let (old, new) = (
+        describe(&sources, &sources, "released")?,
+        describe(&sources, &workspace(), "today")?,
+    );
     let has_semver_checks = is_there("cargo-semver-checks");
     if !has_semver_checks {
         println!(
             "SKIPPED the further rules of cargo-semver-checks (cargo install --locked cargo-semver-checks)"
         );
     }
-    for name in LIBRARIES {
-        let [old, new] = [&old, &new].map(|folder| folder.join(format!("{name}.json")));
+    for (name, _) in libraries_of(&sources) {
+        let [old, new] = [&old, &new].map(|folder| folder.join(format!("{}.json", name.replace('-', "_"))));
         let lost = Vec::from_iter(&signatures::read(&old)? - &signatures::read(&new)?);
         ensure(lost.is_empty(), || {
             format!("released in {name}, but gone or changed:\n{}", lost.join("\n"))
@@ -40,6 +53,14 @@ pub(crate) fn check() -> Result<()> {
         }
     }
     compile_examples(&sources)
+}
+
+/// The libraries that a release had, with their features.
+fn libraries_of(release: &Path) -> impl Iterator<Item = (&'static str, &'static [&'static str])> {
+    let had = LIBRARIES
+        .into_iter()
+        .filter(|(_, folder, _)| release.join(folder).is_dir());
+    had.map(|(name, _, features)| (name, features))
 }
 
 fn build_folder() -> PathBuf {
@@ -58,18 +79,22 @@ fn cargo_in(folder: &Path, arguments: &str) -> Command {
     command
 }
 
-/// Returns a folder with rustdoc's JSON of each library.
-fn describe(sources: &Path, name: &str) -> Result<PathBuf> {
+/// Returns a folder with rustdoc's JSON of each library that `release` had.
+fn describe(release: &Path, sources: &Path, name: &str) -> Result<PathBuf> {
     let (made, kept) = (build_folder().join("doc"), build_folder().join(name));
     // Without its output, cargo runs rustdoc again.
     for folder in [&made, &kept].into_iter().filter(|folder| folder.exists()) {
         fs::remove_dir_all(folder).during(format!("removing {}", folder.display()))?;
     }
-    let mut command = cargo_in(
-        sources,
-        "doc --locked --lib --no-deps --features ostrakon-c/store",
-    );
-    command.args(LIBRARIES.map(|name| format!("--package={}", name.replace('_', "-"))));
+    let mut command = cargo_in(sources, "doc --locked --lib --no-deps");
+    for (name, features) in libraries_of(release) {
+        command.arg(format!("--package={name}"));
+        command.args(
+            features
+                .iter()
+                .map(|feature| format!("--features={name}/{feature}")),
+        );
+    }
     succeed(command.env(
         "RUSTDOCFLAGS",
         "-Zunstable-options --output-format=json --cap-lints=allow",
@@ -82,7 +107,8 @@ fn compile_examples(sources: &Path) -> Result<()> {
     let (folder, today) = (build_folder().join("examples"), workspace());
     let mut manifest = format!(
         "[workspace]\n[package]\nname = 'examples'\nedition = '2024'\n[dependencies]\n\
-         ostrakon-core.path = '{0}/core'\nostrakon-linux.path = '{0}/platform-linux'\n",
+         ostrakon-core.path = '{0}/core'\nostrakon-linux.path = '{0}/platform-linux'\n\
+         ostrakon-kit = {{ path = '{0}/core/kit', features = ['voter', 'blocking'] }}\n",
         today.display()
     );
     for (number, path) in EXAMPLES.iter().enumerate() {
