@@ -9,7 +9,11 @@ use crate::complain::abort;
 ///
 /// The buffer has its own pages. They take memory only once they are used, and go back to the
 /// system when the buffer is dropped. An allocator would keep them for longer.
-pub struct AlignedBuffer(MmapMut);
+pub struct AlignedBuffer {
+    memory: MmapMut,
+    /// Whether a request has had this buffer. Until then, its pages take no memory.
+    pub(crate) is_used: bool,
+}
 
 impl AlignedBuffer {
     /// A buffer of this many blocks, all zero.
@@ -23,23 +27,26 @@ impl AlignedBuffer {
             memory.as_ptr().align_offset(BLOCK_BYTES) == 0,
             "a page is a block or several"
         );
-        Self(memory)
+        Self {
+            memory,
+            is_used: false,
+        }
     }
 
     /// The bytes.
     pub fn bytes(&self) -> &[u8] {
-        &self.0
+        &self.memory
     }
 
     /// The bytes, mutable.
     pub fn bytes_mut(&mut self) -> &mut [u8] {
-        &mut self.0
+        &mut self.memory
     }
 }
 
 impl std::fmt::Debug for AlignedBuffer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "AlignedBuffer({} bytes)", self.0.len())
+        write!(f, "AlignedBuffer({} bytes)", self.memory.len())
     }
 }
 

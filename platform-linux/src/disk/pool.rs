@@ -230,8 +230,9 @@ impl Pool {
     }
 
     /// Queues a request, with the buffer that holds the bytes of a write.
-    pub fn submit(&mut self, now: Instant, request: DiskRequest, buffer: AlignedBuffer) {
+    pub fn submit(&mut self, now: Instant, request: DiskRequest, mut buffer: AlignedBuffer) {
         let deadline = now + limit(&request);
+        buffer.is_used = true;
         let buffer = self.fit(&request, buffer);
         if now.since(self.lately.1) >= BUSY_TIME {
             self.lately = (0, now);

@@ -183,6 +183,16 @@ fn a_hung_request_is_answered_in_time_and_its_late_completion_is_ignored() {
 }
 
 #[test]
+fn only_a_buffer_that_a_request_has_had_counts_as_used() {
+    let mut bench = Bench::new();
+    assert!(!bench.pool.buffer().is_used);
+    bench.read(1, 5, 10_000);
+    let completed = bench.next();
+    bench.pool.release(completed);
+    assert!(bench.pool.buffer().is_used);
+}
+
+#[test]
 fn memory_that_is_given_back_is_none_that_the_device_still_fills() {
     let mut bench = Bench::new();
     bench.device.shut();

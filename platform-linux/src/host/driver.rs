@@ -325,7 +325,8 @@ impl Platform for Driver<'_> {
         system.net.flush();
         let wait = system.next_wait(deadline);
         if wait >= REST_MIN && !system.pool.is_busy(clock::now()) {
-            system.buffer = None;
+            // Each turn asks for a buffer. A mount with only network traffic would map one each time.
+            system.buffer.take_if(|buffer| buffer.is_used);
             system.pool.rest();
         }
         system.guard.iter().for_each(Guard::end_round);
