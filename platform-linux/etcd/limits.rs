@@ -1,8 +1,9 @@
 //! What clients may have open at once. Each connection has an account, and all accounts share one
-//! ledger. A claim that passes a limit is refused at once.
+//! ledger. A claim that passes a limit is refused at once. Only the output of a stream waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore};
 
@@ -17,12 +18,20 @@ pub(crate) const ORDINARY_LANES: usize = 48;
 
 const MIB: usize = 1 << 20;
 
+/// The events of one revision may pass their limits, up to this size.
+pub(crate) const REVISION_BYTES_MAX: usize = 512 * MIB;
+
+/// How often a claim that waits looks for room. A bell would wake all such claims for each message.
+const ROOM_LOOK_INTERVAL: Duration = Duration::from_millis(25);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Resource {
     Requests,
     Streams,
     Watches,
     RequestBytes,
+    /// Events of watches. They can wait, so a small budget is enough.
+    EventBytes,
     AnswerBytes,
 }
 
@@ -42,6 +51,7 @@ impl Resource {
             Self::Streams => (2, 2_000, 10_000),
             Self::Watches => (8, 20_000, 100_000),
             Self::RequestBytes => (MIB / 16, 256 * MIB, 512 * MIB),
+            Self::EventBytes => (MIB / 16, 64 * MIB, 128 * MIB),
             Self::AnswerBytes => (MIB / 16, 512 * MIB, 1024 * MIB),
         };
         Limit {
@@ -82,7 +92,7 @@ impl Ledger {
 pub(crate) struct Account {
     ledger: Arc<Ledger>,
     used: Amounts,
-    /// The bytes that were ever given back.
+    /// The bytes that were ever sent or given back.
     turnover: AtomicUsize,
     pub(crate) lanes: Semaphore,
 }
@@ -111,8 +121,39 @@ impl Account {
         claim.grow(amount).map(|()| claim)
     }
 
+    /// Waits for room. The claim may pass the limits if they are not reached yet, so that small
+    /// claims cannot starve a large one.
+    pub(crate) async fn reserve(self: &Arc<Self>, resource: Resource, amount: usize) -> Claim {
+        let mut claim = self.open(resource);
+        while claim.grow(amount).is_err() {
+            let limit = resource.limit();
+            if self.used.get(resource) < limit.each && self.ledger.used(resource) < limit.in_all {
+                claim.overdraw(amount);
+                break;
+            }
+            tokio::time::sleep(ROOM_LOOK_INTERVAL).await;
+        }
+        claim
+    }
+
     pub(crate) fn held_bytes(&self) -> usize {
-        self.used.get(Resource::RequestBytes) + self.used.get(Resource::AnswerBytes)
+        [
+            Resource::RequestBytes,
+            Resource::EventBytes,
+            Resource::AnswerBytes,
+        ]
+        .map(|resource| self.used.get(resource))
+        .iter()
+        .sum()
+    }
+
+    /// Whether this connection holds enough memory to keep others waiting.
+    pub(crate) fn holds_much(&self) -> bool {
+        self.held_bytes() >= MIB || self.used.get(Resource::EventBytes) > Resource::EventBytes.limit().granted
+    }
+
+    pub(crate) fn note_sent(&self, bytes: usize) {
+        self.turnover.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn turnover_bytes(&self) -> usize {
@@ -129,6 +170,10 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
+    pub(crate) const fn amount(&self) -> usize {
+        self.amount
+    }
+
     pub(crate) fn grow(&mut self, more: usize) -> Result<()> {
         let (limit, ledger) = (self.resource.limit(), &self.account.ledger);
         let own = self.account.used.get(self.resource) + more;
@@ -153,7 +198,10 @@ impl Claim {
     }
 
     const fn is_of_bytes(&self) -> bool {
-        matches!(self.resource, Resource::RequestBytes | Resource::AnswerBytes)
+        matches!(
+            self.resource,
+            Resource::RequestBytes | Resource::EventBytes | Resource::AnswerBytes
+        )
     }
 }
 
@@ -181,6 +229,7 @@ mod tests {
             Resource::Streams,
             Resource::Watches,
             Resource::RequestBytes,
+            Resource::EventBytes,
             Resource::AnswerBytes,
         ] {
             let (ledger, limit) = (Arc::<Ledger>::default(), resource.limit());

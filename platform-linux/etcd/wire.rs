@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use futures_util::stream::BoxStream;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::error::{Error, Result};
-use crate::limits::{Account, Resource};
+use crate::limits::{Account, Claim, Resource};
 use crate::proto::json::{Field, Message};
 
 /// A stream waits while its client has left this many bytes unread. A longer message goes alone.
@@ -97,18 +97,37 @@ impl Outbox {
         }
     }
 
-    /// Waits while the client is slow.
+    /// Waits while the client is slow, or memory is short.
     pub(crate) async fn send(&self, response: impl Message) -> Result<()> {
+        let cost = response.encoded_len() + OVERHEAD_BYTES;
+        let room = self.room_for(cost).await;
+        let claim = self.account.reserve(Resource::AnswerBytes, cost).await;
+        self.enqueue(response, claim, room)
+    }
+
+    /// Waits only while the client is slow. The events have waited for memory before they were read,
+    /// and a second wait with that memory in hand could last for ever.
+    pub(crate) async fn send_events(&self, response: impl Message) -> Result<()> {
+        let room = self.room_for(response.encoded_len() + OVERHEAD_BYTES).await;
+        self.enqueue(response, self.account.open(Resource::EventBytes), room)
+    }
+
+    async fn room_for(&self, cost: usize) -> Option<OwnedSemaphorePermit> {
+        let permits = cost.min(UNSENT_BYTES_MAX) as u32;
+        Arc::clone(&self.room).acquire_many_owned(permits).await.ok()
+    }
+
+    fn enqueue(
+        &self,
+        response: impl Message,
+        mut claim: Claim,
+        room: Option<OwnedSemaphorePermit>,
+    ) -> Result<()> {
         let bytes = match self.wire {
             Wire::Grpc => self.wire.encode(&response),
             Wire::Json => [&b"{\"result\":"[..], &self.wire.encode(&response), b"}\n"].concat(),
         };
-        drop(response);
-        let cost = bytes.len() + OVERHEAD_BYTES;
-        let claim = self.account.claim(Resource::AnswerBytes, cost)?;
-        let room = Arc::clone(&self.room)
-            .acquire_many_owned(cost.min(UNSENT_BYTES_MAX) as u32)
-            .await;
+        claim.overdraw((bytes.len() + OVERHEAD_BYTES).saturating_sub(claim.amount()));
         self.queue
             .send(Ok(holding(bytes, (claim, room))))
             .map_err(|_| Error::Stopped)

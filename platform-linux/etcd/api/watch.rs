@@ -247,7 +247,7 @@ impl Stream<'_> {
                 if fragments && bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
                     let full = std::mem::replace(&mut response, self.response(id, revision));
                     self.outbox
-                        .send(WatchResponse {
+                        .send_events(WatchResponse {
                             fragment: true,
                             ..full
                         })
@@ -257,7 +257,7 @@ impl Stream<'_> {
                 bytes += length;
                 response.events.push(event);
             }
-            self.outbox.send(response).await?;
+            self.outbox.send_events(response).await?;
         }
         Ok(())
     }

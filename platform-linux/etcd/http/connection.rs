@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::Server;
 use super::authority::AnyAuthority;
+use super::metered::Metered;
 use crate::api::Caller;
 use crate::limits::{Account, CONNECTIONS_MAX};
 use crate::log::Seldom;
@@ -40,9 +41,12 @@ const SILENCE_PROBE_PAUSE: Duration = Duration::from_secs(5);
 const HTTP2_STREAMS_MAX: u32 = 8192;
 const HEADER_BYTES_MAX: usize = 64 << 10;
 
-/// When memory is short, a connection is closed that holds so much and moves nothing for so long.
-const HOARD_BYTES: usize = 1 << 20;
+/// When memory is short, a connection that holds much is closed if it moves fewer bytes in this time.
+const MOVED_BYTES_MIN: usize = 64 << 10;
 const HOARD_TIME: Duration = Duration::from_secs(5);
+
+/// A shortage rings often, but wakes each connection only once in this time.
+const HOARD_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 static TOO_MANY: Seldom = Seldom::new();
 static CANNOT_ACCEPT: Seldom = Seldom::new();
@@ -134,6 +138,7 @@ async fn serve_socket(
                 .ok()??,
         ),
     };
+    let stream = Metered(stream, Arc::clone(&caller.account));
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -178,14 +183,19 @@ async fn hoards(caller: &Caller) {
     let account = &caller.account;
     loop {
         caller.front.ledger.shortage.notified().await;
-        let (held, turnover) = (account.held_bytes(), account.turnover_bytes());
-        if held >= HOARD_BYTES {
-            tokio::time::sleep(HOARD_TIME).await;
-            // Without a leader, the requests of a client wait through no fault of its own.
-            if account.turnover_bytes() - turnover < HOARD_BYTES
+        let (began, held, turnover) = (Instant::now(), account.held_bytes(), account.turnover_bytes());
+        let is_stuck = || {
+            account.holds_much()
                 && account.held_bytes() >= held
+                && account.turnover_bytes() - turnover < MOVED_BYTES_MIN
+                // Without a leader, the requests of a client wait through no fault of its own.
                 && caller.store().link.has_leader()
-            {
+        };
+        loop {
+            tokio::time::sleep(HOARD_LOOK_INTERVAL).await;
+            if !is_stuck() {
+                break;
+            } else if began.elapsed() >= HOARD_TIME {
                 return;
             }
         }

@@ -93,7 +93,7 @@ impl Metrics {
             (
                 "ostrakon_etcd_answer_bytes",
                 "Bytes that clients have not read",
-                used(Resource::AnswerBytes),
+                Some((ledger.used(Resource::AnswerBytes) + ledger.used(Resource::EventBytes)) as u64),
             ),
         ];
         let mut text = String::new();

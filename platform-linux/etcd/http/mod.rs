@@ -1,6 +1,6 @@
 //! The port of the front: gRPC, JSON and the probes, over HTTP/1 or HTTP/2.
 //!
-//! - `connection`, `authority`: listen, and serve each connection.
+//! - `connection`, `authority`, `metered`: listen, and serve each connection.
 //! - `routes`, `call`: which call a path means, and its limits.
 //! - `grpc`, `gateway`, `body`: the two forms of a call.
 //! - `probes`, `metrics`: the other paths.
@@ -11,6 +11,7 @@ mod call;
 mod connection;
 mod gateway;
 mod grpc;
+mod metered;
 mod metrics;
 mod probes;
 mod routes;

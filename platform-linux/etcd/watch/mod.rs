@@ -6,15 +6,18 @@
 //! - `changes`: a watch of the store, as etcd's events.
 //! - `index`: finds the watches that a key concerns.
 //! - `feed`: the ring.
+//! - `batch`: what a watch reads at once.
 //! - `subscription`: the watches of one stream.
 
+mod batch;
 mod changes;
 mod feed;
 mod index;
 mod subscription;
 
+pub(crate) use batch::BatchSize;
 pub(crate) use feed::Feed;
-pub(crate) use subscription::{BatchSize, Subscription};
+pub(crate) use subscription::Subscription;
 
 /// The name of a watch within its stream.
 pub(crate) type WatchId = i64;

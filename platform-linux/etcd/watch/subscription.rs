@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ostrakon_linux::kv;
 
 use super::WatchId;
+use super::batch::{Batch, BatchSize};
 use super::changes::{Change, Changes};
 use super::feed::{Feed, Inbox, Interest, RETRY_PAUSE};
 use super::index::Serial;
@@ -13,49 +14,6 @@ use crate::error::{Error, Result};
 use crate::limits::{Account, Claim, Resource};
 use crate::proto::Event;
 use crate::store::{Lanes, Span};
-
-/// A batch ends with the revision that reaches one of these.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct BatchSize {
-    pub(crate) revisions: usize,
-    pub(crate) bytes: usize,
-}
-
-impl BatchSize {
-    pub(crate) const USUAL: Self = Self {
-        revisions: 1_000,
-        bytes: 1 << 20,
-    };
-}
-
-/// All events of a watch from its position on, up to a revision.
-pub(crate) struct Batch {
-    pub(crate) events: Vec<Event>,
-    pub(crate) through: u64,
-    left: BatchSize,
-    claim: Claim,
-}
-
-impl Batch {
-    /// Returns whether the batch takes more. The events come in order.
-    fn add(&mut self, event: Event) -> Result<bool> {
-        if self
-            .events
-            .last()
-            .is_none_or(|last| last.revision() < event.revision())
-        {
-            if self.left.revisions == 0 || self.left.bytes == 0 || event.revision() > self.through {
-                self.through = self.through.min(event.revision() - 1);
-                return Ok(false);
-            }
-            self.left.revisions -= 1;
-        }
-        self.claim.grow(event.bytes())?;
-        self.left.bytes = self.left.bytes.saturating_sub(event.bytes());
-        self.events.push(event);
-        Ok(true)
-    }
-}
 
 struct Watched {
     span: Span,
@@ -164,22 +122,29 @@ impl Subscription {
         }
     }
 
-    /// The next events of a watch that is behind this horizon.
+    /// The next events of a watch that is behind this horizon. Waits while memory is short.
     pub(crate) async fn read(&self, id: WatchId, horizon: u64, size: BatchSize) -> Result<Batch> {
         let (watch, from) = (&self.watches[&id], self.inbox.due()[&id]);
+        let mut lacked_bytes = None;
         let batch = loop {
-            let mut batch = Batch {
-                events: Vec::new(),
-                through: horizon,
-                left: size,
-                claim: self.account.open(Resource::AnswerBytes),
+            let claim = match lacked_bytes {
+                Some(bytes) => self.account.reserve(Resource::EventBytes, bytes).await,
+                None => self.account.open(Resource::EventBytes),
             };
-            if self.read_ring(watch, from, &mut batch)? {
-                break batch;
+            let mut batch = Batch::new(horizon, size, claim);
+            if !self.read_ring(watch, from, &mut batch)? {
+                match self.read_store(watch, from, &mut batch).await {
+                    Err(Error::ConnectionLost | Error::Unavailable(_)) => {
+                        drop(batch);
+                        tokio::time::sleep(RETRY_PAUSE).await;
+                        continue;
+                    }
+                    read => read?,
+                }
             }
-            match self.read_store(watch, from, &mut batch).await {
-                Err(Error::ConnectionLost | Error::Unavailable(_)) => tokio::time::sleep(RETRY_PAUSE).await,
-                read => break read.map(|()| batch)?,
+            lacked_bytes = batch.lacked_bytes();
+            if lacked_bytes.is_none() {
+                break batch;
             }
         };
         self.feed.state().settle(&self.inbox, id, batch.through + 1);
