@@ -5,6 +5,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
+mod place;
 mod queue;
 pub(crate) mod watch;
 
@@ -35,6 +36,8 @@ pub(crate) struct Front {
     next_lease: AtomicU64,
     /// A new store counts as compacted at 1, but a new etcd takes a compaction at 0 and at 1 once.
     compacted_below: AtomicU64,
+    members: place::Members,
+    is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
 /// One connection of a client.
@@ -58,11 +61,26 @@ impl Front {
             member_id: number_of(format!("{} {host} {name} {urls}", target.number).as_bytes()),
             next_lease: AtomicU64::new(lease::first_id()),
             compacted_below: AtomicU64::new(0),
+            members: place::Members::default(),
+            is_stopping: tokio::sync::watch::Sender::new(false),
             name,
             settings,
             store,
             ledger,
         }
+    }
+
+    pub(crate) fn begin_stop(&self) {
+        self.is_stopping.send_replace(true);
+    }
+
+    /// Returns when the stop has begun.
+    pub(crate) async fn stopping(&self) {
+        let _ = self
+            .is_stopping
+            .subscribe()
+            .wait_for(|&is_stopping| is_stopping)
+            .await;
     }
 }
 

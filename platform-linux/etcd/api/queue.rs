@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 
+use super::place::Place;
 use super::{Caller, kv, lease, revision_of};
 use crate::error::{Error, Result};
-use crate::limits::Resource;
 use crate::proto::{
-    Compare, CompareTarget, DeleteRequest, GrantRequest, JoinRequest, KeyValue, PutRequest, RangeRequest,
-    RequestOp, SortOrder, SortTarget, TxnRequest,
+    Compare, DeleteRequest, GrantRequest, JoinRequest, KeyValue, PutRequest, RangeRequest, RequestOp,
+    SortOrder, SortTarget, TxnRequest,
 };
 use crate::store::{Span, above_prefix};
 
@@ -27,15 +27,6 @@ pub(super) struct Head {
     pub(super) created: i64,
     /// A revision at which it was first.
     pub(super) revision: u64,
-}
-
-/// The key of a member. If the call ends while the member waits, the key is deleted.
-struct Place {
-    caller: Caller,
-    key: Bytes,
-    created: i64,
-    modified: i64,
-    is_waiting: bool,
 }
 
 impl Queue {
@@ -99,7 +90,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
         prev_kv: true,
         ..PutRequest::default()
     };
-    let mut place = Place::take(caller, put).await?;
+    let place = Place::take(caller, put).await?;
     loop {
         // The member itself, or the one that it waits for.
         let before = RangeRequest {
@@ -111,7 +102,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
         let found = kv::range(caller, before).await?;
         let revision = revision_of(found.header.as_ref());
         let Some(ahead) = found.kvs.iter().find(|kv| kv.create_revision < place.created) else {
-            place.is_waiting = false;
+            place.note_first();
             let head = Head {
                 key: place.key.clone(),
                 lease,
@@ -120,62 +111,20 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
             };
             return Ok(found.kvs.iter().any(|kv| kv.key == place.key).then_some(head));
         };
-        place.is_waiting = true;
+        place.note_waiting();
         let ahead = Span::One(ahead.key.clone());
-        match caller
+        let leaves = caller
             .subscribe()
-            .until(&ahead, revision, |event| event.is_deletion().then_some(()))
-            .await
-        {
+            .until(&ahead, revision, |event| event.is_deletion().then_some(()));
+        let waited = tokio::select! {
+            biased;
+            // The wait could outlast the stop, and then the key would stay.
+            () = caller.front.stopping() => Err(Error::Stopped),
+            waited = leaves => waited,
+        };
+        match waited {
             Ok(()) | Err(Error::Compacted(_)) => {}
             Err(error) => return Err(error),
-        }
-    }
-}
-
-impl Place {
-    /// The key is put even if it exists. So a call that was cancelled cannot delete the key of the
-    /// client's next call.
-    async fn take(caller: &Caller, put: PutRequest) -> Result<Self> {
-        let (caller, claim) = (caller.clone(), caller.account.claim(Resource::Requests, 1)?);
-        // A task of its own learns the outcome even if the call is cancelled.
-        let taken = tokio::spawn(async move {
-            let (key, _claim) = (put.key.clone(), claim);
-            let response = kv::put(&caller, put).await?;
-            let modified = revision_of(response.header.as_ref()) as i64;
-            let created = response
-                .prev_kv
-                .map_or(modified, |earlier| earlier.create_revision);
-            // A member that was there before may hold the lock.
-            Ok(Self {
-                caller,
-                key,
-                created,
-                modified,
-                is_waiting: created == modified,
-            })
-        });
-        taken.await.unwrap_or(Err(Error::Stopped))
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        if self.is_waiting {
-            let is_unchanged = Compare {
-                target: CompareTarget::Mod.into(),
-                mod_revision: self.modified,
-                key: self.key.clone(),
-                ..Compare::default()
-            };
-            let (caller, leave) = (
-                self.caller.clone(),
-                only_if(is_unchanged, deletion(self.key.clone()).into()),
-            );
-            let mut claim = caller.account.open(Resource::Requests);
-            claim.overdraw(1);
-            // If this fails, the key ends with its lease.
-            tokio::spawn(async move { drop((kv::txn(&caller, leave).await, claim)) });
         }
     }
 }

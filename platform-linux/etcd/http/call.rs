@@ -121,7 +121,7 @@ impl Call {
                 biased;
                 ended = handler(&self.caller, requests, &outbox) => ended,
                 () = self.caller.store().link.leaderless(), if self.patience.needs_leader => Err(Error::NoLeader),
-                () = self.server.stopping() => Err(Error::Stopped),
+                () = self.server.front.stopping() => Err(Error::Stopped),
             };
             self.server.metrics.count(self.route, ended.as_ref().err());
             // The client may be gone.

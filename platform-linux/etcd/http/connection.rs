@@ -100,7 +100,7 @@ impl Port {
         loop {
             let accepted = tokio::select! {
                 accepted = self.listener.accept() => accepted,
-                () = server.stopping() => return,
+                () = server.front.stopping() => return,
             };
             match (accepted, Arc::clone(&server.connections).try_acquire_owned()) {
                 (Ok((socket, peer)), Ok(place)) => {
@@ -168,7 +168,7 @@ async fn serve_socket(
             HOARDS.log(format_args!("{peer} was disconnected: memory is short, and this client reads or sends nothing"));
             return None;
         }
-        () = server.stopping() => connection.as_mut().graceful_shutdown(),
+        () = server.front.stopping() => connection.as_mut().graceful_shutdown(),
     }
     connection.await.ok()
 }

@@ -22,7 +22,7 @@ use std::time::Duration;
 pub(crate) use connection::{Port, Transport};
 pub(crate) use grpc::Undecoded;
 use hyper::{Method, StatusCode};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 
 use crate::api::{Caller, Front};
 use crate::error::Error;
@@ -41,7 +41,6 @@ pub(crate) struct Server {
     front: Arc<Front>,
     metrics: Metrics,
     connections: Arc<Semaphore>,
-    is_stopping: watch::Sender<bool>,
 }
 
 impl Server {
@@ -50,21 +49,12 @@ impl Server {
             front,
             metrics: Metrics::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-            is_stopping: watch::Sender::new(false),
         })
     }
 
-    async fn stopping(&self) {
-        let _ = self
-            .is_stopping
-            .subscribe()
-            .wait_for(|&is_stopping| is_stopping)
-            .await;
-    }
-
-    /// Closes the ports, ends the streams, and waits for the open requests.
+    /// Closes the ports, ends the streams and the waits for locks, and waits for the open requests.
     pub(crate) async fn stop(&self) {
-        self.is_stopping.send_replace(true);
+        self.front.begin_stop();
         let drained = async {
             // The last pause lets the connections send their last bytes.
             let mut is_busy = true;

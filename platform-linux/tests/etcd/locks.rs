@@ -70,6 +70,48 @@ async fn a_call_that_was_given_up_in_a_pause_does_not_free_the_lock_of_the_next_
 }
 
 #[tokio::test]
+async fn calls_that_were_all_given_up_in_a_pause_leave_no_key_unless_it_held_the_lock() {
+    let bench = store("8M");
+    let voter = bench.voter(&[]);
+    let front = Front::alone(&bench, &[]);
+    let client = with_leases(&front).await;
+    for is_held in [false, true] {
+        if is_held {
+            assert_eq!(lock(&client, 1).await.0, 200);
+        }
+        voter.signal(rustix::process::Signal::STOP);
+        for _ in 0..2 {
+            let hasty = hyper::Request::post("http://front/v3/lock/lock").header("grpc-timeout", "100m");
+            let request = json!({ "name": encoded("job"), "lease": 1 }).to_string();
+            assert_eq!(client.send(hasty, request).await.status(), 504);
+        }
+        voter.signal(rustix::process::Signal::CONT);
+        client
+            .wait_for_metric("ostrakon_etcd_requests", |open| open == 1)
+            .await;
+        assert_eq!(!client.read("job/1").await.is_null(), is_held);
+    }
+}
+
+#[tokio::test]
+async fn a_stop_answers_a_waiter_and_deletes_its_key() {
+    let bench = store("8M");
+    let _voter = bench.voter(&[]);
+    let mut front = Front::alone(&bench, &[]);
+    let client = with_leases(&front).await;
+    assert_eq!(lock(&client, 1).await.0, 200);
+    let (refusal, ()) = tokio::join!(lock(&client, 2), async {
+        client.wait_for_metric(WATCHES, |watches| watches == 1).await;
+        front.command.signal(rustix::process::Signal::TERM);
+    });
+    assert_eq!(refusal.1["message"], "etcdserver: server stopped");
+    front.command.end();
+    let front = Front::alone(&bench, &[]);
+    let client = front.client().await;
+    assert!(!client.read("job/1").await.is_null() && client.read("job/2").await.is_null());
+}
+
+#[tokio::test]
 async fn an_observer_sees_each_leader_and_a_deposed_one_cannot_proclaim() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[]);
