@@ -119,7 +119,8 @@ impl Stream<'_> {
         // The ring may still have revisions that were compacted.
         if from < usage.oldest {
             return self.cancel(id, usage.oldest).await;
-        } else if from <= revision {
+        } else if from <= revision || self.owes_progress {
+            // A progress that is owed must not name a revision before this watch began.
             self.subscription.reach(revision).await;
         }
         Ok(())
@@ -205,7 +206,10 @@ impl Stream<'_> {
         self.owes_progress &= !self.watches.is_empty();
         if self.owes_progress && self.subscription.behind(horizon).is_empty() {
             self.owes_progress = false;
-            self.outbox.send(self.response(NO_ID, horizon)).await?;
+            // A client would move the start of a later watch back to this revision.
+            if self.watches.values().all(|watch| watch.from <= horizon + 1) {
+                self.outbox.send(self.response(NO_ID, horizon)).await?;
+            }
         }
         Ok(())
     }
