@@ -27,14 +27,14 @@ const PUT_ROOM_BYTES: u64 = 2 * BLOCK_BYTES as u64;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ailment {
     NoLeader,
-    /// An alarm ends with its cause.
     Alarm(AlarmType),
 }
 
 async fn alarm_now(caller: &Caller) -> Result<Option<AlarmType>> {
     let is_full = |usage: Usage| usage.used_bytes + PUT_ROOM_BYTES > usage.used_bytes_max;
-    match caller.store().usage(&caller.account).await {
-        Ok((_, usage)) => Ok(is_full(usage).then_some(AlarmType::NoSpace)),
+    match caller.store().probe(&caller.account).await {
+        Ok(_) if caller.store().link.has_met_damage() => Ok(Some(AlarmType::Corrupt)),
+        Ok(usage) => Ok(is_full(usage).then_some(AlarmType::NoSpace)),
         Err(Error::Corrupt) => Ok(Some(AlarmType::Corrupt)),
         Err(error) => Err(error),
     }
@@ -106,7 +106,12 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
 pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<AlarmResponse> {
     let found = match AlarmAction::try_from(request.action) {
         Ok(AlarmAction::Get) => alarm_now(caller).await?,
-        Ok(AlarmAction::Deactivate) => None,
+        Ok(AlarmAction::Deactivate) => {
+            // NOSPACE ends only with its cause.
+            let is_ended =
+                request.alarm == i32::from(AlarmType::Corrupt) && caller.store().link.forget_damage();
+            is_ended.then_some(AlarmType::Corrupt)
+        }
         _ => {
             return Err(Error::Unimplemented(
                 "an alarm cannot be set by hand. Stop the clients instead",

@@ -16,7 +16,7 @@ type Check = (&'static str, Option<Ailment>);
 const LIVE: &[Check] = &[("serializable_read", None)];
 const READY: &[Check] = &[
     ("data_corruption", Some(Ailment::Alarm(AlarmType::Corrupt))),
-    ("serializable_read", None),
+    ("serializable_read", Some(Ailment::NoLeader)),
     ("linearizable_read", Some(Ailment::NoLeader)),
 ];
 

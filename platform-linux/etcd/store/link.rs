@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ostrakon_linux::cli::front::log;
@@ -22,6 +22,8 @@ pub(crate) struct Link {
     /// No leader was reached for the time of `--no-leader-timeout`.
     is_leaderless: watch::Sender<bool>,
     term: AtomicU64,
+    /// A request of this mount has met a damaged block. A repair ends all mounts.
+    has_met_damage: AtomicBool,
 }
 
 impl Link {
@@ -31,6 +33,7 @@ impl Link {
             device,
             is_leaderless: watch::Sender::new(false),
             term: AtomicU64::new(term),
+            has_met_damage: AtomicBool::new(false),
         })
     }
 
@@ -62,6 +65,21 @@ impl Link {
             .server()
             .map_or(0, |server| server.term.0);
         self.term.fetch_max(now, Ordering::Relaxed).max(now)
+    }
+
+    pub(super) fn note_damage(&self, error: &kv::Error) {
+        if !self.has_met_damage.swap(true, Ordering::Relaxed) {
+            log(format_args!("alarm CORRUPT: {error}"));
+        }
+    }
+
+    pub(crate) fn has_met_damage(&self) -> bool {
+        self.has_met_damage.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether there was something to forget.
+    pub(crate) fn forget_damage(&self) -> bool {
+        self.has_met_damage.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn is_leaderless(&self) -> bool {
@@ -136,6 +154,7 @@ impl Link {
         });
         let new = opened.await.unwrap_or(Err(kv::Error::Closed))?;
         self.connection.send_replace(Arc::new(new));
+        self.forget_damage();
         Ok(())
     }
 

@@ -13,7 +13,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(crate) use link::Link;
 use ostrakon_core::store::LANES_MAX;
 use ostrakon_linux::kv::{
-    self, Answer, Connection, Control, Entry, Extension, Lease, Op, Part, Request, Usage,
+    self, Answer, Connection, Control, Entry, Extension, Failure, Keys, Lease, Op, Part, Range, Request,
+    Usage,
 };
 pub(crate) use span::{NO_END, Span, above_prefix};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -51,6 +52,7 @@ pub(crate) struct Store {
 /// A request under way, with its lane.
 pub(crate) struct Asked<'a> {
     answer: Answer,
+    link: &'a Link,
     _lanes: [Option<SemaphorePermit<'a>>; 2],
 }
 
@@ -88,7 +90,11 @@ impl Asked<'_> {
     pub(crate) async fn next(&mut self) -> Option<Result<Part, kv::Error>> {
         // A long answer lets other tasks run.
         tokio::task::consume_budget().await;
-        self.answer.next_part().await
+        let part = self.answer.next_part().await;
+        if let Some(Err(error @ kv::Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }))) = &part {
+            self.link.note_damage(error);
+        }
+        part
     }
 }
 
@@ -140,6 +146,7 @@ impl Store {
         let answer = send(&*self.link.connection().await);
         Asked {
             answer,
+            link: &self.link,
             _lanes: lanes,
         }
     }
@@ -188,7 +195,22 @@ impl Store {
 
     /// Asks the leader for the revision and the use of space.
     pub(crate) async fn usage(&self, account: &Arc<Account>) -> Result<(u64, Usage)> {
-        let reply = self.control(account, Lanes::Urgent, Control::Usage).await?;
+        self.usage_in(account, Lanes::Ordinary).await
+    }
+
+    /// The same for a check of health. It also reads a key, to find a store whose reads all fail.
+    pub(crate) async fn probe(&self, account: &Arc<Account>) -> Result<Usage> {
+        let read = async {
+            let one = [Op::Range(Range::of(Keys::One(b"\0health")))];
+            let asked = self.begin(account, Lanes::Urgent, |store| store.send(&Request::of(&one)));
+            self.collect(account, asked.await, |_| false).await
+        };
+        let (_, (_, usage)) = tokio::try_join!(read, self.usage_in(account, Lanes::Urgent))?;
+        Ok(usage)
+    }
+
+    async fn usage_in(&self, account: &Arc<Account>, lanes: Lanes) -> Result<(u64, Usage)> {
+        let reply = self.control(account, lanes, Control::Usage).await?;
         let usage = reply.usage.ok_or(kv::Error::BadAnswer)?;
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = Some(usage);
         Ok((reply.revision, usage))
