@@ -21,6 +21,7 @@ pub use error::IoError;
 pub use file::{Access, Caching, DeviceFile, DeviceKind, Hold, OpenError, is_block_device};
 pub use pool::{Completed, Outcome, Pool};
 pub use stack::{Disk, Stack};
+pub(crate) use worker::keep_threads_ordinary;
 
 use std::os::fd::BorrowedFd;
 

@@ -1,6 +1,7 @@
 //! The threads that do the I/O, and their queue.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
@@ -10,6 +11,13 @@ use ostrakon_core::platform::time::Instant;
 use super::{AlignedBuffer, BlockIo, IoError, Writing};
 use crate::clock;
 use crate::sys::kernel;
+
+static STAYS_ORDINARY: AtomicBool = AtomicBool::new(false);
+
+/// Later threads of this process get no real-time priority. For a process that never leads.
+pub(crate) fn keep_threads_ordinary() {
+    STAYS_ORDINARY.store(true, Ordering::Relaxed);
+}
 
 /// A request on its way to the device.
 pub(super) struct Job {
@@ -133,8 +141,10 @@ pub(super) struct Worker {
 impl Worker {
     /// Carries out jobs until the thread must end.
     pub(super) fn run(self) {
-        // Without this privilege, other users can delay the leader until it is fenced.
-        let _ = kernel::run_before_others(kernel::Priority::Disk);
+        if !STAYS_ORDINARY.load(Ordering::Relaxed) {
+            // Without this privilege, other users can delay the leader until it is fenced.
+            let _ = kernel::run_before_others(kernel::Priority::Disk);
+        }
         while let Some(mut job) = self.queue.next() {
             if clock::now() >= job.deadline {
                 // The job was never begun, so its write cannot land late.

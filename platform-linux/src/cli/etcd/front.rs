@@ -15,7 +15,7 @@ pub use super::args::{Settings, Source};
 pub use super::url::{Scheme, Url};
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::complain::complain;
-use crate::{machine, node, text_file};
+use crate::{disk, machine, node, text_file};
 
 /// No file of certificates is longer.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
@@ -84,6 +84,7 @@ pub fn begin() -> Result<Job, Exit> {
     match parsed.map_err(|error| Exit::Usage.because(error))?.command {
         Command::Etcd(args) => {
             node::raise_file_limit();
+            disk::keep_threads_ordinary();
             // A unit protects the voter from a lack of memory. The front should be killed first.
             let _ = std::fs::write("/proc/self/oom_score_adj", "0");
             let device = args.mount.options().device;
