@@ -39,10 +39,7 @@ fn main() -> ExitCode {
     };
     match run(job) {
         Ok(()) => Exit::Done.into(),
-        Err(why) => {
-            front::log(why);
-            Exit::Failed.into()
-        }
+        Err(why) => front::fail(why).into(),
     }
 }
 

@@ -15,6 +15,17 @@ const PATIENCE: Duration = Duration::MAX;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const REMOUNT_PAUSE: Duration = Duration::from_secs(1);
 
+/// A new front waits this long for its first leader before it says so.
+const START_TIME: Duration = Duration::from_secs(1);
+
+/// What the log says about the leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Told {
+    Nothing,
+    NoLeader,
+    Term(u64),
+}
+
 #[derive(Debug)]
 pub(crate) struct Link {
     device: PathBuf,
@@ -98,12 +109,13 @@ impl Link {
     /// Runs until it is dropped.
     pub(crate) async fn tend(&self, no_leader_time: Duration) {
         let (mut seen_at, mut remount_at) = (Instant::now(), Instant::now());
-        let mut told = String::new();
+        let (mut told, mut told_leader) = (String::new(), Told::Nothing);
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
             if self.has_leader() {
                 seen_at = Instant::now();
             }
+            told_leader = self.tell_leader(told_leader, seen_at.elapsed());
             self.tell_leaderless(seen_at.elapsed() >= no_leader_time, no_leader_time);
             let Some(ended) = self
                 .current()
@@ -122,7 +134,7 @@ impl Link {
                 }
             };
             let news = match remounted {
-                Ok(()) => format!("the front has mounted again, because {ended}"),
+                Ok(()) => format!("the front has mounted again: {ended}"),
                 Err(error) => format!("the front cannot mount again, and goes on trying: {error}"),
             };
             if news != told || remount_at.elapsed() > no_leader_time {
@@ -132,17 +144,27 @@ impl Link {
         }
     }
 
+    fn tell_leader(&self, told: Told, alone_time: Duration) -> Told {
+        let now = match self.current().server() {
+            Some(server) => Told::Term(server.term.0),
+            None if told == Told::Nothing && alone_time < START_TIME => Told::Nothing,
+            None => Told::NoLeader,
+        };
+        match (told, now) {
+            _ if told == now => {}
+            (_, Told::Term(term)) => log(format_args!("the leader of term {term} answers")),
+            (Told::Term(_), _) => log("the leader is lost, and requests wait for the next one"),
+            _ => log("waiting for a leader"),
+        }
+        now
+    }
+
     fn tell_leaderless(&self, is_leaderless: bool, time: Duration) {
-        if self
-            .is_leaderless
-            .send_if_modified(|was| std::mem::replace(was, is_leaderless) != is_leaderless)
-        {
-            match is_leaderless {
-                true => log(format_args!(
-                    "no leader has answered for {time:?}: see `ostrakon status`"
-                )),
-                false => log("a leader answers again"),
-            }
+        let change = |was: &mut bool| std::mem::replace(was, is_leaderless) != is_leaderless;
+        if self.is_leaderless.send_if_modified(change) && is_leaderless {
+            log(format_args!(
+                "no leader has answered for {time:?}: see `ostrakon status`"
+            ));
         }
     }
 

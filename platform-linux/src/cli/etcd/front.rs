@@ -5,7 +5,7 @@
 use std::fmt::Display;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::FromArgMatches;
 use ostrakon_core::store::Layout;
@@ -15,10 +15,13 @@ pub use super::args::{Settings, Source};
 pub use super::url::{Scheme, Url};
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::complain::complain;
-use crate::{disk, machine, node, text_file};
+use crate::{clock, disk, machine, node, text_file};
 
 /// No file of certificates is longer.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
+
+/// The end of the year 9999. A later time cannot be printed.
+const LAST_MS: u64 = 253_402_300_799_999;
 
 /// What the program is to do.
 #[derive(Debug)]
@@ -105,9 +108,18 @@ pub fn begin() -> Result<Job, Exit> {
     }
 }
 
-/// Prints a line on stderr, and never waits.
+/// Prints a line with the time on stderr, and never waits.
 pub fn log(text: impl Display) {
-    complain(format_args!("etcd: {text}"));
+    let now = UNIX_EPOCH + Duration::from_millis(clock::unix_ms().min(LAST_MS));
+    complain(format_args!(
+        "{} etcd: {text}",
+        humantime::format_rfc3339_millis(now)
+    ));
+}
+
+/// Prints why the program has failed, and returns its exit code.
+pub fn fail(why: impl Display) -> Exit {
+    Exit::Failed.because(format_args!("etcd: {why}"))
 }
 
 /// Whether this process was started with `nohup`.

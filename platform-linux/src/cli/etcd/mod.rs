@@ -13,7 +13,9 @@ use std::process::{Command, ExitCode};
 pub(super) use args::{Args, Source, explain};
 
 use super::{Exit, mount};
+use crate::disk::Access;
 use crate::node::{self, Companion, NoCompanion};
+use crate::setup::{Failure, Setup};
 use crate::sys::child::describe;
 
 const FRONT_PROGRAM: &str = "ostrakon-etcd";
@@ -39,9 +41,20 @@ pub(super) fn cannot_start(error: &io::Error) -> String {
     format!("cannot start {FRONT_PROGRAM}: {error}")
 }
 
+/// Each mount does this too, but then the front has said that it serves.
+fn examine_device(setup: &Setup) -> Result<(), Failure> {
+    match setup.options.open(Access::ReadWrite, || true)? {
+        Some((volume, stack)) => setup.examine_device(&volume, &stack).accept().map(drop),
+        None => Ok(()),
+    }
+}
+
 pub(super) fn run(args: &Args) -> Result<ExitCode, ExitCode> {
     args.check().map_err(|why| Exit::Usage.because(why))?;
     let (setup, warnings) = node::prepare(args.mount.options()).map_err(mount::failed)?;
+    if setup.options.is_voter() {
+        examine_device(&setup).map_err(mount::failed)?;
+    }
     let program = front_program().map_err(|why| Exit::Failed.because(why))?;
     // The front comes first, so that a wrong port or certificate causes no election.
     let front = Companion::start(program).map_err(|failure| match failure {
