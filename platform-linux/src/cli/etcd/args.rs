@@ -1,5 +1,6 @@
 //! The arguments of `ostrakon etcd`, and of `kv import --from-etcd`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,6 +14,34 @@ const TIME_MIN: Duration = Duration::from_millis(10);
 
 /// These options of `mount` matter little here. The man page of `mount` has them.
 const RARE: [&str; 4] = ["on_elected", "on_deposed", "on_connected", "disk"];
+
+/// Options that a user may bring along from etcd's command line.
+const OF_ETCD_ONLY: [&str; 24] = [
+    "data-dir",
+    "wal-dir",
+    "config-file",
+    "listen-peer-urls",
+    "listen-metrics-urls",
+    "initial-advertise-peer-urls",
+    "initial-cluster",
+    "initial-cluster-state",
+    "initial-cluster-token",
+    "force-new-cluster",
+    "discovery",
+    "peer-cert-file",
+    "peer-key-file",
+    "peer-trusted-ca-file",
+    "peer-client-cert-auth",
+    "heartbeat-interval",
+    "election-timeout",
+    "snapshot-count",
+    "quota-backend-bytes",
+    "max-request-bytes",
+    "auto-compaction-mode",
+    "auto-compaction-retention",
+    "enable-v2",
+    "log-level",
+];
 
 const ABOUT: &str = "Serve the store to etcd clients, such as etcdctl, Kubernetes and Patroni";
 
@@ -31,6 +60,10 @@ pub(in crate::cli) struct Args {
     pub(super) front: Settings,
     #[command(flatten)]
     pub(super) mount: mount_args::Args,
+    // Accepted only to be refused. Otherwise clap would advise to put `--` before such an option.
+    #[arg(long = OF_ETCD_ONLY[0], aliases = OF_ETCD_ONLY[1..].iter().copied(), hide = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "")]
+    of_etcd_only: Vec<OsString>,
 }
 
 pub(in crate::cli) fn explain(command: Command) -> Command {
@@ -106,9 +139,24 @@ fn parse_time(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// clap does not tell which aliases it has found.
+fn refuse_options_of_etcd() -> String {
+    let given = std::env::args_os().filter_map(|word| {
+        let name = word.to_str()?.strip_prefix("--")?.split('=').next()?;
+        OF_ETCD_ONLY.contains(&name).then(|| format!("--{name}"))
+    });
+    format!(
+        "{}: such an option of etcd does not apply here. Leave it out, and see `ostrakon etcd --help`",
+        Vec::from_iter(given).join(", ")
+    )
+}
+
 impl Args {
     /// Refuses options that cannot work together, or that would open the store by mistake.
     pub(super) fn check(&self) -> Result<(), String> {
+        if !self.of_etcd_only.is_empty() {
+            return Err(refuse_options_of_etcd());
+        }
         let (front, mount) = (&self.front, self.mount.options());
         front
             .listen_client_urls
