@@ -38,6 +38,11 @@ fn options_that_cannot_work_or_would_open_the_store_are_refused() {
         ),
         ("http://127.0.0.1:1 --fence lease".to_owned(), "for voters"),
         ("http://127.0.0.1:1 --metrics-file m".to_owned(), "for the voter"),
+        ("http://127.0.0.1:1 --data-dir x".to_owned(), "does not apply"),
+        (
+            "http://127.0.0.1:1 --force-new-cluster".to_owned(),
+            "does not apply",
+        ),
     ] {
         let line = format!("etcd IMAGE --listen-client-urls {arguments}");
         let (_, error) = bench.expect(2, &Vec::from_iter(line.split(' ')));
@@ -54,6 +59,20 @@ fn options_that_cannot_work_or_would_open_the_store_are_refused() {
         &["etcd", "IMAGE", "--listen-client-urls", "http://127.0.0.1:0"],
     );
     assert!(error.contains("grow --store"), "{error}");
+}
+
+#[test]
+fn a_voter_that_is_refused_starts_no_front() {
+    let line = format!(
+        "etcd IMAGE --listen-client-urls http://{} --server-addr {} --seat 1",
+        free_addr(),
+        free_addr()
+    );
+    let (_, error) = store("8M").expect(2, &Vec::from_iter(line.split(' ')));
+    assert!(
+        error.contains("--seat") && !error.contains("serving clients"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -145,6 +164,7 @@ async fn a_front_alone_waits_for_a_leader_and_says_when_there_is_none() {
         (client.get("readyz").await.0, client.get("livez").await.0),
         (503, 200)
     );
+    assert!(client.get("readyz").await.1.contains("[-]serializable_read"));
     assert_eq!(
         client.call("maintenance/status", json!({})).await["errors"],
         json!(["etcdserver: no leader"])
@@ -171,6 +191,37 @@ async fn a_front_alone_waits_for_a_leader_and_says_when_there_is_none() {
     );
     front.command.signal(Signal::TERM);
     assert_eq!(front.command.end().code(), Some(0));
+}
+
+#[test]
+fn a_front_logs_each_change_of_its_leader() {
+    let bench = store("8M");
+    let front = Front::alone(&bench, &[]);
+    front.wait_for_log("waiting for a leader");
+    let voter = bench.voter(&[]);
+    front.wait_for_log("the leader of term 1 answers");
+    voter.signal(Signal::KILL);
+    front.wait_for_log("the leader is lost");
+    assert_eq!(
+        front.log().matches("Z etcd: ").count(),
+        front.log().lines().count()
+    );
+}
+
+#[tokio::test]
+async fn no_thread_of_the_front_has_real_time_priority() {
+    let bench = store("8M");
+    let front = Front::with_voter(&bench, &[]);
+    front.client().await.put("a", "1").await;
+    for thread in std::fs::read_dir(format!("/proc/{}/task", front.process())).unwrap() {
+        let stat = std::fs::read_to_string(thread.unwrap().path().join("stat")).unwrap();
+        // Field 40 is the real-time priority. The name is field 2.
+        assert_eq!(
+            stat.rsplit(") ").next().unwrap().split(' ').nth(37),
+            Some("0"),
+            "{stat}"
+        );
+    }
 }
 
 #[tokio::test]

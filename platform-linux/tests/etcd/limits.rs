@@ -1,10 +1,14 @@
 //! A client that passes a limit, or reads nothing, disturbs no other.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
 use futures_util::future::join_all;
+use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
 use crate::client::{encoded, number, text};
-use crate::front::{Front, store};
+use crate::front::{Front, PATIENCE, store, until};
 
 const TOO_MANY: &str = "etcdserver: too many requests";
 
@@ -46,6 +50,84 @@ async fn streams_are_bounded_and_end_with_their_client() {
         .wait_for_metric("etcd_debugging_mvcc_watcher_total", |watches| watches == 1)
         .await;
     assert_eq!(other.metric("ostrakon_etcd_streams").await, 1);
+}
+
+#[test]
+fn a_connection_after_the_last_one_is_closed() {
+    let mut files = getrlimit(Resource::Nofile);
+    if files.maximum.is_some_and(|files| files < 11_000) {
+        return ostrakon_harness::skipped::note("10,000 connections", "`ulimit -Hn` is below 11000");
+    }
+    files.current = files.maximum;
+    setrlimit(Resource::Nofile, files).unwrap();
+    let bench = store("8M");
+    let front = Front::alone(&bench, &[]);
+    let connect = || TcpStream::connect(&front.addr).unwrap();
+    let is_served = |mut socket: &TcpStream| {
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.write_all(b"GET /version HTTP/1.1\r\n\r\n").is_ok() && socket.read_exact(&mut [0]).is_ok()
+    };
+    let mut open = Vec::new();
+    for _ in 0..100 {
+        open.extend((0..100).map(|_| connect()));
+        // The kernel's backlog must not overflow.
+        assert!(is_served(open.last().unwrap()));
+    }
+    assert!(!is_served(&connect()));
+    front.wait_for_log("a connection was refused");
+    open.pop();
+    until("a place is free", || is_served(&connect()).then_some(()));
+}
+
+#[tokio::test]
+async fn a_watch_after_the_last_one_is_refused_and_its_stream_goes_on() {
+    let bench = store("8M");
+    let front = Front::with_voter(&bench, &[]);
+    let (greedy, other) = (front.client().await, front.client().await);
+    let create = json!({ "create_request": { "key": encoded("a") } }).to_string();
+    let fill = async || {
+        let mut lines = greedy.stream("watch", create.repeat(200)).await;
+        for _ in 0..200 {
+            assert!(lines.next().await["result"]["canceled"].is_null());
+        }
+        lines
+    };
+    let mut streams = join_all((0..100).map(|_| fill())).await;
+    let mut refused = greedy.stream("watch", create.repeat(2)).await;
+    for _ in 0..2 {
+        assert_eq!(refused.next().await["result"]["cancel_reason"], TOO_MANY);
+    }
+    let mut watch = other.watch(json!({ "key": encoded("a") })).await;
+    streams.truncate(1);
+    let revision = other.put("a", "1").await;
+    assert_eq!(revisions(&watch.next().await), [revision]);
+    assert_eq!(revisions(&streams[0].next().await), [revision]);
+}
+
+#[tokio::test]
+async fn the_bytes_of_waiting_requests_are_bounded() {
+    let bench = store("64M");
+    let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
+    let (greedy, other) = (front.client().await, front.client().await);
+    // A message of gRPC for the key `a`. The rest of the body counts, and is not decoded.
+    let mut body = b"\0\0\0\0\x03\x0a\x01a".to_vec();
+    body.resize(2 << 20, 0);
+    let body = bytes::Bytes::from(body);
+    let range = || {
+        let request = hyper::Request::post("http://front/etcdserverpb.KV/Range");
+        greedy.send(request.header("content-type", "application/grpc"), body.clone())
+    };
+    tokio::select! {
+        _ = futures_util::future::select_all((0..128).map(|_| Box::pin(range()))) => panic!("an early answer"),
+        () = async {
+            other.wait_for_metric("ostrakon_etcd_request_bytes", |held| held == 256 << 20).await;
+            assert_eq!(greedy.try_call("kv/range", "{}").await.1["message"], TOO_MANY);
+            assert_eq!(other.try_call("kv/range", "{}").await.1["message"], "etcdserver: key is not provided");
+        } => {}
+    }
+    other
+        .wait_for_metric("ostrakon_etcd_request_bytes", |held| held == 0)
+        .await;
 }
 
 fn revisions(line: &Value) -> Vec<i64> {

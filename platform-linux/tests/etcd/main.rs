@@ -5,6 +5,7 @@
 mod common;
 
 mod client;
+mod damage;
 mod front;
 mod import;
 mod json;
@@ -12,3 +13,4 @@ mod life;
 mod limits;
 mod locks;
 mod tls;
+mod watches;
