@@ -52,7 +52,7 @@ async fn bad_requests_get_an_error_that_names_the_cause() {
             "lease/grant",
             r#"{"ID":"-9000000000000"}"#.to_owned(),
             400,
-            "Choose another",
+            "or give 0",
         ),
         ("watch", "{".to_owned(), 400, "expected an object of JSON"),
         (
