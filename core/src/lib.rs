@@ -114,6 +114,7 @@
 //! | `log`, `defmt` | Each event also goes to the crate of that name |
 //! | `small` | The hash of the handshake takes less code and more time |
 //! | `key-table` | A table of 30 KiB makes the key of a connection three times as fast |
+//! | `wide` | Faster encryption on a processor with 64 bits and vector registers |
 //! | `rules-off` | Tests can switch safety rules off. Never use it with a real device |
 //! | `testing` | The fuzzer gets the in-memory world of the unit tests. It needs `std` |
 //!

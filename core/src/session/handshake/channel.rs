@@ -6,7 +6,7 @@ use zeroize::Zeroize;
 
 use super::Broken;
 use super::suite::{ChaChaPoly, Key};
-#[cfg(all(target_pointer_width = "64", not(target_os = "none")))]
+#[cfg(all(feature = "wide", target_pointer_width = "64"))]
 use super::wide::{open, seal};
 use crate::bounds::{FRAMES_PER_KEY_MAX, MESSAGE_BYTES_MAX};
 use crate::format::wire::{FRAME_BYTES, LENGTH_BYTES, TAG_BYTES, frame_length, put_length};
@@ -104,12 +104,12 @@ impl Channel {
     }
 }
 
-#[cfg(not(all(target_pointer_width = "64", not(target_os = "none"))))]
+#[cfg(not(all(feature = "wide", target_pointer_width = "64")))]
 fn seal(key: &Key, number: u64, text_and_tag: &mut [u8]) {
     ChaChaPoly::encrypt_in_place(key, number, &[], text_and_tag, text_and_tag.len() - TAG_BYTES);
 }
 
-#[cfg(not(all(target_pointer_width = "64", not(target_os = "none"))))]
+#[cfg(not(all(feature = "wide", target_pointer_width = "64")))]
 fn open(key: &Key, number: u64, text_and_tag: &mut [u8]) -> Result<(), Broken> {
     ChaChaPoly::decrypt_in_place(key, number, &[], text_and_tag, text_and_tag.len())
         .map_or(Err(Broken), |_| Ok(()))

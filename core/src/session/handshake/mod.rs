@@ -27,11 +27,11 @@ mod initiator;
 mod responder;
 mod steps;
 mod suite;
-#[cfg(all(target_pointer_width = "64", not(target_os = "none")))]
+#[cfg(all(feature = "wide", target_pointer_width = "64"))]
 mod tag;
 #[cfg(test)]
 mod tests;
-#[cfg(all(target_pointer_width = "64", not(target_os = "none")))]
+#[cfg(all(feature = "wide", target_pointer_width = "64"))]
 mod wide;
 
 pub use entropy::{Entropy, SEED_BYTES};
