@@ -27,7 +27,9 @@ impl World {
         let mut hosts: Vec<usize> = (0..self.hosts.len()).collect();
         self.dice.shuffle(&mut hosts);
         // The last mount that stays must be able to serve, and the others must reach it.
-        let weak: Vec<usize> = (0..self.hosts.len()).filter(|&host| self.is_weak(host)).collect();
+        let mut weak: Vec<usize> = (0..self.hosts.len()).filter(|&host| self.is_weak(host)).collect();
+        // A voter without a seat needs a leader to leave, and a weak seat may be the only one.
+        weak.sort_by_key(|&host| !self.options.is_unseated(host));
         let pause = if weak.is_empty() { 1_000_000 } else { 30_000_000 };
         for host in self.options.unreachable.into_iter().chain(weak) {
             self.unmount(host);
