@@ -4,12 +4,14 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
-use ostrakon_core::store::HeadBlock;
+use ostrakon_core::store::{HeadBlock, SeatNumber};
 use serde_json::{Map, Value, json};
 
 use super::{Exit, show};
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
 use crate::offline::first_layout::FenceRing;
+use crate::offline::seats::Seats;
+use crate::offline::store::{Source, StoreError};
 use crate::offline::{
     CopyState, OfflineError, Region, RegionState, StoreHead, Table, TableState, Volume, checksum,
 };
@@ -39,6 +41,8 @@ enum Part {
     Clients,
     /// The label, the markers and the roots of the store, if the volume has one
     Store,
+    /// The markers, the name and the door of each seat, if the volume has no fence
+    Seats,
     /// The fence records that an upgraded volume of the first layout has kept
     #[value(hide = true)]
     Fences,
@@ -67,6 +71,12 @@ pub(super) fn run(args: &Args) -> Exit {
                 && let Some(head) = StoreHead::read(&volume)
             {
                 parts.insert("store".to_owned(), store(&head));
+            }
+            if wanted(Part::Seats)
+                && volume.state().geometry.has_seats()
+                && let Ok(seats) = seats(&volume)
+            {
+                parts.insert("seats".to_owned(), seats);
             }
             if args.part == Some(Part::Fences) || (args.part.is_none() && args.json) {
                 parts.insert("fences".to_owned(), fences(&FenceRing::read(&volume)));
@@ -155,6 +165,23 @@ fn store(head: &StoreHead) -> Value {
         with_block(at.0, content)
     });
     blocks.collect()
+}
+
+fn seats(volume: &Volume) -> Result<Value, StoreError> {
+    let source = Source::open(volume)?;
+    let (seats, mut blocks) = (Seats::read(&source)?, Vec::new());
+    for seat in SeatNumber::ALL {
+        blocks.extend(seats.blocks(seat)?.into_iter().map(|(at, marker)| match marker {
+            Some(marker) => json!({
+                "block": at.0,
+                "seat": seat.index() + 1,
+                "number": marker.number,
+                "addr": marker.host.map(|host| host.addr.to_string()),
+            }),
+            None => json!({ "block": at.0, "invalid": "it is no valid block of a seat" }),
+        }));
+    }
+    Ok(blocks.into())
 }
 
 fn fences(ring: &FenceRing) -> Value {

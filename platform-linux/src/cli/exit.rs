@@ -86,6 +86,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         StoreError::Change(_)
         | StoreError::NeedsUpgrade
         | StoreError::GrownTooLittle(_)
+        | StoreError::MayBePaused
         | StoreError::NoFreePages => Exit::Refused,
     }
 }

@@ -28,13 +28,11 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
-    if let Err(exit) = args.stopped.check(&args.device) {
-        return exit;
-    }
     let growth = Growth {
         adds_store: args.store,
         options: args.limits.options(),
         leaders: args.limits.leaders(),
+        voters: args.stopped.voters(),
     };
     let words = match grow(&args.device, growth, &mut write_durably) {
         Ok([_, None]) => "the volume has no store; --store adds one".to_owned(),

@@ -1,7 +1,7 @@
 //! `ostrakon seat`, and what other commands need on a volume without a fence.
 
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use ostrakon_core::store::{SeatHolder, SeatNumber};
@@ -14,6 +14,7 @@ use crate::disk::{Access, Hold};
 use crate::machine;
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::{Seats, Tenant};
+use crate::offline::store::rewrite::Voters;
 use crate::offline::store::{Source, StoreError};
 use crate::offline::{Table, Volume};
 use crate::runtime::{LastMount, RuntimeDir};
@@ -70,10 +71,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             Exit::Refused.because("this host has the other seat already. Each seat needs a host of its own")
         );
     } else if !args.old_host_is_off {
-        return Err(Exit::Refused.because(format_args!(
-            "seat {seat} belongs to {old}. If that host writes again, the store may lose data. Switch it off, and \
-             then give --old-host-is-off"
-        )));
+        return Err(Exit::Refused.because(who_must_be_off(&volume, seat, old).map_err(failed)?));
     }
     if !volume.device().hold(Hold::Shared).is_ok_and(|is_held| is_held) {
         return Err(Exit::Refused.because("another tool changes the volume. Wait until that has ended"));
@@ -90,21 +88,37 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let _port = hold_port(args.server_addr).map_err(|why| Exit::from(why.cause).because(why.why))?;
     std::thread::sleep(Duration::from_millis(args.io_timeout_ms));
     volume.reread().map_err(|error| failed(error.into()))?;
-    if let Tenant::Host(old) = old
-        && is_alive(&volume, old.addr)
-    {
+    let source = Source::open(&volume).map_err(failed)?;
+    let seats = Seats::read(&source).map_err(failed)?;
+    let writers = seats.writers(seat).map_err(failed)?;
+    if let Some(old) = writers.iter().find(|old| is_alive(&volume, old.addr)) {
         return Err(Exit::Refused.because(format_args!(
             "the voter at {} still leads or is mounted. Switch its host off. If that is done, try again in 10 s",
             old.addr
         )));
     }
-    let source = Source::open(&volume).map_err(failed)?;
-    let seats = Seats::read(&source).map_err(failed)?;
     seats
         .hand_over(seat, holder, &mut write_durably)
         .map_err(failed)?;
-    lock.end_quietly();
+    lock.end_quietly(seats.sign(seat, holder, &mut write_durably).map_err(failed)?.0);
     Ok(print_line(&format!("{device}: seat {seat} belongs to {new} now")))
+}
+
+fn who_must_be_off(volume: &Volume, seat: SeatNumber, old: Tenant) -> Result<String, StoreError> {
+    const RISK: &str = "writes again, the store may lose data";
+    let writers = Seats::read(&Source::open(volume)?)?.writers(seat)?;
+    let writers = Vec::from_iter(writers.into_iter().map(|host| Tenant::Host(host).to_string()));
+    Ok(match old {
+        Tenant::Nobody => format!("seat {seat} is free. The first voter with --seat {seat} takes it"),
+        Tenant::Host(_) => format!(
+            "seat {seat} belongs to {old}. If that host {RISK}. Switch it off, and then give --old-host-is-off"
+        ),
+        Tenant::Unsettled => format!(
+            "a claim or a hand-over of seat {seat} has not ended. If one of its hosts {RISK}. End ostrakon on each \
+             host that was given this seat, and then give --old-host-is-off. The device names: {}",
+            writers.join("; ")
+        ),
+    })
 }
 
 /// Whether a server answers that counts this voter as mounted. It evicts one that is off.
@@ -117,7 +131,7 @@ fn is_alive(volume: &Volume, voter: SocketAddr) -> bool {
             .is_some_and(|server| TcpStream::connect_timeout(&server, CONNECT_TIME).is_ok())
 }
 
-// The option of the commands that rewrite a store.
+// The option of the commands that change a volume while nobody is mounted.
 #[derive(clap::Args, Debug)]
 pub(super) struct Stopped {
     /// Confirm that the voters of both seats have ended. Only a volume without a fence needs this
@@ -126,16 +140,11 @@ pub(super) struct Stopped {
 }
 
 impl Stopped {
-    /// Nobody ends a paused leader of a volume without a fence, and the device does not show it.
-    pub(super) fn check(&self, device: &Path) -> Result<(), Exit> {
-        let has_seats = |volume: Volume| volume.state().geometry.has_seats();
-        match !self.voters_are_stopped && Volume::open(device, Access::Read).is_ok_and(has_seats) {
-            false => Ok(()),
-            true => Err(Exit::Refused.because(format_args!(
-                "{} has no fence, so a paused voter could write into the new store. End the voter on the hosts of \
-                 both seats, or switch them off. Then give --voters-are-stopped",
-                device.display()
-            ))),
+    pub(super) const fn voters(&self) -> Voters {
+        if self.voters_are_stopped {
+            Voters::Stopped
+        } else {
+            Voters::Unknown
         }
     }
 }

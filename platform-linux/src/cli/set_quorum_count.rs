@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use super::Exit;
-use super::exit::refusal;
+use super::exit::{refusal, store_refusal};
+use super::seat::Stopped;
 use super::show::print_line;
-use crate::offline::change;
+use crate::disk::Access;
+use crate::offline::{Volume, change};
 
 /// Change the number of votes that elect a leader, while nobody is mounted.
 ///
@@ -18,9 +20,16 @@ pub(super) struct Args {
     /// Votes that elect a leader
     #[arg(value_name = "N", value_parser = clap::value_parser!(u16).range(1..=ostrakon_core::bounds::VOTERS_MAX as i64))]
     count: u16,
+    #[command(flatten)]
+    stopped: Stopped,
 }
 
 pub(super) fn run(args: &Args) -> Exit {
+    if let Ok(volume) = Volume::open(&args.device, Access::Read)
+        && let Err(error) = args.stopped.voters().check(&volume)
+    {
+        return store_refusal(&args.device, error);
+    }
     match change::quorum_count(&args.device, args.count) {
         Ok(before) => print_line(&format!(
             "{}: quorum count {before} is now {}",

@@ -152,11 +152,14 @@ fn text(status: &Value) -> String {
             word(&status["device"])
         ),
         format!("server        {}", server_line(status)),
-        format!(
-            "silent        up to term {}, rid {}",
-            status["silent_up_to"]["term"],
-            word(&status["silent_up_to"]["rid"])
-        ),
+        match status["seats"] {
+            Value::Null => format!(
+                "silent        up to term {}, rid {}",
+                status["silent_up_to"]["term"],
+                word(&status["silent_up_to"]["rid"])
+            ),
+            _ => "fence         none: the voters of two seats lead".to_owned(),
+        },
         format!("votes needed  {}", status["quorum_count"]),
         format!("barrier       {}", status["unmount_barrier"]),
         format!(
@@ -194,8 +197,7 @@ fn text(status: &Value) -> String {
             .iter()
             .map(|entry| entry_line(entry, status)),
     );
-    let seat_line = |seat: &Value| format!("seat {}        {}", seat["seat"], word(&seat["holder"]));
-    lines.extend(items(&status["seats"]).iter().map(seat_line));
+    lines.extend(items(&status["seats"]).iter().map(|seat| seat_line(seat, status)));
     lines.extend(store_line(&status["store"]).map(|line| format!("store         {line}")));
     lines.push(format!(
         "disk          all of this was read in {:.1} ms",
@@ -229,6 +231,16 @@ fn server_line(status: &Value) -> String {
         (true, None) => format!("{who}, does not listen yet"),
         (false, _) => format!("none; the last was {who}, and is gone"),
     }
+}
+
+fn seat_line(seat: &Value, status: &Value) -> String {
+    let is_server = status["server"]["live"] == json!(true) && seat["addr"] == status["server_addr"];
+    let role = if is_server && !seat["addr"].is_null() {
+        ": the leader, unless it has died"
+    } else {
+        ""
+    };
+    format!("seat {}        {}{role}", seat["seat"], word(&seat["holder"]))
 }
 
 fn store_line(store: &Value) -> Option<String> {

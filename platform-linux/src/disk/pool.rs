@@ -110,6 +110,8 @@ pub struct Pool {
     stuck: usize,
     replaced: usize,
     hung: HungWrites,
+    /// A write has failed or timed out after its begin, at any time.
+    has_failed_write: bool,
     transfer_blocks: usize,
     spare: Vec<AlignedBuffer>,
     spare_small: Vec<AlignedBuffer>,
@@ -123,6 +125,10 @@ pub struct Pool {
     /// Whether the store has written. A volume without a store gets no ring.
     wants_ring: bool,
     has_tried_ring: bool,
+}
+
+const fn is_write(request: &DiskRequest) -> bool {
+    matches!(request, DiskRequest::Write { .. })
 }
 
 impl Pool {
@@ -148,6 +154,7 @@ impl Pool {
             stuck: 0,
             replaced: 0,
             hung: HungWrites::default(),
+            has_failed_write: false,
             transfer_blocks: transfer_blocks as usize,
             spare: Vec::new(),
             spare_small: Vec::new(),
@@ -352,6 +359,11 @@ impl Pool {
         self.stuck
     }
 
+    /// Whether a write is under way, or has ever failed. Such a write may land later (A3).
+    pub(crate) fn may_write_late(&self) -> bool {
+        self.has_failed_write || self.pending.values().any(|pending| is_write(&pending.request))
+    }
+
     fn take(&mut self, now: Instant, finished: Finished) -> Option<Completed> {
         let Some(pending) = self.pending.remove(&finished.serial) else {
             self.came_back();
@@ -359,6 +371,7 @@ impl Pool {
             self.recycle(finished.buffer);
             return None;
         };
+        self.has_failed_write |= is_write(&pending.request) && matches!(finished.result, Some(Err(_)));
         let outcome = match finished.result {
             Some(Ok(())) => Outcome::Done,
             Some(Err(error)) => Outcome::Failed(error),
@@ -381,6 +394,7 @@ impl Pool {
         let withdrawn = self.queue.withdraw(serial);
         let begun = !is_forbidden && withdrawn.is_none();
         if begun {
+            self.has_failed_write |= is_write(&request);
             self.replace_stuck();
             self.hung.timed_out(serial, &request);
         }

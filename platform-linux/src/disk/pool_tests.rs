@@ -155,7 +155,9 @@ fn errors_keep_their_class() {
         (2, DiskOutcome::Failed(DiskError::Medium)),
     ] {
         bench.write(1, first);
+        assert!(bench.pool.may_write_late());
         assert_eq!(bench.next().outcome(), expected);
+        assert_eq!(bench.pool.may_write_late(), expected != DiskOutcome::Done);
     }
 }
 
@@ -369,7 +371,7 @@ fn no_write_of_a_clean_stop_begins_while_any_write_hangs() {
 fn a_hung_write_that_fails_may_still_land_within_its_time_limit() {
     let mut bench = with_hung_write(OF_STORE, 1);
     bench.end_hung_write();
-    assert!(bench.forbids_writes());
+    assert!(bench.pool.may_write_late() && bench.forbids_writes());
     let request = bench.pool.next_completed(clock::now() + LONG).unwrap().request;
     assert!(!bench.pool.hung.forbids(clock::now() + LONG, &request));
 }

@@ -231,6 +231,11 @@ impl<S: Service> Host<S> {
         self.mount.skip_seat_wait();
     }
 
+    /// Whether a write of this mount may still land, when the mount has ended.
+    pub(crate) fn may_write_late(&self) -> bool {
+        self.system.pool.may_write_late()
+    }
+
     /// Completes the options of the program.
     pub(crate) fn set_process(&mut self, process: ProcessSettings) {
         if let Some(runner) = &mut self.system.duties.runner {

@@ -63,9 +63,7 @@ impl Node {
         notices.extend(means.and_then(Means::missing_line).map(Notice::NotInMap));
         let param = host.config.voter.map(|voter| voter.fence_param);
         self.join_placement(id, param.unwrap_or_default(), &notices)?;
-        let how = self.drive(host, seat.as_ref(), &notices, barrier)?;
-        seat.into_iter().for_each(Seat::end);
-        Ok(how)
+        self.drive(host, seat.as_ref(), &notices, barrier)
     }
 
     /// `None` if the order to leave came first.
@@ -202,6 +200,9 @@ impl Node {
         let ended = host.run_steered(&mut StoreNews::new(&mut steer), hear);
         self.lasting.ending = host.program_ending().or(self.lasting.ending);
         let how = ended.map_err(failed("waiting for events fails"))?;
+        if let Some(seat) = seat.filter(|_| !host.may_write_late()) {
+            seat.end_quietly();
+        }
         if let Some(reservation) = &reservation {
             // A barred host may fail to step down before it notices the loss.
             self.lasting.registers_again = reservation.lost().is_some() || how == Unmounted::NotSteppedDown;

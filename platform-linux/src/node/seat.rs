@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ostrakon_core::format::ids::{Rid, VolumeId};
+use ostrakon_core::format::ids::Rid;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
 
 use super::{Node, failed};
@@ -10,9 +10,9 @@ use crate::clock;
 use crate::complain::complain;
 use crate::offline::Volume;
 use crate::offline::exclusive::write_durably;
-use crate::offline::seats::{Seats, Tenant};
+use crate::offline::seats::{Seats, Signature, Tenant};
 use crate::offline::store::{Source, StoreError};
-use crate::runtime::{Found, LastMount, RuntimeDir, SeatLock};
+use crate::runtime::{LastMount, RuntimeDir, SeatLock};
 use crate::setup::{Cause, Failure};
 
 /// How often a mount looks whether the requests of an earlier one have ended.
@@ -26,7 +26,7 @@ pub(super) struct Seat {
     pub(super) number: SeatNumber,
     pub(super) holder: SeatHolder,
     lock: SeatLock,
-    mount: (VolumeId, Rid),
+    signature: Signature,
     /// When no write of an earlier mount can land.
     quiet_at: Instant,
 }
@@ -36,11 +36,10 @@ impl Seat {
         Instant::now() >= self.quiet_at
     }
 
-    /// The mount has ended. It has removed its lock file if no write of it can land.
-    pub(super) fn end(self) {
-        let (volume, rid) = self.mount;
-        if self.is_quiet() && matches!(RuntimeDir::default_dir().look(volume, rid), Found::Unknown) {
-            self.lock.end_quietly();
+    /// The mount has ended, and no write of it can land.
+    pub(super) fn end_quietly(&self) {
+        if self.is_quiet() {
+            self.lock.end_quietly(self.signature.0);
         }
     }
 }
@@ -63,18 +62,35 @@ impl Node {
         if !self.outwait(&lock) {
             return Ok(None);
         }
-        let is_new = claim_if_free(volume, (number, holder))?;
-        let wait = match is_new || lock.last_mount() == LastMount::Quiet {
+        let of_store =
+            |error: StoreError| Cause::Host.because(format_args!("cannot take seat {number}: {error}"));
+        let source = Source::open(volume).map_err(of_store)?;
+        let seats = Seats::read(&source).map_err(of_store)?;
+        // The examination has refused a seat of another host.
+        let is_new = seats.tenant(number).map_err(of_store)? != Tenant::Host(holder);
+        if is_new
+            && !seats
+                .claim(number, holder, &mut write_durably)
+                .map_err(of_store)?
+        {
+            return Err(Cause::Unusable.because(format_args!(
+                "--seat {number}: another host has asked for this seat at the same moment. Give each host a seat of \
+                 its own. If `ostrakon status` then names no host for this one, run `ostrakon seat`"
+            )));
+        }
+        let last = seats.signature(number).map_err(of_store)?;
+        let wait = match is_new || last.is_some_and(|last| lock.last_mount() == LastMount::Quiet(last.0)) {
             true => Duration::ZERO,
             false => clock::std_duration(self.setup.options.io_timeout),
         };
         lock.begin(rid)
             .map_err(failed("cannot note the mount of the seat"))?;
+        let signature = seats.sign(number, holder, &mut write_durably).map_err(of_store)?;
         Ok(Some(Seat {
             number,
             holder,
             lock,
-            mount: (id, rid),
+            signature,
             quiet_at: Instant::now() + wait,
         }))
     }
@@ -94,23 +110,5 @@ impl Node {
             std::thread::sleep(LOOK_INTERVAL);
         }
         true
-    }
-}
-
-/// Returns whether the seat was free. The examination has refused a seat of another host.
-fn claim_if_free(volume: &Volume, (number, holder): (SeatNumber, SeatHolder)) -> Result<bool, Failure> {
-    let failed = |error: StoreError| Cause::Host.because(format_args!("cannot take seat {number}: {error}"));
-    let tenants = Seats::tenants(volume).map_err(failed)?;
-    if tenants.is_some_and(|tenants| tenants[number.index() as usize] == Tenant::Host(holder)) {
-        return Ok(false);
-    }
-    let source = Source::open(volume).map_err(failed)?;
-    let seats = Seats::read(&source).map_err(failed)?;
-    match seats.claim(number, holder, &mut write_durably).map_err(failed)? {
-        true => Ok(true),
-        false => Err(Cause::Unusable.because(format_args!(
-            "--seat {number}: another host has asked for this seat at the same moment. Give each host a seat of its \
-             own, and start again"
-        ))),
     }
 }

@@ -47,7 +47,11 @@ impl fmt::Display for ChangeError {
                 "the election log has the entry of leader {ballot}, which may still be alive: mount and unmount a \
                  voter, which fences it"
             ),
-            Self::Mounted(count) => write!(f, "mounted clients: {count}, expected none. Unmount them first"),
+            Self::Mounted(count) => write!(
+                f,
+                "mounted clients: {count}, expected none. Unmount them first. If they have crashed, run a voter until \
+                 its log says that it has evicted them"
+            ),
             Self::Damaged(what) => write!(f, "{what}: mount a voter, which repairs it"),
             Self::Changed => {
                 f.write_str("another host wrote to the volume meanwhile: do not mount anything during this command, and try again")

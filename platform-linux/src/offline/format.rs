@@ -376,6 +376,9 @@ fn describe_volume(device: &DeviceFile) -> String {
         (Some(ballot), None) => {
             format!("server {ballot}, which may still write: first make sure that its host is off")
         }
+        (None, _) if state.geometry.has_seats() => {
+            "no fence, so a paused voter may still write: first end the voters of both seats".to_owned()
+        }
         (None, _) => "no server".to_owned(),
     };
     let mounted = Table::read(&volume).records(state.unmount_barrier).count();

@@ -24,8 +24,9 @@ pub(crate) struct SeatLock {
 /// What the last mount with a seat has left on this host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LastMount {
-    /// No write of it can land.
-    Quiet,
+    /// No write of it can land. It has left this number on the device. If the device has another
+    /// one, a mount with another runtime directory came later.
+    Quiet(u64),
     /// The kernel still has a request of it.
     Hangs,
     /// A write that has failed, or that was issued before a boot, may land within W.
@@ -55,14 +56,16 @@ impl RuntimeDir {
 
 impl SeatLock {
     pub(crate) fn last_mount(&self) -> LastMount {
-        let mut bytes = [0; 64];
+        let mut bytes = [0; 128];
         let length = self.file.read_at(&mut bytes, 0).unwrap_or(0);
         let text = String::from_utf8_lossy(&bytes[..length]);
-        let rid = |hex| Rid::new(u64::from_str_radix(hex, 16).ok()?);
+        let number = |hex| u64::from_str_radix(hex, 16).ok();
         let lives = |rid| matches!(self.dir.look(self.volume, rid), Found::Alive(_));
-        match text.split_once(' ') {
-            Some(("quiet", boot)) if machine::is_this_boot(boot, &self.file) => LastMount::Quiet,
-            Some(("mount", hex)) if rid(hex).is_some_and(lives) => LastMount::Hangs,
+        match Vec::from_iter(text.split(' '))[..] {
+            ["quiet", boot, hex] if machine::is_this_boot(boot, &self.file) => {
+                number(hex).map_or(LastMount::Unknown, LastMount::Quiet)
+            }
+            ["mount", hex] if number(hex).and_then(Rid::new).is_some_and(lives) => LastMount::Hangs,
             _ => LastMount::Unknown,
         }
     }
@@ -73,9 +76,9 @@ impl SeatLock {
     }
 
     /// Notes that no write for this seat can land.
-    pub(crate) fn end_quietly(&self) {
+    pub(crate) fn end_quietly(&self, signature: u64) {
         // Without the note, the next mount waits for W.
-        let _ = self.note(&format!("quiet {}", machine::boot_id()));
+        let _ = self.note(&format!("quiet {} {signature:x}", machine::boot_id()));
     }
 
     fn note(&self, text: &str) -> io::Result<()> {
@@ -100,14 +103,14 @@ mod tests {
         assert!(dir.lock_seat(volume, SeatNumber::One).unwrap().is_none());
         assert!(dir.lock_seat(volume, SeatNumber::Two).unwrap().is_some());
         assert_eq!(seat.last_mount(), LastMount::Unknown);
-        seat.end_quietly();
-        assert_eq!(seat.last_mount(), LastMount::Quiet);
+        seat.end_quietly(77);
+        assert_eq!(seat.last_mount(), LastMount::Quiet(77));
         let mount = dir.lock(volume, rid).unwrap();
         seat.begin(rid).unwrap();
         assert_eq!(seat.last_mount(), LastMount::Hangs);
         mount.remove();
         assert_eq!(seat.last_mount(), LastMount::Unknown);
-        seat.note("quiet 0123").unwrap();
+        seat.note("quiet 0123 4d").unwrap();
         assert_eq!(seat.last_mount(), LastMount::Unknown, "of another boot");
     }
 }

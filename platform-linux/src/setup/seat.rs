@@ -49,11 +49,14 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         _ => {}
     }
     let Some((seat, holder)) = options.seat() else {
-        if options.lacks_fence {
-            about.warn(
-                "this voter has no seat, so it votes and never leads",
-                "Give --seat 1 or --seat 2, unless two other hosts have them",
-            );
+        const ONLY_VOTES: &str = "this voter has no seat, so it votes and never leads";
+        match Seats::tenants(volume) {
+            Ok(None) => {}
+            Ok(Some(tenants)) if !tenants.contains(&Tenant::Nobody) => about.good(ONLY_VOTES),
+            _ => about.warn(
+                ONLY_VOTES,
+                "Give --seat 1 or --seat 2, unless two other hosts will have them",
+            ),
         }
         return;
     };

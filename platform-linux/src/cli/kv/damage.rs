@@ -90,8 +90,13 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
         _ => (
             Exit::Failed,
             format!(
-                "damaged blocks: {damaged}. Stop all mounts, and run `ostrakon kv repair {}`",
-                args.device.display()
+                "damaged blocks: {damaged}. Stop all mounts, and run `ostrakon kv repair {}{}`",
+                args.device.display(),
+                if volume.state().geometry.has_seats() {
+                    " --voters-are-stopped"
+                } else {
+                    ""
+                }
             ),
         ),
     };
@@ -103,9 +108,6 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
 }
 
 pub(super) fn repair(RepairArgs { args, stopped }: &RepairArgs) -> Result<Exit, Stop> {
-    if let Err(exit) = stopped.check(&args.device) {
-        return Ok(exit);
-    }
     let mut has_lost = false;
     let tell = |flaws: &[Flaw], losses: &[Loss]| {
         has_lost = !losses.is_empty();
@@ -113,6 +115,7 @@ pub(super) fn repair(RepairArgs { args, stopped }: &RepairArgs) -> Result<Exit, 
     };
     let was_damaged = rewrite::repair(
         &args.device,
+        stopped.voters(),
         &mut progress::of("pages checked"),
         tell,
         &mut write_durably,

@@ -34,6 +34,13 @@ impl Cluster {
     /// The argument is the name of a service, its file, or its device.
     pub(super) fn of(argument: &Path) -> Result<Self, Exit> {
         let (file, device) = ServiceFile::with_device(argument).map_err(|why| Exit::Usage.because(why))?;
+        if Volume::open(&device, Access::Read).is_ok_and(|volume| volume.state().geometry.has_seats()) {
+            return Err(Exit::Usage.because(format_args!(
+                "{} was formatted with --no-fence, and runs no service. To let the other seat lead, restart the \
+                 leader's voter",
+                device.display()
+            )));
+        }
         let orders = Orders::default();
         let listens = node::obey_signals(orders.clone(), false, None, None);
         listens.map_err(|error| Exit::Failed.because(format_args!("cannot listen to signals: {error}")))?;

@@ -1,9 +1,12 @@
 //! Says which hosts have the seats of a volume without a fence, and gives a seat to a host (F1).
 
 mod claim;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 
+use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::rules::{Marker, MarkerCopies, MarkerWrites, Markers, Rules, SEAT_TURNS, TURNS};
 use ostrakon_core::store::tools::{Codec, Placed};
 use ostrakon_core::store::{SeatHolder, SeatNumber};
@@ -36,6 +39,10 @@ impl fmt::Display for Tenant {
     }
 }
 
+/// A random number that each user of a seat leaves on the device, before its first write to the store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Signature(pub(crate) u64);
+
 /// The seats of a store, as they were read.
 pub(crate) struct Seats<'a> {
     source: &'a Source<'a>,
@@ -44,6 +51,19 @@ pub(crate) struct Seats<'a> {
 
 fn turns(seat: SeatNumber) -> std::ops::Range<u64> {
     seat.index() * SEAT_TURNS..(seat.index() + 1) * SEAT_TURNS
+}
+
+/// The copies of both markers, the name and the door.
+fn blocks_of(seat: SeatNumber) -> impl Iterator<Item = u64> {
+    let markers = turns(seat).flat_map(Codec::seat_marker_blocks);
+    markers.chain(Codec::claim_blocks(seat))
+}
+
+fn random_name(holder: SeatHolder) -> Marker<SeatHolder> {
+    Marker {
+        number: u64::from_ne_bytes(entropy::bytes()) >> 2,
+        host: Some(holder),
+    }
 }
 
 impl<'a> Seats<'a> {
@@ -99,7 +119,7 @@ impl<'a> Seats<'a> {
         Ok(self.block(door)?.is_some_and(|door| door.host.is_none()))
     }
 
-    fn tenant(&self, seat: SeatNumber) -> Result<Tenant> {
+    pub(crate) fn tenant(&self, seat: SeatNumber) -> Result<Tenant> {
         Ok(match self.named(seat).flatten().next() {
             Some(holder) if Rules::ALL.has_seat(seat.index(), holder, &self.markers) => Tenant::Host(holder),
             None if self.is_door_open(seat)? => Tenant::Nobody,
@@ -107,13 +127,53 @@ impl<'a> Seats<'a> {
         })
     }
 
+    /// Each block of the seats, with its number. `None` if it is not valid.
+    pub(crate) fn blocks(&self, seat: SeatNumber) -> Result<Vec<(BlockNo, Option<Marker<SeatHolder>>)>> {
+        let blocks = blocks_of(seat).map(|at| Ok((self.source.number(at), self.block(at)?)));
+        blocks.collect()
+    }
+
+    /// The hosts that may still write for a seat, as far as the device names them.
+    pub(crate) fn writers(&self, seat: SeatNumber) -> Result<Vec<SeatHolder>> {
+        let named = match self.tenant(seat)? {
+            Tenant::Host(holder) => return Ok(vec![holder]),
+            _ => self
+                .blocks(seat)?
+                .into_iter()
+                .filter_map(|(_, block)| block?.host),
+        };
+        let mut hosts = Vec::new();
+        for host in named {
+            if !hosts.contains(&host) {
+                hosts.push(host);
+            }
+        }
+        Ok(hosts)
+    }
+
+    /// That of the last user of a seat.
+    pub(crate) fn signature(&self, seat: SeatNumber) -> Result<Option<Signature>> {
+        let [name, _] = Codec::claim_blocks(seat);
+        Ok(self.block(name)?.map(|name| Signature(name.number)))
+    }
+
+    /// The door must be closed. A further name can then only make a late claim lose.
+    pub(crate) fn sign(
+        &self,
+        seat: SeatNumber,
+        holder: SeatHolder,
+        write: &mut Write<'_>,
+    ) -> Result<Signature> {
+        let ([at, _], name) = (Codec::claim_blocks(seat), random_name(holder));
+        self.write(at, name, write).map(|()| Signature(name.number))
+    }
+
     /// Takes a seat that no host has had. Returns `false` if another host has come between.
     pub(crate) fn claim(&self, seat: SeatNumber, holder: SeatHolder, write: &mut Write<'_>) -> Result<bool> {
-        let (number, host) = (u64::from_ne_bytes(entropy::bytes()) >> 2, Some(holder));
         let mut claimant = Claimant {
             seats: self,
             seat,
-            name: Marker { number, host },
+            name: random_name(holder),
             write,
         };
         let has_won = Claim::run(&mut claimant)?;
@@ -161,10 +221,7 @@ impl<'a> Seats<'a> {
         let (number, mut blocks) = (generation.max(self.highest()), Vec::new());
         for seat in SeatNumber::ALL {
             let holder = self.named(seat).flatten().next();
-            for at in turns(seat)
-                .flat_map(Codec::seat_marker_blocks)
-                .chain(Codec::claim_blocks(seat))
-            {
+            for at in blocks_of(seat) {
                 let host = self.block(at)?.map_or(holder, |valid| valid.host);
                 blocks.push(self.source.codec.seat_marker(at, Marker { number, host }));
             }

@@ -30,6 +30,25 @@ const GROWTH_STEP_BLOCKS: usize = 256;
 /// The maps and rings of any store are smaller than so many steps.
 const GROWTH_STEPS_MAX: usize = 1024;
 
+/// What the operator has said. Nobody ends a paused leader of a volume without a fence, and the device
+/// does not show it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Voters {
+    #[default]
+    Unknown,
+    Stopped,
+}
+
+impl Voters {
+    /// Fails if a voter that the device does not show may still write.
+    pub(crate) fn check(self, volume: &Volume) -> Result<()> {
+        match self == Self::Unknown && volume.state().geometry.has_seats() {
+            true => Err(StoreError::MayBePaused),
+            false => Ok(()),
+        }
+    }
+}
+
 /// A volume that nobody has mounted. Its clean stop shows that no write of an earlier leader can
 /// land (R9), so their zones are free. On a volume with seats, the operator has confirmed that.
 struct Held {
@@ -38,8 +57,9 @@ struct Held {
 }
 
 impl Held {
-    fn take(path: &Path) -> Result<Self> {
+    fn take(path: &Path, voters: Voters) -> Result<Self> {
         let volume = Volume::on(change::hold(path)?)?;
+        voters.check(&volume)?;
         let region = Region::read(&volume);
         check_idle(&volume, &region, &Table::read(&volume))?;
         Ok(Self { volume, region })
@@ -165,11 +185,12 @@ fn is_unfinished(source: &Source<'_>) -> Result<bool> {
 /// cut hides none. Returns whether there were any.
 pub(crate) fn repair(
     path: &Path,
+    voters: Voters,
     progress: Progress<'_>,
     tell: impl FnOnce(&[Flaw], &[Loss]),
     write: &mut Write<'_>,
 ) -> Result<bool> {
-    let held = Held::take(path)?;
+    let held = Held::take(path, voters)?;
     let mut source = Source::open(&held.volume)?;
     let survey = Survey::settled(&source, Scope::Everything, progress)?;
     let draft = Draft::of(&mut source, &survey)?;
@@ -184,12 +205,14 @@ pub(crate) fn repair(
 pub(crate) fn upgrade(path: &Path, write: &mut Write<'_>) -> Result<bool> {
     match Source::open(&Volume::open(path, Access::Read)?) {
         Err(StoreError::NoStore) => return Ok(false),
+        // No earlier format has seats.
+        Ok(source) if source.codec.layout().has_seats() => return Ok(false),
         Ok(source) if source.codec.layout().has_newest_format() && !is_unfinished(&source)? => {
             return Ok(false);
         }
         other => drop(other?),
     }
-    let held = Held::take(path)?;
+    let held = Held::take(path, Voters::Unknown)?;
     let mut source = Source::open(&held.volume)?;
     let new = source.codec.upgraded();
     held.convert(&mut source, new, write).map(|()| true)
@@ -202,11 +225,12 @@ pub(crate) struct Growth {
     pub(crate) adds_store: bool,
     pub(crate) options: StoreOptions,
     pub(crate) leaders: Leaders,
+    pub(crate) voters: Voters,
 }
 
 /// Uses a device that has grown. Returns the layout of the store before and after.
 pub(crate) fn grow(path: &Path, growth: Growth, write: &mut Write<'_>) -> Result<[Option<Layout>; 2]> {
-    let mut held = Held::take(path)?;
+    let mut held = Held::take(path, growth.voters)?;
     let mut geometry = held.volume.state().geometry;
     geometry.reserved_blocks =
         size_blocks(held.volume.device())?.min(DEVICE_BLOCKS_LIMIT) - geometry.reserved.0;

@@ -76,6 +76,7 @@ impl Part {
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let words = match (self, self.keys()) {
+            (_, Some(([], None))) => "all keys",
             (_, Some((from, None))) => return write!(f, "the keys from \"{}\" on", printable(from)),
             (_, Some((from, Some(below)))) => {
                 return write!(

@@ -7,7 +7,7 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_harness::released;
 use tempfile::NamedTempFile;
 
-use super::rewrite::{Growth, grow, repair, upgrade};
+use super::rewrite::{Growth, Voters, grow, repair, upgrade};
 use super::*;
 use crate::disk::{Access, IoError};
 use crate::offline::exclusive::{Write, write_durably};
@@ -55,7 +55,7 @@ fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
 }
 
 fn mend(path: &Path, write: &mut Write<'_>) -> Result<bool> {
-    repair(path, &mut |_, _| {}, |_, _| {}, write)
+    repair(path, Voters::Unknown, &mut |_, _| {}, |_, _| {}, write)
 }
 
 fn flip(path: &Path, at: usize) {
@@ -248,7 +248,14 @@ fn flip_each_block(before: &[u8]) -> Vec<Part> {
         flip(file.path(), at);
         let (mut flaws, mut losses) = (Vec::new(), Vec::new());
         let tell = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
-        repair(file.path(), &mut |_, _| {}, tell, &mut write_durably).unwrap();
+        repair(
+            file.path(),
+            Voters::Unknown,
+            &mut |_, _| {},
+            tell,
+            &mut write_durably,
+        )
+        .unwrap();
         let (found, left, after) = read(file.path());
         assert!(
             left.is_empty() && flaws.iter().all(|flaw| flaw.block.0 == at as u64),

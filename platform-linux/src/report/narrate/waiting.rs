@@ -69,7 +69,8 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
         Wait::Others => (
             "others",
             json!({}),
-            "the last voters of a volume leave together; stop the others too".to_owned(),
+            "the last voters of a volume leave together, and after all plain clients, such as a front or a watch; \
+             stop the others too".to_owned(),
         ),
     };
     if waiting.leaving {

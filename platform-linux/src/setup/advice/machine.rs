@@ -82,7 +82,10 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
             .any(|mount| mount.path == locks && mount.kind == "tmpfs")
     {
         about.warn(
-            "this container has its own folder for locks, so each restart of a leader needs a fence",
+            match options.lacks_fence {
+                true => "this container has its own folder for locks, so a restart cannot wait for a write that hangs",
+                false => "this container has its own folder for locks, so each restart of a leader needs a fence",
+            },
             format!(
                 "Start it with `--init --volume /run/ostrakon:{}`",
                 locks.display()
@@ -163,7 +166,10 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
             format!("Unless the BMC is virtual too, use {agent}"),
         );
     }
-    about.otherwise(format!("{this}, and its fence does not rely on its clock"));
+    about.otherwise(match options.lacks_fence {
+        true => format!("{this}, and seats do not rely on its clock"),
+        false => format!("{this}, and its fence does not rely on its clock"),
+    });
 }
 
 pub(super) fn sleep(options: &Options, findings: &mut Findings) {

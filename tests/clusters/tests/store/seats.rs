@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cargo::{binary_under_test, target_folder};
@@ -84,6 +85,14 @@ fn voters_refuse_programs_hooks_and_fences_and_say_why() {
     );
     pair.says(2, "mount IMAGE --server-addr ADDR0 --seat 3", "expected 1 or 2");
     pair.says(0, "status IMAGE", "seat 1        no host yet");
+    pair.says(0, "dump IMAGE seats", "seat=2");
+    pair.says(2, "move IMAGE", "runs no service");
+    pair.says(3, "seat IMAGE 1 --server-addr ADDR0", "seat 1 is free");
+    pair.says(
+        3,
+        "format IMAGE --quorum-count 1",
+        "a paused voter may still write",
+    );
     pair.says(2, "format IMAGE --force --quorum-count 1 --no-fence", "--store");
     pair.says(
         0,
@@ -144,7 +153,13 @@ fn a_seat_of_another_host_is_refused_until_it_is_handed_over() {
         "mount IMAGE --server-addr ADDR0 --seat 2",
         "has seat 1 already",
     );
-    pair.says(0, &hand_over, "seat 1 belongs to ADDR2");
+    let begun = Instant::now();
+    pair.says(
+        0,
+        &hand_over.replace("-ms 100", "-ms 1500"),
+        "seat 1 belongs to ADDR2",
+    );
+    assert!(begun.elapsed() >= WRITE_TIME);
     pair.says(
         3,
         "mount IMAGE --server-addr ADDR0 --seat 1",
@@ -181,6 +196,66 @@ fn a_seat_that_was_killed_leads_again_only_after_its_writes_and_a_third_voter_ne
 }
 
 #[test]
+fn only_the_last_user_of_a_seat_can_spare_the_next_one_its_wait() {
+    let mut pair = Pair::new();
+    let first = pair.start(0, 1);
+    pair.stop(first);
+    // With this W, a mount that waited would miss the test's patience.
+    let without_wait = Options::seated(pair.addrs[0], 1).with(&["--io-timeout-ms", "600000"]);
+    let second = pair.cluster.mount("second", without_wait).unwrap();
+    pair.cluster
+        .wait_event(second, Kind::Serving, Mark::START)
+        .unwrap();
+    pair.stop(second);
+
+    let (runtime, addr) = (tempfile::tempdir().unwrap(), pair.addrs[0].to_string());
+    let mut command = pair
+        .cluster
+        .tool()
+        .command(&["mount", "--json", "--seat=1", "--io-timeout-ms=500"]);
+    command.arg(pair.cluster.image()).args(["--server-addr", &addr]);
+    command
+        .env("OSTRAKON_RUNTIME_DIR", runtime.path())
+        .stdout(Stdio::piped());
+    let apart = pair.cluster.start("apart", Options::client(), command).unwrap();
+    pair.cluster
+        .wait_event(apart, Kind::Serving, Mark::START)
+        .unwrap();
+    pair.cluster.kill(apart).unwrap();
+    let begun = Instant::now();
+    pair.start(0, 1);
+    assert!(begun.elapsed() >= WRITE_TIME);
+}
+
+#[test]
+fn a_mount_waits_while_a_request_of_the_last_one_hangs() {
+    let mut pair = Pair::new();
+    let first = pair.start(0, 1);
+    pair.cluster.kill(first).unwrap();
+    // A request in the kernel keeps the lock of its mount.
+    let runtime = pair.cluster.folder().join("run/ostrakon");
+    let files = fs::read_dir(runtime)
+        .unwrap()
+        .flat_map(|volume| fs::read_dir(volume.unwrap().path()).unwrap());
+    let mut files = files.map(|file| file.unwrap().path());
+    let lock = files.find(|path| path.extension().is_some_and(|kind| kind == "lock"));
+    let request = fs::File::open(lock.unwrap()).unwrap();
+    request.lock().unwrap();
+    let options = Options::seated(pair.addrs[0], 1).with(&["--io-timeout-ms", "500"]);
+    let second = pair.cluster.mount("second", options).unwrap();
+    let is_of_second = |record: &Record| (record.mount == second).then_some(());
+    assert!(
+        pair.cluster
+            .wait(Mark::START, WRITE_TIME, "a start", is_of_second)
+            .is_err()
+    );
+    drop(request);
+    pair.cluster
+        .wait_event(second, Kind::Serving, Mark::START)
+        .unwrap();
+}
+
+#[test]
 fn a_store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
     let mut pair = Pair::new();
     let voter = pair.start(0, 1);
@@ -205,6 +280,7 @@ fn a_store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
     for (line, done) in [
         ("kv repair IMAGE", "nothing is lost"),
         ("grow IMAGE", "store with room"),
+        ("set-quorum-count IMAGE 1", "is now 1"),
     ] {
         pair.says(3, line, "give --voters-are-stopped");
         pair.says(0, &format!("{line} --voters-are-stopped"), done);

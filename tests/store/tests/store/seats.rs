@@ -212,6 +212,32 @@ fn a_marker_without_a_valid_copy_stops_the_store_and_is_named() {
 }
 
 #[test]
+fn a_host_answers_nothing_and_takes_no_turn_once_its_seat_names_another() {
+    let goes_on = |rules| {
+        let mut world = world(rules);
+        lead(&mut world, ONE);
+        put(&mut world, b"a");
+        let codec = codec(&world.state, &mut world.device);
+        let markers = Vec::from_iter((0..SEAT_TURNS).flat_map(Codec::seat_marker_blocks));
+        for &at in &markers {
+            let old = codec.read_seat_marker(world.device.block(at), at).unwrap();
+            let host = Some(holder(TWO));
+            *world.device.block(at) = codec.seat_marker(at, Marker { host, ..old }).1.to_vec();
+        }
+        let turns =
+            |world: &mut World| Vec::from_iter(markers.iter().map(|&at| world.device.block(at).clone()));
+        let before = turns(&mut world);
+        get(&mut world, b"k");
+        let answers = !world.notices.contains(&Notice::Superseded);
+        lead(&mut world, ONE);
+        world.run_for(Duration::from_millis(100));
+        [answers, turns(&mut world) != before]
+    };
+    assert_eq!(goes_on(Rules::ALL), [false; 2]);
+    assert_eq!(goes_on(Rules::without(Rule::OwnHost)), [true; 2]);
+}
+
+#[test]
 fn a_new_leader_keeps_the_locks_of_an_unknown_mount_for_a_second() {
     let mut world = world(Rules::ALL);
     lead(&mut world, ONE);

@@ -67,6 +67,7 @@ pub(crate) struct World {
     /// The frames of all users come from this mount, if it is set. All such mounts stay while one
     /// is set.
     pub(crate) alias: Option<Rid>,
+    pub(crate) state: SuperBlock,
     site: Site,
     /// The last one leads. The others were not fenced.
     servers: Vec<Server>,
@@ -123,6 +124,7 @@ impl World {
             writes: 0,
             read_errors: 0,
             alias: None,
+            state,
             site: Site {
                 volume: VOLUME,
                 first: geometry.reserved,

@@ -12,6 +12,7 @@ use crate::cli::kv::lease::parse_lease;
 use crate::kv::LeaseId;
 
 const KINDS: &str = "expected an export, lines such as {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";
+const SNAPSHOT: &str = "For a snapshot of etcd, start an etcd from it, and give --from-etcd";
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Record {
@@ -50,7 +51,7 @@ pub(super) fn read(
     });
     read.map_err(|error| match (error.classify(), &stage) {
         (Category::Eof, _) => format!("line {}: the input ends too early: it was cut", error.line()),
-        (Category::Syntax, Stage::Start) => format!("found no JSON ({error}); {KINDS}"),
+        (Category::Syntax, Stage::Start) => format!("found no JSON ({error}); {KINDS}. {SNAPSHOT}"),
         (Category::Syntax, _) => format!("the JSON is damaged: {error}"),
         (Category::Data | Category::Io, _) => error.to_string(),
     })?;

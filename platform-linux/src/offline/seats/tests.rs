@@ -1,0 +1,109 @@
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::HostId;
+use ostrakon_harness::released;
+use tempfile::NamedTempFile;
+
+use super::*;
+use crate::disk::Access;
+use crate::offline::exclusive::write_durably;
+use crate::offline::store::rewrite::{Growth, Voters, grow, repair, upgrade};
+
+const USED: SeatNumber = SeatNumber::One;
+const FREE: SeatNumber = SeatNumber::Two;
+
+fn host(number: u8) -> SeatHolder {
+    SeatHolder::new(HostId(number.into()), ([10, 0, 0, number], 340).into())
+}
+
+fn image() -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, released::stored("0.3.0/store.img").unwrap()).unwrap();
+    file
+}
+
+fn with_seats<T>(file: &NamedTempFile, work: impl FnOnce(&Seats<'_>) -> Result<T>) -> T {
+    let volume = Volume::open(file.path(), Access::ReadWrite).unwrap();
+    work(&Seats::read(&Source::open(&volume).unwrap()).unwrap()).unwrap()
+}
+
+fn damage(file: &NamedTempFile, at: BlockNo) {
+    let mut bytes = std::fs::read(file).unwrap();
+    bytes[at.0 as usize * BLOCK_BYTES + 70] ^= 1;
+    std::fs::write(file, bytes).unwrap();
+}
+
+#[test]
+fn a_hand_over_keeps_the_numbers_and_writes_a_damaged_copy_first() {
+    let file = image();
+    let numbers = |seats: &Seats<'_>| Ok(seats.markers.map(|copies| Rules::ALL.marker_number(&copies)));
+    let (before, blocks) = (
+        with_seats(&file, numbers),
+        with_seats(&file, |seats| seats.blocks(USED)),
+    );
+    assert!(before.iter().any(|&number| number > Some(0)));
+    damage(&file, blocks[1].0);
+    let mut written = Vec::new();
+    with_seats(&file, |seats| {
+        seats.hand_over(USED, host(1), &mut |device, at, block| {
+            written.push(at);
+            write_durably(device, at, block)
+        })
+    });
+    assert_eq!(written, [5, 1, 0, 2, 3].map(|index| blocks[index].0));
+    assert_eq!(with_seats(&file, numbers), before);
+    assert_eq!(
+        with_seats(&file, |seats| seats.tenant(USED)),
+        Tenant::Host(host(1))
+    );
+}
+
+#[test]
+fn a_claim_that_another_host_overtakes_leaves_the_seat_to_that_host() {
+    let overtakers: [fn(&Seats<'_>) -> Result<()>; 2] = [
+        |seats| seats.claim(FREE, host(2), &mut write_durably).map(drop),
+        |seats| seats.hand_over(FREE, host(2), &mut write_durably),
+    ];
+    for overtake in overtakers {
+        let file = image();
+        let has_won = with_seats(&file, |seats| {
+            with_seats(&file, overtake);
+            seats.claim(FREE, host(1), &mut write_durably)
+        });
+        assert!(!has_won);
+        assert_eq!(
+            with_seats(&file, |seats| seats.tenant(FREE)),
+            Tenant::Host(host(2))
+        );
+    }
+}
+
+#[test]
+fn a_winner_that_stands_still_before_its_markers_is_named() {
+    let file = image();
+    let markers = with_seats(&file, |seats| seats.blocks(FREE))[..4].to_vec();
+    let mut without_markers = |device: &_, at, block: &[u8]| match markers.iter().any(|marker| marker.0 == at)
+    {
+        true => Ok(()),
+        false => write_durably(device, at, block),
+    };
+    assert!(with_seats(&file, |seats| seats.claim(
+        FREE,
+        host(1),
+        &mut without_markers
+    )));
+    assert_eq!(with_seats(&file, |seats| seats.tenant(FREE)), Tenant::Unsettled);
+    assert_eq!(with_seats(&file, |seats| seats.writers(FREE)), [host(1)]);
+}
+
+#[test]
+fn no_tool_rewrites_the_store_while_a_voter_may_be_paused() {
+    let file = image();
+    let second_label = with_seats(&file, |seats| Ok(seats.source.number(1)));
+    damage(&file, second_label);
+    let never: &mut Write<'_> = &mut |_, at, _| panic!("block {at} is written");
+    assert!(!upgrade(file.path(), never).unwrap());
+    let repaired = repair(file.path(), Voters::Unknown, &mut |_, _| {}, |_, _| {}, never);
+    assert!(matches!(repaired, Err(StoreError::MayBePaused)));
+    let grown = grow(file.path(), Growth::default(), never);
+    assert!(matches!(grown, Err(StoreError::MayBePaused)));
+}
