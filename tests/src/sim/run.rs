@@ -71,6 +71,9 @@ pub(super) enum Phase {
 /// How long a healthy world is watched for changes without a reason.
 const WATCH: Time = 8_000_000;
 
+/// The longest pause of a voter beside a slow one that seals: `CYCLES_MAX` of core.
+const PAUSE_FOR_A_SLOW_SEAL: Time = 20_000_000;
+
 /// So many leaders may serve after the faults have stopped, until one stays. Evicted ones do not
 /// count.
 const SERVED_AFTER_MAX: u64 = 6;
@@ -397,7 +400,15 @@ impl World {
     /// second. A write may hang for W before it fails, and then the mount waits for W.
     pub(super) fn is_settled(&self) -> bool {
         let pause = 2 * self.options.write_time_max_ms * 1_000 + 4 * self.options.slowest_cycle();
+        // Nobody ends a seat that stands still in its seal. So it may publish a very slow cycle.
+        let pause = pause + u64::from(self.options.has_seats()) * PAUSE_FOR_A_SLOW_SEAL;
         if self.now - self.check.stood_at < pause {
+            return false;
+        }
+        // A last server that is leaving first waits for the clients of its predecessor.
+        let server = self.server().and_then(|host| self.process_on(host));
+        let is_leaving = server.is_some_and(|proc| self.procs[proc].unmounting);
+        if is_leaving && self.now - self.check.served_at <= self.settling_time() {
             return false;
         }
         let quiet_for = self.now - self.check.fenced_at.max(self.disturbed);

@@ -184,6 +184,8 @@ pub struct Check {
     pub recorded: BTreeSet<Rid>,
     /// When a mount that does not serve last read or wrote the region.
     pub stood_at: Time,
+    /// When a leader last began to serve.
+    pub served_at: Time,
     /// When a fence last acted.
     pub fenced_at: Time,
     /// When a copy of the super block was last known to be invalid.
@@ -227,6 +229,7 @@ impl Check {
             records: BTreeMap::new(),
             recorded: BTreeSet::new(),
             stood_at: 0,
+            served_at: 0,
             fenced_at: 0,
             super_invalid_at: 0,
             counts: Counts::default(),

@@ -246,6 +246,7 @@ impl World {
 
     pub(super) fn serving(&mut self, proc: ProcId, ballot: Ballot, addr: SocketAddr) {
         self.check.counts.served += 1;
+        self.check.served_at = self.now;
         if let Some(leader) = self.check.leaders.get_mut(&ballot) {
             leader.serving = true;
         }
