@@ -73,10 +73,15 @@ impl Client {
         self.ended = Some(how);
     }
 
-    /// Ends a mount that has left. An evicted mount ends as `Evicted`, whatever `how` says.
+    /// Ends a mount that has left.
     pub(super) fn end_left(&mut self, how: Unmounted) {
+        self.end(self.unless_evicted(how));
+    }
+
+    /// An evicted mount ends as `Evicted`, whatever `how` says, so that its host mounts again.
+    pub(crate) fn unless_evicted(&self, how: Unmounted) -> Unmounted {
         let evicted = self.leaving.is_some_and(|leaving| leaving.evicted);
-        self.end(if evicted { Unmounted::Evicted } else { how });
+        if evicted { Unmounted::Evicted } else { how }
     }
 
     /// Whether this mount is leaving, and the reading shows that the barrier deleted its record.

@@ -65,7 +65,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 .client
                 .ended()
                 .or(abandoned.then_some(Unmounted::Superseded))
-                .or(helpless.then_some(Unmounted::LeftRecord));
+                .or(helpless.then_some(self.client.unless_evicted(Unmounted::LeftRecord)));
             let Some(how) = how else { return };
             let config = self.client.config();
             // A leader that has just fenced another one must wait for W before it can stop cleanly.

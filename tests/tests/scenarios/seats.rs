@@ -39,6 +39,12 @@ fn random_runs_without_a_fence_end_well() {
 }
 
 #[test]
+fn an_evicted_voter_whose_server_has_often_failed_to_start_mounts_again() {
+    let outcome = random_run_under(Rules::WithSeats, 44_475, Listen::Nobody);
+    assert_eq!(outcome.verdict.failure(), None);
+}
+
+#[test]
 fn a_frozen_leader_is_replaced_within_a_second_and_a_half_and_stops_when_it_wakes() {
     voters(2).quorum(1).clients(1).seats().play(|world| {
         let leader = settled(world);
