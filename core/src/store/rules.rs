@@ -310,7 +310,7 @@ pub enum MarkerWrites {
     FirstOnly,
 }
 
-/// What a generation has found in the root slots.
+/// The findings of a generation in the root slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FoundRoots {
     /// The generation of the newest root.

@@ -49,7 +49,7 @@ impl LinkMemory {
     };
 }
 
-/// What a link has counted. Each number wraps.
+/// The counters of a link. Each number wraps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Counters {

@@ -76,7 +76,7 @@ enum Use {
     Lingering,
 }
 
-/// What is lost if a socket is taken for another use, from the least to the most.
+/// The cost of taking a socket for another use, from the least to the most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Loss {
     Nothing,
@@ -171,7 +171,7 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
         self.sockets.get_mut(self.handles[index])
     }
 
-    /// What is lost if this socket is taken for another use. `None` if it must not be taken.
+    /// The cost of taking this socket for another use. `None` if it must not be taken.
     fn loss(&self, index: usize) -> Option<Loss> {
         let state = self.sockets.get::<Socket<'_>>(self.handles[index]).state();
         match (self.uses[index], state) {

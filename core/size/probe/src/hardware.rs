@@ -6,7 +6,7 @@ use ostrakon_kit::{BlockingDisk, Board, CounterClock, Driver, Error, Kit, Order}
 /// The kit as most boards use it: with a counter of 32 bits, and a blocking disk.
 pub type Controller<N> = Kit<CounterClock<fn() -> u64>, BlockingDisk<'static, AnyDriver>, AnyBoard, N>;
 
-/// What a firmware has.
+/// The parts that a firmware supplies.
 pub struct Hardware {
     counter: fn() -> u64,
     driver: AnyDriver,

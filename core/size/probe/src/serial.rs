@@ -13,7 +13,7 @@ pub trait Port: ErrorType<Error = ErrorKind> + Read + ReadReady + Write + WriteR
 /// The link.
 pub type Net = Link<'static, &'static mut dyn Port>;
 
-/// What a firmware has.
+/// The parts that a firmware supplies.
 pub struct Hardware(&'static mut dyn Port, &'static mut Room);
 
 impl Hardware {

@@ -41,7 +41,7 @@ pub trait Stack {
 /// A network on the stack.
 pub struct Net(&'static mut dyn Stack, &'static mut Room);
 
-/// What a firmware has.
+/// The parts that a firmware supplies.
 pub struct Hardware(Net);
 
 impl Hardware {

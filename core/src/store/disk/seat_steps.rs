@@ -87,7 +87,7 @@ impl OwnSeat {
     }
 }
 
-/// What the recovery of a generation with a seat keeps, besides its stage.
+/// The state of a recovery with a seat, besides its stage.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeatRecovery {
     /// See [`TakenTurn::copies`].
