@@ -201,6 +201,15 @@ pub(super) fn volume_of(block: VerifiedBytes<'_>) -> VolumeId {
     VolumeId(header.volume)
 }
 
+/// Whether these bytes are a block of any kind that was written to this place of this volume.
+#[doc(hidden)]
+pub fn is_whole(bytes: &[u8], at: BlockNo, volume: &VolumeId, checksum: Checksum) -> bool {
+    AnyBlock::ref_from_bytes(bytes).is_ok_and(|AnyBlock { header, .. }| {
+        (header.magic.get(), header.volume, header.block.get()) == (MAGIC, volume.0, at.0)
+            && header.crc.get() == checksum(&bytes[CHECKSUM_BYTES..])
+    })
+}
+
 /// Returns the volume that a super block belongs to. Only the header and the checksum are verified.
 ///
 /// # Errors

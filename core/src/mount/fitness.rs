@@ -81,6 +81,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.fitness.sharing.verdict = Some(false);
     }
 
+    /// Skips the proof that the disk is shared, for a platform that has a proof of its own.
+    #[doc(hidden)]
+    pub const fn trust_disk(&mut self) {
+        self.fitness.sharing.verdict = Some(true);
+    }
+
     /// Whether this voter could take over from its leader, as far as it has tried.
     pub fn could_lead(&self, now: Instant) -> bool {
         self.readiness(now) == Readiness::Leads

@@ -10,7 +10,8 @@ use crate::platform::net::ProofOfDeath;
 /// The server's side of a connection, from its first byte on. It needs no more room for an
 /// unauthenticated connection than for a client.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Responder {
+#[allow(private_interfaces, reason = "only this module makes or uses a channel")]
+pub enum Responder {
     /// The connection is within the mount that has this fingerprint, and is not encrypted.
     Plain(Fingerprint),
     /// The challenge is due.
@@ -22,12 +23,13 @@ pub(crate) enum Responder {
     Proven(Hello),
     /// The peer knows the key, but its offer does not match this server's.
     Strange,
+    /// Frames may be sent. The peer claims this fingerprint.
     Open(Channel, Fingerprint),
 }
 
 /// The content of a hello, and the challenge that it answers. This is enough to encode it again.
 #[derive(Clone, Debug)]
-pub(crate) struct Hello {
+pub struct Hello {
     challenge: Challenge,
     ephemeral: Public,
     identity: Public,
@@ -55,7 +57,7 @@ impl Hello {
 
 /// The result of incoming bytes.
 #[derive(Debug)]
-pub(crate) enum Arrived<'a> {
+pub enum Arrived<'a> {
     /// The message is not complete yet.
     Nothing,
     /// The peer showed that it knows the key: the reply is due.
@@ -66,7 +68,7 @@ pub(crate) enum Arrived<'a> {
 
 impl Responder {
     /// Writes the challenge, if it is due, and returns its length.
-    pub(crate) fn challenge(&mut self, entropy: &mut Entropy, out: &mut [u8]) -> Option<usize> {
+    pub fn challenge(&mut self, entropy: &mut Entropy, out: &mut [u8]) -> Option<usize> {
         let Self::Silent = self else { return None };
         let place = out.first_chunk_mut::<CHALLENGE_BYTES>()?;
         let drawn = entropy.draw();
@@ -80,7 +82,7 @@ impl Responder {
     ///
     /// # Errors
     /// The peer does not know the key, or breaks the protocol.
-    pub(crate) fn take<'a>(
+    pub fn take<'a>(
         &mut self,
         secret: &Secret<'_>,
         bytes: &'a mut [u8],
@@ -122,7 +124,7 @@ impl Responder {
 
     /// Writes the reply if it is due. Returns its length, and the peer's offer if the two offers do
     /// not match.
-    pub(crate) fn reply(
+    pub fn reply(
         &mut self,
         secret: &Secret<'_>,
         identity: &KeyPair,
@@ -180,7 +182,7 @@ impl Responder {
     /// Encrypts the frame of this length at the beginning of `buffer` and returns its new length.
     /// `None` if the connection is not open, or if its keys are used up. The connection must be
     /// closed then.
-    pub(crate) fn encrypt(&mut self, buffer: &mut [u8], length: usize) -> Option<usize> {
+    pub fn encrypt(&mut self, buffer: &mut [u8], length: usize) -> Option<usize> {
         match self {
             Self::Plain(_) => Some(length),
             Self::Open(channel, _) => channel.encrypt(buffer, length),
