@@ -149,3 +149,22 @@ tests:
         eval_time: 5s
         exp_samples:
           - {labels: '{alertname="OstrakonStoreFull"}', value: 1}
+  - name: one copy, then a sweep, then two
+    interval: 5s
+    input_series:
+      - {series: 'ostrakon_leads{volume="v",instance="a"}', values: 1+0x30}
+      - {series: 'ostrakon_copies{volume="v",instance="a"}', values: 1+0x18 2+0x11}
+      - {series: 'ostrakon_swept_percent{volume="v",instance="a"}', values: 0+0x8 9+9x9 100+0x11}
+      - {series: 'ostrakon_healed_blocks{volume="v",instance="a"}', values: 0+0x24 1+0x5}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20s
+        exp_samples:
+          - {labels: '{alertname="OstrakonOneCopy"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 80s
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 130s
+        exp_samples:
+          - {labels: '{alertname="OstrakonCopyHealed"}', value: 1}

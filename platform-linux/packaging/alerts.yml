@@ -99,3 +99,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A block of the store is damaged. `ostrakon kv verify` says what that costs.
+      - alert: OstrakonOneCopy
+        expr: >
+          min by (volume) (ostrakon_copies and ostrakon_leads == 1) == 1
+          unless max by (volume) (delta(ostrakon_swept_percent[30s])) > 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: The store has one copy, and no sweep makes the second. `ostrakon status` says why.
+      - alert: OstrakonCopyHealed
+        expr: >
+          max by (volume) (delta(ostrakon_healed_blocks[1h])) > 0
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: A damaged block was replaced from the other copy. Check the disks of both hosts.

@@ -26,6 +26,7 @@ cargo xtask help lists the other commands by purpose. cargo xtask COMMAND --help
 const MORE_HELP: &str = "\
 Search for faults, for as long as you like:
   sim       random runs of the simulator, one seed each
+  sim-copies  the same for a store with two copies and a witness
   model     every interleaving of small worlds
   fuzz      inputs that break parsers or state machines
   torture   many faults of real hosts and filesystems
@@ -84,6 +85,7 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
             search("--package ostrakon-tests --features rules-off")
         }
         "sim" => search("--package ostrakon-tests"),
+        "sim-copies" => search("--package ostrakon-mirror-tests"),
         "model" => search("--package ostrakon-model"),
         "bench" => Command::new(build("ostrakon-bench", !wants_help)?),
         // In the build of the tests: what has grown there has grown in every build.

@@ -116,7 +116,7 @@ fn the_example_is_built_with_add_subdirectory() {
     write_project(folder.path());
     let (lines, find) = (
         from_guide("cmake", "find_package"),
-        "find_package(ostrakon 0.4 REQUIRED)",
+        "find_package(ostrakon 0.5 REQUIRED)",
     );
     let lines = lines.replace(find, &format!("add_subdirectory(\"{SOURCE}\" ostrakon)"));
     fs::write(folder.path().join("CMakeLists.txt"), lines).unwrap();

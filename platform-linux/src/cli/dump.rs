@@ -49,10 +49,11 @@ enum Part {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
-    let device = match DeviceFile::open(&args.device, Access::Read) {
+    let mut device = match DeviceFile::open(&args.device, Access::Read) {
         Ok(device) => device,
         Err(error) => return Exit::Failed.because(error),
     };
+    device.set_mirrored(crate::offline::mirror::identify(&device).map(|(identity, _)| identity.volume));
     let wanted = |part| args.part.is_none_or(|only| only == part);
     let mut parts = Map::new();
     if wanted(Part::Super) {

@@ -81,7 +81,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
     match error {
         StoreError::Change(ChangeError::Volume(error)) => Exit::of(error),
         StoreError::NoStore | StoreError::NoLabel => Exit::NoVolume,
-        StoreError::Plan(_) | StoreError::ForElectors => Exit::Usage,
+        StoreError::Plan(_) | StoreError::ForElectors | StoreError::OnWitness => Exit::Usage,
         StoreError::Allocation(_) | StoreError::Beyond(_) | StoreError::NeedsRepair(_) => Exit::Failed,
         StoreError::Change(_)
         | StoreError::NeedsUpgrade

@@ -159,7 +159,7 @@ pub(super) fn describe(layout: &Layout) -> String {
     )
 }
 
-fn exit_of(error: &FormatError) -> Exit {
+pub(super) fn exit_of(error: &FormatError) -> Exit {
     match error {
         FormatError::Create { error, .. } if error.kind() == ErrorKind::AlreadyExists => Exit::Refused,
         FormatError::Holds { .. } | FormatError::InUse { .. } => Exit::Refused,

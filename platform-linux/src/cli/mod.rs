@@ -13,6 +13,7 @@ mod grow;
 mod help;
 mod kv;
 mod metadata;
+mod mirror;
 mod mount;
 mod mount_args;
 mod panic;
@@ -92,6 +93,8 @@ enum Command {
     Kv(kv::Command),
     Lock(kv::lock::Args),
     Etcd(Box<etcd::Args>),
+    #[command(subcommand)]
+    Mirror(mirror::Command),
     Seat(seat::Args),
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
@@ -170,6 +173,7 @@ pub fn main() -> ExitCode {
         Command::Kv(command) => kv::run(&command),
         Command::Lock(args) => return kv::lock::run(&args),
         Command::Etcd(_) => return etcd::run().unwrap_or_else(|code| code),
+        Command::Mirror(command) => mirror::run(&command),
         Command::Seat(args) => seat::run(&args).unwrap_or_else(|exit| exit),
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),

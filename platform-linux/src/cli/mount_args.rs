@@ -94,6 +94,14 @@ pub(super) struct Args {
     /// names a seat keeps it, with its --server-addr. `ostrakon seat` gives it to another.
     #[arg(long, help_heading = help::FENCING, value_name = "N", requires = "server_addr", value_parser = parse_seat)]
     seat: Option<SeatNumber>,
+    /// The file or block device with this host's copy of the store, after `ostrakon mirror`.
+    ///
+    /// DEVICE is then the witness. A missing file is made, and the other host fills it.
+    #[arg(long, value_name = "FILE", requires = "seat")]
+    copy: Option<PathBuf>,
+    /// Where the other copy reaches this one [default: the port above --server-addr]
+    #[arg(long, value_name = "IP:PORT", requires = "copy", value_parser = parse_server_addr)]
+    copy_addr: Option<SocketAddr>,
     /// Plug of this host at its power switch or hypervisor.
     ///
     /// Some agents need it: NAME, plug=NAME, port=NAME or nodename=NAME, at most 40 bytes.
@@ -204,6 +212,9 @@ pub(super) struct Args {
     /// hang. If it is "one write", only the next write hangs
     #[arg(long, value_name = "FILE", hide = true)]
     io_stall_file: Option<PathBuf>,
+    /// The same for the copy
+    #[arg(long, value_name = "FILE", hide = true, requires = "copy")]
+    copy_stall_file: Option<PathBuf>,
 }
 
 pub(super) fn parse_server_addr(text: &str) -> Result<SocketAddr, String> {
@@ -267,6 +278,8 @@ impl Args {
             must_reach: self.must_reach.clone(),
             fences: self.fence.clone(),
             seat: self.seat,
+            copy: self.copy.clone(),
+            named_copy_addr: self.copy_addr,
             lacks_fence: false,
             fence_param: self.fence_param,
             fence_map: self.fence_map.clone(),
@@ -290,6 +303,7 @@ impl Args {
                 watchdog_timeout: self.watchdog_pretend_ms.map(ms),
                 io_delay: std::time::Duration::from_millis(self.io_delay_ms),
                 io_stall_file: self.io_stall_file.clone(),
+                copy_stall_file: self.copy_stall_file.clone(),
                 sysfs: self.pretend_sysfs.clone(),
             },
         }

@@ -16,6 +16,10 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args) -> Exit {
     match Volume::open(&args.device, Access::Read) {
+        Ok(volume) if volume.mirror().is_some() => Exit::Refused.because(
+            "the link between two copies keeps its key. For a new one, run `ostrakon mirror create`, and move the keys \
+             with `ostrakon kv export` and `import`",
+        ),
         Ok(_) => print_line(&format!(
             "{}: nothing to do, because each election changes the key. A copy of the device is shut out when the next \
              leader serves",

@@ -55,6 +55,12 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let (device, seat) = (args.device.display(), args.seat);
     let failed = |error: StoreError| store_refusal(&args.device, error);
     let mut volume = Volume::open(&args.device, Access::ReadWrite).map_err(|error| failed(error.into()))?;
+    if volume.mirror().is_some() {
+        return Err(Exit::Usage.because(format_args!(
+            "{device} belongs to a volume with two copies, where the copy stands for the seat. Start the new host with \
+             --seat {seat} and --copy"
+        )));
+    }
     let Some(tenants) = Seats::tenants(&volume).map_err(failed)? else {
         return Err(Exit::Usage.because(format_args!(
             "{device} has no seats, because it was formatted without --no-fence"

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::platform::time::Instant as Deadline;
 use rustix::fs::{Advice, AtFlags, FileType, FlockOperation, Mode, OFlags, SeekFrom, StatxFlags};
 use rustix::io::{Errno, ReadWriteFlags};
@@ -110,6 +110,8 @@ pub struct DeviceFile {
     delay: Duration,
     stall: Option<PathBuf>,
     has_stalled_one: AtomicBool,
+    /// The volume of a copy or a witness, whose super blocks lie behind its labels.
+    mirrored: Option<VolumeId>,
 }
 
 impl AsFd for DeviceFile {
@@ -190,6 +192,7 @@ impl DeviceFile {
             delay: Duration::ZERO,
             stall: None,
             has_stalled_one: AtomicBool::new(false),
+            mirrored: None,
         })
     }
 
@@ -212,6 +215,20 @@ impl DeviceFile {
     /// "slow", each operation takes 1.5 s.
     pub fn set_stall(&mut self, path: Option<PathBuf>) {
         self.stall = path;
+    }
+
+    /// Lets the numbers of the super blocks mean those of a copy or a witness of this volume.
+    pub(crate) const fn set_mirrored(&mut self, volume: Option<VolumeId>) {
+        self.mirrored = volume;
+    }
+
+    pub(crate) const fn mirrored(&self) -> Option<VolumeId> {
+        self.mirrored
+    }
+
+    fn place(&self, block: BlockNo) -> BlockNo {
+        self.mirrored
+            .map_or(block, |_| ostrakon_mirror::blocks::place(block))
     }
 
     /// The file, unless a read or write needs more than one system call.
@@ -282,6 +299,8 @@ impl DeviceFile {
     /// and safety does not depend on them.
     pub fn hold(&self, hold: Hold) -> Result<bool, IoError> {
         let operation = match hold {
+            // A voter holds its copy alone, and a witness may be made anew at any time.
+            Hold::Shared if self.mirrored.is_some() => return Ok(true),
             Hold::Shared => FlockOperation::NonBlockingLockShared,
             Hold::Alone => FlockOperation::NonBlockingLockExclusive,
         };
@@ -300,6 +319,11 @@ impl DeviceFile {
 
     /// Reads whole blocks from `first`. Waits as long as the device takes.
     pub fn read_at(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+        self.read_unmoved(self.place(first), bytes)
+    }
+
+    /// Like [`read_at`](Self::read_at), and finds the labels of a copy or a witness.
+    pub(crate) fn read_unmoved(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         read_and_judge(first, bytes, |first, bytes| self.read_once(first, bytes))
     }
 
@@ -318,7 +342,12 @@ impl DeviceFile {
     /// Writes whole blocks from `first`. With `durable`, the write is durable when this returns.
     /// Waits as long as the device takes.
     pub fn write_at(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
-        self.write_before(None, first, bytes, durable)
+        self.write_before(None, self.place(first), bytes, durable)
+    }
+
+    /// The counterpart of [`read_unmoved`](Self::read_unmoved). It is durable after the next flush.
+    pub(crate) fn write_unmoved(&self, first: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
+        self.write_before(None, first, bytes, false)
     }
 
     /// Like [`write_at`](Self::write_at). The rest of a short write is not begun after `deadline`.

@@ -371,6 +371,10 @@ impl Pool {
         self.stuck
     }
 
+    pub(crate) const fn has_failed_write(&self) -> bool {
+        self.has_failed_write
+    }
+
     /// Whether a write is under way, or has ever failed. Such a write may land later (A3).
     pub(crate) fn may_write_late(&self) -> bool {
         self.has_failed_write || self.pending.values().any(|pending| is_write(&pending.request))

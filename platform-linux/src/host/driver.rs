@@ -21,9 +21,10 @@ use ostrakon_core::server::service::Service;
 use super::duties::Duties;
 use super::guest::Guest;
 use super::hooks::environment;
+use super::mirror::{Finder, MirrorOptions, Mirrored};
 use super::rejoin::Rejoin;
 use super::store;
-use super::system::{EVENTS_MAX, LockedDevice, System, WAKER};
+use super::system::{EVENTS_MAX, LINK, LockedDevice, System, WAKER};
 use super::waits::{Situation, Waits};
 use super::{Guard, HeapMemory, HookCommands, Hooks, HostEvent, Notice, Order, Orders, Steer};
 use crate::disk::{BlockIo, Caching, DeviceFile, Hold, Pool};
@@ -186,7 +187,10 @@ impl<S: Service> Host<S> {
             claim,
             guard: guard.clone(),
         });
-        let io = Arc::clone(&device) as Arc<dyn BlockIo>;
+        let io: Arc<dyn BlockIo> = match device.device.mirrored() {
+            Some(volume) => Arc::new(Finder::of(device.device.path(), volume)),
+            None => device.clone(),
+        };
         let mut pool = Pool::start(io, config.transfer_blocks, Arc::clone(&wake)).map_err(StartError)?;
         if service.backend().is_some() {
             pool.allow_more(store::DISK_REQUESTS_MAX);
@@ -199,6 +203,9 @@ impl<S: Service> Host<S> {
             poll,
             net: Net::new(registry),
             pool,
+            mirror: None,
+            wake: Arc::clone(&wake),
+            alone_since: None,
             message: vec![0; MESSAGE_BYTES_MAX].into(),
             buffer: None,
             device,
@@ -233,6 +240,13 @@ impl<S: Service> Host<S> {
     /// For a plain client in another program. It gives no signs of life.
     pub(crate) fn into_guest(self) -> Guest<S> {
         Guest::new(self.mount, self.system)
+    }
+
+    /// Lets a mirror carry out the disk requests of this mount.
+    pub(crate) fn use_mirror(&mut self, options: MirrorOptions) -> io::Result<()> {
+        let (registry, wake) = (self.system.poll.registry().try_clone()?, &self.system.wake);
+        self.system.mirror = Some(Mirrored::start(options, registry, LINK, wake)?);
+        Ok(())
     }
 
     /// See [`Mount::skip_seat_wait`].
@@ -428,7 +442,9 @@ impl Platform for Driver<'_> {
     }
 
     fn disk(&mut self, request: DiskRequest) {
-        if let Some(buffer) = self.system.buffer.take() {
+        if let (Some(mirror), Some(buffer)) = (&mut self.system.mirror, &self.system.buffer) {
+            mirror.submit(request, buffer.bytes());
+        } else if let Some(buffer) = self.system.buffer.take() {
             self.system.pool.submit(clock::now(), request, buffer);
         }
     }
@@ -461,6 +477,10 @@ impl<'a> Driver<'a> {
             }
         }
         let steered_at = self.steer(steer, mount);
+        self.system
+            .mirror
+            .iter_mut()
+            .for_each(|mirror| mirror.turn(mount));
         if let Some(how) = self.system.ended(mount.has_ended()) {
             self.guard(mount.writes_until(clock::now()).map(|(_, until)| until));
             return ControlFlow::Break(how);
@@ -488,6 +508,8 @@ impl<'a> Driver<'a> {
             if let Notice::WriteTime { longest, .. } = *notice {
                 system.longest_write_time = longest.max(system.write_time_max);
                 mount.set_others_write_time(longest);
+            } else if let (Notice::Store(notice, _), Some(mirror)) = (notice, &mut system.mirror) {
+                mirror.hear(notice);
             }
         }
         system.program_moved |=

@@ -12,7 +12,7 @@ use crate::fence::FenceReport;
 use crate::fence::coverage::Silencing;
 use crate::program::RunnerEvent;
 
-use super::{Fill, HookReport, Part, Waiting};
+use super::{Copies, Fill, HookReport, Part, Waiting};
 
 /// An event of a host.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -105,4 +105,6 @@ pub enum Notice {
     Impaired(Part, Option<String>),
     /// The use of the store that this host runs. `None` when it has stopped.
     StoreFill(Option<Fill>),
+    /// Whether the store has two copies, if its volume has a witness.
+    Copies(Copies),
 }

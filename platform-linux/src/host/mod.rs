@@ -3,6 +3,7 @@
 //! - [`Host`]: the loop. It drives core's `Mount` through the trait `Platform`.
 //! - `guest`: a plain client in another program.
 //! - `system`: the disk, network, fences and duties that the loop serves.
+//! - `mirror`: the devices and the link of a volume with two copies.
 //! - [`Steer`]: decides whether a host that leads runs its duties.
 //! - [`Orders`]: orders of other threads, such as those for signals.
 //! - [`HostEvent`]: events of the host.
@@ -21,6 +22,7 @@ mod guest;
 pub(crate) mod hooks;
 mod keeper;
 mod memory;
+mod mirror;
 mod orders;
 mod part;
 mod rejoin;
@@ -36,8 +38,9 @@ pub use guard::Guard;
 pub(crate) use guest::Guest;
 pub use hooks::{HookCommands, HookReport, Hooks, Occasion};
 pub use memory::HeapMemory;
+pub(crate) use mirror::{Liaison, MirrorOptions};
 pub use orders::{Order, Orders};
-pub use part::{Fill, Part};
+pub use part::{Copies, CopyStanding, Fill, Part};
 pub(crate) use steer::Both;
 pub use steer::{Course, Steer, Steering};
 pub use store::{StoreHeap, StoreNews, WithStore, with_store};

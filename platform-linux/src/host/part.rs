@@ -19,6 +19,10 @@ pub enum Part {
     SharedDisk,
     /// Free room in the store.
     Room,
+    /// The copy of the store that this host keeps.
+    Copy,
+    /// The witness of two copies.
+    Witness,
     /// A part that only a later release knows.
     #[serde(other)]
     Other,
@@ -26,13 +30,15 @@ pub enum Part {
 
 impl Part {
     /// The parts that this release watches.
-    pub(crate) const WATCHED: [Self; 6] = [
+    pub(crate) const WATCHED: [Self; 8] = [
         Self::Link,
         Self::Address,
         Self::Route,
         Self::Disk,
         Self::SharedDisk,
         Self::Room,
+        Self::Copy,
+        Self::Witness,
     ];
 
     /// Cause and remedy for [`SharedDisk`](Self::SharedDisk).
@@ -49,7 +55,72 @@ impl Part {
             Self::Disk => "disk",
             Self::SharedDisk => "shared_disk",
             Self::Room => "room",
+            Self::Copy => "copy",
+            Self::Witness => "witness",
             Self::Other => "other",
+        }
+    }
+
+    /// Whether only a volume with two copies has this part.
+    pub(crate) const fn is_of_mirror(self) -> bool {
+        matches!(self, Self::Copy | Self::Witness)
+    }
+}
+
+/// Whether the copy of a host counts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CopyStanding {
+    /// It is the only current copy.
+    Alone,
+    /// It was current when its host last heard the other one.
+    Paired,
+    /// It does not count.
+    #[serde(other)]
+    Behind,
+}
+
+/// What one host knows about the copies of the store.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Copies {
+    /// 2 while both copies are current, and else 1.
+    pub count: u8,
+    /// That of the own copy. `None` while it cannot be used.
+    pub standing: Option<CopyStanding>,
+    /// How far a sweep is, if one runs.
+    pub swept_percent: Option<u8>,
+    /// Damaged blocks that this mount has replaced from the other copy.
+    pub healed_blocks: u64,
+    /// The cause of the count, and its remedy.
+    pub message: String,
+    /// Why this host cannot lead now.
+    pub obstacle: Option<String>,
+}
+
+impl Copies {
+    /// The same without the steps that are too small for a line in the log.
+    pub(crate) fn coarse(&self) -> Self {
+        Self {
+            swept_percent: self.swept_percent.map(|percent| percent / 50),
+            healed_blocks: self.healed_blocks.checked_ilog2().map_or(0, |log| 1 << log),
+            ..self.clone()
+        }
+    }
+}
+
+impl std::fmt::Display for Copies {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (self.count, self.swept_percent) {
+            (2, _) => f.write_str(&self.message),
+            (_, Some(percent)) => write!(
+                f,
+                "the store has one copy: {}, and is at {percent}%",
+                self.message
+            ),
+            (_, None) => write!(f, "the store has one copy: {}", self.message),
         }
     }
 }

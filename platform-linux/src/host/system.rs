@@ -14,6 +14,7 @@ use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
 use super::duties::{Duties, Wants};
+use super::mirror::{Mirrored, Wake};
 use super::rejoin::Rejoin;
 use super::waits::Waits;
 use super::{Guard, HostEvent, Notice, Order, Orders};
@@ -25,7 +26,8 @@ use crate::runtime::MountLock;
 
 pub(super) const WAKER: Token = Token(0);
 const DISK: Token = Token(1);
-const _: () = assert!(DISK.0 < NET_TOKENS);
+pub(super) const LINK: Token = Token(2);
+const _: () = assert!(DISK.0 < NET_TOKENS && LINK.0 < NET_TOKENS);
 
 /// The most socket events that the system returns at once.
 pub(super) const EVENTS_MAX: usize = 1024;
@@ -37,6 +39,9 @@ const BATCHES_MAX: usize = 8;
 /// How long a mount that is forced out waits for the end of its killed program. After that the
 /// supervisor goes on alone.
 const KILLED_TIME: Duration = Duration::from_secs(1);
+
+/// How long a voter that cannot lead waits for a leader to say farewell to.
+const FAREWELL_TIME: Duration = Duration::from_secs(3);
 
 /// A wait of this length or longer counts as rest. Nothing urgent is going on then, and spare
 /// buffers are freed.
@@ -87,6 +92,11 @@ pub(super) struct System {
     pub(super) poll: Poll,
     pub(super) net: Net,
     pub(super) pool: Pool,
+    /// Takes the place of the pool, for a voter with a copy.
+    pub(super) mirror: Option<Mirrored>,
+    /// Since when that voter has wanted to leave, without a server and without a way to lead.
+    pub(super) alone_since: Option<Instant>,
+    pub(super) wake: Wake,
     pub(super) message: Box<[u8]>,
     /// Buffer for the next disk request.
     pub(super) buffer: Option<AlignedBuffer>,
@@ -132,6 +142,12 @@ impl System {
             }
             let ours = events.iter().filter(|event| event.token().0 >= NET_TOKENS);
             ours.for_each(|event| self.net.ready(event));
+            if let Some(mirror) = &mut self.mirror {
+                events
+                    .iter()
+                    .filter(|event| event.token() == LINK)
+                    .for_each(|event| mirror.set_ready(event));
+            }
             if events.iter().count() < EVENTS_MAX {
                 break;
             }
@@ -150,6 +166,15 @@ impl System {
             mount.force();
         }
         if self.rejoins_at().is_some_and(|at| at <= now) {
+            mount.force();
+        }
+        let is_alone = self.obeyed == Order::Unmount && mount.connected_to().is_none();
+        let is_alone = is_alone && self.mirror.as_ref().is_some_and(Mirrored::cannot_lead);
+        self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
+        if self
+            .alone_since
+            .is_some_and(|since| now.since(since) >= FAREWELL_TIME)
+        {
             mount.force();
         }
         let order = self.orders.standing();
@@ -282,8 +307,12 @@ impl System {
     /// mount or the system has something to do.
     pub(super) fn begin_wait(&mut self, deadline: Option<Instant>) -> Duration {
         self.pool.begin(clock::now(), self.poll.registry(), DISK);
+        let mirror = self
+            .mirror
+            .as_mut()
+            .map(|mirror| mirror.begin_wait(self.poll.registry(), DISK));
         self.net.flush();
-        let wait = self.next_wait(deadline);
+        let wait = self.next_wait(earliest(&[deadline, mirror]));
         if wait >= REST_MIN && !self.pool.is_busy(clock::now()) {
             // Each turn asks for a buffer. A mount with only network traffic would map one each time.
             self.buffer.take_if(|buffer| buffer.is_used);
@@ -296,6 +325,7 @@ impl System {
     pub(super) fn take_input<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         self.take_orders(mount);
         self.take_disk(mount);
+        self.mirror.iter_mut().for_each(|mirror| mirror.take_input(mount));
         self.take_fences(mount);
         self.net.turn(clock::now(), mount);
     }

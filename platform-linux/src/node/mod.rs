@@ -3,11 +3,13 @@
 //! - `mount`: prepares and runs one mount.
 //! - `claim`, `reserve`: its claim of the device, and its registration for `--fence scsi`.
 //! - `seat`: its seat on a volume without a fence.
+//! - `mirror`: its copy and its witness, if it has them.
 //! - `companion`: the process of the etcd front.
 //! - `stall`: ends a process whose loop hangs.
 
 mod claim;
 mod companion;
+mod mirror;
 mod mount;
 mod profile;
 mod reserve;
@@ -28,14 +30,14 @@ pub(crate) use signals::{NOT_CLEAN, ignores_hangups, obey_signals};
 use crate::clock;
 use crate::complain::complain;
 use crate::fence::Victims;
-use crate::host::{Guard, Notice, Order, Orders, Watchdog, WatchdogError};
+use crate::host::{Guard, Liaison, Notice, Order, Orders, Watchdog, WatchdogError};
 use crate::placement::{Member, Vitals, WriteTimes};
 use crate::program::{Ending, restore_link};
 use crate::remains::exempt_own_address;
 use crate::report::notify::heartbeat_interval;
 use crate::report::{Metrics, Notify, Printer, Reporter};
 use crate::runtime::RuntimeDir;
-use crate::setup::{Cause, Failure, Options, Setup, hold_port};
+use crate::setup::{COPY_ADDR, Cause, Failure, Options, Setup, hold_port, hold_port_of};
 
 /// Pause between an eviction and the next mount, so that a mount that is evicted again and again
 /// causes little load.
@@ -70,6 +72,7 @@ struct Lasting {
     vitals: Option<Vitals>,
     write_times: Option<WriteTimes>,
     victims: Victims,
+    liaison: Arc<Liaison>,
     has_mounted: bool,
     /// Whether the last mount has lost a registration, or may have.
     registers_again: bool,
@@ -92,7 +95,9 @@ pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure>
     restore_link(&options.device);
     options.disks().restore_links();
     let (setup, findings) = Setup::examine_for_start(options);
-    Ok((setup, findings.accept()?))
+    let warnings = findings.accept()?;
+    mirror::note_paths(&setup.options)?;
+    Ok((setup, warnings))
 }
 
 /// Mounts until the order to leave, and runs the service while this host leads.
@@ -107,6 +112,10 @@ pub(crate) fn run(
         complain(warning);
     }
     let _port = options.server_addr.map(hold_port).transpose()?;
+    let _copy_port = options
+        .copy_addr()
+        .map(|addr| hold_port_of(COPY_ADDR, addr))
+        .transpose()?;
     options.server_addr.inspect(|addr| exempt_own_address(addr.ip()));
     let watchdog = start_watchdog(options).map_err(|error| Cause::Host.because(error))?;
     let linger = watchdog.as_ref().map_or(time::Duration::ZERO, Watchdog::linger);

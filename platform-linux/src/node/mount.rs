@@ -6,8 +6,10 @@ use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::format::{FenceParam, LogEntry};
 use ostrakon_core::platform::event::{Event, Unmounted};
 use ostrakon_core::platform::time::Duration;
+use ostrakon_mirror::blocks::holder;
 
 use super::claim::claim;
+use super::mirror::mirror_options;
 use super::profile::{examination, needs, profile, voter};
 use super::reserve::{self, neighbour};
 use super::seat::HeldSeat;
@@ -16,7 +18,8 @@ use super::{Node, failed};
 use crate::disk::{Access, Stack};
 use crate::fence::Means;
 use crate::host::{
-    Both, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, Notice, Order, Steer, StoreNews, with_store,
+    Both, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice, Order, Steer,
+    StoreNews, with_store,
 };
 use crate::offline::Volume;
 use crate::placement::roster::rival;
@@ -41,10 +44,16 @@ impl Node {
                 .probe(id)
                 .map_err(|why| Cause::Host.because(why))?;
         }
-        let claim = claim(&options.device, || neighbour(id, rid).is_some());
+        // A mirror holds its copy, and that stands for its seat.
+        let mirror = mirror_options(options, &volume, &self.lasting.liaison);
+        let claim = match volume.mirror() {
+            Some(_) => Ok(None),
+            None => claim(&options.device, || neighbour(id, rid).is_some()),
+        };
         notices.extend(claim.as_ref().err().cloned());
         let seat = match options
             .seat()
+            .filter(|_| mirror.is_none())
             .map(|seat| self.take_seat(seat, &volume, rid))
             .transpose()?
         {
@@ -66,7 +75,7 @@ impl Node {
         notices.extend(means.and_then(Means::missing_line).map(Notice::NotInMap));
         let param = host.config.voter.map(|voter| voter.fence_param);
         self.join_placement(id, param.unwrap_or_default(), &notices)?;
-        self.drive(host, seat.as_ref(), &notices, barrier)
+        self.drive(host, (seat.as_ref(), mirror), &notices, barrier)
     }
 
     /// `None` if the order to leave came first.
@@ -166,7 +175,9 @@ impl Node {
                 .lasting
                 .vitals
                 .insert(vitals.map_err(failed("cannot watch the network"))?);
-            if rival(&options.device, Some(addr)).is_some() {
+            if options.copy.is_some() {
+                vitals.watch_mirror(Arc::clone(&self.lasting.liaison));
+            } else if rival(&options.device, Some(addr)).is_some() {
                 vitals.distrust_disk();
             }
         }
@@ -191,17 +202,24 @@ impl Node {
     fn drive(
         &mut self,
         mut host: HostOptions,
-        seat: Option<&HeldSeat>,
+        (seat, mirror): (Option<&HeldSeat>, Option<MirrorOptions>),
         notices: &[Notice],
         barrier: u64,
     ) -> Result<Unmounted, Failure> {
         let reservation = host.means.as_ref().and_then(|means| means.reservation.clone());
         host.heartbeat = heartbeat().map_err(failed("no thread to watch the loop"))?;
         let mut service = with_store(Board::default());
-        if let Some(seat) = seat {
-            service.backend = service.backend.with_seat(seat.number, seat.holder);
+        let of_copy = mirror
+            .as_ref()
+            .map(|mirror| (mirror.settings.seat, holder(mirror.settings.seat)));
+        if let Some((number, holder)) = seat.map(|seat| (seat.number, seat.holder)).or(of_copy) {
+            service.backend = service.backend.with_seat(number, holder);
         }
         let mut host = Host::start(host, service).map_err(|error| Cause::Host.because(error))?;
+        if let Some(mirror) = mirror {
+            host.use_mirror(mirror)
+                .map_err(failed("cannot listen for the other copy"))?;
+        }
         if seat.is_some_and(HeldSeat::is_quiet) {
             host.skip_seat_wait();
         } else if let (Some(_), Some(vitals)) = (seat, &mut self.lasting.vitals) {

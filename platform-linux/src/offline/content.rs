@@ -60,7 +60,7 @@ pub fn erase(device: &DeviceFile) -> Result<(), IoError> {
 }
 
 /// The blocks at both ends. A partial block at the end of an image does not count.
-fn ends(device: &DeviceFile) -> Result<[Range<u64>; 2], IoError> {
+pub(super) fn ends(device: &DeviceFile) -> Result<[Range<u64>; 2], IoError> {
     let blocks = device.size()? / BLOCK_BYTES as u64;
     let first = END_BLOCKS.min(blocks);
     Ok([0..first, first.max(blocks.saturating_sub(END_BLOCKS))..blocks])

@@ -6,6 +6,7 @@
 //! - [`change`]: changes the number of votes.
 //! - `log`: empties an election log that leases have filled.
 //! - `upgrade`, `first_layout`: convert a volume of an earlier format.
+//! - `mirror`: the copies and the witness of a volume that has them.
 //! - `seats`: the hosts that lead a volume without a fence.
 //! - `store`: verifies, repairs, upgrades and grows the store.
 
@@ -18,6 +19,7 @@ pub(crate) mod exclusive;
 pub(crate) mod first_layout;
 pub mod format;
 pub(crate) mod log;
+pub(crate) mod mirror;
 mod region;
 pub(crate) mod seats;
 pub(crate) mod store;

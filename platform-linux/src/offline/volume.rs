@@ -1,6 +1,7 @@
 //! A device with a volume.
 
 use std::path::Path;
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
@@ -9,10 +10,12 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::format::{BlockError, SUPER_COPIES, SuperBlock};
 use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use ostrakon_core::superblock::{SuperError, SuperReader, SuperView};
+use ostrakon_mirror::blocks::{self, Identity, Label};
 
 use super::error::is_foreign;
-use super::{Damage, OfflineError, checksum};
+use super::{Damage, OfflineError, checksum, mirror};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, OpenError};
+use crate::runtime::{MirrorPaths, RuntimeDir};
 
 /// Pause between two reads of a block that may be written at the moment.
 const SETTLE_TIME: Duration = Duration::from_millis(5);
@@ -21,6 +24,9 @@ const SETTLE_TIME: Duration = Duration::from_millis(5);
 /// overlap writes. On a healthy device, a write takes far less than this many times
 /// [`SETTLE_TIME`].
 const READINGS_MAX: usize = 20;
+
+/// A copy stands in for a witness that has not answered after this time.
+const WITNESS_TIME: Duration = Duration::from_millis(500);
 
 /// Turns a block of an earlier format into one of the newest.
 pub(super) type Translation = fn(&[u8]) -> Vec<u8>;
@@ -31,11 +37,44 @@ pub struct Volume {
     device: DeviceFile,
     view: SuperView,
     translate_super: Translation,
+    mirror: Option<(Identity, Label)>,
 }
 
 impl Volume {
-    /// Opens a device and reads its super block. Waits as long as the device takes.
+    /// Opens a device and reads its super block. Waits as long as the device takes. If the witness of a
+    /// voter of this host cannot be read, its copy stands in for it.
     pub fn open(path: &Path, access: Access) -> Result<Self, OfflineError> {
+        let noted = (access == Access::Read).then(|| RuntimeDir::default_dir().mirror_of(path));
+        let is_witness =
+            |noted: &MirrorPaths| std::path::absolute(path).is_ok_and(|path| path == noted.witness);
+        let Some(noted) = noted.flatten().filter(is_witness) else {
+            return Self::open_path(path, access);
+        };
+        let ((send, opened), own) = (mpsc::channel(), path.to_owned());
+        // The receiver is gone once the copy has stood in.
+        if thread::Builder::new()
+            .spawn(move || send.send(Self::open_path(&own, access)).is_ok())
+            .is_err()
+        {
+            return Self::open_path(path, access);
+        }
+        let copy = || {
+            let mut copies = noted
+                .copies
+                .iter()
+                .filter_map(|copy| Self::open_path(copy, access).ok());
+            copies.find(|copy| copy.copy_label().is_some())
+        };
+        match opened.recv_timeout(WITNESS_TIME) {
+            Ok(opened) => opened.or_else(|error| copy().ok_or(error)),
+            Err(_) => copy()
+                .map(Ok)
+                .or_else(|| opened.recv().ok())
+                .unwrap_or_else(|| Self::open_path(path, access)),
+        }
+    }
+
+    fn open_path(path: &Path, access: Access) -> Result<Self, OfflineError> {
         let device = DeviceFile::open(path, access).map_err(OfflineError::Open)?;
         Self::on(device)
     }
@@ -46,17 +85,33 @@ impl Volume {
     }
 
     /// Like [`on`](Self::on), for a super block of an earlier format.
-    pub(super) fn translated(device: DeviceFile, translate_super: Translation) -> Result<Self, OfflineError> {
-        let blocks = size_blocks(&device)?;
-        if blocks <= SUPER_COPIES[1].0 {
+    pub(super) fn translated(
+        mut device: DeviceFile,
+        translate_super: Translation,
+    ) -> Result<Self, OfflineError> {
+        let found = size_blocks(&device)?;
+        if found <= SUPER_COPIES[1].0 {
             return Err(OfflineError::NotAVolume(device.path().to_owned()));
         }
-        let view = read_super(&device, translate_super)?;
-        let expected = view.state.geometry.total_blocks();
-        if expected > blocks {
+        device.set_mirrored(None);
+        let (view, mirror) = match read_super(&device, translate_super) {
+            Err(error) if error.is_of_mirror() => {
+                let mirror = mirror::identify(&device).filter(|(_, label)| *label != Label::Witness(None));
+                let (identity, _) =
+                    mirror.ok_or_else(|| OfflineError::NotAVolume(device.path().to_owned()))?;
+                device.set_mirrored(Some(identity.volume));
+                (read_super(&device, translate_super)?, mirror)
+            }
+            view => (view?, None),
+        };
+        let expected = match mirror {
+            Some((_, Label::Witness(_))) => blocks::witness_blocks(&view.state.geometry),
+            _ => view.state.geometry.total_blocks(),
+        };
+        if expected > found {
             return Err(OfflineError::Truncated {
                 path: device.path().to_owned(),
-                found: blocks,
+                found,
                 expected,
             });
         }
@@ -64,7 +119,13 @@ impl Volume {
             device,
             view,
             translate_super,
+            mirror,
         })
+    }
+
+    /// The mirror of a copy or a witness, and its label when it was opened.
+    pub(crate) const fn mirror(&self) -> Option<(Identity, Label)> {
+        self.mirror
     }
 
     /// The result of reading the super block.
@@ -157,6 +218,9 @@ fn read_super(device: &DeviceFile, translate: Translation) -> Result<SuperView, 
             unreachable!("a running reader asks for a read, not for {request:?}");
         };
         let read = device.read_at(first, buffer.bytes_mut());
+        if read.is_ok() && blocks::identify([buffer.bytes(); 2], checksum).is_some() {
+            return Err(OfflineError::of_mirror(device.path()));
+        }
         let block = translate(buffer.bytes());
         let outcome = match read {
             Ok(()) => DiskOutcome::Read(&block),

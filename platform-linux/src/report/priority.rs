@@ -62,6 +62,8 @@ pub(super) fn of(Description { event, fields, .. }: &Description) -> Priority {
         "stopped_serving" if field("clean") == false => Priority::Warning,
         "successors" if field("nodes").as_array().is_some_and(Vec::is_empty) => Priority::Warning,
         "io_timeout" if field("own_ms") != field("longest_ms") => Priority::Warning,
+        "copies" if field("count") != 2 || field("healed_blocks") != 0 => Priority::Warning,
+        "copies" => Priority::Notice,
         "store_ready" => Priority::Info,
         event if event.starts_with("store_") || ERRORS.contains(&event) => Priority::Error,
         event if WARNINGS.contains(&event) => Priority::Warning,

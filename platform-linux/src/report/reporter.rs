@@ -9,7 +9,7 @@ use ostrakon_core::platform::time::Duration;
 use super::names::Names;
 use super::{Metrics, Narrator, Notify, Printer, priority};
 use crate::clock;
-use crate::host::{HostEvent, Notice, Order, Orders};
+use crate::host::{Copies, HostEvent, Notice, Order, Orders};
 use crate::program::ProgramOptions;
 
 /// The time to leave after the service has stopped: `TimeoutStopSec` of the packaged unit.
@@ -26,6 +26,8 @@ pub(crate) struct Reporter {
     /// How long the service may take to stop.
     stop_time: Option<Duration>,
     narrator: Option<Narrator>,
+    /// The last state of the copies that was logged.
+    copies: Option<Copies>,
 }
 
 impl Reporter {
@@ -40,6 +42,7 @@ impl Reporter {
             names: Names::default(),
             stop_time: None,
             narrator: None,
+            copies: None,
         }
     }
 
@@ -89,6 +92,12 @@ impl Reporter {
         }
         if let Some(metrics) = &mut self.metrics {
             metrics.count(event, description.event);
+        }
+        if let HostEvent::Notice(Notice::Copies(copies)) = event {
+            let coarse = Some(copies.coarse());
+            if std::mem::replace(&mut self.copies, coarse.clone()) == coarse {
+                return;
+            }
         }
         let at_ms = clock::unix_ms();
         let line = if self.json {

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::host::{Fill, HostEvent, Notice, Part};
+use crate::host::{Copies, Fill, HostEvent, Notice, Part};
 
 #[derive(Debug, Default)]
 pub(super) struct VoterGauges {
     impaired: BTreeSet<Part>,
     is_unfit: bool,
     successors: usize,
+    /// `None` on a volume with one disk.
+    copies: Option<Copies>,
     /// `None` unless the store serves on this host.
     pub(super) fill: Option<Fill>,
 }
@@ -21,6 +23,7 @@ impl VoterGauges {
             Notice::Impaired(part, None) => drop(self.impaired.remove(part)),
             Notice::Fitness(reasons) => self.is_unfit = !reasons.is_empty(),
             Notice::Successors(nodes) => self.successors = nodes.len(),
+            Notice::Copies(copies) => self.copies = Some(copies.clone()),
             _ => {}
         }
     }
@@ -54,6 +57,28 @@ impl VoterGauges {
                 ),
             ]);
         }
+        if let Some(copies) = &self.copies {
+            let swept = copies
+                .swept_percent
+                .unwrap_or(if copies.count == 2 { 100 } else { 0 });
+            gauges.extend([
+                (
+                    "copies",
+                    "Current copies of the store, as far as this host can tell.",
+                    copies.count.into(),
+                ),
+                (
+                    "swept_percent",
+                    "How much of the second copy a sweep has made.",
+                    swept.into(),
+                ),
+                (
+                    "healed_blocks",
+                    "Damaged blocks that this mount has replaced from the other copy.",
+                    copies.healed_blocks,
+                ),
+            ]);
+        }
         gauges
     }
 
@@ -61,10 +86,13 @@ impl VoterGauges {
     pub(super) fn impairments(&self, labels: &str) -> String {
         let head = "# HELP ostrakon_impaired Whether this part of the host does not work.\n\
                     # TYPE ostrakon_impaired gauge\n";
-        let series = Part::WATCHED.map(|part| {
+        let parts = Part::WATCHED
+            .into_iter()
+            .filter(|part| self.copies.is_some() || !part.is_of_mirror());
+        let series = parts.map(|part| {
             let value = u8::from(self.impaired.contains(&part));
             format!("ostrakon_impaired{{{labels},part=\"{}\"}} {value}\n", part.name())
         });
-        head.to_owned() + &series.concat()
+        head.to_owned() + &String::from_iter(series)
     }
 }

@@ -22,6 +22,7 @@
 //! kill processes. So every part of the path must belong to root or to this user, and nobody else
 //! may be able to write there.
 
+mod mirror;
 mod note;
 mod seat;
 
@@ -36,6 +37,7 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags};
 
+pub(crate) use mirror::MirrorPaths;
 pub(crate) use note::{Note, write_note};
 pub(crate) use seat::{LastMount, SeatLock};
 

@@ -35,6 +35,9 @@ impl Options {
         access: Access,
         waits: impl Fn() -> bool,
     ) -> Result<Option<(Volume, Stack)>, Failure> {
+        if let Some(copy) = &self.copy {
+            return super::mirror::open_either(self, copy).map(|volume| Some((volume, Stack::default())));
+        }
         let (send, opened) = mpsc::channel();
         let (path, pretence) = (self.device.clone(), self.pretence.clone());
         let started = std::thread::Builder::new().spawn(move || {
@@ -69,7 +72,7 @@ impl Setup {
     /// Refuses a device on which this voter could not lead, or could not be succeeded safely.
     pub(crate) fn examine_device(&self, volume: &Volume, stack: &Stack) -> Findings {
         let (options, mut findings) = (&self.options, Findings::default());
-        if options.is_voter() {
+        if options.is_voter() && !super::mirror::examine(options, volume, &mut findings) {
             super::seat::examine(options, volume, &mut findings);
             disks_are_named(options, &mut findings);
             sysfs(options, &mut findings);
@@ -85,8 +88,9 @@ impl Setup {
 
 impl Cause {
     /// The cause of an error of a volume.
-    pub(crate) const fn of(error: &OfflineError) -> Self {
+    pub(crate) fn of(error: &OfflineError) -> Self {
         match error {
+            _ if error.is_of_mirror() => Self::Unusable,
             OfflineError::Open(_) | OfflineError::Io { .. } => Self::Host,
             OfflineError::NotAVolume(_) | OfflineError::Super { .. } | OfflineError::Truncated { .. } => {
                 Self::NoVolume
@@ -101,11 +105,16 @@ fn open_now(path: &Path, access: Access, pretence: Pretence) -> Result<(Volume, 
     let mut device = DeviceFile::open(path, access).map_err(|error| failed(error.into()))?;
     device.set_delay(pretence.io_delay);
     device.set_stall(pretence.io_stall_file);
-    let held = device.hold(Hold::Shared).map_err(|error| OfflineError::Io {
-        path: path.to_owned(),
-        block: 0,
-        error,
-    });
+    // The voter of a copy holds it alone.
+    let is_copy = || crate::offline::mirror::identify(&device).is_some();
+    let held = device
+        .hold(Hold::Shared)
+        .map(|held| held || is_copy())
+        .map_err(|error| OfflineError::Io {
+            path: path.to_owned(),
+            block: 0,
+            error,
+        });
     if !held.map_err(failed)? {
         return Err(Cause::Unusable.because(format_args!(
             "{} is in use by a tool that changes it (format, set-quorum-count). Wait until that has ended",

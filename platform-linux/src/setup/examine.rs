@@ -11,7 +11,9 @@ use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
 
 use super::{Finding, Findings, Options, Setup, Topic};
-use super::{advice, boot_mounts, device, fence, head, network, power, rehearsal, rules, seat, service};
+use super::{
+    advice, boot_mounts, device, fence, head, mirror, network, power, rehearsal, rules, seat, service,
+};
 use crate::disk::Access;
 use crate::entropy;
 use crate::untrusted::shell_line;
@@ -77,15 +79,20 @@ impl Setup {
                 .refuse_error(failure.cause, why, remedy);
         }
         if let Some((volume, stack)) = volume {
+            let holder = volume.device().path().display();
             findings
                 .about(Topic::Volume)
-                .good(format!("{} holds the volume {id}", options.device.display()));
+                .good(format!("{holder} holds the volume {id}"));
             findings.append(setup.examine_device(volume, stack));
             rehearsal::after_volume(&setup, id, runs_here, &mut findings);
         }
         network::examine(options, &mut findings);
-        if let Some((volume, _)) = volume {
-            network::leader(options, volume, &mut findings);
+        match volume {
+            Some((volume, _)) if volume.mirror().is_some() => {
+                mirror::examine_more(options, volume, runs_here, &mut findings)
+            }
+            Some((volume, _)) => network::leader(options, volume, &mut findings),
+            None => {}
         }
         let leader = volume.and_then(|(volume, _)| device::leader(volume));
         if volume.is_some() && leader.is_none() {
@@ -119,7 +126,10 @@ impl Setup {
         for disk in &disks {
             head::read(options, disk, &mut findings);
         }
-        self.trial_write.examine(options, &mut findings);
+        // A mirror tries both its devices by itself.
+        if options.copy.is_none() {
+            self.trial_write.examine(options, &mut findings);
+        }
         if let Some((leader, means)) = leader.zip(self.means(ANY_VOLUME, entropy::rid())) {
             power::of_leader(options, &means, leader, &mut findings);
         }

@@ -43,6 +43,8 @@ pub(crate) enum Topic {
     SharedDisk,
     Scheduler,
     Front,
+    Copy,
+    Witness,
 }
 
 /// Why a mount cannot start or go on. Each cause has its exit code.

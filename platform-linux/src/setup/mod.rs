@@ -9,6 +9,7 @@
 //! - `fence`: agents, their map, and reservations.
 //! - `device`: the volume, which is examined again for each mount.
 //! - `seat`: a volume without a fence.
+//! - `mirror`: a volume with two copies.
 //! - `front`: the ports and files of `ostrakon etcd`.
 //! - `power`, `head`, `trial_write`: questions to the fence agents, and to the disks.
 //! - `network`: the link, the addresses that a leader must reach, and a visit to the leader.
@@ -25,6 +26,7 @@ mod fence;
 mod finding;
 mod front;
 mod head;
+mod mirror;
 mod network;
 mod options;
 mod port;
@@ -40,8 +42,9 @@ pub(crate) use confirm::left_to_operator;
 pub(crate) use device::leader;
 pub(crate) use finding::{Cause, Failure, Finding, Findings, Level, Topic};
 pub(crate) use front::Front;
+pub(crate) use mirror::COPY_ADDR;
 pub(crate) use options::{Fence, Options, Pretence, ServiceOptions};
-pub(crate) use port::hold_port;
+pub(crate) use port::{hold_port, hold_port_of};
 #[cfg(test)]
 pub(crate) use service::judge_namespaces;
 

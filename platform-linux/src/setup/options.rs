@@ -30,6 +30,9 @@ pub(crate) struct Options {
     pub(crate) must_reach: Vec<IpAddr>,
     pub(crate) fences: Vec<Fence>,
     pub(crate) seat: Option<SeatNumber>,
+    /// With a copy, `device` is the witness.
+    pub(crate) copy: Option<PathBuf>,
+    pub(crate) named_copy_addr: Option<SocketAddr>,
     /// Whether this is a voter for a volume without a fence. The examination finds that out.
     pub(crate) lacks_fence: bool,
     pub(crate) fence_param: Option<FenceParam>,
@@ -78,6 +81,7 @@ pub(crate) struct Pretence {
     pub(crate) watchdog_timeout: Option<Duration>,
     pub(crate) io_delay: std::time::Duration,
     pub(crate) io_stall_file: Option<PathBuf>,
+    pub(crate) copy_stall_file: Option<PathBuf>,
     pub(crate) sysfs: Option<PathBuf>,
 }
 
@@ -103,6 +107,13 @@ impl Options {
     /// The seat of this host, and how the device names this host.
     pub(crate) fn seat(&self) -> Option<(SeatNumber, SeatHolder)> {
         Some((self.seat?, SeatHolder::new(machine::host_id(), self.server_addr?)))
+    }
+
+    /// Where a voter with a copy listens for the other one. `None` too if no port is above the server's.
+    pub(crate) fn copy_addr(&self) -> Option<SocketAddr> {
+        let above = |server: SocketAddr| Some(SocketAddr::new(server.ip(), server.port().checked_add(1)?));
+        self.copy.as_ref()?;
+        self.named_copy_addr.or_else(|| above(self.server_addr?))
     }
 
     /// Whether the volume is no block device, as in a trial.

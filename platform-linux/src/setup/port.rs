@@ -10,18 +10,23 @@ use crate::net::port;
 /// Takes the port before this host is elected. Nobody else can then take it, and a wrong address is
 /// noticed at the start.
 pub(crate) fn hold_port(addr: SocketAddr) -> Result<OwnedFd, Failure> {
+    hold_port_of("--server-addr", addr)
+}
+
+/// The same for the address of this option.
+pub(crate) fn hold_port_of(option: &str, addr: SocketAddr) -> Result<OwnedFd, Failure> {
     port::hold(addr).map_err(|error| match error.kind() {
         ErrorKind::AddrNotAvailable => Cause::Host.because(format_args!(
-            "--server-addr {addr}: this host has no such address; expected an address of this host that all other \
+            "{option} {addr}: this host has no such address; expected an address of this host that all other \
              hosts can reach"
         )),
         ErrorKind::PermissionDenied => Cause::Host.because(format_args!(
-            "--server-addr {addr}: this user may not listen there ({error}); expected a port of 1024 or more"
+            "{option} {addr}: this user may not listen there ({error}); expected a port of 1024 or more"
         )),
         ErrorKind::AddrInUse => Cause::Unusable.because(format_args!(
-            "--server-addr {addr}: another program or another voter of this host has this port. End it, or choose \
+            "{option} {addr}: another program or another voter of this host has this port. End it, or choose \
              another port. `ss -tanp` names the program. Only root can take a port below 1024"
         )),
-        _ => Cause::Host.because(format_args!("--server-addr {addr}: cannot listen there: {error}")),
+        _ => Cause::Host.because(format_args!("{option} {addr}: cannot listen there: {error}")),
     })
 }

@@ -72,11 +72,13 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
 /// The steps after it.
 pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, findings: &mut Findings) {
     let (options, runtime) = (&setup.options, setup.options.runtime());
-    if let Err(error) = may_write(&options.device) {
-        let text = format!(
-            "{}: this user cannot write to it: {error}",
-            options.device.display()
-        );
+    // A witness may be away, or hang.
+    let written = options
+        .copy
+        .as_ref()
+        .map_or(Some(&options.device), |copy| copy.exists().then_some(copy));
+    if let Some((path, Err(error))) = written.map(|path| (path, may_write(path))) {
+        let text = format!("{}: this user cannot write to it: {error}", path.display());
         findings
             .about(Topic::Volume)
             .refuse(Cause::Host, text, "Run ostrakon as root");

@@ -135,6 +135,14 @@ impl Rules<'_> {
             "--fence, --fence-param and --disk are not for a volume with seats, where nobody is fenced",
             "Give either these or --seat",
         );
+        let is_usable = |addr: std::net::SocketAddr| {
+            addr.port() > 0 && !addr.ip().is_unspecified() && Some(addr) != options.server_addr
+        };
+        self.refuse_if(
+            options.copy.is_some() && !options.copy_addr().is_some_and(is_usable),
+            "the other copy needs an address and a port of its own to reach this one",
+            "Give --copy-addr with an address of this host, and another port than that of --server-addr",
+        );
     }
 
     fn scsi(&mut self) {

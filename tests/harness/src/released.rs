@@ -20,8 +20,11 @@ pub const VERSION_0_2_0: &str = "322fef0c";
 /// The commit of version 0.3.0.
 pub const VERSION_0_3_0: &str = "3046abed";
 
+/// The commit of version 0.4.0.
+pub const VERSION_0_4_0: &str = "bce8b134";
+
 /// The commits whose interfaces must keep working, the newest first.
-pub const RELEASES: [&str; 3] = [VERSION_0_3_0, VERSION_0_2_0, VERSION_0_1_0];
+pub const RELEASES: [&str; 4] = [VERSION_0_4_0, VERSION_0_3_0, VERSION_0_2_0, VERSION_0_1_0];
 
 /// The content of a compressed file below `tests/released/stored`. `name` is without `.gz`.
 pub fn stored(name: &str) -> Result<Vec<u8>> {

@@ -40,7 +40,8 @@ pub struct Slots {
 }
 
 impl Slots {
-    pub(super) fn new(clients: usize) -> Self {
+    /// Room for this many clients.
+    pub fn new(clients: usize) -> Self {
         Self {
             clients: (0..clients).map(|_| ClientSlot::default()).collect(),
             conns: (0..clients + unauthenticated_for(clients))

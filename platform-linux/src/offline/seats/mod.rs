@@ -80,9 +80,9 @@ impl<'a> Seats<'a> {
         Ok(seats)
     }
 
-    /// Who has each seat. `None` if the volume has a fence.
+    /// Who has each seat. `None` if the volume has a fence, or copies that stand for the seats.
     pub(crate) fn tenants(volume: &Volume) -> Result<Option<[Tenant; 2]>> {
-        if !volume.state().geometry.has_seats() {
+        if !volume.state().geometry.has_seats() || volume.mirror().is_some() {
             return Ok(None);
         }
         let source = Source::open(volume)?;
@@ -178,7 +178,7 @@ impl<'a> Seats<'a> {
         };
         let has_won = Claim::run(&mut claimant)?;
         if has_won {
-            self.name(seat, holder, write)?;
+            self.name(seat, Some(holder), write)?;
         }
         Ok(has_won)
     }
@@ -192,13 +192,33 @@ impl<'a> Seats<'a> {
     ) -> Result<()> {
         let ([_, door], host) = (Codec::claim_blocks(seat), Some(holder));
         self.write(door, Marker { number: 0, host }, write)?;
-        self.name(seat, holder, write)
+        self.name(seat, host, write)
     }
 
-    fn name(&self, seat: SeatNumber, holder: SeatHolder, write: &mut Write<'_>) -> Result<()> {
+    /// Names both seats anew, while no voter runs. A seat without a holder is free for its first claim.
+    pub(super) fn give_all(
+        &self,
+        holder: impl Fn(SeatNumber) -> Option<SeatHolder>,
+        write: &mut Write<'_>,
+    ) -> Result<()> {
+        for (seat, host) in SeatNumber::ALL.map(|seat| (seat, holder(seat))) {
+            self.name(seat, host, write)?;
+            for at in Codec::claim_blocks(seat) {
+                self.write(at, Marker { number: 0, host }, write)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn name(&self, seat: SeatNumber, host: Option<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
         for turn in turns(seat) {
             let (old, mut blocks) = (&self.markers[turn as usize], Codec::seat_marker_blocks(turn));
-            let marker = Rules::ALL.handed_over(old, holder);
+            let marker = match host {
+                Some(holder) => Rules::ALL.handed_over(old, holder),
+                None => Rules::ALL
+                    .marker_number(old)
+                    .map(|number| Marker { number, host }),
+            };
             let marker = marker.ok_or(StoreError::NeedsRepair(self.source.number(blocks[0])))?;
             if Rules::ALL.marker_writes(old) == MarkerWrites::Backward {
                 blocks.reverse();

@@ -10,7 +10,7 @@ use ostrakon_core::store::{Item, LeaseId, PRIVATE_SLOTS};
 use super::logs::Logs;
 use super::mend::mend;
 use super::replay::replay;
-use super::{Part, Result, Scope, Source, StoreError, Survey};
+use super::{Flaw, Part, Result, Scope, Source, StoreError, Survey};
 use crate::offline::change::ChangeError;
 use crate::untrusted::printable;
 
@@ -126,17 +126,7 @@ impl Draft {
             Logs::read(source)?.skip_lost(counters);
         }
         if survey.flaws.iter().any(|flaw| flaw.part.loses_data()) {
-            // No change tells a watch of the loss. So each watch must fail, and read the keys again.
-            counters.revision += 1;
-            (counters.compacted, counters.swept) = (counters.revision, counters.revision);
-            mend(source, &survey.flaws, &mut self)?;
-            if source.codec.layout().has_private_values() {
-                // A front reads them again.
-                let counters = &mut self.root.counters;
-                counters.applied += 1;
-                counters.private_version = counters.applied;
-            }
-            self.losses.push(Loss::History);
+            self.give_up_history(source, &survey.flaws)?;
         }
         (
             self.root.name.seq,
@@ -145,6 +135,33 @@ impl Draft {
             self.root.damaged,
         ) = (root.name.seq + 1, 0, 0, 0);
         Ok(self)
+    }
+
+    /// No change tells a watch of a loss. So each watch must fail, and read the keys again.
+    fn give_up_history(&mut self, source: &Source<'_>, flaws: &[Flaw]) -> Result<()> {
+        let counters = &mut self.root.counters;
+        counters.revision += 1;
+        (counters.compacted, counters.swept) = (counters.revision, counters.revision);
+        mend(source, flaws, self)?;
+        if source.codec.layout().has_private_values() {
+            // A front reads them again.
+            let counters = &mut self.root.counters;
+            counters.applied += 1;
+            counters.private_version = counters.applied;
+        }
+        self.losses.push(Loss::History);
+        Ok(())
+    }
+
+    /// Skips so many revisions and records. A sweep may bring back blocks of the lost copy, so their
+    /// generations and births are skipped too.
+    pub(super) fn leap(&mut self, source: &Source<'_>, revisions: u64) -> Result<()> {
+        const ROOTS_SKIPPED: u64 = 1 << 20;
+        let Root { counters, name, .. } = &mut self.root;
+        counters.skip_to(counters.revision + revisions, counters.applied + revisions);
+        (name.generation.number, name.seq) =
+            (name.generation.number + ROOTS_SKIPPED, name.seq + ROOTS_SKIPPED);
+        self.give_up_history(source, &[])
     }
 
     pub(crate) const fn revision(&self) -> u64 {

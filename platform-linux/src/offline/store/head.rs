@@ -46,6 +46,14 @@ impl StoreHead {
             Err(error @ (BlockError::Magic { .. } | BlockError::Volume { .. })) => Ok(Err(error.into())),
             decoded => decoded.map(|block| Ok(Some(block))),
         };
+        if volume.is_witness() {
+            // It has only the label.
+            let at = Codec::LABELS.map(|at| BlockNo(first.0 + at));
+            let blocks = at.map(|at| (at, volume.read_settled(at, 1, judge).remove(0).flatten()));
+            return Some(Self {
+                blocks: blocks.into(),
+            });
+        }
         let judged = volume.read_settled(first, HeadBlock::COUNT as usize, judge);
         let numbered = |first: BlockNo, judged: Vec<_>| {
             (first.0..)

@@ -125,7 +125,7 @@ impl Held {
                 .chain(seats)
                 .chain(checkpoint)
                 .chain(erased)
-                .chain(labels(source)),
+                .chain(source.labels()),
             write,
         )
     }
@@ -184,16 +184,10 @@ impl Held {
     }
 }
 
-/// The open label. The copy that counts comes last, because the others may be damaged.
-fn labels(source: &Source<'_>) -> Vec<Placed> {
-    let mut blocks = Vec::from_iter(source.codec.label_blocks());
-    blocks.sort_by_key(|&at| Some(at) == source.label);
-    Vec::from_iter(blocks.into_iter().map(|at| source.codec.label(at, false)))
-}
-
 /// Whether an earlier command has not written all copies of its label.
 fn is_unfinished(source: &Source<'_>) -> Result<bool> {
-    labels(source)
+    source
+        .labels()
         .into_iter()
         .try_fold(false, |differs, (at, expected)| {
             Ok(differs || source.read(at)? != expected)
@@ -218,6 +212,21 @@ pub(crate) fn repair(
         held.commit(&source, &survey, &draft, write)?;
     }
     Ok(!survey.flaws.is_empty())
+}
+
+/// Lets a store go on far behind all that a lost copy of it may have done, and repairs it. The caller holds
+/// the volume. Returns the last revision, and the new one.
+pub(crate) fn leap(volume: Volume, revisions: u64, write: &mut Write<'_>) -> Result<(Volume, [u64; 2])> {
+    let region = Region::read(&volume);
+    let held = Held { volume, region };
+    let mut source = Source::open(&held.volume)?;
+    let survey = Survey::settled(&source, Scope::Everything, &mut |_, _| {})?;
+    let mut draft = Draft::of(&mut source, &survey)?;
+    let last = draft.revision();
+    draft.leap(&source, revisions)?;
+    held.commit(&source, &survey, &draft, write)?;
+    drop(source);
+    Ok((held.volume, [last, draft.revision()]))
 }
 
 /// Converts the store of a volume to the newest format. Returns whether there was anything to do.

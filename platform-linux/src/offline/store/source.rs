@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_core::store::Block;
 use ostrakon_core::store::rules::{RootName, TURNS};
-use ostrakon_core::store::tools::{Codec, Link, Sheet};
+use ostrakon_core::store::tools::{Codec, Link, Placed, Sheet};
+use ostrakon_core::store::{Block, Layout};
 
 use super::{Result, StoreError, StoreHead, label};
 use crate::disk::AlignedBuffer;
@@ -38,6 +38,9 @@ pub(crate) struct Source<'a> {
 
 impl<'a> Source<'a> {
     pub(crate) fn open(volume: &'a Volume) -> Result<Self> {
+        if volume.is_witness() {
+            return Err(StoreError::OnWitness);
+        }
         let (device, is_absent) = (Device::new(volume), StoreHead::is_absent(volume));
         if is_absent && !label::has_traces(&device) {
             return Err(StoreError::NoStore);
@@ -75,6 +78,21 @@ impl<'a> Source<'a> {
             is_half_closed: false,
             changes: HashMap::new(),
         }
+    }
+
+    /// The layout, unless a command has left the store half changed.
+    pub(in crate::offline) fn open_layout(&self) -> Result<Layout> {
+        match self.is_closed || self.is_half_closed || self.label.is_none() {
+            true => Err(StoreError::NeedsRepair(self.number(0))),
+            false => Ok(*self.codec.layout()),
+        }
+    }
+
+    /// The open label. The copy that counts comes last, because the others may be damaged.
+    pub(in crate::offline) fn labels(&self) -> Vec<Placed> {
+        let mut blocks = Vec::from_iter(self.codec.label_blocks());
+        blocks.sort_by_key(|&at| Some(at) == self.label);
+        Vec::from_iter(blocks.into_iter().map(|at| self.codec.label(at, false)))
     }
 
     /// The number of a block in the volume.

@@ -20,7 +20,7 @@ pub use visit::hand_over;
 pub(crate) use visit::{Caller, Sighting, Silence};
 
 use super::MountId;
-use crate::host::{Fill, Part};
+use crate::host::{Copies, Fill, Part};
 
 /// What a voter does when it wins an election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -57,6 +57,9 @@ pub(crate) struct Voter {
     /// `None` unless this voter's store serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) store: Option<Fill>,
+    /// `None` on a volume with one disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) copies: Option<Copies>,
 }
 
 /// A message to the server.
@@ -86,22 +89,35 @@ impl Voter {
             cannot_lead: false,
             examines: false,
             store: None,
+            copies: None,
         }
     }
 
     /// Why the leader must not hand over to this voter.
     pub(crate) fn refusal(&self) -> Option<&str> {
         let own = self.unfit.as_deref().filter(|_| self.cannot_lead);
+        // The leader's consent replaces the witness.
+        let impaired = self.impaired.iter().find(|(part, _)| **part != Part::Witness);
+        let copies = self
+            .copies
+            .as_ref()
+            .filter(|copies| copies.count < 2 || copies.obstacle.is_some());
+        let copies = copies.map(|copies| copies.obstacle.as_ref().unwrap_or(&copies.message));
         match self.role {
             Role::OnlyVotes => Some("it has no seat"),
-            _ => self.impaired.values().next().map(String::as_str).or(own),
+            _ => impaired
+                .map(|(_, why)| why)
+                .or(copies)
+                .map(String::as_str)
+                .or(own),
         }
     }
 
     /// Why this voter could not succeed a leader that dies.
     pub(crate) fn hindrance(&self) -> Option<&str> {
         let unknown = self.examines.then_some("it has just begun, and is not ready yet");
-        self.refusal().or(self.unfit.as_deref()).or(unknown)
+        let witness = self.impaired.get(&Part::Witness).map(String::as_str);
+        self.refusal().or(witness).or(self.unfit.as_deref()).or(unknown)
     }
 
     fn can_vote(&self) -> bool {
@@ -143,7 +159,12 @@ impl Roster {
 
     /// The names of the voters that would lead if the leader died now.
     pub(crate) fn successors(&self, quorum: usize) -> Vec<String> {
-        let has_votes = self.other_votes() >= quorum;
+        // A standby that is frozen or cut off has not said yet that its copy is behind.
+        let has_copy = self
+            .leading()
+            .and_then(|leader| leader.copies.as_ref())
+            .is_none_or(|copies| copies.count == 2);
+        let has_votes = self.other_votes() >= quorum && has_copy;
         let able = self
             .others()
             .filter(|(_, voter)| has_votes && voter.hindrance().is_none());

@@ -187,7 +187,8 @@ struct Visit<'a> {
 /// A leader answers a client only when its record is durable, and the client's rid is new.
 fn has_record(device: &Path, own: MountId) -> Option<bool> {
     let volume = Volume::open(device, Access::Read).ok()?;
-    let table = Table::read(&volume);
+    // A witness may lag. The voters check it by their cards.
+    let table = Table::read(Some(&volume).filter(|volume| volume.mirror().is_none())?);
     let is_there = table.records(0).any(|record| record.rid.value() == own);
     (is_there || table.damaged().next().is_none()).then_some(is_there)
 }

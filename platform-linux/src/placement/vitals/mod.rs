@@ -10,6 +10,7 @@
 //! | core | disk |
 //! | core, with `copy` | shared disk |
 //! | `room` | room |
+//! | the mirror | copy, witness |
 
 mod copy;
 mod network;
@@ -18,6 +19,8 @@ mod room;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ostrakon_core::DiskTrouble;
 use ostrakon_core::format::ids::VolumeId;
@@ -34,7 +37,7 @@ use super::exchange::Exchange;
 use super::fitness::Fitness;
 use super::roster::{COMMANDS, Message, Role, Roster, Voter};
 use super::{Board, Examination, Member, StateDir};
-use crate::host::{Fill, HeapMemory, HostEvent, Notice, Orders, Part, Steer, Steering, WithStore};
+use crate::host::{Fill, HeapMemory, HostEvent, Liaison, Notice, Orders, Part, Steer, Steering, WithStore};
 
 /// Pause between two questions for a new roster.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,6 +57,8 @@ pub(crate) struct Vitals {
     network: Network,
     room: Room,
     copied_disk: CopiedDisk,
+    /// `None` on a volume with one disk.
+    mirror: Option<Arc<Liaison>>,
     /// `None` on a host with a service, which its [`Member`] examines.
     fitness: Option<Fitness>,
     exchange: Exchange,
@@ -86,6 +91,7 @@ impl Vitals {
             network: Network::watch(needs, orders.clone())?,
             room: Room::default(),
             copied_disk: CopiedDisk::recall(StateDir::of(volume, &own.addr.to_string()), orders.clone()),
+            mirror: None,
             exchange: Exchange::of(COMMANDS, POLL_INTERVAL),
             posted: None,
             roster: None,
@@ -97,6 +103,10 @@ impl Vitals {
             successors: None,
             own,
         })
+    }
+
+    pub(crate) fn watch_mirror(&mut self, liaison: Arc<Liaison>) {
+        self.mirror = Some(liaison);
     }
 
     /// Says that another host leads on another disk.
@@ -151,12 +161,22 @@ impl Vitals {
             (Part::Room, self.room.warning()),
         ];
         found.extend(more.into_iter().filter_map(|(part, why)| Some((part, why?))));
+        let mirror = self
+            .mirror
+            .as_ref()
+            .map(|mirror| mirror.condition())
+            .unwrap_or_default();
+        found.extend(mirror.impaired);
         let changed = Part::WATCHED
             .into_iter()
             .filter(|part| found.get(part) != self.own.impaired.get(part));
         let mut notices =
             Vec::from_iter(changed.map(|part| Notice::Impaired(part, found.get(&part).cloned())));
         self.own.impaired = found;
+        if mirror.copies != self.own.copies {
+            notices.extend(mirror.copies.clone().map(Notice::Copies));
+            self.own.copies = mirror.copies;
+        }
         if std::mem::replace(&mut self.own.store, self.room.published) != self.own.store {
             notices.push(Notice::StoreFill(self.own.store));
         }
@@ -173,7 +193,9 @@ impl Vitals {
             return None;
         };
         let reasons = fitness.turn(now, leader.value());
-        self.own.examines = reasons.is_none() || now < self.ready_at || mount.shares_disk().is_none();
+        let lacks_report = self.mirror.is_some() && self.own.copies.is_none();
+        self.own.examines =
+            reasons.is_none() || lacks_report || now < self.ready_at || mount.shares_disk().is_none();
         self.own.cannot_lead = fitness.has_own_fault();
         let first = reasons.iter().flatten().next();
         self.own.unfit = first.map(|why| why.chars().take(REASON_CHARS_MAX).collect());
@@ -232,13 +254,21 @@ impl Vitals {
                     .keys()
                     .all(|&part| part == Part::Route && self.is_route_excused);
         }
-        let has_network = !sight.is_shaky && (!sight.is_route_shaky || self.is_route_excused);
-        has_network && !self.own.cannot_lead && member.is_none_or(Member::may_run)
+        self.has_network(sight) && !self.own.cannot_lead && member.is_none_or(Member::may_run)
+    }
+
+    const fn has_network(&self, sight: &Sight) -> bool {
+        !sight.is_shaky && (!sight.is_route_shaky || self.is_route_excused)
     }
 
     fn turn(&mut self, now: Instant, mount: &mut OwnMount, member: Option<&Member>) -> Steering {
         let sight = self.network.sight();
         self.compare_with_others(&sight);
+        if let Some(mirror) = &self.mirror {
+            mirror
+                .is_cut_off
+                .store(!self.has_network(&sight), Ordering::Relaxed);
+        }
         let leads = mount.writes_until(now).is_some();
         mount.set_reachable(now, self.is_reachable(&sight, leads, member));
         let mut notices = self.look(now, mount, sight.lost);

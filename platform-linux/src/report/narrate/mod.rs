@@ -476,6 +476,7 @@ fn describe_notice(notice: &Notice) -> Description {
         | Notice::Successors(_) => placement::describe(notice),
         Notice::Impaired(part, why) => vitals::impaired(*part, why.as_deref()),
         Notice::StoreFill(fill) => vitals::fill(*fill),
+        Notice::Copies(copies) => vitals::copies(copies),
         Notice::Waiting(waiting) => waiting::describe(waiting),
         Notice::Hook(report) => say(
             "hook",

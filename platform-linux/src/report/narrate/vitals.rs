@@ -4,7 +4,7 @@ use ostrakon_core::platform::event::Event;
 use serde_json::json;
 
 use super::{Description, say};
-use crate::host::{Fill, Part};
+use crate::host::{Copies, Fill, Part};
 
 pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
     if let Some(why) = why {
@@ -17,6 +17,8 @@ pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
         Part::Disk => "the shared disk works again",
         Part::SharedDisk => "the disk shows the leader's writes again",
         Part::Room => "the store has room again, or this host no longer leads",
+        Part::Copy => "the copy works again",
+        Part::Witness => "the witness works again",
         Part::Other => "the part works again",
     };
     say("restored", json!({ "part": part.name() }), text)
@@ -27,6 +29,21 @@ pub(super) fn fill(fill: Option<Fill>) -> Description {
         format!("{}% of the store are used", fill.percent())
     });
     say("store_fill", json!({ "fill": fill }), text)
+}
+
+pub(super) fn copies(copies: &Copies) -> Description {
+    let obstacle = copies
+        .obstacle
+        .iter()
+        .map(|why| format!(". This host cannot lead: {why}"));
+    let healed = (copies.healed_blocks > 0)
+        .then(|| format!(". Damaged blocks that have healed: {}", copies.healed_blocks));
+    let text = format!(
+        "{copies}{}{}",
+        String::from_iter(obstacle),
+        healed.unwrap_or_default()
+    );
+    say("copies", json!(copies), text)
 }
 
 /// `None` for an event that is about something else.

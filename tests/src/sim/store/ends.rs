@@ -15,13 +15,13 @@ use super::{LANES, StoreProfile};
 
 /// Both ends of a stream.
 #[derive(Clone, Debug)]
-pub(crate) struct Ends {
-    pub(crate) backend: Watched,
-    pub(crate) client: Client<Desk, LANES>,
+pub struct Ends {
+    pub backend: Watched,
+    pub client: Client<Desk, LANES>,
 }
 
 impl Ends {
-    pub(crate) fn new(profile: StoreProfile, seat: Option<(SeatNumber, SeatHolder)>) -> Box<Self> {
+    pub fn new(profile: StoreProfile, seat: Option<(SeatNumber, SeatHolder)>) -> Box<Self> {
         let memory = Smallest {
             calls: vec![CallSlot::EMPTY; CALLS_MIN + profile.more_calls],
             ..Smallest::default()
@@ -43,7 +43,7 @@ impl Ends {
         })
     }
 
-    pub(super) fn begin(&mut self, lane: Lane, request: Vec<u8>) {
+    pub fn begin(&mut self, lane: Lane, request: Vec<u8>) {
         let (desk, index) = (&mut self.client.application, usize::from(lane.0));
         (desk.requests[index], desk.items[index]) = (request, None);
         self.client.begin(lane);
@@ -52,7 +52,7 @@ impl Ends {
 
 /// The least memory that the volume allows. It begins with garbage.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Smallest {
+pub struct Smallest {
     pages: Vec<Block>,
     frames: Vec<Frame>,
     log: Vec<Block>,
@@ -87,9 +87,9 @@ impl StoreMemory for Smallest {
 
 /// A store that notes the calls for which the server needs the right to act.
 #[derive(Clone, Debug)]
-pub(crate) struct Watched {
-    pub(super) store: Store<Smallest>,
-    pub(super) was_driven: bool,
+pub struct Watched {
+    pub store: Store<Smallest>,
+    pub was_driven: bool,
 }
 
 impl Watched {
@@ -143,7 +143,7 @@ impl Backend for Watched {
 
 /// A part of an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Heard {
+pub enum Heard {
     /// The revision, and whether all compares held.
     Outcome(u64, bool),
     /// An item with its whole value.
@@ -154,11 +154,11 @@ pub(super) enum Heard {
 
 /// Keeps the requests of a client, and collects the answers until the world checks them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Desk {
+pub struct Desk {
     requests: [Vec<u8>; LANES],
     /// An item whose value is not complete: its length, and the bytes so far.
     items: [Option<(Version, usize, Vec<u8>)>; LANES],
-    pub(super) heard: Vec<(Lane, Heard)>,
+    pub heard: Vec<(Lane, Heard)>,
 }
 
 impl Application for Desk {

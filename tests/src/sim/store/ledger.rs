@@ -15,10 +15,10 @@ use super::ends::Heard;
 use crate::sim::dice::Dice;
 
 /// The number of keys, besides the lock. They are never deleted.
-pub(super) const KEYS: u8 = 6;
+pub const KEYS: u8 = 6;
 
 /// The longest value is longer than a log block.
-pub(super) const VALUE_BYTES_MAX: usize = 6_000;
+pub const VALUE_BYTES_MAX: usize = 6_000;
 
 const PREFIX: u8 = b'k';
 const LOCK: &[u8] = b"lock";
@@ -42,7 +42,7 @@ pub enum Ask {
 
 /// A version of a key, as an answer shows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Version {
+pub struct Version {
     role: Role,
     /// `None` for the lock.
     key: Option<u8>,
@@ -54,7 +54,7 @@ pub(super) struct Version {
 }
 
 impl Version {
-    pub(super) fn of(item: &Item<'_>) -> Self {
+    pub fn of(item: &Item<'_>) -> Self {
         Self {
             role: item.role,
             key: item.key.strip_prefix(&[PREFIX]).and_then(<[u8]>::first).copied(),
@@ -65,7 +65,7 @@ impl Version {
         }
     }
 
-    pub(super) fn with_value(self, bytes: &[u8]) -> Self {
+    pub fn with_value(self, bytes: &[u8]) -> Self {
         let put = bytes.first_chunk().map(|put| u64::from_le_bytes(*put));
         let put = put.filter(|&put| value(put) == bytes);
         Self { put, ..self }
@@ -104,7 +104,7 @@ fn ensure(holds: bool, wrong: &'static str) -> Checked {
 
 /// All that clients have asked and heard.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub struct Ledger {
     calls: BTreeMap<(Rid, Lane), Call>,
     requests: u64,
     /// The newest revision that any answer has shown.
@@ -116,14 +116,14 @@ pub(super) struct Ledger {
     /// By put: its revision, or `None` if its compare has failed.
     puts: BTreeMap<u64, Option<u64>>,
     /// The mounts that were told that they have the lock, and have not begun to give it back.
-    pub(super) holders: BTreeSet<Rid>,
+    pub holders: BTreeSet<Rid>,
     /// The lease of the lock, if the last answer about the lock was a refusal.
-    pub(super) refused_by: Option<LeaseId>,
+    pub refused_by: Option<LeaseId>,
 }
 
 impl Ledger {
     /// Notes a request, and returns its bytes.
-    pub(super) fn begin(&mut self, (rid, lane): (Rid, Lane), ask: Ask) -> Vec<u8> {
+    pub fn begin(&mut self, (rid, lane): (Rid, Lane), ask: Ask) -> Vec<u8> {
         let gives_back = matches!(ask, Ask::Lock | Ask::Unlock) && self.holders.remove(&rid);
         let newest = |key| self.versions.range((key, 0)..(key + 1, 0)).next_back();
         self.requests += 1;
@@ -144,12 +144,12 @@ impl Ledger {
     }
 
     /// Drops a request that was rightly refused.
-    pub(super) fn forget(&mut self, asker: (Rid, Lane)) {
+    pub fn forget(&mut self, asker: (Rid, Lane)) {
         self.calls.remove(&asker);
     }
 
     /// Whether this mount has an open request, or a watch that has not reported every known change.
-    pub(super) fn waits(&self, rid: Rid) -> bool {
+    pub fn waits(&self, rid: Rid) -> bool {
         let mut calls = self.calls.range((rid, Lane(0))..=(rid, Lane(u8::MAX)));
         calls.any(|(_, call)| call.ask != Ask::Watch || self.has_change(call.revision + 1..))
     }
@@ -158,7 +158,7 @@ impl Ledger {
         self.changes.range(revisions).next().is_some()
     }
 
-    pub(super) fn hear(&mut self, asker: (Rid, Lane), heard: Heard) -> Checked {
+    pub fn hear(&mut self, asker: (Rid, Lane), heard: Heard) -> Checked {
         let mut call = self.calls.remove(&asker).ok_or("nothing was asked")?;
         match heard {
             Heard::Outcome(revision, succeeded) => {

@@ -5,8 +5,10 @@
 //! - `ends`: the store and the client of one mount.
 //! - `ledger`: what clients ask, and the checks of the answers.
 
-mod ends;
-mod ledger;
+#[doc(hidden)]
+pub mod ends;
+#[doc(hidden)]
+pub mod ledger;
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,7 @@ pub use ledger::Ask;
 use ledger::{KEYS, Ledger, VALUE_BYTES_MAX};
 
 /// Two lanes carry puts and reads. The lock and the watch have one lane each.
-const LANES: usize = 4;
+pub const LANES: usize = 4;
 const LOCK: Lane = Lane(2);
 const WATCH: Lane = Lane(3);
 
@@ -43,7 +45,7 @@ pub const WRITTEN: [Kind; 5] = [
 ];
 
 /// A small store, so that its rings wrap and its history is compacted in a short run.
-pub(super) fn layout(has_seats: bool) -> Layout {
+pub fn layout(has_seats: bool) -> Layout {
     let layout = Layout::plan_for(448, VALUE_BYTES_MAX + 256).expect("the store fits");
     if has_seats { layout.with_seats() } else { layout }
 }

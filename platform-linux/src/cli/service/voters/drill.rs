@@ -8,18 +8,20 @@ use super::print_status;
 use crate::cli::Exit;
 use crate::cli::service::cluster::Cluster;
 use crate::cli::service::drill::{say, seconds};
+use crate::disk::Access;
+use crate::host::Copies;
 use crate::kv::{Connection, Keys};
-use crate::placement::roster::Role;
+use crate::placement::roster::{Role, Roster, Voter};
 use crate::untrusted::printable;
 use crate::{clock, entropy};
 
 /// A key of the drill. It is deleted when this value is dropped.
-struct Witness {
+struct TrialKey {
     store: Connection,
     key: String,
 }
 
-impl Witness {
+impl TrialKey {
     fn write(&self) -> Result<String, String> {
         let value = entropy::rid().to_string();
         match self.store.put(self.key.as_bytes(), value.as_bytes()) {
@@ -41,7 +43,7 @@ impl Witness {
     }
 }
 
-impl Drop for Witness {
+impl Drop for TrialKey {
     fn drop(&mut self) {
         if let Err(error) = self.store.delete(Keys::One(self.key.as_bytes())) {
             say(format!("the key {} may be left: {error}", self.key));
@@ -55,12 +57,13 @@ pub(in crate::cli::service) fn tour(cluster: &Cluster, patience: Duration) -> Re
         return Err(Exit::Down.because("the leader does not serve. Repair that before a drill"));
     }
     let refused = |why| Exit::Refused.because(printable(why));
+    await_copies(cluster, patience).map_err(refused)?;
     let (roster, _) = cluster.caller().choose(None).map_err(refused)?;
     let open = || Connection::open(&cluster.device, clock::std_duration(patience));
     let store = outlook.has_store().then(open).transpose();
-    let witness = store
+    let trial = store
         .map_err(|error| Exit::Failed.because(error))?
-        .map(|store| Witness {
+        .map(|store| TrialKey {
             store,
             key: format!("/ostrakon/drill/{}", entropy::rid()),
         });
@@ -71,7 +74,8 @@ pub(in crate::cli::service) fn tour(cluster: &Cluster, patience: Duration) -> Re
     let mut failed = Vec::new();
     for voter in others.chain(roster.leading()) {
         let name = roster.name_of(voter);
-        let step = step(cluster, &voter.addr.to_string(), witness.as_ref(), patience);
+        let step = step(cluster, &voter.addr.to_string(), trial.as_ref(), patience);
+        let step = step.and_then(|done| Ok(done + await_copies(cluster, patience)?));
         if cluster.was_interrupted() {
             return Err(Exit::Failed.because("interrupted. `ostrakon status` shows who leads"));
         }
@@ -96,11 +100,48 @@ pub(in crate::cli::service) fn tour(cluster: &Cluster, patience: Duration) -> Re
     Ok(())
 }
 
+/// Waits for two copies, if the volume has a witness. Each step of a sweep renews the patience. Returns
+/// the end of a sentence.
+fn await_copies(cluster: &Cluster, patience: Duration) -> Result<&'static str, String> {
+    let mut swept = None;
+    loop {
+        let is_ready = |roster: &Roster| {
+            let says_two = |voter: &Voter| voter.copies.as_ref().is_some_and(|copies| copies.count == 2);
+            roster.voters.len() > 1 && roster.voters.values().all(says_two)
+        };
+        if cluster
+            .open(Access::Read)
+            .is_ok_and(|volume| volume.mirror().is_none())
+        {
+            return Ok("");
+        }
+        let roster = cluster
+            .caller()
+            .look_until(patience, is_ready)?
+            .and_then(|seen| seen.roster);
+        match roster
+            .as_ref()
+            .and_then(|roster| roster.leading()?.copies.as_ref())
+        {
+            _ if roster.as_ref().is_some_and(is_ready) => return Ok(". The store has two copies again"),
+            Some(copies) if copies.swept_percent > swept && !cluster.was_interrupted() => {
+                swept = copies.swept_percent
+            }
+            copies => {
+                return Err(copies.map_or(
+                    "no leader says whether there are two copies".to_owned(),
+                    Copies::to_string,
+                ));
+            }
+        }
+    }
+}
+
 /// Hands over to one voter, and says how that went.
 fn step(
     cluster: &Cluster,
     addr: &str,
-    witness: Option<&Witness>,
+    trial: Option<&TrialKey>,
     patience: Duration,
 ) -> Result<String, String> {
     let caller = cluster.caller();
@@ -108,15 +149,15 @@ fn step(
     if target == roster.leader {
         return Ok("it leads already".to_owned());
     }
-    let written = witness
-        .map(|witness| Ok::<_, String>((witness, witness.write()?)))
+    let written = trial
+        .map(|trial| Ok::<_, String>((trial, trial.write()?)))
         .transpose()?;
     let begun = Instant::now();
     caller.hand_over(&roster, target, patience)?;
-    let Some((witness, value)) = written else {
+    let Some((trial, value)) = written else {
         return Ok(seconds(begun, Instant::now()));
     };
-    witness.read_back(&value)?;
+    trial.read_back(&value)?;
     Ok(format!(
         "{}, and the key of the last leader was read back there",
         seconds(begun, Instant::now())

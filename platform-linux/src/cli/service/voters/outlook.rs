@@ -7,7 +7,8 @@ use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::time::Duration;
 use serde_json::{Value, json};
 
-use crate::host::Part;
+use crate::cli::status::copies;
+use crate::host::{Copies, Part};
 use crate::offline::seats::{Seats, Tenant};
 use crate::offline::{Region, StoreHead, Table, Volume};
 use crate::placement::roster::{Caller, Role, Roster, Sighting, Silence, Voter, greets};
@@ -39,6 +40,8 @@ pub(in crate::cli) struct Outlook {
     leader: Leader,
     quorum: usize,
     has_store: bool,
+    /// On a volume with two copies: what to wait for if no host leads.
+    awaited: Option<String>,
     /// The voters that the device names, and the leader does not.
     absent: BTreeSet<SocketAddr>,
     /// Those of them at which a server listens all the same.
@@ -77,7 +80,10 @@ impl Outlook {
                     .any(|voter| voter.addr == addr && !voter.examines)
             };
             let has_opened = roster.leading().is_some_and(|leader| leader.store.is_some());
-            absent.iter().copied().all(is_heard) && has_opened == has_store
+            let knows_copies = roster.leading().is_some_and(|leader| leader.copies.is_some());
+            absent.iter().copied().all(is_heard)
+                && has_opened == has_store
+                && knows_copies == volume.mirror().is_some()
         };
         let leader = match volume.view().live_server().zip(state.server_addr) {
             None => Leader::None,
@@ -95,6 +101,7 @@ impl Outlook {
             leader,
             quorum: state.quorum_count.into(),
             has_store,
+            awaited: copies::awaited(volume),
             absent: BTreeSet::new(),
             rivals: BTreeSet::new(),
         };
@@ -115,6 +122,11 @@ impl Outlook {
 
     pub(super) fn roster(&self) -> Option<&Roster> {
         self.seen()?.roster.as_ref()
+    }
+
+    /// What the leader says about the copies.
+    pub(super) fn copies(&self) -> Option<&Copies> {
+        self.roster()?.leading()?.copies.as_ref()
     }
 
     pub(super) const fn has_store(&self) -> bool {
@@ -148,6 +160,7 @@ impl Outlook {
     pub(in crate::cli) fn summary(&self) -> String {
         let (addr, seen) = match &self.leader {
             Leader::Answers(addr, seen) => (addr, seen),
+            Leader::None if self.awaited.is_some() => return "no host leads".to_owned(),
             Leader::None => {
                 return format!(
                     "no host leads. That needs {} of the voters. Their logs say more",
@@ -188,8 +201,13 @@ impl Outlook {
             [] => "no other host can take over".to_owned(),
             names => format!("{} could take over", names.join(", ")),
         };
+        let copies = match self.copies().map(|copies| copies.count) {
+            Some(2) => "; two copies",
+            Some(_) => "; ONE copy",
+            None => "",
+        };
         printable(format!(
-            "{} leads in term {term}{flaw}; {spare}",
+            "{} leads in term {term}{flaw}{copies}; {spare}",
             roster.name_of(leader)
         ))
     }
@@ -231,7 +249,19 @@ impl Outlook {
         });
         let is_copy = self.seen().is_some_and(|seen| seen.shares_disk == Some(false));
         let copy = is_copy.then(|| format!("Warning: {}", Part::COPIED_DISK));
-        rows.chain(too_few).chain(copy).collect()
+        let copies = self
+            .copies()
+            .filter(|copies| copies.count < 2)
+            .map(|copies| printable(format!("Warning: {copies}")));
+        let awaited = self
+            .awaited
+            .clone()
+            .filter(|_| matches!(self.leader, Leader::None | Leader::Silent(_)));
+        rows.chain(too_few)
+            .chain(copy)
+            .chain(copies)
+            .chain(awaited)
+            .collect()
     }
 
     pub(in crate::cli) fn text(&self, name: &str) -> String {
@@ -249,6 +279,7 @@ impl Outlook {
                     "addr": voter.addr,
                     "leads": id == roster.leader,
                     "impaired": voter.impaired,
+                    "copy": voter.copies.as_ref().and_then(|copies| copies.standing),
                     "unfit": voter.hindrance().filter(|_| id != roster.leader),
                 })
             })
@@ -261,6 +292,7 @@ impl Outlook {
             "hosts": Vec::from_iter(hosts),
             "not_heard": self.absent,
             "successors": self.successors(),
+            "copies": self.copies(),
             "shares_disk": self.seen().and_then(|seen| seen.shares_disk),
             "store": roster.and_then(Roster::leading).and_then(|leader| leader.store),
         })

@@ -1,5 +1,7 @@
 //! `ostrakon status`.
 
+pub(super) mod copies;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -84,7 +86,8 @@ pub(super) fn run(args: &Args) -> Exit {
             }
         };
         let mut status = gather(&volume, begun);
-        if !args.offline && status["server"]["live"] == true && status["server_addr"].is_string() {
+        let names_leader = status["server"]["live"] == true && status["server_addr"].is_string();
+        if !args.offline && (names_leader || volume.mirror().is_some()) {
             status["leader"] = ask_leader(&volume, device);
         }
         let words = match (args.json, args.watch) {
@@ -154,6 +157,7 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
             "root": store.newest_root().as_ref().map(show::store_root),
         })),
         "seats": Seats::tenants(volume).ok().flatten().map(|tenants| SeatNumber::ALL.map(|seat| show::seat(seat, tenants))),
+        "mirror": copies::document(volume),
         "fenced": show::mark(state.silent_up_to),
         "fences": Vec::from_iter(FenceRing::read(volume).records.iter().map(|(_, record)| show::fence_record(record))),
         "damaged": damaged,
@@ -183,6 +187,10 @@ fn text(status: &Value) -> String {
         ),
         format!("server        {}", server_line(status)),
         match status["seats"] {
+            _ if status["mirror"].is_object() => format!(
+                "fence         none: this is a {} of a store with two copies",
+                word(&status["mirror"]["device_is"])
+            ),
             Value::Null => format!(
                 "silent        up to term {}, rid {}",
                 status["silent_up_to"]["term"],
@@ -228,7 +236,13 @@ fn text(status: &Value) -> String {
             .map(|entry| entry_line(entry, status)),
     );
     lines.extend(items(&status["seats"]).iter().map(|seat| seat_line(seat, status)));
-    lines.extend(store_line(&status["store"]).map(|line| format!("store         {line}")));
+    lines.extend(copies::lines(&status["mirror"]));
+    let has_store = status["mirror"]["device_is"] != "witness";
+    lines.extend(
+        store_line(&status["store"])
+            .filter(|_| has_store)
+            .map(|line| format!("store         {line}")),
+    );
     lines.extend(room_line(&status["store"]));
     lines.push(format!(
         "disk          all of this was read in {:.1} ms",

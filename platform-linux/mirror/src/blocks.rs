@@ -1,0 +1,409 @@
+//! The blocks of a copy and of a witness. `docs/internals/two-copies.md` describes their bytes.
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::ops::Range;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_core::format::ids::HostId;
+use ostrakon_core::platform::checksum::Checksum;
+use ostrakon_core::store::{Block, SeatHolder, SeatNumber};
+use ostrakon_core::{BlockNo, Geometry, VolumeId};
+
+use crate::rules::{Head, PairId, Rank, Slot, Standing, WitnessId};
+
+/// The label of a copy or a witness stands twice, where a volume has its super block. So earlier
+/// releases refuse both.
+pub const LABELS: [BlockNo; 2] = SUPER_COPIES;
+
+/// Slots of each seat.
+pub const SLOTS: u64 = 64;
+
+/// Each host has the client table in memory, and a witness of 4 MiB has room for it.
+pub const CLIENTS_MAX: u32 = 16_384;
+
+/// The first blocks of the store stay free on a witness, but for the store's label.
+const SLOTS_FROM: u64 = 64;
+
+const MAGIC: [u8; 4] = *b"OSTR";
+
+/// A volume has version 1.
+const VERSION: u16 = 2;
+
+/// The fields of each block are numbers of 8 bytes, and fit into its first sector.
+const FIELDS: usize = 12;
+const HEADER_BYTES: usize = 64;
+
+type Fields = [u64; FIELDS];
+
+#[derive(Clone, Copy)]
+#[repr(u16)]
+enum Kind {
+    CopyLabel = 1,
+    WitnessLabel = 2,
+    Card = 3,
+    Slot = 4,
+}
+
+/// Where a block of the volume lies on a copy or a witness.
+pub fn place(block: BlockNo) -> BlockNo {
+    BlockNo(block.0 + u64::from(SUPER_COPIES.contains(&block)))
+}
+
+/// The blocks of the election, by their numbers in the volume.
+pub fn election(geometry: &Geometry) -> impl Iterator<Item = BlockNo> + use<> {
+    let rest = (geometry.doorbell.0..geometry.reserved.0).map(BlockNo);
+    SUPER_COPIES.into_iter().chain(rest)
+}
+
+/// The blocks that both copies have alike.
+pub fn store(geometry: &Geometry) -> Range<u64> {
+    geometry.reserved.0..geometry.total_blocks()
+}
+
+/// The card of a seat. One read takes the first label of the witness and both cards.
+pub const fn card_block(seat: SeatNumber) -> BlockNo {
+    BlockNo(LABELS[0].0 + 2 + seat.index())
+}
+
+/// One of the [`SLOTS`] of a seat.
+pub const fn slot_block(geometry: &Geometry, seat: SeatNumber, slot: u64) -> BlockNo {
+    BlockNo(geometry.reserved.0 + SLOTS_FROM + seat.index() * SLOTS + slot)
+}
+
+/// The blocks that a witness takes.
+pub const fn witness_blocks(geometry: &Geometry) -> u64 {
+    slot_block(geometry, SeatNumber::Two, SLOTS).0
+}
+
+/// The seat of the peer.
+pub const fn other(seat: SeatNumber) -> SeatNumber {
+    SeatNumber::ALL[1 - seat.index() as usize]
+}
+
+/// The name of a seat in the store's markers. It stands for whichever host has that seat's copy.
+pub fn holder(seat: SeatNumber) -> SeatHolder {
+    SeatHolder::new(HostId(seat.index() + 1), ([0, 0, 0, 0], 1).into())
+}
+
+/// Names two copies and their witness. A volume gets a new one whenever it is converted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Identity {
+    /// The volume.
+    pub volume: VolumeId,
+    /// Random bytes.
+    pub mirror: [u8; 16],
+}
+
+/// The label of a copy. The default is that of a blank one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CopyLabel {
+    /// Of two valid labels, the one with the higher number counts.
+    pub seq: u64,
+    /// `None` until a voter has used the copy.
+    pub seat: Option<SeatNumber>,
+    /// What the rules decide by.
+    pub head: Head,
+    /// Whether the blocks are those of one moment. A sweep mixes old and new ones.
+    pub is_consistent: bool,
+    /// Where the other host listened last.
+    pub peer: Option<SocketAddr>,
+}
+
+impl CopyLabel {
+    /// The label of the copy that a mirror begins with.
+    pub fn first(witness: WitnessId) -> Self {
+        let head = Head {
+            standing: Standing::Alone,
+            witness: Some(witness),
+            ..Head::default()
+        };
+        Self {
+            seq: 1,
+            head,
+            is_consistent: true,
+            ..Self::default()
+        }
+    }
+}
+
+/// What the first label, or the second, says that a device is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Label {
+    /// A copy.
+    Copy(CopyLabel),
+    /// A witness. It has no id while it is being made.
+    Witness(Option<WitnessId>),
+}
+
+/// What a host leaves on the witness for the other one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Card {
+    /// Begins at a random number, and grows with each write.
+    pub stamp: u64,
+    /// Where the host listens for its peer.
+    pub addr: SocketAddr,
+    /// The rank of its copy. `None` if that is behind, or cannot be used.
+    pub own: Option<Rank>,
+    /// The highest rank that the host has heard of.
+    pub newest: Rank,
+}
+
+/// Encodes and decodes the blocks of one mirror.
+#[derive(Clone, Copy, Debug)]
+pub struct Codec {
+    /// The mirror.
+    pub identity: Identity,
+    /// The platform's CRC-32C.
+    pub checksum: Checksum,
+}
+
+/// The mirror and the label of a device, from the bytes of its two [`LABELS`].
+pub fn identify(labels: [&[u8]; 2], checksum: Checksum) -> Option<(Identity, Label)> {
+    let found = LABELS.into_iter().zip(labels).filter_map(|(at, bytes)| {
+        let identity = Identity {
+            volume: VolumeId(*bytes.get(16..)?.first_chunk()?),
+            mirror: *bytes.get(40..)?.first_chunk()?,
+        };
+        Some((identity, Codec { identity, checksum }.read_label(at, bytes)?))
+    });
+    found.min_by_key(|(_, label)| match label {
+        Label::Copy(copy) => u64::MAX - copy.seq,
+        Label::Witness(_) => 0,
+    })
+}
+
+impl Codec {
+    fn write(&self, kind: Kind, at: BlockNo, fields: &[u64]) -> Block {
+        let mut block = [0; BLOCK_BYTES];
+        let (version, kind) = (VERSION.to_le_bytes(), (kind as u16).to_le_bytes());
+        let (volume, mirror) = (self.identity.volume.0, self.identity.mirror);
+        let header = [
+            &MAGIC[..],
+            &version,
+            &kind,
+            &[0; 4],
+            &volume,
+            &at.0.to_le_bytes(),
+            &mirror,
+        ]
+        .concat();
+        block[4..][..header.len()].copy_from_slice(&header);
+        for (bytes, field) in block[HEADER_BYTES..].chunks_mut(8).zip(fields) {
+            bytes.copy_from_slice(&field.to_le_bytes());
+        }
+        let sum = (self.checksum)(&block[4..]);
+        block[..4].copy_from_slice(&sum.to_le_bytes());
+        block
+    }
+
+    fn read(&self, kind: Kind, at: BlockNo, bytes: &[u8]) -> Option<Fields> {
+        let words = bytes.get(HEADER_BYTES..)?.as_chunks().0.first_chunk::<FIELDS>()?;
+        let fields = words.map(u64::from_le_bytes);
+        (self.write(kind, at, &fields) == bytes).then_some(fields)
+    }
+
+    /// One of the two [`LABELS`].
+    pub fn label(&self, at: BlockNo, label: &Label) -> Block {
+        match *label {
+            Label::Witness(id) => self.write(Kind::WitnessLabel, at, &[number(id)]),
+            Label::Copy(CopyLabel {
+                seq,
+                seat,
+                head,
+                is_consistent,
+                peer,
+            }) => {
+                let (seat, standing) = (seat.map_or(0, |seat| seat.index() + 1), head.standing as u64);
+                let (pair, witness) = (number(head.pair), number(head.witness));
+                let fields = [
+                    seq,
+                    seat,
+                    standing,
+                    head.epoch,
+                    pair,
+                    witness,
+                    is_consistent.into(),
+                ];
+                self.write(Kind::CopyLabel, at, &[&fields[..], &of_addr(peer)].concat())
+            }
+        }
+    }
+
+    /// `None` unless this is a label of this mirror.
+    pub fn read_label(&self, at: BlockNo, bytes: &[u8]) -> Option<Label> {
+        if let Some([id, ..]) = self.read(Kind::WitnessLabel, at, bytes) {
+            return Some(Label::Witness(WitnessId::new(id)));
+        }
+        let [
+            seq,
+            seat,
+            standing,
+            epoch,
+            pair,
+            witness,
+            is_consistent,
+            a,
+            b,
+            c,
+            ..,
+        ] = self.read(Kind::CopyLabel, at, bytes)?;
+        Some(Label::Copy(CopyLabel {
+            seq: counter(seq)?,
+            seat: choose(seat, [None, Some(SeatNumber::One), Some(SeatNumber::Two)])?,
+            head: Head {
+                standing: choose(standing, [Standing::Behind, Standing::Paired, Standing::Alone])?,
+                epoch: counter(epoch)?,
+                pair: PairId::new(pair),
+                witness: WitnessId::new(witness),
+            },
+            is_consistent: choose(is_consistent, [false, true])?,
+            peer: to_addr([a, b, c]),
+        }))
+    }
+
+    /// The card of a seat.
+    pub fn card(&self, seat: SeatNumber, card: &Card) -> Block {
+        let (own, newest) = (of_rank(card.own), of_rank(Some(card.newest)));
+        let fields = [&[card.stamp][..], &own, &newest, &of_addr(Some(card.addr))].concat();
+        self.write(Kind::Card, card_block(seat), &fields)
+    }
+
+    /// `None` if the seat has no valid card.
+    pub fn read_card(&self, seat: SeatNumber, bytes: &[u8]) -> Option<Card> {
+        let [stamp, standing, epoch, newest_standing, newest_epoch, a, b, c, ..] =
+            self.read(Kind::Card, card_block(seat), bytes)?;
+        Some(Card {
+            stamp,
+            addr: to_addr([a, b, c])?,
+            own: to_rank(standing, epoch),
+            newest: to_rank(newest_standing, newest_epoch)?,
+        })
+    }
+
+    /// A slot.
+    pub fn slot(&self, at: BlockNo, slot: Slot) -> Block {
+        self.write(Kind::Slot, at, &[slot.witness.get(), slot.epoch])
+    }
+
+    /// The blocks of a new witness that are not those of the election. The labels come last.
+    pub fn new_witness(
+        &self,
+        geometry: Geometry,
+        witness: WitnessId,
+    ) -> impl Iterator<Item = (BlockNo, Block)> {
+        let cards = SeatNumber::ALL.map(|seat| (card_block(seat), [0; BLOCK_BYTES]));
+        let slots = (slot_block(&geometry, SeatNumber::One, 0).0..witness_blocks(&geometry)).map(BlockNo);
+        let slots = slots.map(move |at| (at, self.slot(at, Slot { witness, epoch: 0 })));
+        let labels = LABELS.map(|at| (at, self.label(at, &Label::Witness(Some(witness)))));
+        cards.into_iter().chain(slots).chain(labels)
+    }
+
+    /// `None` if the slot is not valid.
+    pub fn read_slot(&self, at: BlockNo, bytes: &[u8]) -> Option<Slot> {
+        let [witness, epoch, ..] = self.read(Kind::Slot, at, bytes)?;
+        Some(Slot {
+            witness: WitnessId::new(witness)?,
+            epoch,
+        })
+    }
+}
+
+fn number(id: Option<PairId>) -> u64 {
+    id.map_or(0, PairId::get)
+}
+
+/// A number that can still grow.
+fn counter(number: u64) -> Option<u64> {
+    (number < 1 << 62).then_some(number)
+}
+
+fn choose<T: Copy, const N: usize>(index: u64, from: [T; N]) -> Option<T> {
+    from.get(usize::try_from(index).ok()?).copied()
+}
+
+fn of_rank(rank: Option<Rank>) -> [u64; 2] {
+    rank.map_or([0; 2], |rank| [1 + u64::from(rank.is_alone), rank.epoch])
+}
+
+fn to_rank(standing: u64, epoch: u64) -> Option<Rank> {
+    Some(Rank {
+        epoch: counter(epoch)?,
+        is_alone: choose(standing, [None, Some(false), Some(true)])??,
+    })
+}
+
+fn of_addr(addr: Option<SocketAddr>) -> [u64; 3] {
+    let Some(addr) = addr else { return [0; 3] };
+    let ip = match addr.ip() {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+        IpAddr::V6(ip) => ip,
+    };
+    [
+        addr.port().into(),
+        (ip.to_bits() >> 64) as u64,
+        ip.to_bits() as u64,
+    ]
+}
+
+fn to_addr([port, high, low]: [u64; 3]) -> Option<SocketAddr> {
+    let ip = Ipv6Addr::from_bits(u128::from(high) << 64 | u128::from(low));
+    let port = u16::try_from(port).ok().filter(|&port| port > 0)?;
+    Some(SocketAddr::new(ip.to_canonical(), port))
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::platform::checksum::portable;
+
+    use super::*;
+
+    const CODEC: Codec = Codec {
+        identity: Identity {
+            volume: VolumeId([1; 16]),
+            mirror: [2; 16],
+        },
+        checksum: portable,
+    };
+
+    fn copy_label(seq: u64, peer: &str) -> Label {
+        Label::Copy(CopyLabel {
+            seq,
+            seat: Some(SeatNumber::Two),
+            head: Head {
+                standing: Standing::Paired,
+                epoch: 7,
+                pair: PairId::new(8),
+                witness: WitnessId::new(9),
+            },
+            is_consistent: true,
+            peer: peer.parse().ok(),
+        })
+    }
+
+    #[test]
+    fn the_newer_label_counts_and_one_is_enough() {
+        let (old, new) = (copy_label(4, "10.0.0.1:341"), copy_label(5, "[fd00::1]:341"));
+        let [first, second] = [CODEC.label(LABELS[0], &old), CODEC.label(LABELS[1], &new)];
+        let found = |labels| identify(labels, portable).map(|(_, label)| label);
+        assert_eq!(identify([&first, &second], portable), Some((CODEC.identity, new)));
+        assert_eq!(found([&first, &[]]), Some(old));
+        assert_eq!(found([&second, &first]), None);
+    }
+
+    #[test]
+    fn each_changed_byte_makes_a_block_invalid() {
+        let block = CODEC.label(LABELS[0], &copy_label(1, ""));
+        for index in (0..200).chain([BLOCK_BYTES - 1]) {
+            let mut changed = block;
+            changed[index] ^= 1;
+            assert_eq!(identify([&changed, &[]], portable), None, "{index}");
+        }
+    }
+
+    #[test]
+    fn the_largest_election_fits_into_a_witness_of_4_mib() {
+        let geometry = Geometry::plan(1 << 20, CLIENTS_MAX).unwrap().with_seats();
+        assert!(witness_blocks(&geometry) * BLOCK_BYTES as u64 <= 4 << 20);
+    }
+}

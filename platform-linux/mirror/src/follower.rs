@@ -1,0 +1,160 @@
+//! The peer's end of a session. It does what the leader orders, on the own copy.
+
+use std::collections::BTreeMap;
+
+use ostrakon_core::Instant;
+use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
+
+use crate::blocks::store;
+use crate::copy::{Finished, OwnCopy};
+use crate::io::{Io, Ticket, blocks_in};
+use crate::message::{Blocks, Body, Found, Opening, Reply, Work};
+use crate::rules::{Invitation, Occasion, Standing, WitnessId};
+use crate::witness::Witness;
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    /// Writes the head that the opening asks for.
+    Opening,
+    Behind,
+    /// The leader is paired, and has named this witness.
+    Paired(Invitation, Option<WitnessId>),
+}
+
+/// What the leader gets when a transfer has ended.
+#[derive(Clone, Copy, Debug)]
+enum Wanted {
+    Nothing,
+    Hashes { count: u32, seed: u64 },
+    Blocks { count: u32 },
+}
+
+#[derive(Debug)]
+pub(crate) struct Follower {
+    pub(crate) session: Ticket,
+    opening: Opening,
+    stage: Stage,
+    /// By the ticket of each own transfer: the leader's ticket, and what it wants.
+    transfers: BTreeMap<Ticket, (Ticket, Wanted)>,
+}
+
+impl Follower {
+    /// The copy has begun to write its new head.
+    pub(crate) const fn new(session: Ticket, opening: Opening) -> Self {
+        Self {
+            session,
+            opening,
+            stage: Stage::Opening,
+            transfers: BTreeMap::new(),
+        }
+    }
+
+    fn reply(&self, io: &mut Io, reply: Reply) {
+        io.send(Body::Reply(self.session, reply));
+    }
+
+    /// `None` if the leader breaks the protocol.
+    pub(crate) fn pair(&mut self, witness: Option<WitnessId>) -> Option<()> {
+        let (Opening::Invite(invitation), Stage::Behind) = (self.opening, self.stage) else {
+            return None;
+        };
+        self.stage = Stage::Paired(invitation, witness);
+        Some(())
+    }
+
+    /// `None` if the leader breaks the protocol.
+    pub(crate) fn work(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        copy: &mut OwnCopy,
+        theirs: Ticket,
+        work: Work,
+    ) -> Option<()> {
+        let (own, blocks) = (io.ticket(), store(&io.settings.state.geometry));
+        let fits = |first: u64, count: u32| {
+            (1..=TRANSFER_BLOCKS_MAX).contains(&count)
+                && blocks.contains(&first)
+                && first + u64::from(count) <= blocks.end
+        };
+        let wanted = match (self.opening, self.stage, work) {
+            (Opening::AskConsent { .. }, ..) | (_, Stage::Opening, _) => return None,
+            (.., Work::Confirm) => return Some(self.reply(io, Reply::Done(theirs, Found::Nothing))),
+            (.., Work::Flush) => {
+                copy.flush(now, io, own);
+                Wanted::Nothing
+            }
+            (
+                ..,
+                Work::Write {
+                    first,
+                    bytes,
+                    durable,
+                },
+            ) if fits(first, blocks_in(&bytes)) && bytes.len().is_multiple_of(BLOCK_BYTES) => {
+                copy.write(
+                    now,
+                    io,
+                    own,
+                    (first, bytes),
+                    io.rules().is_durable_at_peer(durable),
+                );
+                Wanted::Nothing
+            }
+            (.., Work::Hash { first, count, seed }) if fits(first, count) => {
+                copy.read(now, io, own, first, count);
+                Wanted::Hashes { count, seed }
+            }
+            (.., Work::Fetch { first, count }) if fits(first, count) => {
+                copy.read(now, io, own, first, count);
+                Wanted::Blocks { count }
+            }
+            _ => return None,
+        };
+        self.transfers.insert(own, (theirs, wanted));
+        Some(())
+    }
+
+    pub(crate) fn finished(&mut self, io: &mut Io, (ticket, result): Finished) {
+        let Some((theirs, wanted)) = self.transfers.remove(&ticket) else {
+            return;
+        };
+        let blocks = |count| result.unwrap_or_else(|_| Blocks::unreadable(count));
+        let found = match wanted {
+            Wanted::Nothing => Found::Nothing,
+            Wanted::Hashes { count, seed } => Found::Hashes(blocks(count).hashes(seed)),
+            Wanted::Blocks { count } => Found::Blocks(blocks(count)),
+        };
+        self.reply(io, Reply::Done(theirs, found));
+    }
+
+    pub(crate) fn poll(&mut self, io: &mut Io, copy: &mut OwnCopy, witness: &Witness) {
+        let Some(head) = copy.settled() else { return };
+        match self.stage {
+            Stage::Opening => {
+                self.stage = Stage::Behind;
+                self.reply(io, Reply::IsBehind);
+            }
+            Stage::Behind => {}
+            Stage::Paired(invitation, named) => {
+                let is_paired = head.standing == Standing::Paired && head.pair == Some(invitation.pair);
+                let is_proven = match witness.is_shared.filter(|_| witness.id() == named) {
+                    Some(is_shared) => is_shared,
+                    None => is_paired && head.witness == named,
+                };
+                let paired = invitation.paired(io.rules().witness_of_peer(named, is_proven));
+                if paired != head {
+                    copy.change(
+                        io,
+                        paired,
+                        if is_paired {
+                            Occasion::Other
+                        } else {
+                            Occasion::Pair
+                        },
+                    );
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! What a mirror is given at its start, and what it asks of its platform.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::is_whole;
+use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{BlockNo, DiskError, DiskRequest, Duration, IoId, SuperBlock};
+
+use crate::blocks::Codec;
+use crate::message::{Body, Message};
+use crate::rules::Rules;
+
+/// The set-up of one host.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// The mirror.
+    pub codec: Codec,
+    /// Any state of the volume's super block.
+    pub state: SuperBlock,
+    /// The seat of this host. Seat 2 connects to seat 1.
+    pub seat: SeatNumber,
+    /// Where this host listens for its peer.
+    pub addr: SocketAddr,
+    /// The platform answers each transfer within this time.
+    pub write_time_max: Duration,
+    /// How much later than its peer's silence the platform may find that this host is cut off.
+    pub cut_off_delay: Duration,
+    /// [`Rules::ALL`], except in tests.
+    pub rules: Rules,
+}
+
+impl Settings {
+    pub(crate) fn is_whole(&self, at: u64, block: &[u8]) -> bool {
+        is_whole(block, BlockNo(at), &self.state.volume, self.codec.checksum)
+    }
+}
+
+/// One of the two disks of a host.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Device {
+    /// Its own.
+    Copy,
+    /// The shared one.
+    Witness,
+}
+
+/// A request to the platform.
+#[derive(Debug)]
+pub enum Output {
+    /// A request for a device, with the bytes of a write.
+    Transfer(Device, DiskRequest, Vec<u8>),
+    /// Close the copy. Open it again when no earlier write can land.
+    Reopen,
+    /// Connect to the peer, unless a try is under way.
+    Connect(SocketAddr),
+    /// Close the link.
+    Disconnect,
+    /// Send this on the link.
+    Send(Message),
+    /// The outcome of a request of the mount, with the bytes of a read.
+    Answer(IoId, Result<Option<Vec<u8>>, DiskError>),
+}
+
+/// Names a piece of work within one mirror. No ticket is given twice.
+pub(crate) type Ticket = u64;
+
+/// The ids of the copy's transfers say that they are the store's. So the platform gives them its fast way.
+const OF_BACKEND: u32 = 4 << 24;
+const ID_MASK: u32 = (1 << 24) - 1;
+
+const _: () = assert!(IoId(OF_BACKEND | ID_MASK).is_of_backend());
+
+/// The settings, and the requests that the platform has not taken yet.
+#[derive(Debug)]
+pub(crate) struct Io {
+    pub(crate) settings: Settings,
+    pub(crate) outputs: VecDeque<Output>,
+    tickets: Ticket,
+}
+
+impl Io {
+    pub(crate) const fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            outputs: VecDeque::new(),
+            tickets: 0,
+        }
+    }
+
+    pub(crate) const fn rules(&self) -> Rules {
+        self.settings.rules
+    }
+
+    pub(crate) const fn ticket(&mut self) -> Ticket {
+        self.tickets += 1;
+        self.tickets
+    }
+
+    fn transfer(
+        &mut self,
+        device: Device,
+        bytes: Vec<u8>,
+        request: impl Fn(IoId, Duration) -> DiskRequest,
+    ) -> IoId {
+        let owner = if device == Device::Copy { OF_BACKEND } else { 0 };
+        let id = IoId(owner | self.ticket() as u32 & ID_MASK);
+        let request = request(id, self.settings.write_time_max);
+        self.outputs.push_back(Output::Transfer(device, request, bytes));
+        id
+    }
+
+    pub(crate) fn read(&mut self, device: Device, first: BlockNo, count: u32) -> IoId {
+        self.transfer(device, Vec::new(), |id, limit| DiskRequest::Read {
+            id,
+            first,
+            count,
+            limit,
+        })
+    }
+
+    pub(crate) fn write(&mut self, device: Device, first: BlockNo, bytes: Vec<u8>, durable: bool) -> IoId {
+        let count = blocks_in(&bytes);
+        self.transfer(device, bytes, |id, limit| DiskRequest::Write {
+            id,
+            first,
+            count,
+            durable,
+            limit,
+        })
+    }
+
+    pub(crate) fn flush(&mut self, device: Device) -> IoId {
+        self.transfer(device, Vec::new(), |id, limit| DiskRequest::Flush { id, limit })
+    }
+
+    pub(crate) fn send(&mut self, body: Body) {
+        self.outputs.push_back(Output::Send(Message(body)));
+    }
+
+    pub(crate) fn answer(&mut self, id: IoId, outcome: Result<Option<Vec<u8>>, DiskError>) {
+        self.outputs.push_back(Output::Answer(id, outcome));
+    }
+}
+
+pub(crate) const fn blocks_in(bytes: &[u8]) -> u32 {
+    (bytes.len() / BLOCK_BYTES) as u32
+}
+
+/// The bytes of the block with this index.
+pub(crate) fn nth(bytes: &[u8], index: usize) -> &[u8] {
+    &bytes[index * BLOCK_BYTES..][..BLOCK_BYTES]
+}

@@ -1,0 +1,149 @@
+//! What the two hosts tell each other. Their bytes are those of `postcard`, so variants and fields
+//! may only be added at the end.
+
+use std::net::SocketAddr;
+
+use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::io::{Ticket, blocks_in, nth};
+use crate::rules::{Head, Invitation, PairId, Rank, WitnessId};
+
+/// A message between the two mirrors.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Message(pub(crate) Body);
+
+/// No message is longer than one transfer and its fields.
+pub(crate) const MESSAGE_BYTES_MAX: usize = (TRANSFER_BLOCKS_MAX as usize + 1) * BLOCK_BYTES;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Body {
+    Status(Status),
+    Note(Note),
+    Noted(Ticket),
+    /// These two begin with the session, which the leader has named.
+    Order(Ticket, Order),
+    Reply(Ticket, Reply),
+}
+
+/// The state of the sender. It is also its sign of life.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Status {
+    pub(crate) addr: SocketAddr,
+    /// `None` while its copy cannot be used.
+    pub(crate) head: Option<Head>,
+    pub(crate) is_slow: bool,
+    pub(crate) newest: Rank,
+    /// The witness, and the stamp of the sender's card there.
+    pub(crate) card: Option<(WitnessId, u64)>,
+    /// Whether the sender could keep the election on the witness.
+    pub(crate) likes_witness: bool,
+    /// Whether it leads, and has sent its shadow on this link.
+    pub(crate) serves: bool,
+    pub(crate) swept_percent: Option<u8>,
+}
+
+/// A write of the election.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Note {
+    /// If it waits for an answer.
+    pub(crate) ticket: Option<Ticket>,
+    pub(crate) first: u64,
+    #[serde(with = "serde_bytes")]
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) is_on_witness: bool,
+}
+
+/// How a session begins.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Opening {
+    /// The ballot is a term and a rid. Of two leaders that ask each other, the lower one consents.
+    AskConsent {
+        pair: PairId,
+        ballot: (u64, u64),
+    },
+    Invite(Invitation),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Order {
+    Open(Opening),
+    Work(Ticket, Work),
+    Pair(Option<WitnessId>),
+    End,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Work {
+    Write {
+        first: u64,
+        #[serde(with = "serde_bytes")]
+        bytes: Vec<u8>,
+        durable: bool,
+    },
+    Flush,
+    Confirm,
+    Hash {
+        first: u64,
+        count: u32,
+        seed: u64,
+    },
+    Fetch {
+        first: u64,
+        count: u32,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Reply {
+    IsBehind,
+    Done(Ticket, Found),
+    /// The peer refuses the session, or leaves it.
+    End,
+}
+
+/// The result of some work.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Found {
+    Nothing,
+    Hashes(Vec<Option<u64>>),
+    Blocks(Blocks),
+}
+
+/// A set of the blocks of one transfer, by their indices.
+pub(crate) type Mask = u128;
+
+const _: () = assert!(TRANSFER_BLOCKS_MAX <= Mask::BITS);
+
+/// The result of a read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Blocks {
+    #[serde(with = "serde_bytes")]
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) unreadable: Mask,
+}
+
+impl Blocks {
+    pub(crate) fn unreadable(count: u32) -> Self {
+        Self {
+            bytes: vec![0; count as usize * BLOCK_BYTES],
+            unreadable: Mask::MAX >> (Mask::BITS - count),
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        blocks_in(&self.bytes) as usize
+    }
+
+    /// `None` if the block is unreadable.
+    pub(crate) fn get(&self, index: usize) -> Option<&[u8]> {
+        (self.unreadable >> index & 1 == 0).then(|| nth(&self.bytes, index))
+    }
+
+    /// The seed is secret, so no client can choose a value whose block has a given hash.
+    pub(crate) fn hashes(&self, seed: u64) -> Vec<Option<u64>> {
+        let hash = |index| Some(xxh3_64_with_seed(self.get(index)?, seed));
+        (0..self.count()).map(hash).collect()
+    }
+}

@@ -1,0 +1,330 @@
+//! The blocks of the election. Their home is the witness, and each host keeps a *shadow* of them in
+//! memory and in its copy.
+//!
+//! Each write also goes to the peer's shadow. While either host lacks a quick witness, both read their
+//! shadows. A switch looks like late writes, which an election with seats bears. No safety rests on this.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
+use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Instant, IoId, NewVolume};
+
+use crate::blocks::{election, place};
+use crate::copy::OwnCopy;
+use crate::io::{Device, Io, Settings, Ticket, blocks_in, nth};
+use crate::link::Link;
+use crate::message::{Body, Note};
+use crate::rules::WitnessId;
+use crate::witness::{SLOW_AFTER, Witness};
+
+/// A request of the mount that waits for the witness.
+#[derive(Debug)]
+struct Waiting {
+    request: DiskRequest,
+    since: Instant,
+    /// The number of changes when it began.
+    changes: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Shadow {
+    bytes: Vec<u8>,
+    /// Counts the writes. Each block has the number of its last one.
+    changes: u64,
+    changed_at: Vec<u64>,
+    is_on_witness: bool,
+    at_witness: BTreeMap<IoId, Waiting>,
+    /// Writes that wait for the peer's shadow.
+    at_peer: BTreeMap<Ticket, IoId>,
+    for_copy: BTreeSet<u64>,
+    for_witness: BTreeSet<u64>,
+    /// The write that brings the witness up to date.
+    catching_up: Option<IoId>,
+    /// The witness may lack more than the blocks of `for_witness`.
+    is_witness_stale: bool,
+    witness: Option<WitnessId>,
+    /// This host serves, and its peer has got all blocks.
+    pub(crate) is_shared: bool,
+}
+
+fn blocks_of(request: &DiskRequest) -> Range<u64> {
+    match *request {
+        DiskRequest::Read { first, count, .. } | DiskRequest::Write { first, count, .. } => {
+            first.0..first.0 + u64::from(count)
+        }
+        DiskRequest::Flush { .. } => 0..0,
+    }
+}
+
+/// Takes the first blocks of a set that one transfer can write.
+fn take_run(set: &mut BTreeSet<u64>) -> Option<Range<u64>> {
+    let first = set.pop_first()?;
+    let mut end = first + 1;
+    while end - first < TRANSFER_BLOCKS_MAX.into()
+        && !SUPER_COPIES.contains(&BlockNo(first))
+        && set.remove(&end)
+    {
+        end += 1;
+    }
+    Some(first..end)
+}
+
+impl Shadow {
+    /// `front` has the first blocks of the witness or of the copy, as far as they could be read.
+    pub(crate) fn new(settings: &Settings, front: &[u8]) -> Self {
+        let (state, blocks) = (settings.state, settings.state.geometry.reserved.0 as usize);
+        let mut bytes = vec![0; blocks * BLOCK_BYTES];
+        let Ok(()) =
+            NewVolume { state }.lay_out(settings.codec.checksum, &mut [0; BLOCK_BYTES], |at, new| {
+                let found = front.chunks(BLOCK_BYTES).nth(place(at).0 as usize);
+                let block = found
+                    .filter(|found| settings.is_whole(at.0, found))
+                    .unwrap_or(new);
+                bytes[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(block);
+                Ok::<(), std::convert::Infallible>(())
+            });
+        Self {
+            bytes,
+            changes: 0,
+            changed_at: vec![0; blocks],
+            is_on_witness: false,
+            at_witness: BTreeMap::new(),
+            at_peer: BTreeMap::new(),
+            for_copy: BTreeSet::new(),
+            for_witness: BTreeSet::new(),
+            catching_up: None,
+            is_witness_stale: false,
+            witness: None,
+            is_shared: false,
+        }
+    }
+
+    fn all(io: &Io) -> BTreeSet<u64> {
+        election(&io.settings.state.geometry)
+            .map(|block| block.0)
+            .collect()
+    }
+
+    /// Whether one transfer may name these blocks. The labels lie between the super blocks.
+    fn has(io: &Io, blocks: &Range<u64>) -> bool {
+        let geometry = &io.settings.state.geometry;
+        let is_super = SUPER_COPIES.contains(&BlockNo(blocks.start)) && blocks.end == blocks.start + 1;
+        is_super || geometry.doorbell.0 <= blocks.start && blocks.end <= geometry.reserved.0
+    }
+
+    fn get(&self, blocks: &Range<u64>) -> Vec<u8> {
+        self.bytes[blocks.start as usize * BLOCK_BYTES..blocks.end as usize * BLOCK_BYTES].to_vec()
+    }
+
+    fn set(&mut self, first: u64, bytes: &[u8]) {
+        self.bytes[first as usize * BLOCK_BYTES..][..bytes.len()].copy_from_slice(bytes);
+        self.changes += 1;
+        for at in first..first + u64::from(blocks_in(bytes)) {
+            self.changed_at[at as usize] = self.changes;
+            self.for_copy.insert(at);
+        }
+    }
+
+    pub(crate) fn submit(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        link: &Link,
+        request: DiskRequest,
+        bytes: &[u8],
+    ) {
+        let (blocks, is_on_witness) = (blocks_of(&request), self.is_on_witness);
+        let transfer = match request {
+            DiskRequest::Flush { .. } => is_on_witness.then(|| io.flush(Device::Witness)),
+            _ if !Self::has(io, &blocks) => return io.answer(request.id(), Err(DiskError::Failed)),
+            DiskRequest::Read { first, count, .. } => {
+                is_on_witness.then(|| io.read(Device::Witness, place(first), count))
+            }
+            DiskRequest::Write {
+                id, first, durable, ..
+            } => {
+                self.set(first.0, bytes);
+                if !is_on_witness {
+                    self.for_witness.extend(blocks);
+                }
+                if link.is_up() {
+                    let ticket = (!is_on_witness).then(|| io.ticket());
+                    io.send(Body::Note(Note {
+                        ticket,
+                        first: first.0,
+                        bytes: bytes.to_vec(),
+                        is_on_witness,
+                    }));
+                    // So of two hosts that write and then read, at least one sees the other.
+                    if let Some(ticket) = ticket {
+                        self.at_peer.insert(ticket, id);
+                        return;
+                    }
+                }
+                is_on_witness.then(|| io.write(Device::Witness, place(first), bytes.to_vec(), durable))
+            }
+        };
+        let Some(transfer) = transfer else {
+            return self.answer(io, &request);
+        };
+        let waiting = Waiting {
+            request,
+            since: now,
+            changes: self.changes,
+        };
+        self.at_witness.insert(transfer, waiting);
+    }
+
+    fn answer(&self, io: &mut Io, request: &DiskRequest) {
+        let is_read = matches!(request, DiskRequest::Read { .. });
+        io.answer(request.id(), Ok(is_read.then(|| self.get(&blocks_of(request)))));
+    }
+
+    /// Answers from the shadow, because the witness has not.
+    fn give_up(&mut self, now: Instant, io: &mut Io, witness: &mut Witness, waiting: &Waiting) {
+        witness.doubt(now);
+        if matches!(waiting.request, DiskRequest::Write { .. }) {
+            self.for_witness.extend(blocks_of(&waiting.request));
+        }
+        self.is_on_witness = false;
+        self.answer(io, &waiting.request);
+    }
+
+    pub(crate) fn handle(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        witness: &mut Witness,
+        id: IoId,
+        outcome: DiskOutcome<'_>,
+    ) {
+        let has_failed = matches!(outcome, DiskOutcome::Failed(_));
+        if self.catching_up.take_if(|transfer| *transfer == id).is_some() && has_failed {
+            self.is_witness_stale = true;
+            witness.doubt(now);
+        }
+        let Some(waiting) = self.at_witness.remove(&id) else {
+            return;
+        };
+        if has_failed {
+            return self.give_up(now, io, witness, &waiting);
+        }
+        witness.note_time(now.since(waiting.since));
+        if let DiskOutcome::Read(bytes) = outcome {
+            for (at, block) in blocks_of(&waiting.request).zip(bytes.chunks(BLOCK_BYTES)) {
+                // The shadow stands in for a damaged block, and for one that was written meanwhile.
+                let is_new =
+                    self.changed_at[at as usize] <= waiting.changes && nth(&self.bytes, at as usize) != block;
+                if is_new && !self.for_witness.contains(&at) && io.settings.is_whole(at, block) {
+                    self.set(at, block);
+                }
+            }
+        }
+        self.answer(io, &waiting.request);
+    }
+
+    /// `None` if the peer breaks the protocol.
+    pub(crate) fn take_note(&mut self, io: &mut Io, note: &Note) -> Option<()> {
+        let blocks = note.first..note.first.checked_add(blocks_in(&note.bytes).into())?;
+        (Self::has(io, &blocks) && note.bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(())?;
+        self.set(note.first, &note.bytes);
+        if !note.is_on_witness {
+            self.for_witness.extend(blocks);
+        }
+        note.ticket.inspect(|&ticket| io.send(Body::Noted(ticket)));
+        Some(())
+    }
+
+    pub(crate) fn noted(&mut self, io: &mut Io, ticket: Ticket) {
+        self.at_peer
+            .remove(&ticket)
+            .inspect(|&id| io.answer(id, Ok(None)));
+    }
+
+    pub(crate) fn link_ended(&mut self, io: &mut Io) {
+        self.is_shared = false;
+        for id in std::mem::take(&mut self.at_peer).into_values() {
+            io.answer(id, Ok(None));
+        }
+    }
+
+    pub(crate) fn copy_opened(&mut self, io: &Io) {
+        self.for_copy = Self::all(io);
+    }
+
+    /// No transfer to the old device is answered any more.
+    pub(crate) fn witness_changed(&mut self, io: &mut Io) {
+        for waiting in std::mem::take(&mut self.at_witness).into_values() {
+            self.answer(io, &waiting.request);
+        }
+        (self.is_on_witness, self.catching_up) = (false, None);
+    }
+
+    /// `serves` if the store of this host gets answers. Its shadow is then the one that counts.
+    pub(crate) fn poll(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        (copy, witness, link): (&mut OwnCopy, &mut Witness, &Link),
+        serves: bool,
+    ) {
+        let overdue = self
+            .at_witness
+            .extract_if(.., |_, waiting| now.since(waiting.since) > SLOW_AFTER);
+        for (_, waiting) in Vec::from_iter(overdue) {
+            self.give_up(now, io, witness, &waiting);
+        }
+        if serves && link.is_up() && !self.is_shared {
+            self.share(io);
+        }
+        self.is_shared = serves && link.is_up();
+        self.is_on_witness &= self.witness == witness.id();
+        self.catch_up(io, witness, link, serves);
+        let is_liked = witness.is_liked(now) && link.peer().is_none_or(|peer| peer.likes_witness);
+        let has_caught_up = self.for_witness.is_empty() && self.catching_up.is_none();
+        self.is_on_witness =
+            is_liked && (self.is_on_witness || has_caught_up && !(serves && self.is_witness_stale));
+        self.is_witness_stale &= !self.is_on_witness;
+        if copy.has_leisure()
+            && let Some(blocks) = take_run(&mut self.for_copy)
+        {
+            copy.write_in_background(now, io, place(BlockNo(blocks.start)), self.get(&blocks));
+        }
+    }
+
+    fn share(&self, io: &mut Io) {
+        let mut blocks = Self::all(io);
+        while let Some(run) = take_run(&mut blocks) {
+            io.send(Body::Note(Note {
+                ticket: None,
+                first: run.start,
+                bytes: self.get(&run),
+                is_on_witness: true,
+            }));
+        }
+    }
+
+    /// Writes what the witness lacks, so that clients on other hosts find the leader there.
+    fn catch_up(&mut self, io: &mut Io, witness: &Witness, link: &Link, serves: bool) {
+        let stands_in = link.peer().is_some_and(|peer| peer.serves && peer.card.is_none());
+        // What a host has written all alone would undo the election of the other one.
+        let is_isolated = !serves && !link.is_up() && !self.for_witness.is_empty();
+        let is_new =
+            std::mem::replace(&mut self.witness, witness.id()).is_some_and(|old| Some(old) != witness.id());
+        if witness.id().is_none() || is_new || is_isolated {
+            self.is_witness_stale = true;
+            return self.for_witness.clear();
+        }
+        if self.is_witness_stale && (serves || stands_in) {
+            (self.for_witness, self.is_witness_stale) = (Self::all(io), false);
+        }
+        if self.catching_up.is_none()
+            && let Some(blocks) = take_run(&mut self.for_witness)
+        {
+            let first = place(BlockNo(blocks.start));
+            self.catching_up = Some(io.write(Device::Witness, first, self.get(&blocks), true));
+        }
+    }
+}

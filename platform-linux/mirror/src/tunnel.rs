@@ -1,0 +1,258 @@
+//! Messages as an encrypted stream, with core's handshake and frames.
+//!
+//! Both hosts derive the listener's key pair from the volume's key. So the handshake proves only that
+//! the peer knows this key and the mirror.
+
+use ostrakon_core::bounds::MESSAGE_BYTES_MAX as FRAME_BYTES_MAX;
+use ostrakon_core::format::hello::Offer;
+use ostrakon_core::format::wire::{FRAME_BYTES, LENGTH_BYTES, TAG_BYTES};
+pub use ostrakon_core::session::handshake::Broken;
+use ostrakon_core::session::handshake::{Arrived, Entropy, Heard, Initiator, KeyPair, Responder, Secret};
+use ostrakon_core::{SEED_BYTES, VolumeId, VolumeKey};
+
+use crate::io::Settings;
+use crate::message::{MESSAGE_BYTES_MAX, Message};
+
+/// A frame has its length, the number of its bytes that belong to the stream, and those bytes.
+const FRAME_HEAD_BYTES: usize = LENGTH_BYTES + 2;
+const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - FRAME_HEAD_BYTES - TAG_BYTES;
+
+/// In the stream, each message follows its length.
+const PREFIX_BYTES: usize = 4;
+
+#[derive(Debug)]
+enum Side {
+    Connects(Initiator),
+    Listens(Responder),
+}
+
+/// One end of one connection.
+#[derive(Debug)]
+pub struct Tunnel {
+    side: Side,
+    mirror: VolumeId,
+    key: VolumeKey,
+    identity: KeyPair,
+    entropy: Entropy,
+    /// Decrypted bytes, and how many of them were given out.
+    incoming: Vec<u8>,
+    taken: usize,
+    /// Messages that are not encrypted yet.
+    outgoing: Vec<u8>,
+}
+
+impl Tunnel {
+    /// The end that has connected. `seed` must be new and random.
+    pub fn connected(settings: &Settings, seed: [u8; SEED_BYTES]) -> Self {
+        Self::new(Side::Connects(Initiator::new(Offer::OURS)), settings, seed)
+    }
+
+    /// The end that has accepted.
+    pub fn accepted(settings: &Settings, seed: [u8; SEED_BYTES]) -> Self {
+        Self::new(Side::Listens(Responder::default()), settings, seed)
+    }
+
+    fn new(side: Side, settings: &Settings, seed: [u8; SEED_BYTES]) -> Self {
+        Self {
+            side,
+            mirror: VolumeId(settings.codec.identity.mirror),
+            key: settings.state.key,
+            identity: KeyPair::draw(&mut Entropy::new(settings.state.key.0)),
+            entropy: Entropy::new(seed),
+            incoming: Vec::new(),
+            taken: 0,
+            outgoing: Vec::new(),
+        }
+    }
+
+    /// Whether the handshake has succeeded.
+    pub const fn is_open(&self) -> bool {
+        match &self.side {
+            Side::Connects(initiator) => initiator.is_open(),
+            Side::Listens(responder) => matches!(responder, Responder::Open(..)),
+        }
+    }
+
+    /// Takes received bytes, and returns how many it has consumed.
+    ///
+    /// # Errors
+    /// The peer does not know the key, or breaks the protocol.
+    pub fn receive(&mut self, bytes: &mut [u8]) -> Result<usize, Broken> {
+        self.incoming.drain(..std::mem::take(&mut self.taken));
+        let secret = Secret {
+            volume: self.mirror,
+            key: &self.key,
+            server: self.identity.fingerprint(),
+        };
+        let mut consumed = 0;
+        loop {
+            let rest = &mut bytes[consumed..];
+            let (frame, length) = match &mut self.side {
+                Side::Connects(initiator) => match initiator.take(&secret, &self.identity, rest)? {
+                    (Heard::Frame(frame), length) => (Some(frame), length),
+                    (_, length) => (None, length),
+                },
+                Side::Listens(responder) => match responder.take(&secret, rest)? {
+                    (Arrived::Frame(frame), length) => (Some(frame), length),
+                    (_, length) => (None, length),
+                },
+            };
+            if length == 0 {
+                return Ok(consumed);
+            }
+            consumed += length;
+            if let Some(frame) = frame {
+                let (used, piece) = frame[LENGTH_BYTES..].split_first_chunk().ok_or(Broken)?;
+                let piece = piece.get(..u16::from_le_bytes(*used).into()).ok_or(Broken)?;
+                self.incoming.extend_from_slice(piece);
+            }
+        }
+    }
+
+    /// The next message that has arrived whole.
+    ///
+    /// # Errors
+    /// The peer breaks the protocol.
+    pub fn next_message(&mut self) -> Result<Option<Message>, Broken> {
+        let Some((prefix, rest)) = self.incoming[self.taken..].split_first_chunk() else {
+            return Ok(None);
+        };
+        let length = u32::from_le_bytes(*prefix) as usize;
+        if length > MESSAGE_BYTES_MAX {
+            return Err(Broken);
+        }
+        let Some(bytes) = rest.get(..length) else {
+            return Ok(None);
+        };
+        self.taken += PREFIX_BYTES + length;
+        postcard::from_bytes(bytes).map(Some).map_err(|_| Broken)
+    }
+
+    /// Queues a message for the next [`transmit`](Self::transmit).
+    pub fn send(&mut self, message: &Message) {
+        let begin = self.outgoing.len();
+        self.outgoing.extend([0; PREFIX_BYTES]);
+        postcard::to_io(message, &mut self.outgoing).expect("a vector takes each message");
+        let length = (self.outgoing.len() - begin - PREFIX_BYTES) as u32;
+        self.outgoing[begin..][..PREFIX_BYTES].copy_from_slice(&length.to_le_bytes());
+    }
+
+    /// Appends all that is due to `wire`.
+    ///
+    /// # Errors
+    /// The keys are used up.
+    pub fn transmit(&mut self, wire: &mut Vec<u8>) -> Result<(), Broken> {
+        let mut frame = [0; FRAME_BYTES_MAX];
+        if !self.is_open() {
+            let length = self.shake_hands(&mut frame);
+            wire.extend_from_slice(&frame[..length.unwrap_or(0)]);
+            return Ok(());
+        }
+        for piece in self.outgoing.chunks(PIECE_BYTES_MAX) {
+            frame[..FRAME_BYTES].fill(0);
+            frame[LENGTH_BYTES..FRAME_HEAD_BYTES].copy_from_slice(&(piece.len() as u16).to_le_bytes());
+            frame[FRAME_HEAD_BYTES..][..piece.len()].copy_from_slice(piece);
+            let length = FRAME_BYTES.max(FRAME_HEAD_BYTES + piece.len());
+            let length = match &mut self.side {
+                Side::Connects(initiator) => initiator.encrypt(&mut frame, length),
+                Side::Listens(responder) => responder.encrypt(&mut frame, length),
+            };
+            wire.extend_from_slice(&frame[..length.ok_or(Broken)?]);
+        }
+        self.outgoing.clear();
+        Ok(())
+    }
+
+    fn shake_hands(&mut self, out: &mut [u8]) -> Option<usize> {
+        let (identity, entropy) = (&self.identity, &mut self.entropy);
+        let secret = Secret {
+            volume: self.mirror,
+            key: &self.key,
+            server: identity.fingerprint(),
+        };
+        match &mut self.side {
+            Side::Connects(initiator) => initiator.hello(&secret, identity, entropy, out),
+            Side::Listens(responder) => responder.challenge(entropy, out).or_else(|| {
+                let reply = responder.reply(&secret, identity, Offer::OURS, entropy, out);
+                reply.map(|(length, _)| length)
+            }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::platform::checksum::portable;
+    use ostrakon_core::store::SeatNumber;
+    use ostrakon_core::{Duration, Geometry, SuperBlock};
+
+    use super::*;
+    use crate::blocks::{Codec, Identity};
+    use crate::message::{Body, Note};
+    use crate::rules::Rules;
+
+    fn settings(key: u8, mirror: u8) -> Settings {
+        let (volume, mirror) = (VolumeId([1; 16]), [mirror; 16]);
+        let geometry = Geometry::plan(1024, 8).unwrap();
+        Settings {
+            codec: Codec {
+                identity: Identity { volume, mirror },
+                checksum: portable,
+            },
+            state: SuperBlock::of_new_volume(volume, VolumeKey([key; 32]), 1, geometry),
+            seat: SeatNumber::One,
+            addr: ([10, 0, 0, 1], 341).into(),
+            write_time_max: Duration::from_secs(4),
+            cut_off_delay: Duration::ZERO,
+            rules: Rules::ALL,
+        }
+    }
+
+    /// Returns the bytes on the wire. They arrive in two parts.
+    fn carry(from: &mut Tunnel, to: &mut Tunnel) -> Result<Vec<u8>, Broken> {
+        let mut wire = Vec::new();
+        from.transmit(&mut wire)?;
+        let mut received = wire.clone();
+        let consumed = to.receive(&mut received[..wire.len() / 2])?;
+        assert_eq!(consumed + to.receive(&mut received[consumed..])?, wire.len());
+        Ok(wire)
+    }
+
+    fn open(theirs: &Settings) -> Result<(Tunnel, Tunnel), Broken> {
+        let mut listener = Tunnel::accepted(&settings(1, 1), [1; 32]);
+        let mut caller = Tunnel::connected(theirs, [2; 32]);
+        carry(&mut listener, &mut caller)?;
+        carry(&mut caller, &mut listener)?;
+        carry(&mut listener, &mut caller).map(|_| (listener, caller))
+    }
+
+    #[test]
+    fn messages_of_each_length_arrive_in_order_and_encrypted() {
+        let (mut listener, mut caller) = open(&settings(1, 1)).unwrap();
+        for length in [0, 1, PIECE_BYTES_MAX - 9, PIECE_BYTES_MAX, 128 << 12] {
+            let sent = [b'a', b'b'].map(|letter| vec![letter; length]);
+            for bytes in sent.clone() {
+                let (ticket, first, is_on_witness) = (None, 0, false);
+                caller.send(&Message(Body::Note(Note {
+                    ticket,
+                    first,
+                    bytes,
+                    is_on_witness,
+                })));
+            }
+            let wire = carry(&mut caller, &mut listener).unwrap();
+            assert!(!wire.windows(8).any(|bytes| bytes == b"aaaaaaaa"));
+            for bytes in sent {
+                let found = listener.next_message().unwrap();
+                assert!(matches!(found, Some(Message(Body::Note(note))) if note.bytes == bytes));
+            }
+            assert!(listener.next_message().unwrap().is_none());
+        }
+    }
+
+    #[test]
+    fn another_key_or_another_mirror_is_refused() {
+        assert!(open(&settings(2, 1)).is_err());
+        assert!(open(&settings(1, 2)).is_err());
+    }
+}

@@ -1,0 +1,86 @@
+//! The three transfers of a claim (C4).
+
+use ostrakon_core::{DiskOutcome, Instant, IoId};
+
+use crate::blocks::{SLOTS, other, slot_block};
+use crate::io::{Device, Io};
+use crate::rules::{Head, Reading, Slot, WitnessId};
+
+/// How a claim has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    Won,
+    /// The other seat has claimed too. It may have lost as well.
+    Lost,
+    /// The witness has not answered as it should.
+    Failed,
+}
+
+#[derive(Debug)]
+pub(crate) struct Claim {
+    head: Head,
+    witness: WitnessId,
+    pub(crate) since: Instant,
+    /// The transfer under way: a reading, or else the write.
+    transfer: (IoId, Option<Reading>),
+    pub(crate) verdict: Option<Verdict>,
+}
+
+/// The slot of the other seat for this head.
+pub(super) fn rival_slot(io: &Io, head: &Head) -> ostrakon_core::BlockNo {
+    let slot = io.rules().slot(head.epoch, SLOTS);
+    slot_block(&io.settings.state.geometry, other(io.settings.seat), slot)
+}
+
+impl Claim {
+    pub(crate) fn begin(now: Instant, io: &mut Io, head: Head, witness: WitnessId) -> Self {
+        Self {
+            head,
+            witness,
+            since: now,
+            transfer: (
+                io.read(Device::Witness, rival_slot(io, &head), 1),
+                Some(Reading::Before),
+            ),
+            verdict: None,
+        }
+    }
+
+    /// The next transfer could go to another device than the last one.
+    pub(crate) fn interrupt(&mut self) {
+        self.verdict.get_or_insert(Verdict::Failed);
+    }
+
+    pub(crate) fn handle(&mut self, io: &mut Io, id: IoId, outcome: DiskOutcome<'_>) {
+        if id != self.transfer.0 || self.verdict.is_some() {
+            return;
+        }
+        let (settings, rival) = (io.settings, rival_slot(io, &self.head));
+        match (self.transfer.1, outcome) {
+            (None, DiskOutcome::Done) => {
+                self.transfer = (io.read(Device::Witness, rival, 1), Some(Reading::After))
+            }
+            (Some(reading), DiskOutcome::Read(bytes)) => match settings.codec.read_slot(rival, bytes) {
+                Some(found) if found.witness != self.witness => self.interrupt(),
+                Some(found) if !settings.rules.passes(reading, &self.head, found) => {
+                    self.verdict = Some(Verdict::Lost);
+                }
+                Some(_) if reading == Reading::After => self.verdict = Some(Verdict::Won),
+                Some(_) => self.write(io),
+                None => self.interrupt(),
+            },
+            _ => self.interrupt(),
+        }
+    }
+
+    fn write(&mut self, io: &mut Io) {
+        let (settings, epoch, witness) = (io.settings, self.head.epoch, self.witness);
+        let at = slot_block(
+            &settings.state.geometry,
+            settings.seat,
+            settings.rules.slot(epoch, SLOTS),
+        );
+        let block = settings.codec.slot(at, Slot { witness, epoch });
+        self.transfer = (io.write(Device::Witness, at, block.to_vec(), true), None);
+    }
+}

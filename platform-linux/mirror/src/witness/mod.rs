@@ -1,0 +1,267 @@
+//! Watches the witness. Each second, a *probe* reads its label, both cards and the rival's slot, and
+//! writes the own card if that is due.
+
+mod claim;
+
+use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{DiskOutcome, Duration, Instant, IoId};
+
+pub(crate) use claim::{Claim, Verdict};
+
+use crate::blocks::{Card, LABELS, Label, card_block, other};
+use crate::io::{Device, Io, nth};
+use crate::report::WitnessTrouble;
+use crate::rules::{Head, Rank, Reading, Standing, WitnessId};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An unchanged card is written this often, which finds a witness that takes no writes.
+const CARD_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The election does not wait longer for the witness. It returns there after the second time.
+pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(250);
+const CALM_TIME: Duration = Duration::from_secs(3);
+
+/// An election takes about 50 transfers. If their mean time is longer, it is better off in the shadow.
+const QUICK_TIME: Duration = Duration::from_millis(20);
+
+/// A copy that is alone waits this long for the first probe, which could show that it is old.
+const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
+
+/// A card with a stamp that is up to this much higher was written later by the same process.
+const STAMPS_MAX: u64 = 1 << 32;
+
+/// The id of a witness, and the stamp of a card on it.
+type Stamped = (WitnessId, u64);
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Front,
+    Slot(WitnessId, Head),
+    Card(WitnessId, Card),
+}
+
+#[derive(Debug)]
+struct Probe {
+    step: Step,
+    transfer: IoId,
+    since: Instant,
+    /// The peer had written this before the probe began.
+    expected: Option<Stamped>,
+}
+
+/// How a probe goes on.
+enum Next {
+    Step(Step, IoId),
+    Ends(Result<WitnessId, WitnessTrouble>),
+}
+
+/// What a probe needs to know of its host.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Facts {
+    pub(crate) head: Option<Head>,
+    pub(crate) newest: Rank,
+    pub(crate) peer_card: Option<Stamped>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Witness {
+    is_open: bool,
+    /// The result of the last probe.
+    state: Result<WitnessId, WitnessTrouble>,
+    probe: Option<Probe>,
+    probe_at: Instant,
+    /// The facts of the last probe. New ones make the next probe due.
+    facts: Facts,
+    pub(crate) cards: [Option<Card>; 2],
+    /// The own card, and when it was written.
+    written: Option<(Card, Instant)>,
+    stamp: u64,
+    /// Whether the last probe has found the card that the peer had written. `None` if it knew of none.
+    pub(crate) is_shared: Option<bool>,
+    /// An epoch in which the other seat has claimed.
+    pub(crate) outclaimed: Option<u64>,
+    calm_at: Instant,
+    /// The moving mean of the times of transfers.
+    pace: Duration,
+    probed_by: Instant,
+}
+
+impl Witness {
+    pub(crate) fn new(now: Instant, stamp: u64) -> Self {
+        Self {
+            is_open: false,
+            state: Err(WitnessTrouble::Fails),
+            probe: None,
+            probe_at: now,
+            facts: Facts::default(),
+            cards: [None; 2],
+            written: None,
+            stamp,
+            is_shared: None,
+            outclaimed: None,
+            calm_at: now,
+            pace: Duration::ZERO,
+            probed_by: now + FIRST_PROBE_TIME,
+        }
+    }
+
+    pub(crate) fn set_open(&mut self, now: Instant, is_open: bool) {
+        *self = Self {
+            is_open,
+            probed_by: self.probed_by,
+            ..Self::new(now, self.stamp)
+        };
+    }
+
+    /// `None` unless the last probe has succeeded.
+    pub(crate) fn id(&self) -> Option<WitnessId> {
+        self.state.ok()
+    }
+
+    pub(crate) fn own_card(&self) -> Option<Stamped> {
+        Some((self.id()?, self.written?.0.stamp))
+    }
+
+    pub(crate) fn was_probed(&self, now: Instant) -> bool {
+        now >= self.probed_by
+    }
+
+    pub(crate) fn trouble(&self, now: Instant) -> Option<WitnessTrouble> {
+        let hangs = self
+            .probe
+            .as_ref()
+            .is_some_and(|probe| now.since(probe.since) > SLOW_AFTER);
+        let not_shared = (self.is_shared == Some(false)).then_some(WitnessTrouble::NotShared);
+        let slow = (hangs || now < self.calm_at).then_some(WitnessTrouble::Slow);
+        self.state.err().or(not_shared).or(slow)
+    }
+
+    /// Whether the election should use the witness, as far as this host can tell.
+    pub(crate) fn is_liked(&self, now: Instant) -> bool {
+        self.trouble(now).is_none() && self.pace <= QUICK_TIME
+    }
+
+    pub(crate) fn note_time(&mut self, took: Duration) {
+        self.pace = Duration((3 * self.pace.0 + took.min(SLOW_AFTER).0) / 4);
+    }
+
+    /// A request of the election has failed, or takes too long.
+    pub(crate) fn doubt(&mut self, now: Instant) {
+        (self.calm_at, self.probe_at) = (now + CALM_TIME, now);
+    }
+
+    pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, facts: Facts) {
+        let has_news = self.state.is_ok() && facts != self.facts;
+        if self.is_open && self.probe.is_none() && (now >= self.probe_at || has_news) {
+            let count = card_block(SeatNumber::Two).0 + 1 - LABELS[0].0;
+            self.facts = facts;
+            self.probe = Some(Probe {
+                step: Step::Front,
+                transfer: io.read(Device::Witness, LABELS[0], count as u32),
+                since: now,
+                expected: facts.peer_card,
+            });
+        }
+    }
+
+    pub(crate) fn handle(&mut self, now: Instant, io: &mut Io, id: IoId, outcome: DiskOutcome<'_>) {
+        let Some(probe) = self.probe.take_if(|probe| probe.transfer == id) else {
+            return;
+        };
+        self.note_time(now.since(probe.since));
+        if now.since(probe.since) > SLOW_AFTER {
+            self.calm_at = now + CALM_TIME;
+        }
+        let next = match (probe.step, outcome) {
+            (Step::Front, DiskOutcome::Read(bytes)) => self.take_front(now, io, bytes, probe.expected),
+            (Step::Slot(witness, head), DiskOutcome::Read(bytes)) => {
+                self.take_slot(now, io, bytes, witness, &head)
+            }
+            (Step::Card(witness, card), DiskOutcome::Done) => {
+                self.written = Some((card, now));
+                Next::Ends(Ok(witness))
+            }
+            _ => Next::Ends(Err(WitnessTrouble::Fails)),
+        };
+        match next {
+            Next::Step(step, transfer) => {
+                let since = now;
+                self.probe = Some(Probe {
+                    step,
+                    transfer,
+                    since,
+                    ..probe
+                });
+            }
+            Next::Ends(state) => {
+                self.written.take_if(|_| state.is_err());
+                (self.state, self.probe_at, self.probed_by) = (state, now + PROBE_INTERVAL, Instant(0));
+            }
+        }
+    }
+
+    fn take_front(&mut self, now: Instant, io: &mut Io, bytes: &[u8], expected: Option<Stamped>) -> Next {
+        let codec = io.settings.codec;
+        let Some(Label::Witness(Some(witness))) = codec.read_label(LABELS[0], nth(bytes, 0)) else {
+            return Next::Ends(Err(WitnessTrouble::Invalid));
+        };
+        let card = |seat| codec.read_card(seat, nth(bytes, (card_block(seat).0 - LABELS[0].0) as usize));
+        self.cards = SeatNumber::ALL.map(card);
+        let theirs = self.cards[other(io.settings.seat).index() as usize];
+        self.is_shared = expected.map(|(id, stamp)| {
+            id == witness && theirs.is_some_and(|card| card.stamp.wrapping_sub(stamp) < STAMPS_MAX)
+        });
+        self.outclaimed.take_if(|_| self.state != Ok(witness));
+        match self.facts.head.filter(|head| head.standing == Standing::Paired) {
+            Some(head) => {
+                let read = io.read(Device::Witness, claim::rival_slot(io, &head), 1);
+                Next::Step(Step::Slot(witness, head), read)
+            }
+            None => self.write_card(now, io, witness),
+        }
+    }
+
+    fn take_slot(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        bytes: &[u8],
+        witness: WitnessId,
+        head: &Head,
+    ) -> Next {
+        let found = io.settings.codec.read_slot(claim::rival_slot(io, head), bytes);
+        let Some(found) = found.filter(|found| found.witness == witness) else {
+            return Next::Ends(Err(WitnessTrouble::Invalid));
+        };
+        let rules = io.rules();
+        if rules.may_claim_at(head, witness) && !rules.passes(Reading::Before, head, found) {
+            self.outclaimed = Some(head.epoch);
+        }
+        self.write_card(now, io, witness)
+    }
+
+    fn write_card(&mut self, now: Instant, io: &mut Io, witness: WitnessId) -> Next {
+        let (seat, ranks) = (
+            io.settings.seat,
+            self.cards.iter().flatten().map(|card| card.newest),
+        );
+        let mut card = Card {
+            stamp: self.stamp,
+            addr: io.settings.addr,
+            own: self.facts.head.as_ref().and_then(Head::rank),
+            newest: ranks.fold(self.facts.newest, Rank::max),
+        };
+        let is_fresh = self.written.is_some_and(|(_, at)| now.since(at) < CARD_INTERVAL);
+        if is_fresh && self.cards[seat.index() as usize] == Some(card) {
+            return Next::Ends(Ok(witness));
+        }
+        self.stamp = self.stamp.wrapping_add(1);
+        card.stamp = self.stamp;
+        let block = io.settings.codec.card(seat, &card).to_vec();
+        Next::Step(
+            Step::Card(witness, card),
+            io.write(Device::Witness, card_block(seat), block, true),
+        )
+    }
+}

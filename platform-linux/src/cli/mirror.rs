@@ -1,0 +1,232 @@
+//! `ostrakon mirror`.
+
+use std::path::{Path, PathBuf};
+
+use super::Exit;
+use super::exit::of_store_error;
+use super::format::{self, StoreArgs, describe};
+use super::show::print_line;
+use super::size::parse_size;
+use crate::disk::Access;
+use crate::offline::Volume;
+use crate::offline::mirror::{self, Creation, MirrorError, REVISIONS_SKIPPED};
+use crate::placement::roster::greets;
+use crate::untrusted::shell_line;
+
+/// Keep the store in two copies, one on each host, with a small witness that both reach.
+///
+/// The store then outlives the loss of a host, of its disk, or of the witness. Details:
+/// docs/two-copies.md.
+#[derive(clap::Subcommand, Debug)]
+pub(super) enum Command {
+    /// Make a new store with its first copy and its witness. Run this once, on one host.
+    Create {
+        #[command(flatten)]
+        paths: Paths,
+        /// Make the copy as a new file of this size, such as 2G. Leave it out for a block device
+        #[arg(long, value_name = "S", value_parser = parse_size)]
+        size: Option<u64>,
+        /// Overwrite the witness and the copy, even if they hold something
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        limits: StoreArgs,
+    },
+    /// Give a volume from `format --no-fence` two copies. Stop all its mounts first.
+    ///
+    /// If WITNESS is that volume, its store moves to the copy, and is erased on WITNESS. If the copy is
+    /// that volume, it stays in place. If the command is interrupted, run it again.
+    Convert {
+        #[command(flatten)]
+        paths: Paths,
+        #[command(flatten)]
+        stopped: Stopped,
+        /// Overwrite a new witness, even if it holds something
+        #[arg(long)]
+        force: bool,
+    },
+    /// Make the copy an ordinary volume again. Stop the other host first, and then this one.
+    Undo {
+        #[command(flatten)]
+        paths: Paths,
+        #[command(flatten)]
+        stopped: Stopped,
+        /// Move the volume to the device of the witness, and erase the copy
+        #[arg(long)]
+        onto_witness: bool,
+    },
+    /// Make a new witness, while the store serves. Run this once, on one host.
+    Witness {
+        #[command(flatten)]
+        paths: Paths,
+        /// Overwrite the witness, even if it holds something
+        #[arg(long)]
+        force: bool,
+    },
+    /// Go on with an older copy, because the current one is lost for good. Stop both voters first.
+    ///
+    /// The writes that only the lost copy has are gone. The revision grows by a billion, so that no
+    /// fencing token is given twice, and each watch begins anew. If the lost copy returns, it is
+    /// overwritten.
+    Promote {
+        #[command(flatten)]
+        paths: Paths,
+        /// Confirm that answered writes may be lost, and that the host of the lost copy is off
+        #[arg(long)]
+        accept_loss: bool,
+    },
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Paths {
+    /// A block device or a file on NFS that both hosts reach, with 4 MiB. A missing file is made
+    witness: PathBuf,
+    /// The file or block device for the copy of this host
+    #[arg(long, value_name = "FILE")]
+    copy: PathBuf,
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct Stopped {
+    /// Confirm that the voters of both hosts have ended. A pause is not enough
+    #[arg(long)]
+    voters_are_stopped: bool,
+}
+
+impl Paths {
+    /// Refuses while either device names a leader that answers.
+    fn refuse_leader(&self) -> Result<(), MirrorError> {
+        let leader = |path: &Path| {
+            let volume = Volume::open(path, Access::Read).ok()?;
+            volume
+                .view()
+                .live_server()
+                .and(volume.state().server_addr)
+                .filter(|&addr| greets(addr))
+        };
+        match leader(&self.witness).or_else(|| leader(&self.copy)) {
+            Some(addr) => Err(MirrorError::Refused(format!(
+                "the leader at {addr} still runs. Stop both voters first"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn demand_stop(&self, stopped: &Stopped) -> Result<(), MirrorError> {
+        let why = "a paused voter could write over the change. End the voters of both hosts, and give --voters-are-stopped";
+        self.refuse_leader()?;
+        stopped
+            .voters_are_stopped
+            .then_some(())
+            .ok_or_else(|| MirrorError::Refused(why.to_owned()))
+    }
+
+    /// The beginning of a voter's command line.
+    fn start(&self, seat: &str) -> String {
+        let [witness, copy] = [&self.witness, &self.copy].map(|path| path.to_string_lossy());
+        shell_line(&["ostrakon", "etcd", &witness, "--copy", &copy, "--seat", seat])
+            + " --server-addr IP:PORT ..."
+    }
+
+    fn next_steps(&self) -> String {
+        format!(
+            "Start this host with\n  {}\nand the other one, which makes its copy by itself, with\n  {}",
+            self.start("1"),
+            self.start("2")
+        )
+    }
+}
+
+fn carry_out(command: &Command) -> Result<String, MirrorError> {
+    match command {
+        Command::Create {
+            paths,
+            size,
+            force,
+            limits,
+        } => {
+            if size.is_none() && !paths.copy.exists() {
+                let why = format!(
+                    "{} does not exist. Give --size, such as 2G, to make it",
+                    paths.copy.display()
+                );
+                return Err(MirrorError::Refused(why));
+            }
+            let creation = Creation {
+                size: *size,
+                store: limits.options(),
+                force: *force,
+            };
+            let (state, layout) = mirror::create(&paths.witness, &paths.copy, creation)?;
+            Ok(format!(
+                "volume {}: {}\n{}",
+                state.volume,
+                describe(&layout),
+                paths.next_steps()
+            ))
+        }
+        Command::Convert {
+            paths,
+            stopped,
+            force,
+        } => {
+            paths.demand_stop(stopped)?;
+            let state = mirror::convert(&paths.witness, &paths.copy, *force)?;
+            let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
+            Ok(format!(
+                "volume {}: {copy} has the store, and {witness} is the witness\n{}",
+                state.volume,
+                paths.next_steps()
+            ))
+        }
+        Command::Undo {
+            paths,
+            stopped,
+            onto_witness,
+        } => {
+            paths.demand_stop(stopped)?;
+            let had_witness = mirror::undo(&paths.witness, &paths.copy, *onto_witness)?;
+            let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
+            Ok(match (onto_witness, had_witness) {
+                (true, _) => format!(
+                    "{witness} is an ordinary volume with free seats. Delete the copies of both hosts"
+                ),
+                (false, true) => format!(
+                    "{copy} is an ordinary volume with free seats, and {witness} is erased. Delete the other host's copy"
+                ),
+                (false, false) => format!(
+                    "{copy} is an ordinary volume with free seats. Delete the witness, and the other host's copy"
+                ),
+            })
+        }
+        Command::Witness { paths, force } => {
+            mirror::renew_witness(&paths.witness, &paths.copy, *force)?;
+            Ok(format!(
+                "{} is the new witness. It counts when both voters have found it at this path, and have swept. `ostrakon \
+                 status` shows that",
+                paths.witness.display()
+            ))
+        }
+        Command::Promote { paths, accept_loss } => {
+            paths.refuse_leader()?;
+            let [old, new] = mirror::promote(&paths.witness, &paths.copy, *accept_loss)?;
+            Ok(format!(
+                "{} is the only current copy now. It has the changes up to revision {old}, and goes on at {new}, at least \
+                 {REVISIONS_SKIPPED} later. Start its voter",
+                paths.copy.display()
+            ))
+        }
+    }
+}
+
+pub(super) fn run(command: &Command) -> Exit {
+    match carry_out(command) {
+        Ok(words) => print_line(&words),
+        Err(error) => match &error {
+            MirrorError::Store(error) => of_store_error(error),
+            MirrorError::Format(error) => format::exit_of(error),
+            MirrorError::Refused(_) => Exit::Refused,
+        }
+        .because(error),
+    }
+}

@@ -1,0 +1,114 @@
+//! What the label of a copy, or the cards of a witness, say about the copies. This needs no leader.
+
+use ostrakon_core::store::SeatNumber;
+use ostrakon_mirror::blocks::Card;
+use ostrakon_mirror::rules::Standing;
+use serde_json::{Value, json};
+
+use crate::offline::Volume;
+
+/// A card is as old as the last run of its host, so a higher rank of the other host counts.
+fn standing(card: &Card, cards: &[Option<Card>; 2]) -> Standing {
+    let newest = cards.iter().flatten().map(|card| card.newest).max();
+    match card.own.filter(|&own| Some(own) == newest) {
+        Some(own) if own.is_alone => Standing::Alone,
+        Some(_) => Standing::Paired,
+        None => Standing::Behind,
+    }
+}
+
+/// `None` for an ordinary volume.
+pub(super) fn document(volume: &Volume) -> Option<Value> {
+    volume.mirror()?;
+    if let Some(label) = volume.copy_label() {
+        let seat = label.seat.map(|seat| seat.index() + 1);
+        let copy = json!({ "seat": seat, "standing": label.head.standing, "epoch": label.head.epoch });
+        return Some(json!({ "device_is": "copy", "copies": [copy] }));
+    }
+    let cards = volume.cards();
+    let copies = SeatNumber::ALL
+        .into_iter()
+        .zip(&cards)
+        .filter_map(|(seat, card)| {
+            let card = card.as_ref()?;
+            Some(json!({
+                "seat": seat.index() + 1,
+                "standing": standing(card, &cards),
+                "epoch": card.own.map(|own| own.epoch),
+                "addr": card.addr,
+            }))
+        });
+    Some(json!({ "device_is": "witness", "copies": Vec::from_iter(copies) }))
+}
+
+/// The lines for that document.
+pub(super) fn lines(mirror: &Value) -> Vec<String> {
+    let line = |copy: &Value| {
+        let meaning = match copy["standing"].as_str() {
+            Some("alone") => "the only current copy",
+            Some("paired") => "paired: it was current when its host last wrote here",
+            _ => "not current",
+        };
+        let at = copy["addr"]
+            .as_str()
+            .map(|addr| format!(", at {addr}"))
+            .unwrap_or_default();
+        match copy["seat"].as_u64() {
+            Some(seat) => format!("copy {seat}        {meaning}{at}"),
+            None => format!("copy          {meaning}, and no voter has used it yet"),
+        }
+    };
+    mirror["copies"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(line)
+        .collect()
+}
+
+/// What to wait for while no host leads. `None` for an ordinary volume.
+pub(in crate::cli) fn awaited(volume: &Volume) -> Option<String> {
+    const IF_LOST: &str = "If that copy is lost for good, see `ostrakon mirror promote --help`";
+    volume.mirror()?;
+    let cards = volume.cards();
+    let with = |wanted| {
+        let mut seats = SeatNumber::ALL.into_iter().zip(cards);
+        seats.find_map(|(seat, card)| {
+            Some((
+                seat,
+                card.filter(|card| standing(card, &cards) == wanted)?.addr.ip(),
+            ))
+        })
+    };
+    Some(
+        match (
+            volume.copy_label().map(|label| label.head.standing),
+            with(Standing::Alone),
+        ) {
+            (Some(Standing::Alone), _) => "This host has the only current copy. Start its voter".to_owned(),
+            (Some(Standing::Paired), _) => {
+                "Start the voter of this host. It leads if the witness or the other host answers".to_owned()
+            }
+            (Some(Standing::Behind), _) => {
+                format!("Only the other host has the current copy. Start its voter. {IF_LOST}")
+            }
+            (None, Some((seat, ip))) => {
+                format!("Only seat {seat}, at {ip}, has the current copy. Start its voter. {IF_LOST}")
+            }
+            (None, None) if with(Standing::Paired).is_some() => {
+                "Start the voter of a host whose copy is paired".to_owned()
+            }
+            (None, None)
+                if cards
+                    .iter()
+                    .flatten()
+                    .all(|card| card.newest == Default::default()) =>
+            {
+                "Start the voter of the host that has the first copy".to_owned()
+            }
+            (None, None) => {
+                format!("The host that had the current copy cannot use it: see its log. {IF_LOST}")
+            }
+        },
+    )
+}

@@ -1,0 +1,233 @@
+//! One device of a mirror. A thread opens it and watches its path, because both may hang.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use mio::{Registry, Token};
+use ostrakon_core::bounds::TRANSFER_BLOCKS_MAX;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
+use ostrakon_core::platform::time::Instant;
+use ostrakon_mirror::{Device, Mirror};
+use rustix::fs::{FileType, Stat};
+use rustix::io::Errno;
+
+use super::Wake;
+use crate::disk::{BlockIo, DeviceFile, IoError, Outcome, Plain, Pool};
+use crate::host::store::DISK_REQUESTS_MAX;
+
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The pause after a device has failed, or could not be opened.
+const REOPEN_PAUSE: Duration = Duration::from_millis(500);
+
+/// Opens a device, or says why it cannot.
+pub(super) type Opener = Box<dyn Fn() -> Result<DeviceFile, String> + Send>;
+
+enum News {
+    Opened(DeviceFile),
+    Refused(String),
+    Vanished,
+}
+
+/// The ring holds this file, and so its hold, until the last request has ended.
+struct Held(DeviceFile);
+
+impl BlockIo for Held {
+    fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+        self.0.read_at(first, bytes)
+    }
+    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
+        self.0.write_at(first, bytes, durable)
+    }
+    fn flush(&self) -> Result<(), IoError> {
+        self.0.flush()
+    }
+    fn plain(&self) -> Option<Plain<'_>> {
+        let (file, lock, claim) = (self.0.plain_file()?, self.0.as_fd(), None);
+        Some(Plain { file, lock, claim })
+    }
+}
+
+pub(super) struct Drive {
+    device: Device,
+    pub(super) path: PathBuf,
+    pool: Option<Pool>,
+    news: Receiver<News>,
+    /// Orders the thread to open the device again, after this pause.
+    reopen: Sender<Duration>,
+    wake: Wake,
+    write_time_max: Duration,
+    /// Transfers for a closed device.
+    refused: Vec<IoId>,
+    /// The last error, until the device has been opened again.
+    pub(super) error: Option<String>,
+}
+
+/// What tells a file from its successor at the same path.
+fn identity(found: &Stat) -> (u64, u64) {
+    match FileType::from_raw_mode(found.st_mode) {
+        FileType::BlockDevice => (found.st_rdev, 0),
+        _ => (found.st_dev, found.st_ino),
+    }
+}
+
+/// Runs until the drive is dropped.
+fn watch(path: &Path, open: &Opener, tell: &dyn Fn(News), reopen: &Receiver<Duration>) -> Option<()> {
+    loop {
+        let mut own = match open() {
+            Ok(file) => {
+                let own = rustix::fs::fstat(&file).ok().as_ref().map(identity);
+                tell(News::Opened(file));
+                own
+            }
+            Err(why) => {
+                tell(News::Refused(why));
+                reopen
+                    .recv_timeout(REOPEN_PAUSE)
+                    .err()
+                    .filter(|&error| error == RecvTimeoutError::Timeout)?;
+                continue;
+            }
+        };
+        loop {
+            match reopen.recv_timeout(WATCH_INTERVAL) {
+                Ok(pause) => break std::thread::sleep(pause),
+                Err(RecvTimeoutError::Disconnected) => return None,
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+            // Another error says nothing about the path.
+            let is_gone = |own: &mut _| match rustix::fs::stat(path) {
+                Ok(found) => identity(&found) != *own,
+                Err(errno) => [Errno::NOENT, Errno::STALE].contains(&errno),
+            };
+            if own.take_if(is_gone).is_some() {
+                tell(News::Vanished);
+            }
+        }
+    }
+}
+
+impl Drive {
+    pub(super) fn start(
+        device: Device,
+        path: &Path,
+        open: Opener,
+        write_time_max: Duration,
+        wake: Wake,
+    ) -> io::Result<Self> {
+        let ((tell, news), (reopen, orders)) = (mpsc::channel(), mpsc::channel());
+        let (own, woken) = (path.to_owned(), Arc::clone(&wake));
+        let tell = move |news| tell.send(news).map_or((), |()| woken());
+        std::thread::Builder::new()
+            .name("ostrakon-open".to_owned())
+            .spawn(move || watch(&own, &open, &tell, &orders))?;
+        Ok(Self {
+            device,
+            path: path.to_owned(),
+            pool: None,
+            news,
+            reopen,
+            wake,
+            write_time_max,
+            refused: Vec::new(),
+            error: None,
+        })
+    }
+
+    /// A write that has failed may land for W (A3). One that hangs keeps the hold of a copy.
+    pub(super) fn close(&mut self) {
+        if let Some(pool) = self.pool.take() {
+            let may_land = self.device == Device::Copy && pool.has_failed_write();
+            // The thread lives as long as this value.
+            let _ = self.reopen.send(if may_land {
+                self.write_time_max
+            } else {
+                REOPEN_PAUSE
+            });
+        }
+    }
+
+    pub(super) fn submit(&mut self, now: Instant, request: DiskRequest, bytes: &[u8]) {
+        let Some(pool) = &mut self.pool else {
+            return self.refused.push(request.id());
+        };
+        let mut buffer = pool.buffer();
+        buffer.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
+        pool.submit(now, request, buffer);
+    }
+
+    pub(super) fn begin(&mut self, now: Instant, registry: &Registry, token: Token) {
+        self.pool
+            .iter_mut()
+            .for_each(|pool| pool.begin(now, registry, token));
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.refused.is_empty()
+    }
+
+    pub(super) fn take_input(&mut self, now: Instant, mirror: &mut Mirror) {
+        for id in self.refused.drain(..) {
+            mirror.handle_transfer(now, self.device, id, DiskOutcome::Failed(DiskError::Failed));
+        }
+        let mut has_failed = false;
+        while let Some((completed, pool)) = self
+            .pool
+            .as_mut()
+            .and_then(|pool| Some((pool.next_completed(now)?, pool)))
+        {
+            match completed.outcome {
+                Outcome::Done => {}
+                Outcome::Failed(error) => {
+                    (self.error, has_failed) = (Some(error.to_string()), pool.stuck() == 0)
+                }
+                Outcome::TimedOut { .. } => self.error = Some("it does not answer".to_owned()),
+            }
+            mirror.handle_transfer(now, self.device, completed.id(), completed.outcome());
+            pool.release(completed);
+        }
+        // The kernel may have made the device anew. The mirror itself closes a copy.
+        if has_failed && self.device == Device::Witness {
+            self.vanish(now, mirror);
+        }
+        while let Ok(news) = self.news.try_recv() {
+            match news {
+                News::Opened(file) => self.open(now, file, mirror),
+                News::Refused(why) => self.error = Some(why),
+                News::Vanished => self.vanish(now, mirror),
+            }
+        }
+    }
+
+    fn vanish(&mut self, now: Instant, mirror: &mut Mirror) {
+        if self.pool.is_some() {
+            mirror.handle_vanished(now, self.device);
+        }
+        if self.device == Device::Witness {
+            self.close();
+        }
+    }
+
+    fn open(&mut self, now: Instant, file: DeviceFile, mirror: &mut Mirror) {
+        match Pool::start(Arc::new(Held(file)), TRANSFER_BLOCKS_MAX, Arc::clone(&self.wake)) {
+            Ok(mut pool) => {
+                pool.allow_more(if self.device == Device::Copy {
+                    DISK_REQUESTS_MAX
+                } else {
+                    0
+                });
+                self.pool = Some(pool);
+                mirror.handle_opened(now, self.device);
+            }
+            Err(error) => {
+                self.error = Some(format!("the system grants no thread: {error}"));
+                let _ = self.reopen.send(REOPEN_PAUSE);
+            }
+        }
+    }
+}

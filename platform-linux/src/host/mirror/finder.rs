@@ -1,0 +1,137 @@
+//! The device of a plain client on a volume with two copies. Such a client reads only the super block.
+//!
+//! Any device may be lost, replaced or out of date. So each read opens the witness and the copies of
+//! this host anew, each in a thread, and the newest state counts.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ostrakon_core::format::ids::{BlockNo, Mark, VolumeId};
+use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
+use ostrakon_mirror::blocks::place;
+use rustix::io::Errno;
+
+use crate::disk::{Access, BlockIo, DeviceFile, IoError};
+use crate::offline::{checksum, mirror};
+use crate::runtime::RuntimeDir;
+
+/// When one device has answered, the others get this long. Their later answers count in the next read.
+const PATIENCE: Duration = Duration::from_millis(10);
+
+/// No device has answered after this time.
+const HANG_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct Source {
+    is_busy: bool,
+    /// The last valid block, by the copy of the super block.
+    found: [Option<(SuperBlock, Vec<u8>)>; 2],
+}
+
+#[derive(Default)]
+struct Sources {
+    all: Mutex<Vec<Source>>,
+    changed: Condvar,
+}
+
+impl Sources {
+    fn lock(&self) -> MutexGuard<'_, Vec<Source>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(in crate::host) struct Finder {
+    volume: VolumeId,
+    /// The witness comes last, and so wins among equals.
+    paths: Vec<PathBuf>,
+    sources: Arc<Sources>,
+}
+
+fn read_both(path: &Path, volume: VolumeId) -> [Option<(SuperBlock, Vec<u8>)>; 2] {
+    let device = DeviceFile::open(path, Access::Read).ok();
+    SUPER_COPIES.map(|at| {
+        let bytes = mirror::read(device.as_ref()?, place(at), 1).ok()?;
+        Some((
+            SuperBlock::decode(&bytes, at, Some(volume), checksum).ok()?,
+            bytes,
+        ))
+    })
+}
+
+impl Finder {
+    pub(in crate::host) fn of(path: &Path, volume: VolumeId) -> Self {
+        let noted = RuntimeDir::default_dir().mirror_of(path);
+        let paths = noted.map_or_else(
+            || vec![path.to_owned()],
+            |noted| [noted.copies, vec![noted.witness]].concat(),
+        );
+        let sources = Arc::<Sources>::default();
+        sources.lock().resize_with(paths.len(), Source::default);
+        Self {
+            volume,
+            paths,
+            sources,
+        }
+    }
+
+    fn ask(&self, index: usize) -> bool {
+        let (sources, path, volume) = (Arc::clone(&self.sources), self.paths[index].clone(), self.volume);
+        let thread = std::thread::Builder::new().name("ostrakon-disk".to_owned());
+        let read = move || {
+            let found = read_both(&path, volume);
+            sources.lock()[index] = Source {
+                is_busy: false,
+                found,
+            };
+            sources.changed.notify_all();
+        };
+        thread.spawn(read).is_ok()
+    }
+}
+
+impl BlockIo for Finder {
+    fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+        let copy = SUPER_COPIES
+            .iter()
+            .position(|&at| at == first)
+            .ok_or(Errno::INVAL)?;
+        let (mut sources, changed) = (self.sources.lock(), &self.sources.changed);
+        for (index, source) in sources
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, source)| !source.is_busy)
+        {
+            source.is_busy = self.ask(index);
+        }
+        let is_any_busy = |all: &mut Vec<Source>| all.iter().any(|source| source.is_busy);
+        let lacks_answer = |all: &mut Vec<Source>| {
+            is_any_busy(all)
+                && all
+                    .iter()
+                    .all(|source| source.is_busy || source.found[copy].is_none())
+        };
+        let waited = changed.wait_timeout_while(sources, HANG_TIME, lacks_answer);
+        let waited = changed.wait_timeout_while(
+            waited.unwrap_or_else(PoisonError::into_inner).0,
+            PATIENCE,
+            is_any_busy,
+        );
+        let (sources, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let found = sources.iter().filter_map(|source| source.found[copy].as_ref());
+        let newest = found.max_by_key(|(state, _)| (state.server.map(Mark::at), state.seq));
+        let (_, block) = newest
+            .filter(|(_, block)| block.len() == bytes.len())
+            .ok_or(IoError::Medium)?;
+        bytes.copy_from_slice(block);
+        Ok(())
+    }
+
+    fn write(&self, _: BlockNo, _: &[u8], _: bool) -> Result<(), IoError> {
+        Err(Errno::ROFS.into())
+    }
+
+    fn flush(&self) -> Result<(), IoError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,221 @@
+//! The TCP connection between the two mirrors. Seat 2 connects, and seat 1 keeps the first
+//! connection that proves the key.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::SocketAddr;
+
+use mio::net::{TcpListener, TcpStream};
+use mio::{Interest, Registry, Token};
+use ostrakon_core::platform::net::Closed;
+use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::store::SeatNumber;
+use ostrakon_mirror::{Message, Mirror, Settings, Tunnel};
+
+use crate::entropy;
+use crate::net::port;
+
+const BACKLOG: i32 = 16;
+
+/// Connections whose handshake runs. A further one replaces the oldest.
+const CANDIDATES_MAX: usize = 16;
+const HANDSHAKE_TIME: Duration = Duration::from_secs(1);
+
+/// The size of one read, and the most reads of one connection in one turn.
+const READ_BYTES: usize = 256 << 10;
+const READS_MAX: usize = 4;
+
+/// No handshake needs more.
+const CANDIDATE_READ_BYTES: usize = 2 << 10;
+
+struct Connection {
+    stream: TcpStream,
+    tunnel: Tunnel,
+    since: Instant,
+    /// The first `filled` bytes are not consumed yet.
+    input: Vec<u8>,
+    filled: usize,
+    output: Vec<u8>,
+}
+
+impl Connection {
+    fn new(
+        now: Instant,
+        mut stream: TcpStream,
+        tunnel: Tunnel,
+        (registry, token): (&Registry, Token),
+    ) -> io::Result<Self> {
+        stream.set_nodelay(true)?;
+        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
+        Ok(Self {
+            stream,
+            tunnel,
+            since: now,
+            input: vec![0; CANDIDATE_READ_BYTES],
+            filled: 0,
+            output: Vec::new(),
+        })
+    }
+
+    /// Returns whether the socket may have more.
+    fn read(&mut self) -> Result<bool, Closed> {
+        let count = match self.stream.read(&mut self.input[self.filled..]) {
+            Ok(0) => return Err(Closed),
+            Ok(count) => count,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
+            Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(true),
+            Err(_) => return Err(Closed),
+        };
+        let end = self.filled + count;
+        let consumed = self.tunnel.receive(&mut self.input[..end]).map_err(|_| Closed)?;
+        self.input.copy_within(consumed..end, 0);
+        self.filled = end - consumed;
+        Ok(end == self.input.len())
+    }
+
+    fn flush(&mut self) -> Result<(), Closed> {
+        self.tunnel.transmit(&mut self.output).map_err(|_| Closed)?;
+        while !self.output.is_empty() {
+            match self.stream.write(&self.output) {
+                Ok(0) => return Err(Closed),
+                Ok(count) => drop(self.output.drain(..count)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(_) => return Err(Closed),
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct Link {
+    settings: Settings,
+    registry: Registry,
+    token: Token,
+    /// Seat 2 listens too, so that another host with its seat finds it.
+    listener: TcpListener,
+    candidates: VecDeque<Connection>,
+    open: Option<Connection>,
+    /// Whether a socket may have input, and whether its peer may have closed it behind that input.
+    is_ready: bool,
+    is_ending: bool,
+    /// The open connection has failed, and the mirror does not know yet.
+    is_broken: bool,
+}
+
+impl Link {
+    pub(super) fn listen(settings: Settings, registry: Registry, token: Token) -> io::Result<Self> {
+        let mut listener = port::listen(settings.addr, BACKLOG)?;
+        registry.register(&mut listener, token, Interest::READABLE)?;
+        Ok(Self {
+            settings,
+            registry,
+            token,
+            listener,
+            candidates: VecDeque::new(),
+            open: None,
+            is_ready: true,
+            is_ending: false,
+            is_broken: false,
+        })
+    }
+
+    pub(super) fn set_ready(&mut self, event: &mio::event::Event) {
+        self.is_ready = true;
+        self.is_ending |= event.is_read_closed();
+    }
+
+    pub(super) const fn has_work(&self) -> bool {
+        self.is_ready || self.is_broken
+    }
+
+    fn add(&mut self, now: Instant, stream: TcpStream, tunnel: Tunnel) {
+        if self.candidates.len() == CANDIDATES_MAX {
+            self.candidates.pop_front();
+        }
+        self.candidates
+            .extend(Connection::new(now, stream, tunnel, (&self.registry, self.token)));
+    }
+
+    pub(super) fn connect(&mut self, now: Instant, to: SocketAddr) {
+        if self.open.is_none()
+            && self.candidates.is_empty()
+            && let Ok(stream) = TcpStream::connect(to)
+        {
+            self.add(now, stream, Tunnel::connected(&self.settings, entropy::bytes()));
+        }
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        (self.open, self.is_broken) = (None, false);
+    }
+
+    pub(super) fn send(&mut self, message: &Message) {
+        self.open.iter_mut().for_each(|open| open.tunnel.send(message));
+    }
+
+    pub(super) fn flush(&mut self) {
+        self.is_broken |= self.open.as_mut().is_some_and(|open| open.flush().is_err());
+    }
+
+    pub(super) fn take_input(&mut self, now: Instant, mirror: &mut Mirror) {
+        self.candidates
+            .retain(|candidate| now.since(candidate.since) < HANDSHAKE_TIME);
+        let is_ready = std::mem::take(&mut self.is_ready);
+        if is_ready && self.receive(now, mirror).is_err() || self.is_broken {
+            self.disconnect();
+            mirror.handle_unlinked(now);
+        }
+        if is_ready {
+            self.accept(now);
+            self.shake_hands(now, mirror);
+        }
+    }
+
+    fn receive(&mut self, now: Instant, mirror: &mut Mirror) -> Result<(), Closed> {
+        let (Some(open), is_ending) = (&mut self.open, std::mem::take(&mut self.is_ending)) else {
+            return Ok(());
+        };
+        for _ in 0..READS_MAX {
+            let has_more = open.read()?;
+            while let Some(message) = open.tunnel.next_message().map_err(|_| Closed)? {
+                mirror.handle_message(now, message);
+            }
+            if !has_more {
+                // No further event tells of an end that has come with this input.
+                self.is_ready = is_ending;
+                return Ok(());
+            }
+        }
+        (self.is_ready, self.is_ending) = (true, is_ending);
+        Ok(())
+    }
+
+    /// Takes a bounded number of connections, so that a flood does not hold the loop.
+    fn accept(&mut self, now: Instant) {
+        for _ in 0..CANDIDATES_MAX {
+            let Ok((stream, _)) = self.listener.accept() else {
+                return;
+            };
+            if self.settings.seat == SeatNumber::One && self.open.is_none() {
+                self.add(now, stream, Tunnel::accepted(&self.settings, entropy::bytes()));
+            }
+        }
+        self.is_ready = true;
+    }
+
+    fn shake_hands(&mut self, now: Instant, mirror: &mut Mirror) {
+        self.candidates
+            .retain_mut(|candidate| candidate.read().and_then(|_| candidate.flush()).is_ok());
+        let proven = self
+            .candidates
+            .iter()
+            .position(|candidate| candidate.tunnel.is_open());
+        if let Some(mut open) = proven.and_then(|index| self.candidates.remove(index)) {
+            self.candidates.clear();
+            open.input.resize(READ_BYTES, 0);
+            (self.open, self.is_ready) = (Some(open), true);
+            mirror.handle_linked(now);
+        }
+    }
+}

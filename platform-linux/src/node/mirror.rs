@@ -1,0 +1,62 @@
+//! Prepares the mirror of one mount.
+
+use std::sync::Arc;
+
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::platform::time::Duration;
+use ostrakon_mirror::Settings;
+use ostrakon_mirror::rules::Rules;
+
+use crate::host::{Liaison, MirrorOptions};
+use crate::offline::{Volume, mirror};
+use crate::runtime::RuntimeDir;
+use crate::setup::{Cause, Failure, Options};
+
+/// The pings of --must-reach show a cut this much later than the peer's silence does.
+const PING_DELAY: Duration = Duration::from_millis(800);
+
+/// Lets the front and the commands of this host find the copy if the witness is lost.
+pub(super) fn note_paths(options: &Options) -> Result<(), Failure> {
+    let Some((copy, seat)) = options.copy.as_ref().zip(options.seat) else {
+        return Ok(());
+    };
+    let noted = RuntimeDir::default_dir().note_mirror(&options.device, copy, seat);
+    noted.map_err(|error| {
+        Cause::Host.because(format_args!(
+            "cannot note the paths of the copy and the witness: {error}"
+        ))
+    })
+}
+
+/// `None` for a mount without a copy. `volume` is the witness or the copy.
+pub(super) fn mirror_options(
+    options: &Options,
+    volume: &Volume,
+    liaison: &Arc<Liaison>,
+) -> Option<MirrorOptions> {
+    let ((identity, _), state) = (volume.mirror()?, *volume.state());
+    Some(MirrorOptions {
+        settings: Settings {
+            codec: mirror::codec(identity),
+            state,
+            seat: options.seat?,
+            addr: options.copy_addr()?,
+            write_time_max: options.io_timeout,
+            cut_off_delay: if options.must_reach.is_empty() {
+                Duration::ZERO
+            } else {
+                PING_DELAY
+            },
+            rules: Rules::ALL,
+        },
+        copy: options.copy.clone()?,
+        witness: options.device.clone(),
+        // Without them, the election begins as if nobody were mounted.
+        front: mirror::read(volume.device(), BlockNo(0), state.geometry.reserved.0).unwrap_or_default(),
+        stall_files: [
+            options.pretence.copy_stall_file.clone(),
+            options.pretence.io_stall_file.clone(),
+        ],
+        liaison: Arc::clone(liaison),
+    })
+}

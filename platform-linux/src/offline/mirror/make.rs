@@ -1,0 +1,305 @@
+//! Makes the first copy out of an ordinary volume, and a witness for a copy.
+//!
+//! The labels come last on each device. Until then it is what it was, or is refused by every voter.
+
+use std::ops::Range;
+use std::path::Path;
+
+use ostrakon_core::bounds::{BLOCK_BYTES, CLIENTS_DEFAULT};
+use ostrakon_core::format::ids::{BlockNo, Mark, VolumeId};
+use ostrakon_core::format::{Geometry, NewVolume, SUPER_COPIES, SuperBlock};
+use ostrakon_core::store::Layout;
+use ostrakon_core::store::tools::Codec;
+use ostrakon_mirror::blocks::{self, CLIENTS_MAX, CopyLabel, Identity, Label, place, witness_blocks};
+use ostrakon_mirror::rules::WitnessId;
+
+use super::content::{create_if_missing, make_room, take};
+use super::{Content, MirrorError, Result, cannot_make, codec, failed, flush, read, write, write_labels};
+use crate::disk::{Access, DeviceFile, DeviceKind};
+use crate::entropy;
+use crate::offline::exclusive::write_durably;
+use crate::offline::format::{FormatOptions, Leaders, StoreOptions, format_for};
+use crate::offline::seats::Seats;
+use crate::offline::store::{Source, StoreError};
+use crate::offline::{OfflineError, Volume, checksum, content};
+
+/// The blocks of one transfer.
+const CHUNK_BLOCKS: u64 = 1024;
+
+/// The options of a new mirror.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Creation {
+    /// The size of a new file for the copy.
+    pub(crate) size: Option<u64>,
+    pub(crate) store: StoreOptions,
+    pub(crate) force: bool,
+}
+
+fn chunks(blocks: Range<u64>) -> impl Iterator<Item = (BlockNo, u64)> {
+    let firsts = blocks.clone().step_by(CHUNK_BLOCKS as usize);
+    firsts.map(move |first| (BlockNo(first), CHUNK_BLOCKS.min(blocks.end - first)))
+}
+
+/// Copies a store. A block that is equal already is not written, so free room costs no write.
+pub(super) fn copy_store(from: &DeviceFile, to: &DeviceFile, geometry: &Geometry) -> Result<()> {
+    chunks(blocks::store(geometry)).try_for_each(|(first, count)| {
+        let bytes = read(from, first, count).map_err(|error| failed(from, first, error))?;
+        match read(to, first, count).is_ok_and(|found| found == bytes) {
+            true => Ok(()),
+            false => write(to, first, &bytes),
+        }
+    })
+}
+
+/// The super block after a stop of all mounts. The terms go on, because clients of etcd compare them.
+pub(super) fn idle(state: &SuperBlock, layout: &Layout) -> SuperBlock {
+    SuperBlock {
+        seq: state.seq + 1,
+        quorum_count: 1,
+        alone: false,
+        silent_up_to: state.silent_up_to.max(state.server.map_or(Mark::NONE, Mark::at)),
+        server_addr: None,
+        geometry: Geometry {
+            reserved_blocks: layout.blocks(),
+            ..state.geometry
+        },
+        ..*state
+    }
+}
+
+/// Writes an election that nobody has joined. Its super blocks stand where a mirror has them.
+pub(super) fn write_election(device: &DeviceFile, state: SuperBlock) -> Result<()> {
+    NewVolume { state }.lay_out(checksum, &mut [0; BLOCK_BYTES], |at, block| {
+        write(device, place(at), block)
+    })
+}
+
+/// Makes a device an ordinary volume, once it has the store and [the election](write_election).
+pub(super) fn write_supers(device: &DeviceFile, state: &SuperBlock) -> Result<()> {
+    flush(device)?;
+    for at in SUPER_COPIES {
+        let mut block = [0; BLOCK_BYTES];
+        state.encode(at, checksum, &mut block);
+        write(device, at, &block)?;
+    }
+    flush(device)
+}
+
+/// The layout of a store that can have two copies.
+fn layout_of(volume: &Volume) -> Result<Layout> {
+    let (path, geometry) = (volume.device().path().display(), volume.state().geometry);
+    if !geometry.has_seats() {
+        return Err(MirrorError::Refused(format!(
+            "{path} was formatted without --no-fence; expected a volume with seats. Run `ostrakon mirror create`, and \
+             move the keys with `ostrakon kv export` and `import`"
+        )));
+    } else if geometry.clients_max > CLIENTS_MAX {
+        return Err(MirrorError::Refused(format!(
+            "{path} has room for {} clients; expected at most {CLIENTS_MAX}. Run `ostrakon mirror create`, and move \
+             the keys with `ostrakon kv export` and `import`",
+            geometry.clients_max
+        )));
+    }
+    Source::open(volume)?.open_layout().map_err(MirrorError::Store)
+}
+
+/// Turns an ordinary volume into the first copy, in place. Returns its witness.
+fn adopt(volume: Volume) -> Result<(Volume, WitnessId)> {
+    let (state, witness) = (idle(volume.state(), &layout_of(&volume)?), new_id());
+    let identity = Identity {
+        volume: state.volume,
+        mirror: entropy::bytes(),
+    };
+    Seats::read(&Source::open(&volume)?)?.give_all(|seat| Some(blocks::holder(seat)), &mut write_durably)?;
+    write_election(volume.device(), state)?;
+    write_labels(volume.device(), identity, Label::Copy(CopyLabel::first(witness)))?;
+    Ok((Volume::on(volume.into_device())?, witness))
+}
+
+fn new_id() -> WitnessId {
+    WitnessId::new(u64::from_ne_bytes(entropy::bytes())).unwrap_or(WitnessId::MIN)
+}
+
+/// Opens the device for a witness. It may hold a witness of `volume` already.
+fn open_witness(path: &Path, copy: &Path, volume: Option<VolumeId>, force: bool) -> Result<DeviceFile> {
+    let content = Content::of(path, volume)?;
+    let is_free = match content {
+        Content::Missing | Content::Blank => true,
+        Content::Witness(identity, _) => force || Some(identity.volume) == volume,
+        Content::Volume(_) | Content::Copy(..) | Content::Other => force,
+    };
+    let name = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
+    if name(path) == name(copy) {
+        let why = "the witness and the copy are the same file. The witness belongs on a third machine";
+        return Err(MirrorError::Refused(why.to_owned()));
+    } else if !is_free {
+        let hint =
+            matches!(content, Content::Volume(_)).then_some(", and `ostrakon mirror convert` keeps its keys");
+        return Err(MirrorError::Refused(format!(
+            "{} is {}; expected a blank device, or no file. --force overwrites it{}",
+            path.display(),
+            content.words(),
+            hint.unwrap_or_default()
+        )));
+    }
+    create_if_missing(path)?;
+    // Voters keep an old witness open, and take no hold on it.
+    let device = take(path)?;
+    if matches!(content, Content::Other) {
+        content::erase(&device).map_err(|error| failed(&device, BlockNo(0), error))?;
+    }
+    Ok(device)
+}
+
+/// Makes a device the witness of a copy. Nothing is left of a store that it has held.
+fn write_witness(device: &DeviceFile, copy: &Volume, id: WitnessId) -> Result<()> {
+    let (Some((identity, _)), geometry) = (copy.mirror(), copy.state().geometry) else {
+        return Err(StoreError::NoStore.into());
+    };
+    let (source, end) = (Source::open(copy)?, witness_blocks(&geometry));
+    make_room(device, end)?;
+    let had_store = !matches!(super::identify(device), Some((_, Label::Witness(Some(_)))));
+    write_labels(device, identity, Label::Witness(None))?;
+    let size = device.size().map_err(|error| failed(device, BlockNo(0), error))? / BLOCK_BYTES as u64;
+    for (first, count) in chunks(geometry.reserved.0..size.min(geometry.total_blocks())).filter(|_| had_store)
+    {
+        let zeros = vec![0; count as usize * BLOCK_BYTES];
+        if read(device, first, count).is_ok_and(|found| found != zeros) {
+            write(device, first, &zeros)?;
+        }
+    }
+    write_election(device, *copy.state())?;
+    // Clients read the limits of the store.
+    for (at, block) in source
+        .labels()
+        .into_iter()
+        .filter(|(at, _)| Codec::LABELS.contains(at))
+    {
+        write(device, BlockNo(geometry.reserved.0 + at), &block)?;
+    }
+    for (at, block) in codec(identity)
+        .new_witness(geometry, id)
+        .filter(|(at, _)| !SUPER_COPIES.contains(at))
+    {
+        write(device, at, &block)?;
+    }
+    write_labels(device, identity, Label::Witness(Some(id)))
+}
+
+/// Creates a new store as the first copy, and its witness.
+pub(crate) fn create(witness: &Path, copy: &Path, creation: Creation) -> Result<(SuperBlock, Layout)> {
+    let was_missing = Content::of(witness, None)? == Content::Missing;
+    let device = open_witness(witness, copy, None, creation.force)?;
+    let options = FormatOptions {
+        quorum_count: 1,
+        clients_max: CLIENTS_DEFAULT,
+        size: creation.size,
+        force: creation.force,
+    };
+    let geometry = Geometry::plan(u64::MAX, CLIENTS_DEFAULT).map(Geometry::with_seats);
+    let formatted = geometry
+        .map_or(Ok(()), |geometry| make_room(&device, witness_blocks(&geometry)))
+        .and_then(|()| {
+            format_for(copy, &options, Some((creation.store, Leaders::Seats))).map_err(MirrorError::Format)
+        });
+    if formatted.is_err() && was_missing {
+        // Only a file that was just created is removed.
+        let _ = std::fs::remove_file(witness);
+    }
+    formatted?;
+    let (copy, id) = adopt(Volume::on(take(copy)?)?)?;
+    write_witness(&device, &copy, id)?;
+    Ok((*copy.state(), layout_of(&copy)?))
+}
+
+/// Gives an ordinary volume two copies. It is either on `witness`, and moves to `copy`, or is there already.
+pub(crate) fn convert(witness: &Path, copy: &Path, force: bool) -> Result<SuperBlock> {
+    let on_witness = Content::of(witness, None)?;
+    let own = match on_witness {
+        Content::Volume(id) => Some(id),
+        _ => None,
+    };
+    let (copy, id, device) = match (on_witness, Content::of(copy, own)?) {
+        // An earlier run may have ended before the volume became the witness. No voter has used its copy.
+        (Content::Volume(_), Content::Missing | Content::Blank) => move_store(witness, copy)?,
+        (Content::Volume(id), Content::Copy(of, label)) if of.volume == id && label.seat.is_none() => {
+            move_store(witness, copy)?
+        }
+        (Content::Witness(of, None), Content::Copy(own, label)) if of == own && label.seat.is_none() => (
+            Volume::on(take(copy)?)?,
+            label.head.witness.unwrap_or_else(new_id),
+            take(witness)?,
+        ),
+        (_, Content::Volume(id)) if own.is_none() => {
+            let volume = Volume::on(take(copy)?)?;
+            layout_of(&volume)?;
+            let device = open_witness(witness, copy, Some(id), force)?;
+            make_room(&device, witness_blocks(&volume.state().geometry))?;
+            let (copy, id) = adopt(volume)?;
+            (copy, id, device)
+        }
+        (one, other) => {
+            return Err(MirrorError::Refused(format!(
+                "{} is {}, and {} is {}; expected an ordinary volume in one place, and room in the other. \
+                 `ostrakon mirror witness` makes a witness for a copy",
+                witness.display(),
+                one.words(),
+                copy.display(),
+                other.words()
+            )));
+        }
+    };
+    write_witness(&device, &copy, id)?;
+    if device.kind() == DeviceKind::Image {
+        let bytes = witness_blocks(&copy.state().geometry) * BLOCK_BYTES as u64;
+        rustix::fs::ftruncate(&device, bytes).map_err(|errno| cannot_make(witness)(errno.into()))?;
+    }
+    Ok(*copy.state())
+}
+
+/// Copies the store of a volume, which stays as it is.
+fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)> {
+    let volume = Volume::on(take(from)?)?;
+    let state = idle(volume.state(), &layout_of(&volume)?);
+    create_if_missing(to)?;
+    let device = take(to)?;
+    make_room(&device, state.geometry.total_blocks())?;
+    // Without its labels, an earlier attempt is no copy.
+    SUPER_COPIES
+        .into_iter()
+        .try_for_each(|at| write(&device, at, &[0; BLOCK_BYTES]))?;
+    flush(&device)?;
+    copy_store(volume.device(), &device, &state.geometry)?;
+    write_election(&device, state)?;
+    write_supers(&device, &state)?;
+    let (copy, id) = adopt(Volume::on(device)?)?;
+    Ok((copy, id, volume.into_device()))
+}
+
+/// Makes a new witness for a copy, whose voter may run.
+pub(crate) fn renew_witness(witness: &Path, copy: &Path, force: bool) -> Result<()> {
+    let Content::Copy(identity, _) = Content::of(copy, None)? else {
+        return Err(not_a_copy(copy)?);
+    };
+    let volume = Volume::on(DeviceFile::open(copy, Access::Read).map_err(OfflineError::Open)?)?;
+    if !force && matches!(Content::of(witness, None)?, Content::Witness(found, Some(_)) if found == identity)
+    {
+        return Err(MirrorError::Refused(format!(
+            "{} is a witness of this copy already. If `ostrakon status` says that it is damaged, give --force",
+            witness.display()
+        )));
+    }
+    write_witness(
+        &open_witness(witness, copy, Some(identity.volume), force)?,
+        &volume,
+        new_id(),
+    )
+}
+
+pub(super) fn not_a_copy(path: &Path) -> Result<MirrorError> {
+    Ok(MirrorError::Refused(format!(
+        "{} is {}; expected the copy of this host. Give its path to --copy",
+        path.display(),
+        Content::of(path, None)?.words()
+    )))
+}

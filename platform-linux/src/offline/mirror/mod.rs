@@ -1,0 +1,161 @@
+//! The devices of a volume with two copies, without a mount.
+//!
+//! - `content`: what a path holds.
+//! - `make`: creates a mirror, converts a volume, and makes a new witness.
+//! - `undo`: converts back, and goes on with an older copy.
+
+mod content;
+mod make;
+mod undo;
+
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::store::SeatNumber;
+use ostrakon_mirror::blocks::{Card, Codec, CopyLabel, Identity, LABELS, Label, card_block};
+
+pub(crate) use content::{Content, open_copy};
+pub(crate) use make::{Creation, convert, create, renew_witness};
+pub(crate) use undo::{REVISIONS_SKIPPED, promote, undo};
+
+use super::change::{ChangeError, io_error};
+use super::format::FormatError;
+use super::store::StoreError;
+use super::{OfflineError, Volume, checksum};
+use crate::disk::{AlignedBuffer, DeviceFile, IoError, OpenError};
+
+/// Why a command has not done its work.
+#[derive(Debug)]
+pub(crate) enum MirrorError {
+    Store(StoreError),
+    Format(FormatError),
+    /// Nothing was changed. The text has cause and remedy.
+    Refused(String),
+}
+
+type Result<T> = std::result::Result<T, MirrorError>;
+
+impl fmt::Display for MirrorError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Store(error) => write!(f, "{error}"),
+            Self::Format(error) => write!(f, "{error}"),
+            Self::Refused(why) => f.write_str(why),
+        }
+    }
+}
+
+impl<E: Into<StoreError>> From<E> for MirrorError {
+    fn from(error: E) -> Self {
+        Self::Store(error.into())
+    }
+}
+
+/// The error of a tool that would change only one of the devices.
+#[derive(Debug)]
+struct IsOfMirror;
+
+impl fmt::Display for IsOfMirror {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(
+            "it belongs to a volume with two copies, and this command needs an ordinary volume. Run `ostrakon mirror \
+             undo` first, and `ostrakon mirror convert` afterwards",
+        )
+    }
+}
+
+impl std::error::Error for IsOfMirror {}
+
+impl OfflineError {
+    pub(crate) fn of_mirror(path: &Path) -> Self {
+        let (path, error) = (path.to_owned(), io::Error::other(IsOfMirror));
+        Self::Open(OpenError::Os { path, error })
+    }
+
+    pub(crate) fn is_of_mirror(&self) -> bool {
+        matches!(self, Self::Open(OpenError::Os { error, .. }) if error.get_ref().is_some_and(|inner| inner.is::<IsOfMirror>()))
+    }
+}
+
+pub(crate) const fn codec(identity: Identity) -> Codec {
+    Codec { identity, checksum }
+}
+
+/// The mirror that a device belongs to, and its label. A block that cannot be read counts as invalid.
+pub(crate) fn identify(device: &DeviceFile) -> Option<(Identity, Label)> {
+    let [first, second] = LABELS.map(|at| read(device, at, 1).unwrap_or_default());
+    ostrakon_mirror::blocks::identify([&first, &second], checksum)
+}
+
+/// Reads blocks where they lie on the device.
+pub(crate) fn read(device: &DeviceFile, first: BlockNo, count: u64) -> std::result::Result<Vec<u8>, IoError> {
+    let mut buffer = AlignedBuffer::blocks(count as usize);
+    device.read_unmoved(first, buffer.bytes_mut())?;
+    Ok(buffer.bytes().to_vec())
+}
+
+/// Writes blocks where they lie on the device. They are durable after the next flush.
+fn write(device: &DeviceFile, first: BlockNo, bytes: &[u8]) -> Result<()> {
+    let mut buffer = AlignedBuffer::blocks(bytes.len() / BLOCK_BYTES);
+    buffer.bytes_mut().copy_from_slice(bytes);
+    let written = device.write_unmoved(first, buffer.bytes());
+    written.map_err(|error| failed(device, first, error))
+}
+
+fn flush(device: &DeviceFile) -> Result<()> {
+    device.flush().map_err(|error| failed(device, BlockNo(0), error))
+}
+
+fn failed(device: &DeviceFile, at: BlockNo, error: IoError) -> MirrorError {
+    io_error(device, at.0, error).into()
+}
+
+/// Writes both labels, after all earlier writes are durable.
+fn write_labels(device: &DeviceFile, identity: Identity, label: Label) -> Result<()> {
+    flush(device)?;
+    for at in LABELS {
+        write(device, at, &codec(identity).label(at, &label))?;
+        flush(device)?;
+    }
+    Ok(())
+}
+
+fn cannot_make(path: &Path) -> impl Fn(io::Error) -> MirrorError {
+    |error| {
+        let path = PathBuf::from(&*path);
+        MirrorError::Format(FormatError::Create { path, error })
+    }
+}
+
+impl Volume {
+    /// The label of a copy. `None` for a witness, and for an ordinary volume.
+    pub(crate) const fn copy_label(&self) -> Option<CopyLabel> {
+        match self.mirror() {
+            Some((_, Label::Copy(label))) => Some(label),
+            _ => None,
+        }
+    }
+
+    pub(crate) const fn is_witness(&self) -> bool {
+        matches!(self.mirror(), Some((_, Label::Witness(_))))
+    }
+
+    /// The cards on a witness.
+    pub(crate) fn cards(&self) -> [Option<Card>; 2] {
+        SeatNumber::ALL.map(|seat| {
+            let (identity, _) = self.mirror().filter(|_| self.is_witness())?;
+            codec(identity).read_card(seat, &read(self.device(), card_block(seat), 1).ok()?)
+        })
+    }
+}
+
+/// Refuses a device that [`identify`] knows.
+pub(super) fn refuse(device: &DeviceFile) -> std::result::Result<(), ChangeError> {
+    match identify(device) {
+        Some(_) => Err(OfflineError::of_mirror(device.path()).into()),
+        None => Ok(()),
+    }
+}

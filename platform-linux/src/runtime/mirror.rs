@@ -1,0 +1,75 @@
+//! The paths of a witness and of its copies on this host. A voter notes them, so that the commands
+//! and the front of its host find the leader through either.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ostrakon_core::store::SeatNumber;
+
+use super::{RuntimeDir, write_note};
+use crate::machine::fnv1a;
+
+/// The devices of one mirror.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct MirrorPaths {
+    pub(crate) witness: PathBuf,
+    /// A trial on one machine has two.
+    pub(crate) copies: Vec<PathBuf>,
+}
+
+/// A name that needs no look at the file, which may hang.
+fn name(path: &Path, seat: SeatNumber) -> (String, u64) {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    (
+        format!("mirror{seat}"),
+        fnv1a(path.as_os_str().as_encoded_bytes()),
+    )
+}
+
+impl RuntimeDir {
+    pub(crate) fn note_mirror(&self, witness: &Path, copy: &Path, seat: SeatNumber) -> io::Result<()> {
+        let text = serde_json::to_string(&[std::path::absolute(witness)?, std::path::absolute(copy)?])?;
+        [witness, copy].into_iter().try_for_each(|path| {
+            let (kind, hash) = name(path, seat);
+            write_note(&self.disk_note(&kind, hash)?, &text)
+        })
+    }
+
+    /// `None` unless a voter of this host has used this path as a witness or a copy.
+    pub(crate) fn mirror_of(&self, path: &Path) -> Option<MirrorPaths> {
+        let notes = SeatNumber::ALL.into_iter().filter_map(|seat| {
+            let (kind, hash) = name(path, seat);
+            let text = std::fs::read(self.disk_note_path(&kind, hash)).ok()?;
+            serde_json::from_slice::<(PathBuf, PathBuf)>(&text).ok()
+        });
+        let (mut witnesses, copies): (Vec<_>, _) = notes.unzip();
+        let witness = witnesses.pop().filter(|_| self.distrust().is_none())?;
+        Some(MirrorPaths { witness, copies })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn either_path_leads_to_both() {
+        let folder = tempfile::tempdir().unwrap();
+        let (runtime, witness, copy) = (
+            RuntimeDir::at(folder.path()),
+            Path::new("/nas/w"),
+            Path::new("/var/c"),
+        );
+        assert_eq!(runtime.mirror_of(witness), None);
+        runtime.note_mirror(witness, copy, SeatNumber::Two).unwrap();
+        let both = MirrorPaths {
+            witness: witness.into(),
+            copies: vec![copy.into()],
+        };
+        assert_eq!(
+            [witness, copy].map(|path| runtime.mirror_of(path)),
+            [Some(both.clone()), Some(both)]
+        );
+        assert_eq!(runtime.mirror_of(Path::new("/nas/other")), None);
+    }
+}

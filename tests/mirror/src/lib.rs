@@ -1,0 +1,21 @@
+//! Runs the real election, store and mirror on two simulated copies and a witness, in virtual time.
+//! One seed decides a run.
+//!
+//! - `run`: the episodes of a run, and what each must lead to.
+//! - `faults`: the faults that pass.
+//! - `world`: time, the hosts, and the checks after each step.
+//! - `process`: a mount with its mirror, and their platform.
+//! - `disk`, `net`: the devices and the connections.
+//! - `volume`: what `ostrakon mirror` leaves on the devices.
+
+#![forbid(unsafe_code)]
+
+mod disk;
+mod faults;
+mod net;
+mod process;
+mod run;
+mod volume;
+mod world;
+
+pub use run::{Episode, Plan, Tally, run};

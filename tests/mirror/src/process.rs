@@ -1,0 +1,411 @@
+//! A process: a real mount with a client of the store, and on a voter the store and the mirror.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX, TRANSFER_BLOCKS_MAX};
+use ostrakon_core::server::service::{Reply, Request};
+use ostrakon_core::server::stream::{Backend, Caller};
+use ostrakon_core::store::SeatNumber;
+use ostrakon_core::{
+    Ballot, Closed, Config, ConnId, DiskError, DiskOutcome, DiskRequest, Duration, Event, FenceOutcome,
+    FenceParam, FenceRequest, Instant, IoId, Leadership, Memory, Mount, NetRequest, NoService, Platform,
+    ProofOfDeath, Remains, Rid, Service, VoterConfig,
+};
+use ostrakon_mirror::blocks::{holder, place};
+use ostrakon_mirror::{Device, Mirror, Output, Settings};
+use ostrakon_tests::sim::machine::Slots;
+use ostrakon_tests::sim::store::StoreProfile;
+use ostrakon_tests::sim::store::ends::Ends;
+
+use crate::net::{EndId, Packet, Port};
+use crate::volume::{self, CLIENTS, CODEC};
+use crate::world::{Happening, MS, Time, World, note};
+
+/// The time of one turn.
+const TURN_TIME: Time = 10;
+
+#[derive(Debug)]
+pub(crate) enum Input {
+    /// With the opening of the device that it belongs to.
+    Transfer(Device, u64, IoId, Result<Option<Vec<u8>>, DiskError>),
+    Answer(IoId, Result<Option<Vec<u8>>, DiskError>),
+    Opened(Device),
+    Vanished(Device),
+    Packets(EndId, Vec<Packet>),
+    Resign,
+}
+
+pub(crate) struct WithStore(pub(crate) Box<Ends>);
+
+impl Service for WithStore {
+    fn started(&mut self, _: Ballot) {}
+    fn stopped(&mut self) {}
+    fn client_gone(&mut self, _: Rid) {}
+    fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply {
+        NoService.handle(request, answer)
+    }
+    fn backend(&mut self) -> Option<&mut dyn Backend> {
+        Some(&mut self.0.backend)
+    }
+    fn caller(&mut self) -> Option<&mut dyn Caller> {
+        Some(&mut self.0.client)
+    }
+}
+
+pub(crate) struct Process {
+    pub(crate) mount: Mount<Slots, WithStore>,
+    pub(crate) sockets: Sockets,
+    /// `None` for a plain client, which has only the witness.
+    pub(crate) mirror: Option<Mirror>,
+    pub(crate) inputs: Vec<Input>,
+    pub(crate) wake_at: Time,
+    /// When the request of each lane began.
+    pub(crate) asked_at: [Time; 4],
+}
+
+#[derive(Default)]
+pub(crate) struct Sockets {
+    listens: bool,
+    /// Each end with the bytes that the mount has not consumed.
+    pub(crate) open: BTreeMap<Port, (EndId, Vec<u8>)>,
+    is_linked: bool,
+    connected_at: Time,
+    pub(crate) proofs: BTreeMap<Port, ProofOfDeath>,
+}
+
+fn addr(host: usize, port: u16) -> SocketAddr {
+    ([10, 0, 0, host as u8], port).into()
+}
+
+fn host_at(addr: SocketAddr) -> usize {
+    (0..2)
+        .find(|&host| self::addr(host, addr.port()) == addr)
+        .expect("only the voters listen")
+}
+
+fn outcome(result: &Result<Option<Vec<u8>>, DiskError>) -> DiskOutcome<'_> {
+    match result {
+        Ok(Some(bytes)) => DiskOutcome::Read(bytes),
+        Ok(None) => DiskOutcome::Done,
+        Err(error) => DiskOutcome::Failed(*error),
+    }
+}
+
+impl Process {
+    pub(crate) fn new(world: &mut World, host: usize, front: &[u8]) -> Self {
+        let (now, seat) = (Instant(world.now), SeatNumber::ALL.get(host).copied());
+        let config = Config {
+            voter: seat.map(|_| VoterConfig {
+                can_fence: false,
+                ..VoterConfig::fencing(addr(host, 340), FenceParam::default())
+            }),
+            write_time_max: Duration(world.write_time),
+            silence_max: Duration::from_millis(1_500),
+            checksum: CODEC.checksum,
+            ..Config::client(Rid::new(world.dice.any() | 1).expect("it is not 0"))
+        };
+        let mut seeds = [[0; 32]; 2];
+        world.dice.fill(seeds.as_flattened_mut());
+        let settings = seat.map(|seat| Settings {
+            codec: CODEC,
+            state: volume::state(),
+            seat,
+            addr: addr(host, 341),
+            write_time_max: config.write_time_max,
+            cut_off_delay: Duration::ZERO,
+            rules: world.rules,
+        });
+        let ends = Ends::new(StoreProfile::STEADY, seat.map(|seat| (seat, holder(seat))));
+        Self {
+            mount: Mount::new(
+                now,
+                config,
+                seeds[0],
+                Slots::new(CLIENTS as usize),
+                WithStore(ends),
+            ),
+            sockets: Sockets::default(),
+            mirror: settings.map(|settings| Mirror::new(now, settings, front, seeds[1])),
+            inputs: Vec::new(),
+            wake_at: Time::MAX,
+            asked_at: [0; _],
+        }
+    }
+
+    fn take(&mut self, world: &mut World, host: usize, input: Input) {
+        let now = Instant(world.now);
+        match (input, &mut self.mirror) {
+            (Input::Transfer(device, opening, ..), _)
+                if opening != world.hosts[host].openings[device as usize] => {}
+            (Input::Transfer(device, _, id, result), Some(mirror)) => {
+                mirror.handle_transfer(now, device, id, outcome(&result))
+            }
+            (Input::Transfer(_, _, id, result) | Input::Answer(id, result), _) => {
+                self.mount.handle_disk(now, id, outcome(&result))
+            }
+            (Input::Opened(device), Some(mirror)) => {
+                world.hosts[host].openings[device as usize] += 1;
+                mirror.handle_opened(now, device);
+            }
+            (Input::Vanished(device), Some(mirror)) => {
+                world.hosts[host].openings[device as usize] += u64::from(device == Device::Witness);
+                mirror.handle_vanished(now, device);
+            }
+            (Input::Opened(_) | Input::Vanished(_), None) => {}
+            (Input::Packets(end, packets), _) => packets
+                .into_iter()
+                .for_each(|packet| self.receive(world, end, packet)),
+            (Input::Resign, _) => self.mount.resign(now),
+        }
+    }
+
+    fn receive(&mut self, world: &mut World, end: EndId, packet: Packet) {
+        let (now, sockets) = (Instant(world.now), &mut self.sockets);
+        let port = sockets
+            .open
+            .iter()
+            .find(|(_, open)| open.0 == end)
+            .map(|(&port, _)| port);
+        match (packet, port, &mut self.mirror) {
+            (Packet::Open(Port::Link), None, Some(mirror)) if end % 2 == 1 && !sockets.is_linked => {
+                sockets.open.insert(Port::Link, (end, Vec::new()));
+                sockets.is_linked = true;
+                world.send(end, Packet::Open(Port::Link));
+                mirror.handle_linked(now);
+            }
+            (Packet::Open(port), None, _) if end % 2 == 1 => {
+                let may_accept = port != Port::Link && sockets.listens;
+                match may_accept.then(|| self.mount.handle_accept(now)).flatten() {
+                    Some(conn) => {
+                        sockets.open.insert(Port::of(conn), (end, Vec::new()));
+                        world.send(end, Packet::Open(port));
+                    }
+                    None => world.send(end, Packet::Close),
+                }
+            }
+            (Packet::Open(_), Some(Port::Link), Some(mirror)) => {
+                sockets.is_linked = true;
+                mirror.handle_linked(now);
+            }
+            (Packet::Open(_), Some(Port::Mount(conn)), _) => self.mount.handle_connected(now, ConnId(conn)),
+            (Packet::Message(message), Some(_), Some(mirror)) => mirror.handle_message(now, message),
+            (Packet::Bytes(bytes), Some(port @ Port::Mount(conn)), _) => {
+                let (_, unread) = sockets.open.get_mut(&port).expect("it was found");
+                unread.extend(bytes);
+                let consumed = self.mount.handle_bytes(now, ConnId(conn), unread);
+                unread.drain(..consumed);
+            }
+            (Packet::Close, Some(port), mirror) => {
+                sockets.open.remove(&port);
+                sockets.proofs.remove(&port);
+                match (port, mirror) {
+                    (Port::Mount(conn), _) => self.mount.handle_closed(now, ConnId(conn)),
+                    (Port::Link, Some(mirror)) if std::mem::take(&mut sockets.is_linked) => {
+                        mirror.handle_unlinked(now)
+                    }
+                    (Port::Link, _) => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes all input, and gives the mount and the mirror a turn. Returns whether the mount has ended.
+    pub(crate) fn turn(&mut self, world: &mut World, host: usize) -> bool {
+        for input in std::mem::take(&mut self.inputs) {
+            self.take(world, host, input);
+        }
+        let now = Instant(world.now);
+        for (&port, (_, unread)) in self
+            .sockets
+            .open
+            .iter_mut()
+            .filter(|(_, open)| !open.1.is_empty())
+        {
+            if let Port::Mount(conn) = port {
+                let consumed = self.mount.handle_bytes(now, ConnId(conn), unread);
+                unread.drain(..consumed);
+            }
+        }
+        self.turn_mirror(world, host);
+        let (sockets, mirror) = (&mut self.sockets, self.mirror.as_mut());
+        let has_ended = self
+            .mount
+            .turn(&mut Turn {
+                world,
+                host,
+                sockets,
+                mirror,
+            })
+            .is_some();
+        while let Some(notice) = self.mount.service().0.backend.store.poll_notice() {
+            world.check_notice(host, &notice);
+            self.mirror
+                .iter_mut()
+                .for_each(|mirror| mirror.handle_notice(now, &notice));
+        }
+        self.turn_mirror(world, host);
+        let deadlines = [
+            self.mount.next_deadline(),
+            self.mirror.as_ref().map(Mirror::next_deadline),
+        ];
+        let due = deadlines.into_iter().flatten().min();
+        world.wake(
+            host,
+            self,
+            due.map_or(Time::MAX, |due| due.0.max(now.0 + TURN_TIME)),
+        );
+        has_ended
+    }
+
+    fn turn_mirror(&mut self, world: &mut World, host: usize) {
+        let (Some(mirror), sockets) = (&mut self.mirror, &mut self.sockets) else {
+            return;
+        };
+        mirror.turn(Instant(world.now), &mut self.mount, world.hosts[host].is_cut_off);
+        while let Some(output) = mirror.next_output() {
+            if world.spends_last_step(host) {
+                return;
+            }
+            let link = sockets.open.get(&Port::Link).map(|open| open.0);
+            match output {
+                Output::Transfer(device, request, bytes) => world.submit(host, device, request, bytes),
+                Output::Reopen => {
+                    note!(world, "host {host} closes its copy");
+                    world.hosts[host].openings[Device::Copy as usize] += 1;
+                    world.after(100 * MS, Happening::OpenCopy(host, world.hosts[host].life));
+                }
+                Output::Connect(_) if link.is_some() && world.now < sockets.connected_at + 1_000 * MS => {}
+                Output::Connect(to) => {
+                    link.inspect(|&end| world.send(end, Packet::Close));
+                    let end = world.connect(host, host_at(to), Port::Link);
+                    sockets.open.insert(Port::Link, (end, Vec::new()));
+                    sockets.connected_at = world.now;
+                }
+                Output::Disconnect => {
+                    link.inspect(|&end| world.send(end, Packet::Close));
+                    sockets.open.remove(&Port::Link);
+                    sockets.is_linked = false;
+                }
+                Output::Send(message) => {
+                    let end = link
+                        .filter(|_| sockets.is_linked)
+                        .expect("a message needs a link");
+                    world.send(end, Packet::Message(message));
+                }
+                Output::Answer(id, result) => {
+                    world.after(
+                        TURN_TIME,
+                        Happening::Input(host, world.hosts[host].life, Input::Answer(id, result)),
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// The platform during one turn of a mount.
+struct Turn<'a> {
+    world: &'a mut World,
+    host: usize,
+    sockets: &'a mut Sockets,
+    mirror: Option<&'a mut Mirror>,
+}
+
+pub(crate) const BUFFER_BYTES: usize = TRANSFER_BLOCKS_MAX as usize * BLOCK_BYTES;
+
+impl Platform for Turn<'_> {
+    fn now(&self) -> Instant {
+        Instant(self.world.now)
+    }
+
+    fn wait<M: Memory, S: Service>(&mut self, _: &mut Mount<M, S>, _: Option<Instant>) {
+        unreachable!("the world gives each turn");
+    }
+
+    fn follow(&mut self, _: Leadership) -> Option<Remains> {
+        Some(Remains::Nothing)
+    }
+
+    fn tell(&mut self, event: Event) {
+        note!(self.world, "host {}: {event:?}", self.host);
+    }
+
+    fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
+        match request {
+            NetRequest::Listen(_) => self.sockets.listens = true,
+            NetRequest::Unlisten => self.sockets.listens = false,
+            NetRequest::Connect(conn, to) => {
+                let end = self.world.connect(self.host, host_at(to), Port::of(conn));
+                self.sockets.open.insert(Port::of(conn), (end, Vec::new()));
+            }
+            NetRequest::Close(conn) => {
+                self.sockets.proofs.remove(&Port::of(conn));
+                if let Some((end, _)) = self.sockets.open.remove(&Port::of(conn)) {
+                    self.world.send(end, Packet::Close);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn message_buffer(&mut self) -> &mut [u8] {
+        &mut self.world.buffer[..MESSAGE_BYTES_MAX]
+    }
+
+    fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
+        let end = self.sockets.open.get(&Port::of(conn)).ok_or(Closed)?.0;
+        self.world
+            .send(end, Packet::Bytes(self.world.buffer[..length].to_vec()));
+        Ok(())
+    }
+
+    fn entrust(&mut self, conn: ConnId, proof: &ProofOfDeath) {
+        self.sockets.proofs.insert(Port::of(conn), *proof);
+    }
+
+    fn fence(&mut self, _: &FenceRequest) -> Option<FenceOutcome> {
+        unreachable!("the volume has no fence");
+    }
+
+    fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+        Some(&mut self.world.buffer)
+    }
+
+    fn disk(&mut self, request: DiskRequest) {
+        match (request, &mut self.mirror) {
+            (DiskRequest::Write { count, .. }, Some(mirror)) => {
+                mirror.submit(
+                    Instant(self.world.now),
+                    request,
+                    &self.world.buffer[..count as usize * BLOCK_BYTES],
+                );
+            }
+            (_, Some(mirror)) => mirror.submit(Instant(self.world.now), request, &[]),
+            (
+                DiskRequest::Read {
+                    id,
+                    first,
+                    count,
+                    limit,
+                },
+                None,
+            ) => {
+                let first = place(first);
+                self.world.submit(
+                    self.host,
+                    Device::Witness,
+                    DiskRequest::Read {
+                        id,
+                        first,
+                        count,
+                        limit,
+                    },
+                    Vec::new(),
+                );
+            }
+            (_, None) => unreachable!("a plain client only reads"),
+        }
+    }
+}

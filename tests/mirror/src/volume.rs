@@ -1,0 +1,86 @@
+//! A new mirror, as `ostrakon mirror create` leaves it.
+
+use std::convert::Infallible;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::store::rules::{Marker, SEAT_TURNS, TURNS};
+use ostrakon_core::store::{NewStore, SeatNumber, tools};
+use ostrakon_core::{BlockNo, Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
+use ostrakon_mirror::blocks::{self, Codec, CopyLabel, Identity, LABELS, Label};
+use ostrakon_mirror::rules::WitnessId;
+use ostrakon_tests::sim::store::layout;
+
+use crate::disk::Disk;
+
+pub(crate) const CLIENTS: u32 = 32;
+
+pub(crate) const CODEC: Codec = Codec {
+    identity: Identity {
+        volume: VolumeId([7; 16]),
+        mirror: [8; 16],
+    },
+    checksum: crc32c::crc32c,
+};
+
+pub(crate) fn state() -> SuperBlock {
+    let geometry = Geometry {
+        reserved_blocks: layout(true).blocks(),
+        ..Geometry::plan(1 << 20, CLIENTS).expect("it fits").with_seats()
+    };
+    SuperBlock::of_new_volume(CODEC.identity.volume, VolumeKey([9; 32]), 1, geometry)
+}
+
+pub(crate) fn blank() -> Disk {
+    Disk::new(state().geometry.total_blocks())
+}
+
+fn put(disk: &mut Disk, at: BlockNo, bytes: &[u8]) -> Result<(), Infallible> {
+    disk.write(blocks::place(at).0, bytes, true);
+    Ok(())
+}
+
+fn with_election() -> Disk {
+    let (mut disk, state) = (blank(), state());
+    let Ok(()) = NewVolume { state }.lay_out(CODEC.checksum, &mut [0; BLOCK_BYTES], |at, bytes| {
+        put(&mut disk, at, bytes)
+    });
+    disk
+}
+
+pub(crate) fn witness(id: WitnessId) -> Disk {
+    let mut disk = with_election();
+    for (at, block) in CODEC.new_witness(state().geometry, id) {
+        disk.write(at.0, &block, true);
+    }
+    disk
+}
+
+pub(crate) fn first_copy(witness: WitnessId) -> Disk {
+    let (mut disk, state) = (with_election(), state());
+    let store = NewStore::new(&state, layout(true), CODEC.checksum);
+    let Ok(()) = store.lay_out(&mut [0; BLOCK_BYTES], |at, bytes| put(&mut disk, at, bytes));
+    let codec = tools::Codec::of_layout(&state, CODEC.checksum, layout(true)).expect("it fits");
+    for turn in 0..TURNS {
+        let (number, host) = (
+            0,
+            Some(blocks::holder(SeatNumber::ALL[(turn / SEAT_TURNS) as usize])),
+        );
+        for at in tools::Codec::seat_marker_blocks(turn) {
+            let (at, block) = codec.seat_marker(at, Marker { number, host });
+            disk.write(state.geometry.reserved.0 + at, &block, true);
+        }
+    }
+    for at in LABELS {
+        disk.write(
+            at.0,
+            &CODEC.label(at, &Label::Copy(CopyLabel::first(witness))),
+            true,
+        );
+    }
+    disk
+}
+
+/// The label that a new process would find.
+pub(crate) fn label(disk: &Disk) -> Option<Label> {
+    blocks::identify(LABELS.map(|at| &disk.block(at.0)[..]), CODEC.checksum).map(|(_, label)| label)
+}

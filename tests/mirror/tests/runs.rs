@@ -1,0 +1,57 @@
+//! A few seeded runs. `cargo xtask sim-copies` plays many.
+
+#![forbid(unsafe_code)]
+
+use clap::ValueEnum;
+use ostrakon_mirror::rules::{Rule, Rules};
+use ostrakon_mirror_tests::{Episode, Plan, Tally, run};
+
+/// Rules that a run of this episode soon misses.
+const RULES: [(Rule, Episode); 8] = [
+    (Rule::NamedWitness, Episode::Ruin),
+    (Rule::Consent, Episode::LostWitness),
+    (Rule::ConsentDurable, Episode::Storm),
+    (Rule::ForwardInSweep, Episode::LostHost),
+    (Rule::RangeLock, Episode::LostHost),
+    (Rule::FlushSweep, Episode::Storm),
+    (Rule::HealReads, Episode::Damage),
+    (Rule::KeepWhole, Episode::Damage),
+];
+
+const SEEDS_MAX: u64 = 400;
+
+const fn plan(seed: u64, episode: Episode, rules: Rules) -> Plan {
+    Plan {
+        seed,
+        rules,
+        episode: Some(episode),
+        traces: false,
+    }
+}
+
+#[test]
+fn each_kind_of_episode_keeps_its_promises() {
+    let mut tally = Tally::default();
+    for &episode in Episode::value_variants() {
+        for seed in 0..8 {
+            tally += run(&plan(seed, episode, Rules::ALL)).unwrap_or_else(|wrong| {
+                let name = episode.to_possible_value().unwrap();
+                let options = format!("--seed {seed} --episode {} --trace", name.get_name());
+                panic!("{wrong}. Replay it with: cargo xtask sim-copies {options}")
+            });
+        }
+    }
+    assert!(
+        tally.leaders > 80 && tally.answers > 5_000 && tally.healed > 0,
+        "{tally:?}"
+    );
+}
+
+/// The model shows this for each rule. These runs show that the code obeys the decisions.
+#[test]
+fn the_store_fails_without_a_rule() {
+    for (rule, episode) in RULES {
+        let fails = |seed| run(&plan(seed, episode, Rules::ALL.without(rule))).is_err();
+        assert!((0..SEEDS_MAX).any(fails), "{rule:?}");
+    }
+}
