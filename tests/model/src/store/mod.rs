@@ -16,9 +16,11 @@
 //! The tree is one page, a zone is one place, and a record is one log block.
 //!
 //! These worlds show that the store acts like one durable log, which only its newest leader
-//! extends. `sessions` and `leases` build on that result, and need no blocks.
+//! extends. `sessions` and `leases` build on that result, and need no blocks. `copies` shows
+//! that two copies can stand for the disk.
 
 mod config;
+mod copies;
 mod device;
 mod hosts;
 mod leader;
@@ -32,6 +34,7 @@ mod world;
 pub mod worlds;
 
 pub use config::{Config, Host, Predecessor, Seats, Spare};
+pub use copies::Copies;
 pub use device::Kind;
 pub use leases::Leases;
 pub use search::Report;
@@ -66,4 +69,6 @@ pub enum Violation {
     EndsEarly,
     /// A lease has more time left than it was granted.
     EndsLate,
+    /// Each of two copies counts as the only current one.
+    TwoAlone,
 }

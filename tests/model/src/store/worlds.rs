@@ -4,7 +4,7 @@ use ostrakon_core::store::rules::{Rule, Rules, TURNS};
 
 use super::config::world;
 use super::search::search;
-use super::{Config, Kind, Leases, Predecessor, Report, Sessions, Violation, seat_worlds};
+use super::{Config, Copies, Kind, Leases, Predecessor, Report, Sessions, Violation, copies, seat_worlds};
 
 /// A world of any kind.
 #[derive(Clone, Copy, Debug)]
@@ -15,6 +15,8 @@ pub enum World {
     Sessions(Sessions),
     /// One lease, and the clocks of two hosts.
     Leases(Leases),
+    /// Two copies and a witness, below the store.
+    Copies(Copies),
 }
 
 impl World {
@@ -25,14 +27,17 @@ impl World {
             Self::Blocks(config) => search(config, states_max),
             Self::Sessions(config) => search(config, states_max),
             Self::Leases(config) => search(config, states_max),
+            Self::Copies(config) => search(config, states_max),
         }
     }
 
     const fn without(mut self, rule: Rule) -> Self {
-        let (Self::Blocks(Config { rules, .. })
+        if let Self::Blocks(Config { rules, .. })
         | Self::Sessions(Sessions { rules, .. })
-        | Self::Leases(Leases { rules, .. })) = &mut self;
-        *rules = Rules::without(rule);
+        | Self::Leases(Leases { rules, .. }) = &mut self
+        {
+            *rules = Rules::without(rule);
+        }
         self
     }
 }
@@ -263,5 +268,6 @@ pub fn cases() -> Vec<Case> {
         .chain(shared)
         .chain(beyond)
         .chain(safe)
+        .chain(copies::cases())
         .collect()
 }

@@ -1,0 +1,215 @@
+//! Sessions: consents (C5), invitations (C6) and pairing (C8).
+
+use ostrakon_mirror::rules::{Confirmation, Head, Occasion, Rule, Standing, WitnessId};
+
+use super::state::{FRESH_PAIR, Lane, Order, Owner, Reply, Session, Stage, State, Work, Write, seat};
+use super::{Copies, Steps, Witness};
+
+impl State {
+    fn session(&mut self, leader: usize) -> &mut Session {
+        self.hosts[leader]
+            .session
+            .as_mut()
+            .expect("the step has a session")
+    }
+
+    pub(super) fn order(&mut self, leader: usize, order: Order) {
+        let session = self.session(leader);
+        if !session.is_deaf {
+            session.orders.push(order).expect("a leader has few orders open");
+        }
+    }
+
+    pub(super) fn reply(&mut self, leader: usize, reply: Reply) {
+        let session = self.session(leader);
+        if session.stage != Stage::Left {
+            session.replies.push(reply).expect("a leader has few orders open");
+        }
+    }
+
+    /// The peer leaves the session of this leader.
+    pub(super) fn turn_deaf(&mut self, leader: usize) {
+        let session = self.session(leader);
+        (session.is_followed, session.is_deaf) = (false, true);
+        session.orders.clear();
+    }
+
+    pub(super) fn leave_session(&mut self, leader: usize) {
+        let own = &mut self.hosts[leader];
+        let Some(session) = &mut own.session else { return };
+        session.stage = Stage::Left;
+        session.replies.clear();
+        let [request, comparison] = &mut own.tasks;
+        comparison.take_if(|_| {
+            own.disk
+                .write
+                .is_none_or(|write| write.owner != Owner::Own(Lane::Comparison))
+        });
+        for task in [request, comparison].into_iter().flatten() {
+            if task.confirmation == Confirmation::Awaited {
+                task.confirmation = Confirmation::Unasked;
+            }
+            if let Work::Fetch(_) = task.work {
+                task.work = Work::Read;
+            }
+        }
+    }
+
+    fn open_session(&mut self, world: &Copies, leader: usize, peer: usize) {
+        self.give_up_claim(leader);
+        let own = &mut self.hosts[leader];
+        let invitation = own
+            .is_alone()
+            .then(|| world.rules.invitation(&own.head, FRESH_PAIR));
+        own.has_asked = invitation.is_none() && world.hosts == 2;
+        let opening = invitation
+            .map(Order::Invite)
+            .or(own.head.pair.map(Order::AskConsent));
+        own.session = Some(Session {
+            peer: peer as u8,
+            stage: Stage::Opening,
+            invitation,
+            is_followed: false,
+            is_deaf: false,
+            orders: opening.into_iter().collect(),
+            replies: heapless::Vec::new(),
+        });
+    }
+
+    /// The head with which a host answers an opening. A higher index stands for a higher ballot.
+    fn answer(&self, world: &Copies, host: usize, leader: usize, opening: Order) -> Option<Head> {
+        let (own, rules) = (&self.hosts[host], world.rules);
+        let gives_way = rules.gives_way(own.leads.then_some(host), own.has_asked.then_some(host), leader);
+        match opening {
+            Order::AskConsent(pair) => rules.consent(&own.head, pair).filter(|_| gives_way),
+            Order::Invite(invitation) => rules.accept(&own.head, invitation),
+            _ => None,
+        }
+    }
+
+    fn take_reply(&mut self, world: &Copies, leader: usize) {
+        let has_paired = self.hosts[leader].head.epoch > 0;
+        let session = self.session(leader);
+        match session.replies.remove(0) {
+            Reply::IsBehind if session.invitation.is_none() => {
+                self.hosts[leader].head.standing = Standing::Alone;
+                self.leave_session(leader);
+            }
+            Reply::IsBehind => {
+                let sweeps = world.has_requests && (world.rules.hold(Rule::AlwaysSweep) || !has_paired);
+                session.stage = if sweeps { Stage::Sweeping } else { Stage::Swept };
+            }
+            reply @ (Reply::Done(lane) | Reply::Found(lane, _)) => {
+                let task = self.hosts[leader].tasks[lane as usize]
+                    .as_mut()
+                    .expect("it has asked");
+                task.confirmation = Confirmation::Given;
+                if let Reply::Found(_, value) = reply {
+                    task.work = Work::Fetch(Some(value));
+                }
+            }
+        }
+    }
+
+    fn pair(&mut self, leader: usize, witness: Option<WitnessId>) {
+        let session = self.session(leader);
+        session.stage = Stage::Paired;
+        self.hosts[leader].head = session.invitation.expect("it has invited").paired(witness);
+    }
+}
+
+impl Steps<'_> {
+    pub(super) fn of_sessions(&mut self) {
+        let (world, state, host) = (self.world, self.state, self.host);
+        let own = &state.hosts[host];
+        let may_open = match own.is_alone() {
+            true => own.head.epoch < world.epochs,
+            false => own.head.pair.is_some(),
+        };
+        for other in (0..world.hosts).filter(|&other| seat(other) != seat(host)) {
+            // The third host arrives after the first pairing.
+            if own.leads && own.session.is_none() && may_open && (other < 2 || own.head.epoch > 0) {
+                let what = ["turns to A", "turns to B", "turns to C"][other];
+                self.add(what, |state| state.open_session(world, host, other));
+            }
+            if let Some(session) = state.hosts[other]
+                .session
+                .as_ref()
+                .filter(|session| usize::from(session.peer) == host)
+            {
+                self.of_peer(other, session);
+            }
+        }
+        let Some(session) = own.open_session() else { return };
+        self.add("gives up on its peer", |state| state.leave_session(host));
+        if !session.replies.is_empty() {
+            self.add("hears its peer", |state| state.take_reply(world, host));
+        }
+        for witness in world.devices(host).map(|device| Some(world.id_of(device))) {
+            match session.stage {
+                Stage::Swept if world.rules.hold(Rule::LeaderFirst) => self.add("pairs", |state| {
+                    state.pair(host, witness);
+                    state.order(host, Order::Pair(witness));
+                }),
+                Stage::Swept => self.add("tells its peer to pair", |state| {
+                    state.session(host).stage = Stage::Told(witness);
+                    state.order(host, Order::Pair(witness));
+                }),
+                Stage::Told(witness) => self.add("pairs", |state| state.pair(host, witness)),
+                _ => {}
+            }
+        }
+    }
+
+    /// The next order of this leader.
+    fn of_peer(&mut self, leader: usize, session: &Session) {
+        let (world, state, host) = (self.world, self.state, self.host);
+        let Some(&order) = session.orders.first() else {
+            return;
+        };
+        let (own, keeps_role) = (&state.hosts[host], !world.rules.hold(Rule::OneRole));
+        let mut take = |what, change: &dyn Fn(&mut State)| {
+            self.add(what, |state| {
+                state.session(leader).orders.remove(0);
+                change(state);
+            });
+        };
+        match order {
+            Order::AskConsent(_) | Order::Invite(_) => {
+                let head = state.answer(world, host, leader, order);
+                if let Some(head) = head.filter(|_| state.may_take_role(world, host)) {
+                    take("is behind, and says so", &|state| {
+                        if !keeps_role {
+                            state.end_role(world, host);
+                        }
+                        state.flush_for(world, host, Occasion::Role);
+                        (state.hosts[host].head, state.session(leader).is_followed) = (head, true);
+                        state.reply(leader, Reply::IsBehind);
+                    });
+                }
+                take("refuses a session", &|state| state.turn_deaf(leader));
+            }
+            Order::Write(..) if own.disk.write.is_some() => {}
+            Order::Write(lane, value, is_durable) => take("begins a write of its leader", &|state| {
+                state.hosts[host].disk.write = Some(Write {
+                    value,
+                    is_durable: world.rules.is_durable_at_peer(is_durable),
+                    owner: Owner::Leader(leader as u8, lane),
+                });
+            }),
+            Order::Confirm => take("confirms a read", &|state| {
+                state.reply(leader, Reply::Done(Lane::Request))
+            }),
+            Order::Fetch(lane) => take("sends its block", &|state| {
+                state.reply(leader, Reply::Found(lane, own.disk.cached));
+            }),
+            Order::Pair(named) => take("pairs as the peer", &|state| {
+                let witness = world
+                    .rules
+                    .witness_of_peer(named, world.witness != Witness::Cloned);
+                state.flush_for(world, host, Occasion::Pair);
+                state.hosts[host].head = session.invitation.expect("it was invited").paired(witness);
+            }),
+        }
+    }
+}

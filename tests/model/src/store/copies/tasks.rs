@@ -1,0 +1,259 @@
+//! Requests (C3), comparisons (C6, C7), healing (C9), and the disks that carry them out.
+
+use ostrakon_mirror::rules::{Access, Confirmation, Mend};
+
+use super::state::{Lane, Order, Owner, Reply, Stage, State, Task, Value, Work, Write};
+use super::{Copies, Mishap, Steps, Violation};
+
+impl State {
+    /// Whether the sweep has ended. `None` without a peer that has accepted.
+    fn is_swept(&self, host: usize) -> Option<bool> {
+        match self.hosts[host].session.as_ref()?.stage {
+            Stage::Opening | Stage::Left => None,
+            Stage::Sweeping | Stage::Swept | Stage::Told(_) => Some(false),
+            Stage::Paired => Some(true),
+        }
+    }
+
+    fn write_own(&mut self, host: usize, lane: Lane, value: Value) {
+        self.hosts[host].disk.write = Some(Write {
+            value,
+            is_durable: true,
+            owner: Owner::Own(lane),
+        });
+    }
+
+    fn begin(&mut self, host: usize, lane: Lane, (work, value): (Work, Value), order: Option<Order>) {
+        self.hosts[host].tasks[lane as usize] = Some(Task {
+            work,
+            value,
+            confirmation: order.map_or(Confirmation::Unasked, |_| Confirmation::Awaited),
+            is_obsolete: !self.hosts[host].is_newest,
+        });
+        order.into_iter().for_each(|order| self.order(host, order));
+    }
+
+    /// Acts on the peer's block.
+    fn mend(&mut self, world: &Copies, host: usize, lane: Lane, mut task: Task, theirs: Value) {
+        let is_swept = self.is_swept(host) == Some(true);
+        let mend = |ours: Value| world.rules.mend(ours.condition(), theirs.condition(), is_swept);
+        if mend(task.value) == Mend::Take && world.rules.reads_again(is_swept) {
+            task.value = self.hosts[host].disk.cached;
+        }
+        task.work = if lane == Lane::Request {
+            Work::Read
+        } else {
+            Work::Mend
+        };
+        match mend(task.value) {
+            // Two wrong values may differ.
+            _ if task.value == theirs && theirs != Value::Wrong => {}
+            Mend::Take => {
+                task.value = theirs;
+                self.write_own(
+                    host,
+                    lane,
+                    if theirs == Value::Former {
+                        Value::Wrong
+                    } else {
+                        theirs
+                    },
+                );
+            }
+            Mend::Give if lane == Lane::Comparison => {
+                task.confirmation = Confirmation::Awaited;
+                self.order(host, Order::Write(lane, task.value, is_swept));
+            }
+            Mend::Give | Mend::Leave => {}
+        }
+        self.hosts[host].tasks[lane as usize] = Some(task);
+    }
+
+    fn answer_request(&mut self, host: usize, task: Task) -> Result<(), Violation> {
+        self.hosts[host].tasks[Lane::Request as usize] = None;
+        match (task.work, task.value) {
+            (Work::Write, Value::Wrong) => return Err(Violation::Lost),
+            (Work::Write, Value::Open) => self.decide(true),
+            (Work::Write, _) => {}
+            _ if task.is_obsolete => return Err(Violation::Stale),
+            (_, Value::Wrong) => return Err(Violation::Stale),
+            (_, Value::Damaged)
+                if task.confirmation == Confirmation::Given && self.is_swept(host).is_some() =>
+            {
+                return Err(Violation::FalseDamage);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Steps<'_> {
+    pub(super) fn of_disk(&mut self) {
+        let (world, host, disk) = (self.world, self.host, self.state.hosts[self.host].disk);
+        if let Some(value) = disk.stray {
+            self.add("has a write that lands late", |state| {
+                (state.hosts[host].disk.cached, state.hosts[host].disk.stray) = (value, None);
+            });
+            self.add("has a write that never lands", |state| {
+                state.hosts[host].disk.stray = None
+            });
+        }
+        if disk.cached != disk.durable {
+            self.add("has its cache written back", |state| {
+                state.hosts[host].disk.durable = disk.cached
+            });
+        }
+        let Some(write) = disk.write else { return };
+        self.add("sees its write complete", |state| {
+            let disk = &mut state.hosts[host].disk;
+            (disk.cached, disk.write) = (write.value, None);
+            if write.is_durable || !world.has_caches {
+                disk.durable = write.value;
+            }
+            if let Owner::Leader(leader, lane) = write.owner {
+                state.reply(leader.into(), Reply::Done(lane));
+            }
+        });
+    }
+
+    pub(super) fn of_tasks(&mut self) {
+        let (world, state, host) = (self.world, self.state, self.host);
+        let own = &state.hosts[host];
+        for lane in [Lane::Request, Lane::Comparison]
+            .into_iter()
+            .filter(|_| own.serves)
+        {
+            let writes = own
+                .disk
+                .write
+                .is_some_and(|write| write.owner == Owner::Own(lane));
+            let must_wait = own.tasks[1 - lane as usize].is_some() && world.rules.must_wait(true, false);
+            match (own.tasks[lane as usize], lane) {
+                (None, _) if must_wait || own.disk.write.is_some() => {}
+                (None, Lane::Request) => self.begin_requests(),
+                (None, Lane::Comparison) => self.begin_comparisons(),
+                (Some(task), _) if !writes => self.go_on(lane, task),
+                (Some(_), _) => {}
+            }
+        }
+    }
+
+    fn begin_requests(&mut self) {
+        let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
+        let (is_swept, found) = (self.state.is_swept(host), own.disk.cached);
+        if is_swept.is_none() && !own.is_alone() {
+            return;
+        }
+        let forwards = is_swept.is_some_and(|is_swept| world.rules.forwards(is_swept));
+        let value = if own.is_newest { Value::Open } else { Value::Wrong };
+        // A replaced leader could overwrite the last whole block. By then its copy is not current.
+        let has_damage = self
+            .state
+            .hosts
+            .iter()
+            .any(|host| host.disk.durable == Value::Damaged);
+        let may_write = own.is_newest || !has_damage;
+        let write = |state: &mut State| {
+            // A damaged block has left the fate of the last write open. Either value is right.
+            if value == Value::Open {
+                state.rename_values(|value| {
+                    if value == Value::Open {
+                        Value::Current
+                    } else {
+                        value
+                    }
+                });
+            }
+            let order = forwards.then_some(Order::Write(Lane::Request, value, true));
+            state.begin(host, Lane::Request, (Work::Write, value), order);
+            state.write_own(host, Lane::Request, value);
+        };
+        if may_write {
+            self.add("begins a write", write);
+        }
+        self.add("begins a read", |state| {
+            match forwards && world.rules.heals_read(found.condition()) {
+                true => state.begin(
+                    host,
+                    Lane::Request,
+                    (Work::Fetch(None), found),
+                    Some(Order::Fetch(Lane::Request)),
+                ),
+                false => state.begin(
+                    host,
+                    Lane::Request,
+                    (Work::Read, found),
+                    forwards.then_some(Order::Confirm),
+                ),
+            }
+        });
+    }
+
+    fn begin_comparisons(&mut self) {
+        let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
+        let stage = own.session.as_ref().map(|session| session.stage);
+        let scrubs = stage == Some(Stage::Paired) && world.mishap != Mishap::None;
+        if stage != Some(Stage::Sweeping) && !scrubs {
+            return;
+        }
+        let begin = |state: &mut State, found| {
+            state.begin(
+                host,
+                Lane::Comparison,
+                (Work::Fetch(None), found),
+                Some(Order::Fetch(Lane::Comparison)),
+            );
+        };
+        self.add("compares the block", |state| begin(state, own.disk.cached));
+        if world.mishap == Mishap::Misread && !self.state.has_had_mishap {
+            self.add("compares the block, and misreads it", |state| {
+                state.has_had_mishap = true;
+                begin(state, Value::Damaged);
+            });
+        }
+    }
+
+    fn go_on(&mut self, lane: Lane, task: Task) {
+        let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
+        let access = if task.work == Work::Write {
+            Access::Write
+        } else {
+            Access::Read
+        };
+        match task.work {
+            Work::Fetch(Some(theirs)) if own.disk.write.is_none() => {
+                self.add("has its peer's block", |state| {
+                    state.mend(world, host, lane, task, theirs)
+                });
+            }
+            Work::Mend if task.confirmation != Confirmation::Awaited => {
+                self.add("ends its comparison", |state| {
+                    let own = &mut state.hosts[host];
+                    own.tasks[lane as usize] = None;
+                    if let Some(session) = own
+                        .session
+                        .as_mut()
+                        .filter(|session| session.stage == Stage::Sweeping)
+                    {
+                        session.stage = Stage::Swept;
+                    }
+                })
+            }
+            Work::Write | Work::Read
+                if world
+                    .rules
+                    .may_complete(access, task.confirmation, own.is_alone()) =>
+            {
+                self.add_checked("answers the request", |state| {
+                    if task.confirmation == Confirmation::Awaited {
+                        // Without C3 the peer's answer would come for a task that has ended.
+                        state.leave_session(host);
+                    }
+                    state.answer_request(host, task)
+                });
+            }
+            _ => {}
+        }
+    }
+}

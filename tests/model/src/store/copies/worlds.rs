@@ -1,0 +1,164 @@
+//! The worlds with two copies.
+
+use ostrakon_mirror::rules::{Rule, Rules};
+
+use super::{Copies, Mishap, Violation, Witness};
+use crate::store::worlds::{Case, World};
+
+/// Two hosts, and only who may go alone.
+const HEADS: Copies = Copies {
+    rules: Rules::ALL,
+    hosts: 2,
+    epochs: 2,
+    slots: 2,
+    witness: Witness::Shared,
+    mishap: Mishap::None,
+    has_requests: false,
+    has_caches: false,
+    claims_land_in_time: true,
+    checks_progress: true,
+};
+
+const REQUESTS: Copies = Copies {
+    epochs: 1,
+    has_requests: true,
+    ..HEADS
+};
+
+const CACHES: Copies = Copies {
+    has_caches: true,
+    ..REQUESTS
+};
+
+/// With one slot, the ring wraps in each epoch.
+const THIRD_HOST: Copies = Copies {
+    hosts: 3,
+    slots: 1,
+    ..HEADS
+};
+
+impl Copies {
+    const fn epochs(self, epochs: u64) -> Self {
+        Self { epochs, ..self }
+    }
+
+    const fn witness(self, witness: Witness) -> Self {
+        Self { witness, ..self }
+    }
+
+    const fn mishap(self, mishap: Mishap) -> Self {
+        Self { mishap, ..self }
+    }
+}
+
+/// A world that needs a rule, and what happens there without it.
+const fn needing(rule: Rule) -> (Copies, Violation) {
+    use Violation::{FalseDamage, Lost, NoProgress, Stale, TwoAlone};
+    match rule {
+        Rule::OneRole | Rule::ForgetClaim | Rule::BehindNeverLeads | Rule::ReadAfter | Rule::OwnSlot => {
+            (HEADS, TwoAlone)
+        }
+        Rule::ConsentDurable | Rule::LeaderFirst => (HEADS, TwoAlone),
+        Rule::Consent | Rule::OneConsent | Rule::BehindFirst => (HEADS, NoProgress),
+        Rule::ReadBefore | Rule::OrHigher | Rule::SamePair | Rule::RandomPair => (THIRD_HOST, TwoAlone),
+        Rule::NamedWitness => (HEADS.witness(Witness::Replaced).epochs(1), TwoAlone),
+        Rule::ProveWitness => (HEADS.witness(Witness::Cloned), TwoAlone),
+        Rule::HeedRank => (HEADS.mishap(Mishap::Restore), TwoAlone),
+        Rule::OwnWritesEnd | Rule::FlushFirst | Rule::PeerDurable | Rule::FlushSweep => (CACHES, Lost),
+        Rule::WaitForPeer | Rule::AloneRefuses | Rule::ForwardInSweep | Rule::RangeLock => (REQUESTS, Lost),
+        Rule::AlwaysSweep => (REQUESTS.epochs(2), Lost),
+        Rule::ConfirmReads => (REQUESTS, Stale),
+        Rule::HealReads | Rule::KeepWhole => (REQUESTS.mishap(Mishap::Damage), FalseDamage),
+        Rule::ReadAgain => (REQUESTS.mishap(Mishap::Misread), Lost),
+    }
+}
+
+/// Worlds that break an assumption. In each, two copies go alone.
+const BEYOND: &[(&str, Copies)] = &[
+    ("the witness forgets a claim", HEADS.witness(Witness::Forgetful)),
+    (
+        "a claim lands after the ring has wrapped",
+        Copies {
+            slots: 1,
+            claims_land_in_time: false,
+            ..HEADS
+        },
+    ),
+];
+
+/// The small ones take a moment.
+const SAFE: &[(&str, Copies)] = &[
+    ("small, copies: a third host", THIRD_HOST),
+    ("small, copies: two hosts", HEADS),
+    (
+        "small, copies: a new witness",
+        HEADS.witness(Witness::Replaced).epochs(1),
+    ),
+    ("small, copies: a cloned witness", HEADS.witness(Witness::Cloned)),
+    ("small, copies: an old copy", HEADS.mishap(Mishap::Restore)),
+    ("small, copies: caches", CACHES),
+    ("small, copies: damage", REQUESTS.mishap(Mishap::Damage)),
+    ("small, copies: a misread", REQUESTS.mishap(Mishap::Misread)),
+    ("copies: the ring wraps", HEADS.epochs(3)),
+    (
+        "copies: a new witness, two pairings",
+        HEADS.witness(Witness::Replaced),
+    ),
+    ("copies: caches, two pairings", CACHES.epochs(2)),
+    (
+        "copies: caches and damage",
+        CACHES.mishap(Mishap::Damage).epochs(2),
+    ),
+    (
+        "copies: caches and a misread",
+        CACHES.mishap(Mishap::Misread).epochs(2),
+    ),
+    (
+        "copies: requests, an old copy",
+        REQUESTS.mishap(Mishap::Restore).epochs(2),
+    ),
+    (
+        "copies: a third host, a new witness",
+        THIRD_HOST.witness(Witness::Replaced),
+    ),
+    (
+        "copies: a third host, requests",
+        Copies {
+            has_requests: true,
+            ..THIRD_HOST
+        },
+    ),
+];
+
+/// Each rule left out, each assumption broken, and the safe worlds.
+pub(in crate::store) fn cases() -> impl Iterator<Item = Case> {
+    let case = |name: String, world: Copies, expected: Option<Violation>| Case {
+        name,
+        world: World::Copies(world),
+        expected,
+    };
+    let without = Rule::ALL.iter().map(move |&rule| {
+        let ((world, violation), rules) = (needing(rule), Rules::ALL.without(rule));
+        let checks_progress = violation == Violation::NoProgress;
+        case(
+            format!("copies without {rule:?}"),
+            Copies {
+                rules,
+                checks_progress,
+                ..world
+            },
+            Some(violation),
+        )
+    });
+    let beyond = (BEYOND.iter()).map(move |&(name, world)| {
+        case(
+            format!("beyond, copies: {name}"),
+            world,
+            Some(Violation::TwoAlone),
+        )
+    });
+    let safe = SAFE
+        .iter()
+        .map(move |&(name, world)| case(format!("safe: {name}"), world, None));
+    without.chain(beyond).chain(safe)
+}
