@@ -17,6 +17,9 @@ pub(crate) struct Options {
     /// Show something else: two hosts serve an etcd client, and each leader in turn fails
     #[arg(long)]
     pub(crate) etcd: bool,
+    /// Show something else: the store has two copies, and each host in turn loses its disk
+    #[arg(long, conflicts_with = "etcd")]
+    pub(crate) copies: bool,
     /// Keep the folder with the image and the stderr of each mount
     #[arg(long)]
     keep: bool,

@@ -1,6 +1,8 @@
 //! The commands of `cargo xtask` that run real clusters.
 
 mod demo;
+mod demo_client;
+mod demo_copies;
 mod demo_etcd;
 mod monitor;
 mod run_qemu;
@@ -36,6 +38,7 @@ enum Command {
 fn main() -> ExitCode {
     exit(match Command::parse() {
         Command::Demo(options) if options.etcd => demo_etcd::run(&options),
+        Command::Demo(options) if options.copies => demo_copies::run(&options),
         Command::Demo(options) => demo::run(&options),
         Command::Faults(options) => std::env::var_os(BINARY_VARIABLE)
             .map_or_else(|| build_with_front(!options.debug), |path| Ok(path.into()))

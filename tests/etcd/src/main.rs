@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use ostrakon_etcd_tests::compare::{self, Mix};
-use ostrakon_etcd_tests::history::{self, Faults, Freeze, Plan};
+use ostrakon_etcd_tests::history::{self, Blow, Faults, Freeze, Plan};
 use ostrakon_etcd_tests::steady;
 use ostrakon_harness::cargo::build_with_front;
 use ostrakon_harness::failure::{During, Result, exit};
@@ -61,6 +61,20 @@ enum Test {
         #[arg(long, value_name = "N", default_value_t = 1000)]
         count: usize,
         /// Decides the requests and the freezes [default: a random one]
+        #[arg(long)]
+        seed: Option<u64>,
+    },
+    /// The same with two copies: kill, freeze, cut off and wipe each host, each copy and the witness
+    ///
+    /// Needs root, because each host is a network namespace.
+    Copies {
+        /// The number of faults
+        #[arg(long, value_name = "N", default_value_t = 200)]
+        count: usize,
+        /// Leave out this many at the beginning
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        skip: usize,
+        /// Decides the requests [default: a random one]
         #[arg(long)]
         seed: Option<u64>,
     },
@@ -157,6 +171,18 @@ fn run(arguments: Arguments) -> Result<()> {
             let tally = history::run(&binary, &plan)?;
             println!(
                 "linearizable through {count} freezes with {leaders} further leaders, and {short} short ones: {tally}"
+            );
+        }
+        Test::Copies { count, skip, seed } => {
+            let plan = Plan {
+                seed: seed.unwrap_or_else(|| fastrand::u64(..)),
+                faults: Faults::Mirrored(Blow::cycle().skip(skip).take(count).collect()),
+                workers: 1,
+                late_watchers: 0,
+            };
+            println!(
+                "linearizable through {count} faults: {}",
+                history::run(&binary, &plan)?
             );
         }
         Test::Steady { minutes } => {

@@ -9,6 +9,7 @@
 //! - [`http`]: one plain HTTP request.
 //! - [`lan`]: hosts as network namespaces.
 //! - [`loop_device`]: a file as a block device.
+//! - [`mirrored`]: hosts that keep a store in two copies.
 //! - [`processes`]: runs other programs, and finds their children.
 //! - [`released`]: files and sources of earlier releases.
 //! - [`scratch`]: a folder whose writes wait for no disk.
@@ -26,6 +27,7 @@ pub mod fronts;
 pub mod http;
 pub mod lan;
 pub mod loop_device;
+pub mod mirrored;
 pub mod processes;
 pub mod released;
 pub mod scratch;

@@ -28,11 +28,12 @@ const MODULES: [&str; 10] = [
 
 /// Intel's watchdog, filesystems, LIO and the two sides of NVMe over TCP. Their modules are in
 /// `/optional/NAME`. A guest loads them only when it needs them.
-const OPTIONAL_MODULES: [&str; 8] = [
+const OPTIONAL_MODULES: [&str; 9] = [
     "lpc_ich",
     "iTCO_wdt",
     "ext4",
     "xfs",
+    "nfsv4",
     "nvme_tcp",
     "nvmet_tcp",
     "iscsi_target_mod",

@@ -54,6 +54,12 @@ impl Lab {
         self.world.target.export_by_nbd(port).map(|()| port)
     }
 
+    /// Starts an NFS server, and returns its port.
+    pub(super) fn serve_nfs(&mut self) -> Result<u16> {
+        let port = free_port()?;
+        self.world.target.serve_nfs(port).map(|()| port)
+    }
+
     pub(super) const fn target(&self) -> &Target {
         &self.world.target
     }

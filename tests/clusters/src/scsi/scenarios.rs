@@ -6,12 +6,12 @@ use ostrakon_harness::failure::{Result, ensure};
 
 use super::guest::{Guest, OFF};
 use super::lab::Lab;
-use super::{data_disks, failed_write, refused_commit, under_way, watchdog};
+use super::{data_disks, failed_write, refused_commit, under_way, watchdog, witness};
 
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
 
-pub(super) const ALL: [Scenario; 33] = [
+pub(super) const ALL: [Scenario; 34] = [
     ("reservation", reservation),
     ("twin", twin),
     ("late-claim", late_claim),
@@ -45,6 +45,7 @@ pub(super) const ALL: [Scenario; 33] = [
     ("wdctl", watchdog::wdctl),
     ("slow-reset", watchdog::slow_reset),
     ("clean-stop", watchdog::clean_stop),
+    ("nfs-witness", witness::on_nfs),
 ];
 
 const RESERVING_MOUNT: &str =

@@ -8,12 +8,16 @@ use std::time::{Duration, Instant};
 use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::lan::signal;
 use ostrakon_harness::processes::output;
+use rustix::process::{Pid, Signal};
 
 pub(super) const DISK_BYTES: u64 = 16 << 20;
 
+pub(super) const NFS_SERVER: &str = "ganesha.nfsd";
+
 pub(super) struct Target {
-    /// `tgtd`, and `qemu-nbd` if it was started.
+    /// `tgtd`, and one other server if it was started.
     children: Vec<Child>,
     pub(super) port: u16,
     folder: PathBuf,
@@ -82,6 +86,38 @@ impl Target {
         let watched = self.reaper.watch(child.id());
         self.children.push(child);
         watched
+    }
+
+    /// Offers an empty folder as `/nas`, by NFS 4. The server may not listen yet when this returns.
+    pub(super) fn serve_nfs(&mut self, port: u16) -> Result<()> {
+        let [nas, state, config] = ["nas", "nfs", "nfs.conf"].map(|name| self.folder.join(name));
+        let text = format!(
+            "NFS_CORE_PARAM {{ Bind_addr = 127.0.0.1; NFS_Port = {port}; Protocols = 4; Enable_RQUOTA = false; }}\n\
+             NFSV4 {{ Graceless = true; RecoveryRoot = {state:?}; }}\n\
+             EXPORT {{ Export_Id = 1; Path = {nas:?}; Pseudo = /nas; Access_Type = RW; Squash = None; SecType = sys; \
+             FSAL {{ Name = VFS; }} }}\n"
+        );
+        let made = [&nas, &state].into_iter().try_for_each(std::fs::create_dir);
+        made.and_then(|()| std::fs::write(&config, text))
+            .during("preparing the NFS server")?;
+        let mut server = Command::new(NFS_SERVER);
+        server
+            .args(["-F", "-f"])
+            .arg(config)
+            .arg("-L")
+            .arg(state.join("log"))
+            .arg("-p")
+            .arg(state.join("pid"));
+        let child = server.spawn().during("starting the NFS server")?;
+        let watched = self.reaper.watch(child.id());
+        self.children.push(child);
+        watched
+    }
+
+    /// Freezes that server, or thaws it.
+    pub(super) fn freeze_nfs(&self, is_frozen: bool) -> Result<()> {
+        let pids = Vec::from_iter(self.children[1..].iter().map(Pid::from_child));
+        signal(&pids, if is_frozen { Signal::STOP } else { Signal::CONT })
     }
 
     /// The file behind a disk.

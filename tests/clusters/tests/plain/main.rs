@@ -17,6 +17,7 @@ mod directives;
 mod fence_kill;
 mod guard;
 mod hooks;
+mod mirror;
 mod mount;
 mod offline;
 mod package;

@@ -7,6 +7,7 @@ use fastrand::Rng;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::{Fault, Fronts};
 
+use super::Blow;
 use super::clients::Front;
 
 /// The most leaders during one freeze.
@@ -19,6 +20,8 @@ pub enum Faults {
     Fenced(Vec<Fault>),
     /// The volume has none, and each frozen leader is thawed.
     Unfenced(Vec<Freeze>),
+    /// The store has two copies and a witness. This needs root.
+    Mirrored(Vec<Blow>),
 }
 
 /// A leader is frozen, and thawed later.

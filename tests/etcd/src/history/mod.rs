@@ -4,12 +4,14 @@
 
 mod check;
 mod clients;
+mod copies;
 mod faults;
 mod record;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::sync::{Mutex, PoisonError};
@@ -19,11 +21,13 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::fronts::{Fronts, Role};
+use ostrakon_harness::processes::beside;
 use ostrakon_harness::wait::retry;
 
 use crate::client::Client;
 use crate::requests::get_all;
 use clients::{Front, Shared};
+pub use copies::{Blow, Harm, Part};
 pub use faults::{Faults, Freeze};
 use record::{Action, History, KEYS, Operation};
 
@@ -85,19 +89,41 @@ impl fmt::Display for Tally {
 /// Plays a plan. Fails if the history breaks a rule, or if a surviving front gave an error.
 /// Without a fence, such errors are only counted: a late write may evict a healthy mount.
 pub fn run(binary: &Path, plan: &Plan) -> Result<Tally> {
-    let mut hosts = match plan.faults {
+    let mut hosts = match &plan.faults {
         Faults::Fenced(_) => Fronts::start(binary, "256M", &ROLES)?,
         Faults::Unfenced(_) => Fronts::start_with_seats(binary, "256M", &ROLES, &SHORT_WRITES)?,
+        Faults::Mirrored(blows) => return copies::run(binary, plan, blows),
     };
-    let fronts = [0, 1, 2].map(|host| Front {
-        addr: hosts.addr(host),
+    let addrs = [0, 1, 2].map(|host| hosts.addr(host));
+    let outcome = play(plan, addrs, &|_| Ok(()), |fronts, rng| {
+        strike_leaders(&mut hosts, fronts, &plan.faults, rng)
+    });
+    hosts.explain(outcome)
+}
+
+/// Moves the calling thread to a host.
+type Enter<'a> = &'a (dyn Fn(usize) -> Result<()> + Sync);
+
+/// Records clients of these fronts while `strike` runs, and checks their history.
+fn play(
+    plan: &Plan,
+    addrs: [SocketAddr; 3],
+    enter: Enter<'_>,
+    strike: impl FnOnce(&[Front], &mut Rng) -> Result<()>,
+) -> Result<Tally> {
+    let fronts = addrs.map(|addr| Front {
+        addr,
         life: AtomicU64::new(0),
         answers: AtomicU64::new(0),
     });
-    let first = Client::connect(fronts[SURVIVOR].addr)?
-        .call(&get_all())?
-        .header
-        .revision;
+    let read = || -> Result<i64> {
+        enter(SURVIVOR)?;
+        Ok(Client::connect(addrs[SURVIVOR])?
+            .call(&get_all())?
+            .header
+            .revision)
+    };
+    let first = beside(|| (), read).1?;
     let shared = Shared {
         started: Instant::now(),
         first,
@@ -107,46 +133,56 @@ pub fn run(binary: &Path, plan: &Plan) -> Result<Tally> {
         values: AtomicU64::new(0),
         errors: Mutex::default(),
     };
-    let (history, played) = record(&mut hosts, &fronts, &shared, plan);
+    let (history, played) = record(&fronts, &shared, plan, enter, strike);
     let errors = shared.errors.into_inner().unwrap_or_else(PoisonError::into_inner);
     let tally = tally(&history, errors.len());
     let mut complaints = Vec::from_iter(played.err().map(|failure| failure.to_string()));
     for error in errors.into_iter().take(10) {
-        match hosts.has_seats() {
-            true => eprintln!("{error}"),
-            false => complaints.push(error),
+        match plan.faults {
+            Faults::Fenced(_) => complaints.push(error),
+            Faults::Unfenced(_) | Faults::Mirrored(_) => eprintln!("{error}"),
         }
     }
     if let Err((rule, evidence)) = check::check(&history) {
         complaints.push(format!("the history breaks the rule {rule:?}: {evidence}"));
     }
-    hosts.explain(ensure(complaints.is_empty(), || {
+    ensure(complaints.is_empty(), || {
         format!("seed {}: {tally}\n{}", plan.seed, complaints.join("\n"))
-    }))?;
+    })?;
     Ok(tally)
 }
 
 /// Runs the clients beside the faults. Also returns whether the plan was played to its end.
-fn record(hosts: &mut Fronts, fronts: &[Front; 3], shared: &Shared, plan: &Plan) -> (History, Result<()>) {
+fn record(
+    fronts: &[Front; 3],
+    shared: &Shared,
+    plan: &Plan,
+    enter: Enter<'_>,
+    strike: impl FnOnce(&[Front], &mut Rng) -> Result<()>,
+) -> (History, Result<()>) {
     let mut rng = Rng::with_seed(plan.seed);
+    let front = |host: usize| {
+        enter(host).expect("a thread has entered a host before");
+        &fronts[host]
+    };
     thread::scope(|scope| {
-        let log = scope.spawn(|| shared.watch_all(&fronts[SURVIVOR]));
+        let log = scope.spawn(|| shared.watch_all(front(SURVIVOR)));
         let (mut workers, mut watchers) = (Vec::new(), Vec::new());
-        for front in fronts {
-            watchers.push(scope.spawn(|| vec![shared.watch_all(front)]));
+        for host in 0..fronts.len() {
+            watchers.push(scope.spawn(move || vec![shared.watch_all(front(host))]));
             for _ in 0..plan.workers {
                 let rng = rng.fork();
-                workers.push(scope.spawn(|| shared.work(front, rng)));
+                workers.push(scope.spawn(move || shared.work(front(host), rng)));
             }
             for _ in 0..plan.late_watchers {
                 let rng = rng.fork();
-                watchers.push(scope.spawn(|| shared.watch_late(front, rng)));
+                watchers.push(scope.spawn(move || shared.watch_late(front(host), rng)));
             }
         }
-        let played = strike_leaders(hosts, fronts, &plan.faults, &mut rng);
+        let played = strike(fronts, &mut rng);
         shared.stops.store(true, SeqCst);
         let mut operations = Vec::from_iter(workers.into_iter().flat_map(join));
-        let ended = write_last(shared, &fronts[SURVIVOR], &mut operations);
+        let ended = beside(|| (), || write_last(shared, front(SURVIVOR), &mut operations)).1;
         let history = History {
             first: shared.first,
             operations,
@@ -163,36 +199,39 @@ fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn strike_leaders(hosts: &mut Fronts, fronts: &[Front], faults: &Faults, rng: &mut Rng) -> Result<()> {
-    let mut wait_for_answers = || {
-        let more = ANSWERS_BETWEEN + rng.u64(..ANSWERS_BETWEEN);
-        let goals = Vec::from_iter(fronts.iter().map(|front| front.answers.load(SeqCst) + more));
-        fronts.iter().zip(goals).try_for_each(|(front, goal)| {
-            retry("answers", || {
-                ensure(front.answers.load(SeqCst) >= goal, || {
-                    format!("{} gives too few", front.addr)
-                })
+/// Waits until each of these fronts has given some more answers.
+fn wait_for_answers(fronts: &[Front], rng: &mut Rng) -> Result<()> {
+    let more = ANSWERS_BETWEEN + rng.u64(..ANSWERS_BETWEEN);
+    let goals = Vec::from_iter(fronts.iter().map(|front| front.answers.load(SeqCst) + more));
+    fronts.iter().zip(goals).try_for_each(|(front, goal)| {
+        retry("answers", || {
+            ensure(front.answers.load(SeqCst) >= goal, || {
+                format!("{} gives too few", front.addr)
             })
         })
-    };
+    })
+}
+
+fn strike_leaders(hosts: &mut Fronts, fronts: &[Front], faults: &Faults, rng: &mut Rng) -> Result<()> {
     let (faults, freezes) = match faults {
         Faults::Fenced(faults) => (&faults[..], &[][..]),
         Faults::Unfenced(freezes) => (&[][..], &freezes[..]),
+        Faults::Mirrored(_) => (&[][..], &[][..]),
     };
     for (number, freeze) in (1..).zip(freezes) {
-        wait_for_answers()?;
+        wait_for_answers(fronts, rng)?;
         let outcome = freeze.play(hosts, fronts);
         outcome.map_err(|failure| Failure::new(format!("freeze {number} ({freeze:?}): {failure}")))?;
     }
     for (number, &fault) in (1..).zip(faults) {
-        wait_for_answers()?;
+        wait_for_answers(fronts, rng)?;
         let life = &fronts[hosts.leader()?].life;
         life.fetch_add(1, SeqCst);
         let outcome = hosts.fail_over(fault);
         outcome.map_err(|failure| Failure::new(format!("fail-over {number} ({fault:?}): {failure}")))?;
         life.fetch_add(1, SeqCst);
     }
-    wait_for_answers()
+    wait_for_answers(fronts, rng)
 }
 
 /// Puts each key once more, so that each watch gets an event that it knows as its last.

@@ -9,10 +9,11 @@ mod snapshots;
 use std::time::Duration;
 
 use ostrakon_etcd_tests::compare::{self, Mix, Tally};
-use ostrakon_etcd_tests::history::{self, Faults, Freeze, Plan};
+use ostrakon_etcd_tests::history::{self, Blow, Faults, Freeze, Harm, Part, Plan};
 use ostrakon_harness::cargo::binary_under_test as binary;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::Fault;
+use ostrakon_harness::lan::Lan;
 use ostrakon_harness::{processes, skipped};
 
 /// Whether a program runs with this argument. Otherwise notes that the test is skipped.
@@ -77,6 +78,30 @@ fn clients_are_linearizable_without_a_fence_when_frozen_leaders_wake() -> Result
         seed: 1,
         faults: Faults::Unfenced([(1, 0), (0, 700), (3, 200), (1, 20)].map(freeze).into()),
         workers: 3,
+        late_watchers: 0,
+    };
+    let tally = history::run(binary(), &plan)?;
+    assert!(tally.answered > 400 && tally.events > 100, "{tally}");
+    Ok(())
+}
+
+#[test]
+fn clients_are_linearizable_when_each_part_of_two_copies_is_lost() -> Result<()> {
+    if let Err(why) = Lan::new(0) {
+        skipped::note("two copies in network namespaces", &why.to_string());
+        return Ok(());
+    }
+    let blows = [
+        Blow(Part::Leader, Harm::Wipe),
+        Blow(Part::Witness, Harm::Wipe),
+        Blow(Part::LeadersCopy, Harm::Wipe),
+        Blow(Part::Leader, Harm::Cut),
+        Blow(Part::Leader, Harm::Freeze),
+    ];
+    let plan = Plan {
+        seed: 1,
+        faults: Faults::Mirrored(blows.into()),
+        workers: 1,
         late_watchers: 0,
     };
     let tally = history::run(binary(), &plan)?;

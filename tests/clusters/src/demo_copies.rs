@@ -1,0 +1,67 @@
+//! `cargo xtask demo --copies`: shows each host losing its disk, and coming back.
+
+use ostrakon_harness::cargo::build_with_front;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::mirrored::{Device, Mirrored};
+
+use super::demo::Options;
+use super::demo_client::Client;
+
+/// The values that the client puts before and after each loss.
+const ACTS: [[&str; 2]; 2] = [["Athens", "Delphi"], ["Sparta", "Olympia"]];
+
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let mut hosts = Mirrored::new(&build_with_front(false)?, None)?;
+    options.begin(&mut hosts.cluster);
+    let outcome = play(&mut hosts, &mut Client::new());
+    options.end(&hosts.cluster);
+    outcome
+}
+
+fn play(hosts: &mut Mirrored, client: &mut Client) -> Result<()> {
+    println!("\n1. Two hosts run `ostrakon etcd`. Each has a copy of the store, and both reach a witness");
+    hosts.create("64M")?;
+    narrate(hosts, client, Mark::START)?;
+    for (number, [before, after]) in (2..).zip(ACTS) {
+        println!("\n{number}. The leader dies and loses its disk, while a client uses the other host");
+        let leader = hosts.wait_for_two_copies()?;
+        let mut watch = client.watch(1 - leader, hosts.addr(1 - leader))?;
+        client.put(&hosts.cluster, before, &mut watch)?;
+        client.say(&format!(
+            "host{leader}, the leader, is killed, and its copy is deleted"
+        ));
+        hosts.kill(leader)?;
+        hosts.delete(leader, Device::Copy)?;
+        client.put(&hosts.cluster, after, &mut watch)?;
+        client.say(&format!(
+            "host{leader} starts again with the same command, and no file"
+        ));
+        let mark = hosts.cluster.log().mark();
+        hosts.boot(leader)?;
+        narrate(hosts, client, mark)?;
+    }
+    client.sum_up();
+    Ok(())
+}
+
+/// Waits for two copies, and prints what the leader has said of its sweep.
+fn narrate(hosts: &Mirrored, client: &Client, from: Mark) -> Result<()> {
+    let leader = hosts.wait_for_two_copies()?;
+    let records = hosts.cluster.log().since(from);
+    for record in records
+        .iter()
+        .filter(|record| record.mount == hosts.mount(leader))
+    {
+        let copies = &record.event.object;
+        match (copies["swept_percent"].as_u64(), copies["count"].as_u64()) {
+            (Some(percent), _) => client.say_at(
+                record.seen,
+                &format!("host{leader} fills the other copy: {percent}%"),
+            ),
+            (_, Some(2)) => client.say_at(record.seen, "the store has two copies"),
+            _ => {}
+        }
+    }
+    Ok(())
+}

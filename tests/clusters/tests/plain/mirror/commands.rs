@@ -1,0 +1,171 @@
+//! Set-up, conversion, and what is refused.
+
+use std::fs;
+
+use ostrakon_harness::cluster::Options;
+use ostrakon_harness::cluster::event::Kind;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::mirrored::{Device, Mirrored};
+
+use super::{bare, has_town, paired, says};
+
+const STOPPED: &str = "WITNESS --copy COPY --voters-are-stopped";
+
+fn contents(hosts: &Mirrored) -> [Vec<u8>; 2] {
+    [Device::Copy, Device::Witness].map(|device| fs::read(hosts.path(0, device)).unwrap())
+}
+
+fn has_text(bytes: &[u8], text: &str) -> bool {
+    bytes.windows(text.len()).any(|bytes| bytes == text.as_bytes())
+}
+
+/// Runs a line while an ordinary volume has a leader, and returns its output.
+fn with_leader(hosts: &mut Mirrored, volume: &str, line: &str) -> Result<String> {
+    let voter = format!(
+        "mount {volume} --json --seat 1 --server-addr {}",
+        hosts.cluster.free_addr()?
+    );
+    let mut command = hosts.command(0, &format!("{voter} --io-timeout-ms 500"));
+    command.stdout(std::process::Stdio::piped());
+    let mount = hosts.cluster.start("ordinary", Options::default(), command)?;
+    hosts.cluster.wait_event(mount, Kind::Connected, Mark::START)?;
+    let output = hosts.run(0, line)?;
+    hosts.cluster.get_mut(mount).terminate()?;
+    hosts.cluster.wait_clean_exit(mount).map(|()| output)
+}
+
+/// Starts both hosts, changes the key, and leaves host 0 with the only current copy.
+fn use_both_copies(hosts: &mut Mirrored) -> Result<()> {
+    (0..2).try_for_each(|host| hosts.boot(host))?;
+    hosts.wait_for_two_copies()?;
+    has_town(hosts, 1, "Athens")?;
+    says(hosts, 0, 3, &format!("mirror undo {STOPPED}"), "still runs")?;
+    hosts.stop(1)?;
+    hosts.run(0, "kv put WITNESS town Delphi")?;
+    hosts.stop(0)?;
+    says(
+        hosts,
+        1,
+        3,
+        &format!("mirror undo {STOPPED}"),
+        "not known to be the only current copy",
+    )
+}
+
+#[test]
+fn a_shared_volume_becomes_the_witness_and_back() -> Result<()> {
+    let mut hosts = bare()?;
+    hosts.run(0, "format WITNESS --size 16M --quorum-count 1 --store --no-fence")?;
+    with_leader(&mut hosts, "WITNESS", "kv put WITNESS town Athens")?;
+    says(&hosts, 0, 2, "mount WITNESS VOTER", "ostrakon mirror convert")?;
+    says(
+        &hosts,
+        0,
+        3,
+        "mirror convert WITNESS --copy COPY",
+        "--voters-are-stopped",
+    )?;
+    hosts.run(0, &format!("mirror convert {STOPPED}"))?;
+    let [copy, witness] = contents(&hosts);
+    assert!(has_text(&copy, "Athens") && !has_text(&witness, "Athens") && witness.len() <= 4 << 20);
+    use_both_copies(&mut hosts)?;
+    hosts.run(0, &format!("mirror undo {STOPPED} --onto-witness"))?;
+    assert_eq!(
+        with_leader(&mut hosts, "WITNESS", "kv get WITNESS town")?,
+        "Delphi"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_volume_becomes_a_copy_and_back_and_grows_meanwhile() -> Result<()> {
+    let mut hosts = bare()?;
+    hosts.run(0, "format COPY --size 16M --quorum-count 1 --store --no-fence")?;
+    with_leader(&mut hosts, "COPY", "kv put COPY town Athens")?;
+    hosts.run(0, &format!("mirror convert {STOPPED}"))?;
+    use_both_copies(&mut hosts)?;
+    hosts.run(0, &format!("mirror undo {STOPPED}"))?;
+    let copy = fs::File::options().write(true).open(hosts.path(0, Device::Copy));
+    copy.and_then(|copy| copy.set_len(24 << 20)).unwrap();
+    hosts.run(0, "grow COPY --voters-are-stopped")?;
+    hosts.run(0, &format!("mirror convert {STOPPED}"))?;
+    says(
+        &hosts,
+        1,
+        3,
+        "mount WITNESS VOTER",
+        "from another `ostrakon mirror convert`",
+    )?;
+    hosts.delete(1, Device::Copy)?;
+    (0..2).try_for_each(|host| hosts.boot(host))?;
+    hosts.wait_for_two_copies()?;
+    hosts.kill(0)?;
+    has_town(&hosts, 1, "Delphi")
+}
+
+#[test]
+fn no_command_changes_one_device_alone() -> Result<()> {
+    let hosts = bare()?;
+    hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
+    let before = contents(&hosts);
+    for device in ["WITNESS", "COPY"] {
+        for line in [
+            "grow DEVICE --voters-are-stopped",
+            "kv repair DEVICE --voters-are-stopped",
+            "rekey DEVICE",
+            "set-quorum-count DEVICE 2 --voters-are-stopped",
+            "seat DEVICE 1 --server-addr 127.0.0.1:1 --old-host-is-off",
+            "format DEVICE --quorum-count 1",
+        ] {
+            says(&hosts, 0, 3, &line.replace("DEVICE", device), "two copies")?;
+        }
+    }
+    for (code, line, expected) in [
+        (
+            3,
+            "mirror create WITNESS --copy other --size 16M",
+            "--force overwrites it",
+        ),
+        (3, "mirror create other --copy COPY", "--force"),
+        (3, "mirror create other --copy other --size 16M", "the same file"),
+        (3, "mirror create other --copy missing", "Give --size"),
+        (
+            3,
+            "mirror witness WITNESS --copy COPY",
+            "a witness of this copy already",
+        ),
+        (
+            3,
+            "mirror witness COPY --copy WITNESS",
+            "expected the copy of this host",
+        ),
+        (
+            3,
+            "mirror promote WITNESS --copy COPY --accept-loss",
+            "the only current copy already",
+        ),
+        (2, "mount COPY VOTER", "expected the witness"),
+        (
+            2,
+            "mount WITNESS --seat 1 --server-addr 127.0.0.1:1",
+            "give --copy FILE",
+        ),
+    ] {
+        says(&hosts, 0, code, line, expected)?;
+    }
+    assert!(before == contents(&hosts) && !hosts.cluster.folder().join("other").exists());
+    Ok(())
+}
+
+#[test]
+fn a_voter_refuses_a_foreign_file_and_the_copy_of_the_other_seat() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    (0..2).try_for_each(|host| hosts.stop(host))?;
+    let [first, second] = [0, 1].map(|host| hosts.path(host, Device::Copy));
+    fs::write(&second, "a letter").unwrap();
+    says(&hosts, 1, 3, "mount WITNESS VOTER", "not empty")?;
+    assert_eq!(fs::read(&second).unwrap(), b"a letter");
+    fs::copy(first, second).unwrap();
+    says(&hosts, 1, 3, "mount WITNESS VOTER", "is the copy of seat 1")
+}

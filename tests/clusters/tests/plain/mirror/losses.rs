@@ -1,0 +1,179 @@
+//! Lost, old and damaged parts.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+
+use ostrakon_harness::cluster::event::Kind;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::mirrored::{Device, Mirrored};
+use serde_json::Value;
+
+use super::{has_town, paired, says, will_say};
+
+const BLOCK_BYTES: usize = 4096;
+
+fn revision(hosts: &Mirrored, host: usize) -> Result<u64> {
+    let lines = hosts.run(host, "kv get WITNESS town --json")?;
+    let outcome: Value = serde_json::from_str(lines.lines().next().unwrap()).unwrap();
+    Ok(outcome["revision"].as_u64().unwrap())
+}
+
+/// Starts a host whose copy is not current, and checks that it says so and does not serve.
+fn start_in_vain(hosts: &mut Mirrored, host: usize) -> Result<()> {
+    let mark = hosts.cluster.log().mark();
+    hosts.start(host)?;
+    let waits = |copies: &Value| {
+        copies["obstacle"]
+            .as_str()
+            .is_some_and(|why| why.contains("Wait for that host"))
+    };
+    hosts.wait_for(host, mark, "copies", waits)?;
+    let served = hosts.cluster.log().find(mark, |record| {
+        (record.event.kind == Kind::Other("store_ready".into())).then_some(())
+    });
+    assert_eq!(served, None);
+    Ok(())
+}
+
+#[test]
+fn an_older_copy_serves_only_after_its_promotion_and_with_higher_revisions() -> Result<()> {
+    let (mut hosts, current) = paired()?;
+    let old = 1 - current;
+    hosts.kill(old)?;
+    hosts.run(current, "kv put WITNESS town Delphi")?;
+    let lost = revision(&hosts, current)?;
+    hosts.kill(current)?;
+    start_in_vain(&mut hosts, old)?;
+    says(
+        &hosts,
+        old,
+        0,
+        "status WITNESS",
+        &format!("Only seat {}", current + 1),
+    )?;
+    let promote = "mirror promote WITNESS --copy COPY";
+    says(
+        &hosts,
+        old,
+        3,
+        &format!("{promote} --accept-loss"),
+        "in use on this host",
+    )?;
+    hosts.kill(old)?;
+    says(&hosts, old, 3, promote, "give --accept-loss")?;
+    hosts.run(old, &format!("{promote} --accept-loss"))?;
+    hosts.boot(old)?;
+    has_town(&hosts, old, "Athens")?;
+    hosts.run(old, "kv put WITNESS town Sparta")?;
+    assert!(revision(&hosts, old)? > lost + 1_000_000);
+    // The lost copy returns, and still says that it is the only one.
+    hosts.boot(current)?;
+    hosts.wait_for_two_copies()?;
+    hosts.kill(old)?;
+    has_town(&hosts, current, "Sparta")
+}
+
+#[test]
+fn a_restored_copy_waits_for_the_current_one() -> Result<()> {
+    let (mut hosts, restored) = paired()?;
+    let (current, path) = (1 - restored, hosts.path(restored, Device::Copy));
+    hosts.stop(current)?;
+    hosts.stop(restored)?;
+    let snapshot = fs::read(&path).unwrap();
+    [restored, current]
+        .into_iter()
+        .try_for_each(|host| hosts.boot(host))?;
+    hosts.wait_for_two_copies()?;
+    hosts.run(current, "kv put WITNESS town Delphi")?;
+    [restored, current]
+        .into_iter()
+        .try_for_each(|host| hosts.stop(host))?;
+    fs::write(&path, snapshot).unwrap();
+    start_in_vain(&mut hosts, restored)?;
+    hosts.boot(current)?;
+    hosts.wait_for_two_copies()?;
+    has_town(&hosts, restored, "Delphi")
+}
+
+#[test]
+fn both_hosts_start_without_the_witness_and_take_a_new_one() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    hosts.delete(0, Device::Witness)?;
+    (0..2).try_for_each(|host| hosts.kill(host))?;
+    hosts.start(0)?;
+    hosts.boot(1)?;
+    hosts.run(0, "kv put WITNESS town Delphi")?;
+    hosts.run(1, "mirror witness WITNESS --copy COPY")?;
+    let leader = hosts.wait_for_two_copies()?;
+    hosts.kill(leader)?;
+    has_town(&hosts, 1 - leader, "Delphi")
+}
+
+/// The blocks of a copy that hold this text.
+fn blocks_with(hosts: &Mirrored, host: usize, text: &str) -> Vec<usize> {
+    let bytes = fs::read(hosts.path(host, Device::Copy)).unwrap();
+    let has_text = |block: &[u8]| block.windows(text.len()).any(|bytes| bytes == text.as_bytes());
+    let blocks = bytes.chunks(BLOCK_BYTES).enumerate();
+    blocks
+        .filter(|(_, block)| has_text(block))
+        .map(|(at, _)| at)
+        .collect()
+}
+
+#[test]
+fn damaged_blocks_of_either_copy_heal_in_a_sweep() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    for (damaged, text) in [(0, "Olympia"), (1, "Corinth")] {
+        hosts.run(0, &format!("kv put WITNESS town {text}"))?;
+        (0..2).try_for_each(|host| hosts.kill(host))?;
+        let (blocks, mark) = (blocks_with(&hosts, damaged, text), hosts.cluster.log().mark());
+        let file = File::options()
+            .write(true)
+            .open(hosts.path(damaged, Device::Copy))
+            .unwrap();
+        // One of the log's two blocks, so the store opens whichever host leads.
+        file.write_all_at(&[0xAA; BLOCK_BYTES], (blocks[0] * BLOCK_BYTES) as u64)
+            .unwrap();
+        file.sync_all().unwrap();
+        hosts.boot(0)?;
+        hosts.boot(1)?;
+        hosts.wait_for(0, mark, "copies", |copies| copies["count"] == 2)?;
+        hosts.wait_for_two_copies()?;
+        has_town(&hosts, 1, text)?;
+        for host in 0..2 {
+            let bytes = fs::read(hosts.path(host, Device::Copy)).unwrap();
+            assert!(bytes[blocks[0] * BLOCK_BYTES..][..BLOCK_BYTES] != [0xAA; BLOCK_BYTES]);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_damaged_page_of_the_leader_heals_when_it_is_read() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    let long = "Marathon".repeat(2_000);
+    hosts.run(0, &format!("kv put WITNESS long {long}"))?;
+    // The next leader writes the value into pages, and has none of them in its cache after that.
+    for _ in 0..2 {
+        hosts.run(0, "move WITNESS")?;
+        hosts.wait_for_two_copies()?;
+    }
+    let leader = hosts.wait_for_two_copies()?;
+    let file = File::options()
+        .write(true)
+        .open(hosts.path(leader, Device::Copy))
+        .unwrap();
+    for at in blocks_with(&hosts, leader, "Marathon") {
+        file.write_all_at(b"rot", (at * BLOCK_BYTES + 2_000) as u64)
+            .unwrap();
+    }
+    file.sync_all().unwrap();
+    assert!(hosts.run(leader, "kv get WITNESS long")? == long);
+    hosts.wait_for(leader, Mark::START, "copies", |copies| {
+        copies["healed_blocks"].as_u64() > Some(0)
+    })?;
+    hosts.stop(1 - leader)?;
+    hosts.stop(leader)?;
+    will_say(&hosts, leader, 0, "kv verify COPY", "")
+}

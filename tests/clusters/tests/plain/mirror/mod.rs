@@ -1,0 +1,67 @@
+//! Two copies and a witness, through the commands.
+//!
+//! - `commands`: set-up, conversion, and what is refused.
+//! - `losses`: lost, old and damaged parts.
+//! - `signals`: what `status`, `check`, `drill` and the metrics say.
+
+mod commands;
+mod losses;
+mod signals;
+
+use std::process::Stdio;
+
+use ostrakon_harness::bench::namespace::within;
+use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::mirrored::Mirrored;
+use ostrakon_harness::wait::retry;
+
+/// Hosts without devices. A short W lets a host lead again soon after its crash.
+fn bare() -> Result<Mirrored> {
+    let mut hosts = Mirrored::new(binary_under_test(), None)?;
+    "--io-timeout-ms 1500".clone_into(&mut hosts.options);
+    Ok(hosts)
+}
+
+/// Two copies with one key, and their leader.
+fn paired() -> Result<(Mirrored, usize)> {
+    let mut hosts = bare()?;
+    hosts.create("16M")?;
+    hosts.run(0, "kv put WITNESS town Athens")?;
+    let leader = hosts.wait_for_two_copies()?;
+    Ok((hosts, leader))
+}
+
+fn attempt(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
+    // A voter that should have been refused would run for ever.
+    let mut command = within(&["timeout", "--kill-after=1", "60"], &hosts.command(host, line));
+    let output = command
+        .stdout(Stdio::piped())
+        .current_dir(hosts.cluster.folder())
+        .output()
+        .expect("the program runs");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure(
+        output.status.code() == Some(code) && said.contains(expected),
+        || {
+            format!(
+                "{line}: expected {code} and {expected:?}, found {}: {said}",
+                output.status
+            )
+        },
+    )
+}
+
+/// Checks the exit code of a line, and that its output has the expected text.
+fn says(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
+    hosts.explain(attempt(hosts, host, code, line, expected))
+}
+
+/// The same for a state that may still have to come.
+fn will_say(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
+    hosts.explain(retry(expected, || attempt(hosts, host, code, line, expected)))
+}
+
+fn has_town(hosts: &Mirrored, host: usize, town: &str) -> Result<()> {
+    says(hosts, host, 0, "kv get WITNESS town", town)
+}

@@ -1,0 +1,92 @@
+//! What `status`, `check`, `drill` and the metrics say.
+
+use std::fs;
+
+use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::event::Record;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::mirrored::{Device, Mirrored};
+use ostrakon_harness::wait::retry;
+
+use super::{bare, has_town, paired, says, will_say};
+
+fn will_have_gauge(hosts: &Mirrored, name: &str, value: u8) -> Result<()> {
+    retry(name, || {
+        let text = fs::read_to_string(hosts.cluster.folder().join("metrics")).unwrap_or_default();
+        let is_it =
+            |line: &str| line.starts_with(&format!("{name}{{")) && line.ends_with(&format!("}} {value}"));
+        ensure(text.lines().any(is_it), || text.clone())
+    })
+}
+
+#[test]
+fn each_signal_says_whether_there_are_two_copies() -> Result<()> {
+    let mut hosts = bare()?;
+    hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
+    let plain = hosts.options.clone();
+    hosts.options += " --metrics-file metrics";
+    hosts.boot(0)?;
+    hosts.options = plain;
+    will_say(&hosts, 0, 0, "status WITNESS", "ONE copy")?;
+    will_say(&hosts, 0, 1, "check WITNESS VOTER", "the store has one copy")?;
+    says(
+        &hosts,
+        0,
+        3,
+        "drill WITNESS --wait-ms 1000",
+        "the store has one copy",
+    )?;
+    will_have_gauge(&hosts, "ostrakon_copies", 1)?;
+
+    hosts.can_stall = true;
+    hosts.boot(1)?;
+    hosts.wait_for_two_copies()?;
+    says(&hosts, 1, 0, "status WITNESS", "two copies")?;
+    says(&hosts, 1, 0, "check WITNESS VOTER", "the store has two copies")?;
+    says(&hosts, 1, 0, "drill WITNESS", "The store has two copies again")?;
+    will_have_gauge(&hosts, "ostrakon_copies", 2)?;
+
+    hosts.stall(1, Device::Copy)?;
+    will_say(&hosts, 0, 0, "status WITNESS", "ONE copy")?;
+    will_say(&hosts, 0, 1, "check WITNESS VOTER", "the copy")?;
+    will_have_gauge(&hosts, "ostrakon_copies", 1)?;
+    hosts.release(1, Device::Copy)?;
+    hosts.wait_for_two_copies().map(drop)
+}
+
+#[test]
+fn a_lost_witness_is_told_with_its_remedy() -> Result<()> {
+    let (hosts, leader) = paired()?;
+    hosts.delete(leader, Device::Witness)?;
+    will_say(&hosts, leader, 0, "status WITNESS", "no other host can take over")?;
+    will_say(
+        &hosts,
+        leader,
+        1,
+        "check WITNESS VOTER",
+        "ostrakon mirror witness",
+    )?;
+    has_town(&hosts, leader, "Athens")
+}
+
+#[test]
+fn a_cloned_witness_is_found() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    hosts.stop(1)?;
+    let (witness, clone) = (
+        hosts.path(0, Device::Witness),
+        hosts.cluster.folder().join("clone"),
+    );
+    fs::copy(witness, clone).unwrap();
+    let mut command = hosts.command(1, "mount clone VOTER --json");
+    command.stdout(std::process::Stdio::piped());
+    let mount = hosts.cluster.start("clone", Default::default(), command)?;
+    let is_told = |record: &Record| {
+        let why = record.event.object.to_string();
+        (record.mount == mount && why.contains("does not show the writes of the other host")).then_some(())
+    };
+    hosts.cluster.wait(Mark::START, PATIENCE, "a warning", is_told)?;
+    will_say(&hosts, 0, 0, "status WITNESS", "no other host can take over")?;
+    has_town(&hosts, 0, "Athens")
+}
