@@ -1,5 +1,6 @@
 //! The etcd front beside etcd with one member and with three, through etcd's own client.
 
+pub(super) mod copies;
 mod go;
 mod pauses;
 mod system;
@@ -122,6 +123,14 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         });
         bench.report.optional(HEAD[1 + index], measured);
     }
+    let text = TEXT.replace("VERSION", &etcd_version());
+    bench
+        .report
+        .table("The etcd front", &text, &HEAD, &rows(&columns));
+    ours
+}
+
+fn rows(columns: &[Column]) -> Vec<Vec<String>> {
     // All columns have their rows in the same order, but some end early.
     let longest = columns.iter().max_by_key(|column| column.len());
     let row = |(index, (name, _)): (usize, &(String, String))| {
@@ -134,10 +143,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
                 .chain(values.map(Option::unwrap_or_default)),
         )
     };
-    let rows = Vec::from_iter(longest.into_iter().flatten().enumerate().map(row));
-    let text = TEXT.replace("VERSION", &etcd_version());
-    bench.report.table("The etcd front", &text, &HEAD, &rows);
-    ours
+    Vec::from_iter(longest.into_iter().flatten().enumerate().map(row))
 }
 
 fn measure(

@@ -25,7 +25,7 @@ use report::Report;
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 9] = [
+const PARTS: [Part; 11] = [
     ("failover", failover::run),
     ("frozen", frozen::run),
     ("idle", idle::run),
@@ -34,6 +34,8 @@ const PARTS: [Part; 9] = [
     ("store", store::run),
     ("kills", store::kills::run),
     ("etcd", front::run),
+    ("copies", front::copies::run),
+    ("sweep", front::copies::sweeps),
     ("one-writer", service::overlap),
 ];
 

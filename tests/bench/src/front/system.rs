@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::{Fault, Fronts, Role};
+use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::processes::{children, output};
 
 use crate::Bench;
@@ -24,6 +25,7 @@ pub(super) enum Volume {
 
 pub(super) enum System {
     Fronts(Fronts),
+    Copies(Mirrored),
     Etcd(Etcd),
 }
 
@@ -45,9 +47,18 @@ impl System {
         Ok(Self::Fronts(fronts))
     }
 
+    /// Two copies of so many MiB, on the disk of the target folder.
+    pub(super) fn copies(bench: &Bench, mib: usize) -> Result<Mirrored> {
+        let mut hosts = Mirrored::new(&bench.binary, None)?;
+        (0..FRONT_HOSTS).try_for_each(|host| fill(&hosts.path(host, Device::Copy), mib))?;
+        hosts.run(0, "mirror create WITNESS --copy COPY")?;
+        (0..FRONT_HOSTS).try_for_each(|host| hosts.boot(host))?;
+        hosts.wait_for_two_copies().map(|_| hosts)
+    }
+
     pub(super) fn hosts(&self) -> usize {
         match self {
-            Self::Fronts(_) => FRONT_HOSTS,
+            Self::Fronts(_) | Self::Copies(_) => FRONT_HOSTS,
             Self::Etcd(etcd) => etcd.members.len(),
         }
     }
@@ -55,6 +66,7 @@ impl System {
     pub(super) fn addr(&self, host: usize) -> SocketAddr {
         match self {
             Self::Fronts(fronts) => fronts.addr(host),
+            Self::Copies(hosts) => hosts.addr(host),
             Self::Etcd(etcd) => etcd.addrs[host],
         }
     }
@@ -62,6 +74,7 @@ impl System {
     pub(super) fn leader(&self) -> Result<usize> {
         match self {
             Self::Fronts(fronts) => fronts.leader(),
+            Self::Copies(hosts) => hosts.wait_for_two_copies(),
             Self::Etcd(etcd) => until("etcd to have a leader", || etcd.leader()),
         }
     }
@@ -69,6 +82,8 @@ impl System {
     pub(super) fn strike(&mut self, host: usize, fault: Fault) -> Result<()> {
         match (self, fault) {
             (Self::Fronts(fronts), _) => fronts.strike(host, fault),
+            (Self::Copies(hosts), Fault::Kill) => hosts.kill(host),
+            (Self::Copies(hosts), Fault::Freeze) => hosts.process(host).freeze(),
             (Self::Etcd(etcd), Fault::Kill) => etcd.cluster.get_mut(etcd.members[host]).kill(),
             (Self::Etcd(etcd), Fault::Freeze) => etcd.cluster.get_mut(etcd.members[host]).freeze(),
         }
@@ -86,6 +101,14 @@ impl System {
                 Ok(())
             }
             Self::Fronts(fronts) => fronts.revive(host),
+            Self::Copies(hosts) => {
+                match fault {
+                    Fault::Kill => hosts.boot(host)?,
+                    Fault::Freeze => hosts.process(host).thaw()?,
+                }
+                std::thread::sleep(SEAT_PAUSE);
+                Ok(())
+            }
             Self::Etcd(etcd) => etcd.restart(host).map(drop),
         }
     }
@@ -94,6 +117,7 @@ impl System {
     pub(super) fn usage(&self, host: usize) -> (Duration, f64) {
         family_usage(match self {
             Self::Fronts(fronts) => fronts.cluster.get(fronts.mount(host)).pid(),
+            Self::Copies(hosts) => hosts.cluster.get(hosts.mount(host)).pid(),
             Self::Etcd(etcd) => etcd.cluster.get(etcd.members[host]).pid(),
         })
     }
