@@ -107,21 +107,27 @@ impl Content {
     }
 }
 
-/// Opens a device for this process alone. Only the owner can read a new file.
+fn in_use(path: &Path) -> MirrorError {
+    MirrorError::Refused(format!(
+        "{} is in use on this host, or a request of its last user still hangs. End that voter or tool first",
+        path.display()
+    ))
+}
+
+/// Refuses a block device that the kernel uses, such as a mounted one.
+pub(super) fn open_exclusive(path: &Path) -> Result<DeviceFile> {
+    match DeviceFile::open(path, Access::Exclusive) {
+        Err(error) if error.is_busy() => Err(in_use(path)),
+        opened => Ok(opened.map_err(OfflineError::Open)?),
+    }
+}
+
+/// Opens a device for this process alone.
 pub(super) fn take(path: &Path) -> Result<DeviceFile> {
-    let in_use = || {
-        MirrorError::Refused(format!(
-            "{} is in use on this host, or a request of its last user still hangs. End that voter or tool first",
-            path.display()
-        ))
-    };
-    let device = match DeviceFile::open(path, Access::Exclusive) {
-        Err(error) if error.is_busy() => return Err(in_use()),
-        opened => opened.map_err(OfflineError::Open)?,
-    };
+    let device = open_exclusive(path)?;
     match device.hold(Hold::Alone) {
         Ok(true) => Ok(device),
-        Ok(false) => Err(in_use()),
+        Ok(false) => Err(in_use(path)),
         Err(error) => Err(failed(&device, BlockNo(0), error)),
     }
 }

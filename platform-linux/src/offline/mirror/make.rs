@@ -13,7 +13,7 @@ use ostrakon_core::store::tools::Codec;
 use ostrakon_mirror::blocks::{self, CLIENTS_MAX, CopyLabel, Identity, Label, place, witness_blocks};
 use ostrakon_mirror::rules::WitnessId;
 
-use super::content::{create_if_missing, make_room, take};
+use super::content::{create_if_missing, make_room, open_exclusive, take};
 use super::{Content, MirrorError, Result, cannot_make, codec, failed, flush, read, write, write_labels};
 use crate::disk::{Access, DeviceFile, DeviceKind};
 use crate::entropy;
@@ -143,8 +143,11 @@ fn open_witness(path: &Path, copy: &Path, volume: Option<VolumeId>, force: bool)
         )));
     }
     create_if_missing(path)?;
-    // Voters keep an old witness open, and take no hold on it.
-    let device = take(path)?;
+    // Voters take no hold on a witness. On NFS, their opening it could cost this process its own hold.
+    let device = match content {
+        Content::Volume(_) | Content::Copy(..) => take(path)?,
+        _ => open_exclusive(path)?,
+    };
     if matches!(content, Content::Other) {
         content::erase(&device).map_err(|error| failed(&device, BlockNo(0), error))?;
     }
