@@ -16,7 +16,7 @@ Join the cluster of a volume, until SIGTERM or ctrl-c. A second signal makes the
 
 With --server-addr the mount is a voter, and serves there when it is elected. Otherwise it is a plain client.
 
-FENCING. A volume from `format --no-fence` needs --seat. On any other, every voter needs --fence, which keeps an earlier leader from writing:
+FENCING. A volume from `format --no-fence` needs --seat, and one from `ostrakon mirror` also --copy. On any other, every voter needs --fence, which keeps an earlier leader from writing:
   agent:PROGRAM   a fence agent switches its host off. It gets --fence-map's pairs, and ostrakon_rid
   script:PROGRAM  your own program does so. It gets OSTRAKON_VICTIM_IP
   scsi            the disks refuse its writes, by persistent reservations

@@ -9,7 +9,7 @@ struct House {
     floors: &'static [&'static [&'static str]],
 }
 
-const HOUSES: [House; 3] = [
+const HOUSES: [House; 4] = [
     House {
         sources: "platform-linux/src/",
         within: &[],
@@ -47,6 +47,18 @@ const HOUSES: [House; 3] = [
             &["http"],
             &["copy", "serve"],
             &["main"],
+        ],
+    },
+    House {
+        sources: "platform-linux/mirror/src/",
+        within: &[],
+        floors: &[
+            &["blocks", "io", "message", "report", "rules"],
+            &["copy", "link", "tunnel", "witness"],
+            &["follower", "outlook", "shadow"],
+            &["leader"],
+            &["mirror"],
+            &["lib"],
         ],
     },
     House {
