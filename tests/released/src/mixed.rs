@@ -11,16 +11,17 @@ use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::fronts::wait_healthy;
 use ostrakon_harness::http;
 use ostrakon_harness::processes::succeed;
-use ostrakon_harness::released::{self, FIRST_LAYOUT, VERSION_0_1_0, VERSION_0_3_0};
+use ostrakon_harness::released::{self, FIRST_LAYOUT, VERSION_0_1_0, VERSION_0_3_0, VERSION_0_4_0};
 use ostrakon_released::Trial;
 
 pub(crate) fn check() -> Result<()> {
     let new = build_with_front(false)?;
-    for commit in [VERSION_0_3_0, VERSION_0_1_0] {
+    for commit in [VERSION_0_4_0, VERSION_0_3_0, VERSION_0_1_0] {
         let old = build_commit(commit)?;
         store_host_by_host(&old, &new)?;
         service_on_both(&old, &new)?;
-        if commit == VERSION_0_3_0 {
+        refuses_two_copies(&old)?;
+        if commit != VERSION_0_1_0 {
             seats_with_fronts(&old, &new)?;
         }
         println!("hosts of {commit} work beside today's");
@@ -39,6 +40,25 @@ fn build_commit(commit: &str) -> Result<PathBuf> {
         fs::rename(kept.with_extension("new"), &kept).during("keeping the programs")?;
     }
     Ok(kept.join("bin/ostrakon"))
+}
+
+/// An earlier release neither uses nor changes a copy or a witness.
+fn refuses_two_copies(old: &Path) -> Result<()> {
+    for name in ["0.5.0/witness.img", "0.5.0/copy1.img"] {
+        let trial = Trial::of_stored(old, name)?;
+        for line in [
+            "status IMAGE",
+            "mount IMAGE",
+            "upgrade IMAGE",
+            "format IMAGE --quorum-count 1",
+        ] {
+            let is_unchanged = || fs::read(trial.cluster.image()).ok() == released::stored(name).ok();
+            ensure(trial.run(line).is_err() && is_unchanged(), || {
+                format!("{line} takes {name}")
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// One seat has each release. Each leads in turn, and both fronts read what both have written.

@@ -242,6 +242,28 @@ fn stores_with_seats_open_unchanged_in_either_seat() {
 }
 
 #[test]
+fn either_of_two_copies_opens_with_its_witness() {
+    for seat in [1, 2] {
+        let mut trial = open("0.5.0/witness");
+        let cards = trial.status().unwrap()["mirror"]["copies"].take();
+        assert!(
+            [0, 1].iter().all(|&card| cards[card]["standing"] == "paired"),
+            "{cards}"
+        );
+        trial
+            .write("copy", stored(&format!("0.5.0/copy{seat}.img")).unwrap())
+            .unwrap();
+        let [addr, copy_addr] = [(); 2].map(|()| trial.cluster.free_addr().unwrap());
+        let voter = format!(
+            "mount IMAGE --json --copy copy --seat {seat} --server-addr {addr} --copy-addr {copy_addr}"
+        );
+        trial.start(trial.command(&voter)).unwrap();
+        assert_keys_and_history(&trial, "0.4.0");
+        trial.run("kv put IMAGE town Delphi").unwrap();
+    }
+}
+
+#[test]
 fn an_export_of_format_1_is_imported() {
     let (mut old, mut new) = (open("c2783ba9/store"), Trial::new(binary_under_test()).unwrap());
     new.run("format IMAGE --size 8M --quorum-count 1 --store")
