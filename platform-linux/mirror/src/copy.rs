@@ -3,14 +3,14 @@
 //! A failed write closes the copy, because nobody knows what it has left. A failed read concerns only
 //! its blocks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, DiskError, DiskOutcome, Duration, Instant, IoId};
 
 use crate::blocks::{self, CopyLabel, LABELS, Label};
-use crate::io::{Device, Io, Output, Settings, Ticket};
+use crate::io::{Device, Io, Output, Settings, Ticket, blocks_in};
 use crate::message::Blocks;
 use crate::report::CopyTrouble;
 use crate::rules::{Head, Occasion, Standing};
@@ -80,6 +80,8 @@ pub(crate) struct OwnCopy {
     trouble: Option<CopyTrouble>,
     /// The path no longer names the open file.
     pub(crate) has_vanished: bool,
+    /// Blocks that the store of this host has found damaged, and that nothing has replaced since.
+    pub(crate) damaged: BTreeSet<u64>,
 }
 
 impl OwnCopy {
@@ -98,6 +100,7 @@ impl OwnCopy {
             slow: None,
             trouble: Some(CopyTrouble::Fails),
             has_vanished: false,
+            damaged: BTreeSet::new(),
         }
     }
 
@@ -180,6 +183,8 @@ impl OwnCopy {
         at: (u64, Vec<u8>),
         durable: bool,
     ) {
+        let written = at.0..at.0 + u64::from(blocks_in(&at.1));
+        self.damaged.retain(|block| !written.contains(block));
         let id = io.write(Device::Copy, BlockNo(at.0), at.1, durable);
         self.transfers.insert(id, (Purpose::Write(ticket), now));
     }

@@ -23,6 +23,9 @@ use crate::witness::{Facts, Witness};
 /// The longest time between two polls. No time limit of the mirror needs to be more exact.
 const TICK: Duration = Duration::from_millis(50);
 
+/// So many damaged blocks are remembered for the report.
+const DAMAGED_MAX: usize = 256;
+
 #[derive(Debug)]
 enum Role {
     Idle,
@@ -202,6 +205,9 @@ impl Mirror {
         leader.has_recovered |= matches!(notice, Notice::Recovered { .. } | Notice::Stuck { .. });
         if let Notice::Damaged(block) | Notice::Stuck { block, .. } = *notice {
             leader.suspect(now, &mut self.parts.io, block);
+            if self.parts.copy.damaged.len() < DAMAGED_MAX {
+                self.parts.copy.damaged.insert(block.0);
+            }
         }
     }
 
@@ -220,6 +226,7 @@ impl Mirror {
     }
 
     fn end_role(&mut self, now: Instant) {
+        self.parts.copy.damaged.clear();
         match std::mem::replace(&mut self.role, Role::Idle) {
             Role::Leads(leader) => leader.end(now, &mut self.parts.io),
             Role::Follows(follower) => self.parts.io.send(Body::Reply(follower.session, Reply::End)),

@@ -112,6 +112,14 @@ impl Parts {
             (Some(peer), _) if is_alone(head) && is_alone(peer.head) => Copies::One(Lack::Split),
             (Some(peer), _) if peer.head.is_none() || peer.is_slow => Copies::One(Lack::PeerCopy),
             _ if self.copy.is_slow() => Copies::One(Lack::OwnCopy),
+            (Some(peer), _)
+                if [head, peer.head]
+                    .iter()
+                    .flatten()
+                    .all(|head| head.rank().is_none()) =>
+            {
+                Copies::One(Lack::Current)
+            }
             _ => Copies::One(Lack::Sweep),
         };
         let is_unnamed =
@@ -127,6 +135,7 @@ impl Parts {
             obstacle: self.obstacle(now),
             peer: self.peer_addr(),
             healed: self.healed,
+            damaged: self.copy.damaged.first().copied(),
         }
     }
 }

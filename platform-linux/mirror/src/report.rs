@@ -21,6 +21,8 @@ pub struct Report {
     pub peer: Option<SocketAddr>,
     /// Damaged blocks of either copy that this host has replaced, as the leader.
     pub healed: u64,
+    /// A block that the store of this host has found damaged, and that has not healed.
+    pub damaged: Option<u64>,
 }
 
 /// How many copies are current.
@@ -45,6 +47,8 @@ pub enum Lack {
     OwnCopy,
     /// Each copy says that it is alone, so one was cloned.
     Split,
+    /// Both copies are behind.
+    Current,
     /// Both hosts are there, and no leader has begun a sweep yet.
     Sweep,
 }

@@ -79,7 +79,7 @@ pub(super) enum Command {
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Paths {
-    /// A block device or a file on NFS that both hosts reach, with 4 MiB. A missing file is made
+    /// A block device or a file on NFS that both hosts reach, with 4 MiB. A new witness may be a missing file
     witness: PathBuf,
     /// The file or block device for the copy of this host
     #[arg(long, value_name = "FILE")]
@@ -209,11 +209,17 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
         }
         Command::Promote { paths, accept_loss } => {
             paths.refuse_leader()?;
-            let [old, new] = mirror::promote(&paths.witness, &paths.copy, *accept_loss)?;
+            let ([old, new], had_witness) = mirror::promote(&paths.witness, &paths.copy, *accept_loss)?;
+            let warning = format!(
+                "\nWarning: {} is not its witness. Keep the other host off until this voter has found the witness. If that is \
+                 lost, run `ostrakon mirror witness`",
+                paths.witness.display()
+            );
             Ok(format!(
                 "{} is the only current copy now. It has the changes up to revision {old}, and goes on at {new}, at least \
-                 {REVISIONS_SKIPPED} later. Start its voter",
-                paths.copy.display()
+                 {REVISIONS_SKIPPED} later. Start its voter{}",
+                paths.copy.display(),
+                if had_witness { "" } else { &warning }
             ))
         }
     }

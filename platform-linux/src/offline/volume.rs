@@ -38,6 +38,7 @@ pub struct Volume {
     view: SuperView,
     translate_super: Translation,
     mirror: Option<(Identity, Label)>,
+    stands_in: bool,
 }
 
 impl Volume {
@@ -63,7 +64,11 @@ impl Volume {
                 .copies
                 .iter()
                 .filter_map(|copy| Self::open_path(copy, access).ok());
-            copies.find(|copy| copy.copy_label().is_some())
+            let copy = copies.find(|copy| copy.copy_label().is_some());
+            copy.map(|copy| Self {
+                stands_in: true,
+                ..copy
+            })
         };
         match opened.recv_timeout(WITNESS_TIME) {
             Ok(opened) => opened.or_else(|error| copy().ok_or(error)),
@@ -120,12 +125,18 @@ impl Volume {
             view,
             translate_super,
             mirror,
+            stands_in: false,
         })
     }
 
     /// The mirror of a copy or a witness, and its label when it was opened.
     pub(crate) const fn mirror(&self) -> Option<(Identity, Label)> {
         self.mirror
+    }
+
+    /// Whether this is a copy in place of its witness. It finds the leader, but its store may be old.
+    pub(crate) const fn stands_in(&self) -> bool {
+        self.stands_in
     }
 
     /// The result of reading the super block.

@@ -65,7 +65,15 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     };
     match (&options.copy, options.seat) {
         (Some(copy), Some(seat)) => {
-            examine_copy(options, copy, (identity, seat), findings);
+            let cards = volume.cards();
+            let (own, newest) = (
+                cards[seat.index() as usize],
+                cards.iter().flatten().map(|card| card.newest).max(),
+            );
+            let is_needed = own
+                .and_then(|card| card.own)
+                .is_some_and(|rank| rank.is_alone && Some(rank) == newest);
+            examine_copy(options, copy, (identity, seat), is_needed, findings);
             examine_witness(options, volume, seat, findings);
         }
         _ => findings.about(Topic::Volume).refuse(
@@ -80,10 +88,12 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     true
 }
 
+/// `is_needed` if the witness says that this seat has the only current copy.
 fn examine_copy(
     options: &Options,
     copy: &Path,
     (identity, seat): (Identity, SeatNumber),
+    is_needed: bool,
     findings: &mut Findings,
 ) {
     let (mut about, path) = (findings.about(Topic::Copy), copy.display());
@@ -108,6 +118,11 @@ fn examine_copy(
                 "Make the folder, or mount its disk",
             )
         }
+        Ok(content @ (Content::Missing | Content::Blank)) if is_needed => about.refuse(
+            Cause::Unusable,
+            format!("seat {seat} has the only current copy, but {path} is {}", content.words()),
+            "Correct --copy, or mount its disk. If that copy is lost for good, see `ostrakon mirror promote --help`",
+        ),
         Ok(content) => match (content.refusal(copy, identity, seat), content) {
             (Some(why), _) => about.refuse_error(Cause::Unusable, why, ""),
             (None, Content::Copy(..)) => about.good(format!("{path} is the copy of seat {seat}")),
@@ -140,9 +155,27 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
 
 /// What only `check` looks at: the port, where the devices lie, and what the running hosts say.
 pub(super) fn examine_more(options: &Options, volume: &Volume, runs_here: bool, findings: &mut Findings) {
-    let (Some(copy), Some(addr)) = (&options.copy, options.copy_addr()) else {
-        return;
-    };
+    if let (Some(copy), Some(addr)) = (&options.copy, options.copy_addr()) {
+        examine_places(options, volume, (copy, addr), runs_here, findings);
+    }
+    let has_settled = |roster: &Roster| roster.leading().is_some_and(|leader| leader.copies.is_some());
+    let seen = Caller::of(&options.device).look_until(SETTLING_TIME, has_settled);
+    match seen.ok().flatten().and_then(|seen| seen.roster) {
+        Some(roster) => of_roster(&roster, options.server_addr, findings),
+        None => findings.about(Topic::Copy).warn(
+            "no leader answers, so this host cannot tell whether there are two copies",
+            "Start both voters, and check again",
+        ),
+    }
+}
+
+fn examine_places(
+    options: &Options,
+    volume: &Volume,
+    (copy, addr): (&Path, SocketAddr),
+    runs_here: bool,
+    findings: &mut Findings,
+) {
     match hold_port_of(COPY_ADDR, addr) {
         Err(failure) if failure.cause != Cause::Unusable || !runs_here => {
             findings.about(Topic::Port).refuse_error(
@@ -166,15 +199,6 @@ pub(super) fn examine_more(options: &Options, volume: &Volume, runs_here: bool, 
             "the copy and the witness are in one filesystem, so one fault takes both",
             "Unless this is a trial, put the witness on a third machine",
         );
-    }
-    let has_settled = |roster: &Roster| roster.leading().is_some_and(|leader| leader.copies.is_some());
-    let seen = Caller::of(&options.device).look_until(SETTLING_TIME, has_settled);
-    match seen.ok().flatten().and_then(|seen| seen.roster) {
-        Some(roster) => of_roster(&roster, options.server_addr, findings),
-        None => findings.about(Topic::Copy).warn(
-            "no leader answers, so this host cannot tell whether there are two copies",
-            "Start both voters, and check again",
-        ),
     }
 }
 

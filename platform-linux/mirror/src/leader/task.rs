@@ -303,9 +303,14 @@ impl Task {
             );
             match rules.mend(ours, other, peer.is_swept) {
                 Mend::Leave if matches!(self.kind, Kind::Suspect) && other == Condition::Whole => {
-                    takes |= 1 << index
+                    (takes, heals) = (takes | 1 << index, heals + 1);
                 }
-                Mend::Take => takes |= 1 << index,
+                Mend::Take => {
+                    takes |= 1 << index;
+                    // An unanswered write of the last leader may stand where this copy has never had any.
+                    let own = self.ours.as_ref().ok().and_then(|blocks| blocks.get(index));
+                    heals += u64::from(peer.is_swept || own != Some(&[0; BLOCK_BYTES]));
+                }
                 Mend::Give if self.asker().is_none() => {
                     gives |= 1 << index;
                     heals += u64::from(peer.is_swept && ours == Condition::Whole);
@@ -317,7 +322,7 @@ impl Task {
             (self.stage, self.theirs) = (Stage::Rereading(wanted), Found::Blocks(theirs));
             return self.read(means);
         }
-        *means.healed += heals + u64::from(Mask::count_ones(takes));
+        *means.healed += heals;
         self.stage = Stage::Ending;
         self.give(means, gives, peer.is_swept);
         self.take(means, takes, &theirs);

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
+use crate::offline::mirror::Content;
+
 use crate::sys::durable::sync_with_name;
 
 pub(super) enum Destination {
@@ -28,6 +30,10 @@ impl Destination {
             return Err(io::Error::other("expected a regular file, or a new name"));
         } else if fs::canonicalize(device).is_ok_and(|device| device == path) {
             return Err(io::Error::other("this is the volume itself: choose another file"));
+        } else if Content::of(&path, None).is_ok_and(|content| content.is_of_volume()) {
+            return Err(io::Error::other(
+                "this is a volume, a copy or a witness: choose another file",
+            ));
         }
         let mut builder = tempfile::Builder::new();
         let file = builder

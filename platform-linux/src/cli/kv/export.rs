@@ -50,7 +50,13 @@ pub(super) fn export(args: &Export) -> Result<Exit, Stop> {
     let lost_blocks = salvaged.map_or_else(|| ask_leader(args, &mut writer), Ok)?;
     let written = writer.finish(lost_blocks).and_then(|out| Ok(out.into_inner()?));
     written.and_then(Destination::commit).map_err(failed)?;
-    Ok(if lost_blocks == 0 {
+    let is_old = salvaged.is_some() && args.volume.open()?.is_behind();
+    if is_old {
+        eprintln!(
+            "ostrakon: this copy is not current, so the export may lack changes. The other host's copy has them"
+        );
+    }
+    Ok(if lost_blocks == 0 && !is_old {
         Exit::Done
     } else {
         Exit::Salvaged

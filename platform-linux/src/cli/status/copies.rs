@@ -69,6 +69,7 @@ pub(super) fn lines(mirror: &Value) -> Vec<String> {
 /// What to wait for while no host leads. `None` for an ordinary volume.
 pub(in crate::cli) fn awaited(volume: &Volume) -> Option<String> {
     const IF_LOST: &str = "If that copy is lost for good, see `ostrakon mirror promote --help`";
+    const IF_BOTH_LOST: &str = "If both are lost for good, see `ostrakon mirror promote --help`";
     volume.mirror()?;
     let cards = volume.cards();
     let with = |wanted| {
@@ -87,7 +88,9 @@ pub(in crate::cli) fn awaited(volume: &Volume) -> Option<String> {
         ) {
             (Some(Standing::Alone), _) => "This host has the only current copy. Start its voter".to_owned(),
             (Some(Standing::Paired), _) => {
-                "Start the voter of this host. It leads if the witness or the other host answers".to_owned()
+                format!(
+                    "The voter of this host leads once the witness or the other host answers. {IF_BOTH_LOST}"
+                )
             }
             (Some(Standing::Behind), _) => {
                 format!("Only the other host has the current copy. Start its voter. {IF_LOST}")
@@ -96,7 +99,7 @@ pub(in crate::cli) fn awaited(volume: &Volume) -> Option<String> {
                 format!("Only seat {seat}, at {ip}, has the current copy. Start its voter. {IF_LOST}")
             }
             (None, None) if with(Standing::Paired).is_some() => {
-                "Start the voter of a host whose copy is paired".to_owned()
+                "Start the voters of both hosts, and read their logs".to_owned()
             }
             (None, None)
                 if cards

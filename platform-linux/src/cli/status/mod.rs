@@ -188,7 +188,7 @@ fn text(status: &Value) -> String {
         format!("server        {}", server_line(status)),
         match status["seats"] {
             _ if status["mirror"].is_object() => format!(
-                "fence         none: this is a {} of a store with two copies",
+                "fence         none: this is a {}",
                 word(&status["mirror"]["device_is"])
             ),
             Value::Null => format!(

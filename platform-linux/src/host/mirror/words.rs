@@ -53,7 +53,7 @@ impl Words {
         };
         let is_slow = report.witness == Some(WitnessTrouble::Slow);
         let told = [
-            lasts(0, report.copy.is_some(), LASTING_TIME),
+            lasts(0, report.copy.is_some() || report.damaged.is_some(), LASTING_TIME),
             lasts(
                 1,
                 report.witness.is_some(),
@@ -66,6 +66,10 @@ impl Words {
             return None;
         }
         let impaired = [
+            report
+                .damaged
+                .filter(|_| told[0])
+                .map(|block| (Part::Copy, of_damage(block, copy))),
             report
                 .copy
                 .filter(|_| told[0])
@@ -80,6 +84,14 @@ impl Words {
             impaired: impaired.into_iter().flatten().collect(),
         })
     }
+}
+
+fn of_damage(block: u64, drive: &Drive) -> String {
+    format!(
+        "block {block} of the store is damaged, and the other copy has not healed it. If the other host is away, start \
+         it before any repair. Otherwise run `ostrakon kv verify {}`",
+        drive.path.display()
+    )
 }
 
 fn of_copy(trouble: CopyTrouble, drive: &Drive) -> String {
@@ -138,23 +150,26 @@ fn of_copies(report: &Report) -> Copies {
         ostrakon_mirror::Copies::Two => (2, None, "the store has two copies".to_owned()),
         ostrakon_mirror::Copies::Sweeping(percent) => (1, Some(percent), "a sweep makes the second copy".to_owned()),
         ostrakon_mirror::Copies::One(lack) => (1, None, match lack {
-            Lack::Peer => format!("{peer} is not heard. Start its voter, and open that port between the hosts"),
+            Lack::Peer => format!("{peer} is not heard. Start its voter, and open the port of --copy-addr between the hosts"),
             Lack::PeerCopy => format!("the copy of {peer} fails or is slow. Its log says more"),
             Lack::OwnCopy => "the copy of this host fails or is slow".to_owned(),
             Lack::Split => "each host has a copy that says that it is the only one, so one was cloned. Stop both voters, \
                             and delete one copy"
                 .to_owned(),
+            Lack::Current => "neither host has it. Check --copy on both. If it is lost for good, see `ostrakon mirror promote --help`".to_owned(),
             Lack::Sweep => "the next leader, or this one, will begin a sweep".to_owned(),
         }),
     };
+    let awaits_sweep = swept_percent.is_some() || report.copies == ostrakon_mirror::Copies::One(Lack::Sweep);
     let obstacle = report.obstacle.map(|obstacle| match obstacle {
         Obstacle::Copy => "its copy fails or is slow".to_owned(),
-        Obstacle::Behind if swept_percent.is_some() => "its copy is not current until the sweep has ended".to_owned(),
+        Obstacle::Behind if report.copies == ostrakon_mirror::Copies::One(Lack::Current) => "its copy is not current".to_owned(),
+        Obstacle::Behind | Obstacle::Outclaimed if awaits_sweep => "its copy is not current until a sweep has ended".to_owned(),
         Obstacle::Behind | Obstacle::Outclaimed => format!(
             "only {peer} is known to have the current copy. Wait for that host. If its copy is lost for good, see \
              `ostrakon mirror promote --help`"
         ),
-        Obstacle::Unconfirmed => format!("neither the witness nor {peer} confirms that its copy is current. Bring one of them back"),
+        Obstacle::Unconfirmed => format!("neither the witness nor {peer} confirms that its copy is current. Bring one of them back. If both are lost for good, see `ostrakon mirror promote --help`"),
         Obstacle::CutOff => "it has lost its network".to_owned(),
     });
     let standing = report.standing.map(|standing| match standing {

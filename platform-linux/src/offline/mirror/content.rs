@@ -73,6 +73,10 @@ impl Content {
         Ok(Self::Blank)
     }
 
+    pub(crate) const fn is_of_volume(&self) -> bool {
+        matches!(self, Self::Volume(_) | Self::Copy(..) | Self::Witness(..))
+    }
+
     /// For a sentence that begins with the path and "is".
     pub(crate) fn words(&self) -> String {
         match self {

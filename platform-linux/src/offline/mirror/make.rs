@@ -105,28 +105,38 @@ fn layout_of(volume: &Volume) -> Result<Layout> {
 
 /// Turns an ordinary volume into the first copy, in place. Returns its witness.
 fn adopt(volume: Volume) -> Result<(Volume, WitnessId)> {
-    let (state, witness) = (idle(volume.state(), &layout_of(&volume)?), new_id());
-    let identity = Identity {
-        volume: state.volume,
-        mirror: entropy::bytes(),
-    };
-    Seats::read(&Source::open(&volume)?)?.give_all(|seat| Some(blocks::holder(seat)), &mut write_durably)?;
-    write_election(volume.device(), state)?;
-    write_labels(volume.device(), identity, Label::Copy(CopyLabel::first(witness)))?;
-    Ok((Volume::on(volume.into_device())?, witness))
+    let state = idle(volume.state(), &layout_of(&volume)?);
+    give_seats(&volume)?;
+    label_first_copy(volume.into_device(), state)
+}
+
+fn give_seats(volume: &Volume) -> Result<()> {
+    Ok(Seats::read(&Source::open(volume)?)?
+        .give_all(|seat| Some(blocks::holder(seat)), &mut write_durably)?)
+}
+
+fn label_first_copy(device: DeviceFile, state: SuperBlock) -> Result<(Volume, WitnessId)> {
+    let (volume, mirror, witness) = (state.volume, entropy::bytes(), new_id());
+    write_election(&device, state)?;
+    write_labels(
+        &device,
+        Identity { volume, mirror },
+        Label::Copy(CopyLabel::first(witness)),
+    )?;
+    Ok((Volume::on(device)?, witness))
 }
 
 fn new_id() -> WitnessId {
     WitnessId::new(u64::from_ne_bytes(entropy::bytes())).unwrap_or(WitnessId::MIN)
 }
 
-/// Opens the device for a witness. It may hold a witness of `volume` already.
+/// Opens the device for a witness. It may hold an unfinished witness of `volume`.
 fn open_witness(path: &Path, copy: &Path, volume: Option<VolumeId>, force: bool) -> Result<DeviceFile> {
     let content = Content::of(path, volume)?;
     let is_free = match content {
         Content::Missing | Content::Blank => true,
-        Content::Witness(identity, _) => force || Some(identity.volume) == volume,
-        Content::Volume(_) | Content::Copy(..) | Content::Other => force,
+        Content::Witness(identity, None) if Some(identity.volume) == volume => true,
+        Content::Witness(..) | Content::Volume(_) | Content::Copy(..) | Content::Other => force,
     };
     let name = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     if name(path) == name(copy) {
@@ -223,16 +233,24 @@ pub(crate) fn convert(witness: &Path, copy: &Path, force: bool) -> Result<SuperB
         _ => None,
     };
     let (copy, id, device) = match (on_witness, Content::of(copy, own)?) {
+        (Content::Witness(of, Some(_)), Content::Copy(own, _)) if of == own => {
+            let state = *Volume::open(copy, Access::Read)?.state();
+            return shrink(&open_exclusive(witness)?, &state).map(|()| state);
+        }
         // An earlier run may have ended before the volume became the witness. No voter has used its copy.
         (Content::Volume(_), Content::Missing | Content::Blank) => move_store(witness, copy)?,
         (Content::Volume(id), Content::Copy(of, label)) if of.volume == id && label.seat.is_none() => {
             move_store(witness, copy)?
         }
-        (Content::Witness(of, None), Content::Copy(own, label)) if of == own && label.seat.is_none() => (
-            Volume::on(take(copy)?)?,
-            label.head.witness.unwrap_or_else(new_id),
-            take(witness)?,
-        ),
+        (Content::Missing | Content::Blank | Content::Witness(_, None), Content::Copy(of, label))
+            if label.seat.is_none() =>
+        {
+            (
+                Volume::on(take(copy)?)?,
+                label.head.witness.unwrap_or_else(new_id),
+                open_witness(witness, copy, Some(of.volume), force)?,
+            )
+        }
         (_, Content::Volume(id)) if own.is_none() => {
             let volume = Volume::on(take(copy)?)?;
             layout_of(&volume)?;
@@ -253,11 +271,18 @@ pub(crate) fn convert(witness: &Path, copy: &Path, force: bool) -> Result<SuperB
         }
     };
     write_witness(&device, &copy, id)?;
-    if device.kind() == DeviceKind::Image {
-        let bytes = witness_blocks(&copy.state().geometry) * BLOCK_BYTES as u64;
-        rustix::fs::ftruncate(&device, bytes).map_err(|errno| cannot_make(witness)(errno.into()))?;
+    shrink(&device, copy.state()).map(|()| *copy.state())
+}
+
+/// Cuts the file of a witness, which has been a volume.
+fn shrink(witness: &DeviceFile, state: &SuperBlock) -> Result<()> {
+    let bytes = witness_blocks(&state.geometry) * BLOCK_BYTES as u64;
+    match witness.kind() {
+        DeviceKind::Image => {
+            rustix::fs::ftruncate(witness, bytes).map_err(|errno| cannot_make(witness.path())(errno.into()))
+        }
+        DeviceKind::Block => Ok(()),
     }
-    Ok(*copy.state())
 }
 
 /// Copies the store of a volume, which stays as it is.
@@ -273,9 +298,9 @@ fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)>
         .try_for_each(|at| write(&device, at, &[0; BLOCK_BYTES]))?;
     flush(&device)?;
     copy_store(volume.device(), &device, &state.geometry)?;
-    write_election(&device, state)?;
-    write_supers(&device, &state)?;
-    let (copy, id) = adopt(Volume::on(device)?)?;
+    // The new device is never an ordinary volume, so no interruption leaves two of them.
+    let (copy, id) = label_first_copy(device, state)?;
+    give_seats(&copy)?;
     Ok((copy, id, volume.into_device()))
 }
 
@@ -285,12 +310,18 @@ pub(crate) fn renew_witness(witness: &Path, copy: &Path, force: bool) -> Result<
         return Err(not_a_copy(copy)?);
     };
     let volume = Volume::on(DeviceFile::open(copy, Access::Read).map_err(OfflineError::Open)?)?;
-    if !force && matches!(Content::of(witness, None)?, Content::Witness(found, Some(_)) if found == identity)
-    {
-        return Err(MirrorError::Refused(format!(
-            "{} is a witness of this copy already. If `ostrakon status` says that it is damaged, give --force",
-            witness.display()
-        )));
+    let why = match Content::of(witness, None)? {
+        Content::Witness(found, Some(_)) if found == identity => Some(
+            "is a witness of this copy already. If `ostrakon status` says that it is damaged, give --force",
+        ),
+        Content::Witness(found, Some(_)) if found.volume == identity.volume => Some(
+            "is the witness of another `ostrakon mirror convert` than this copy. If this copy is the older one, delete \
+             it. Otherwise give --force",
+        ),
+        _ => None,
+    };
+    if let Some(why) = why.filter(|_| !force) {
+        return Err(MirrorError::Refused(format!("{} {why}", witness.display())));
     }
     write_witness(
         &open_witness(witness, copy, Some(identity.volume), force)?,

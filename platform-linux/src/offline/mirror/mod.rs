@@ -16,6 +16,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{Card, Codec, CopyLabel, Identity, LABELS, Label, card_block};
+use ostrakon_mirror::rules::Standing;
 
 pub(crate) use content::{Content, open_copy};
 pub(crate) use make::{Creation, convert, create, renew_witness};
@@ -62,7 +63,8 @@ impl fmt::Display for IsOfMirror {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
             "it belongs to a volume with two copies, and this command needs an ordinary volume. Run `ostrakon mirror \
-             undo` first, and `ostrakon mirror convert` afterwards",
+             undo` first, and `ostrakon mirror convert` afterwards. Before a repair, let both hosts run, \
+             because the other copy may heal the damage",
         )
     }
 }
@@ -137,6 +139,12 @@ impl Volume {
             Some((_, Label::Copy(label))) => Some(label),
             _ => None,
         }
+    }
+
+    /// Whether this is a copy that does not count.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.copy_label()
+            .is_some_and(|label| label.head.standing == Standing::Behind)
     }
 
     pub(crate) const fn is_witness(&self) -> bool {

@@ -1,14 +1,15 @@
 //! Makes the current copy an ordinary volume again, or an older copy the current one.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_mirror::blocks::{CopyLabel, Identity, Label};
+use ostrakon_mirror::blocks::{Card, CopyLabel, Identity, Label, card_block};
 use ostrakon_mirror::rules::{Head, Rank, Standing};
 
-use super::content::{make_room, take};
+use super::content::{make_room, open_exclusive, take};
 use super::make::{copy_store, idle, not_a_copy, write_election, write_supers};
-use super::{Content, MirrorError, Result, failed, write_labels};
+use super::{Content, MirrorError, Result, codec, failed, flush, write, write_labels};
 use crate::disk::{Access, DeviceFile};
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::Seats;
@@ -22,12 +23,17 @@ pub(crate) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 /// So the lost copy is outranked if it returns, although the witness may not show its rank.
 const EPOCHS_SKIPPED: u64 = 1_024;
 
+/// The address on a card whose host has not written one yet.
+const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 1);
+
 /// A copy that no voter uses.
 struct Held {
     volume: Volume,
     identity: Identity,
     label: CopyLabel,
-    /// The highest rank on the witness, if that can be read.
+    /// Those on the witness, if that can be read.
+    cards: Option<[Option<Card>; 2]>,
+    /// The highest rank on them.
     newest: Option<Rank>,
 }
 
@@ -44,9 +50,10 @@ impl Held {
             .ok()
             .and_then(|device| Volume::on(device).ok());
         let witness = witness.filter(|witness| witness.mirror().is_some_and(|(found, _)| found == identity));
-        let cards = witness.into_iter().flat_map(|witness| witness.cards()).flatten();
+        let cards = witness.map(|witness| witness.cards());
         Ok(Self {
-            newest: cards.map(|card| card.newest).max(),
+            newest: cards.iter().flatten().flatten().map(|card| card.newest).max(),
+            cards,
             volume,
             identity,
             label,
@@ -60,6 +67,23 @@ impl Held {
     fn write_head(&mut self, head: Head) -> Result<()> {
         (self.label.seq, self.label.head) = (self.label.seq + 1, head);
         write_labels(self.volume.device(), self.identity, Label::Copy(self.label))
+    }
+
+    /// Leaves the rank of this copy on the witness, so that an older copy finds it there (C10).
+    fn write_card(&self, witness: &Path) -> Result<()> {
+        let (Some(cards), Some(seat), Some(rank)) = (self.cards, self.label.seat, self.label.head.rank())
+        else {
+            return Ok(());
+        };
+        let card = Card {
+            stamp: 0,
+            addr: cards[seat.index() as usize].map_or(NOWHERE, |card| card.addr),
+            own: Some(rank),
+            newest: rank,
+        };
+        let device = open_exclusive(witness)?;
+        write(&device, card_block(seat), &codec(self.identity).card(seat, &card))?;
+        flush(&device)
     }
 }
 
@@ -83,9 +107,15 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
             copy.display()
         )));
     }
-    let is_own =
-        matches!(Content::of(witness, None), Ok(Content::Witness(found, _)) if found == held.identity);
-    if onto_witness && !is_own {
+    let found = Content::of(witness, None).ok();
+    let is_own = matches!(found, Some(Content::Witness(found, _)) if found == held.identity);
+    if found == Some(Content::Volume(held.identity.volume)) {
+        return Err(MirrorError::Refused(format!(
+            "{} is this volume already, as an ordinary one. If an interrupted `ostrakon mirror undo` has made it, only \
+             delete the copies of both hosts",
+            witness.display()
+        )));
+    } else if onto_witness && !is_own {
         return Err(MirrorError::Refused(format!(
             "{} is not the witness of this copy. Leave out --onto-witness, or run `ostrakon mirror witness` first",
             witness.display()
@@ -118,8 +148,9 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
     Ok(is_own)
 }
 
-/// Makes an older copy the only current one. Returns its last revision, and the new one.
-pub(crate) fn promote(witness: &Path, copy: &Path, accepts_loss: bool) -> Result<[u64; 2]> {
+/// Makes an older copy the only current one. Returns its last revision and the new one, and whether the
+/// witness was there.
+pub(crate) fn promote(witness: &Path, copy: &Path, accepts_loss: bool) -> Result<([u64; 2], bool)> {
     let (mut held, path) = (Held::take(witness, copy)?, copy.display());
     let refusal = if held.is_alone() {
         Some(format!(
@@ -145,13 +176,17 @@ pub(crate) fn promote(witness: &Path, copy: &Path, accepts_loss: bool) -> Result
         pair,
         ..old.with(Standing::Behind)
     })?;
+    let epoch = old.epoch.max(held.newest.unwrap_or_default().epoch) + EPOCHS_SKIPPED;
+    // The other copy may have been promoted before, with a leap of its own.
+    let skipped = REVISIONS_SKIPPED.saturating_mul((epoch - old.epoch) / EPOCHS_SKIPPED);
     let revisions;
-    (held.volume, revisions) = rewrite::leap(held.volume, REVISIONS_SKIPPED, &mut write_durably)?;
+    (held.volume, revisions) = rewrite::leap(held.volume, skipped, &mut write_durably)?;
     held.write_head(Head {
         standing: Standing::Alone,
-        epoch: old.epoch.max(held.newest.unwrap_or_default().epoch) + EPOCHS_SKIPPED,
+        epoch,
         pair,
         ..old
     })?;
-    Ok(revisions)
+    held.write_card(witness)
+        .map(|()| (revisions, held.cards.is_some()))
 }

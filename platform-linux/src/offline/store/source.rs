@@ -38,7 +38,7 @@ pub(crate) struct Source<'a> {
 
 impl<'a> Source<'a> {
     pub(crate) fn open(volume: &'a Volume) -> Result<Self> {
-        if volume.is_witness() {
+        if volume.is_witness() || volume.stands_in() {
             return Err(StoreError::OnWitness);
         }
         let (device, is_absent) = (Device::new(volume), StoreHead::is_absent(volume));

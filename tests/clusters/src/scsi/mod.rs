@@ -69,7 +69,8 @@ pub(crate) struct Options {
     /// - wdctl: ostrakon is killed, and another program tries to stop the watchdog
     /// - slow-reset: the watchdog counts its time-out twice, and a late kill of ostrakon feeds it
     /// - clean-stop: a leader with a watchdog leaves; its host is not reset
-    /// - nfs-witness: two copies with a witness on NFS; a host, the server and the file fail in turn
+    /// - nfs-witness: two copies with a witness on NFS; a host, the server and the file fail in turn;
+    ///   needs --binary with a release build
     #[arg(value_parser = scenario, verbatim_doc_comment)]
     scenarios: Vec<Scenario>,
     /// The folder with boot/vmlinuz-* and lib/modules/*

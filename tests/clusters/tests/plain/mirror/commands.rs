@@ -2,11 +2,14 @@
 
 use std::fs;
 
+use ostrakon_harness::bench::namespace::within;
 use ostrakon_harness::cluster::Options;
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Device, Mirrored};
+use ostrakon_harness::processes::is_there;
+use ostrakon_harness::skipped;
 
 use super::{bare, has_town, paired, says};
 
@@ -97,11 +100,65 @@ fn a_volume_becomes_a_copy_and_back_and_grows_meanwhile() -> Result<()> {
         "mount WITNESS VOTER",
         "from another `ostrakon mirror convert`",
     )?;
+    says(
+        &hosts,
+        1,
+        3,
+        "mirror witness WITNESS --copy COPY",
+        "If this copy is the older one",
+    )?;
     hosts.delete(1, Device::Copy)?;
     (0..2).try_for_each(|host| hosts.boot(host))?;
     hosts.wait_for_two_copies()?;
     hosts.kill(0)?;
     has_town(&hosts, 1, "Delphi")
+}
+
+#[test]
+fn a_conversion_that_is_killed_at_any_sync_ends_in_the_next_run() -> Result<()> {
+    if !is_there("strace") {
+        skipped::note("system calls", "strace is missing");
+        return Ok(());
+    }
+    let mut hosts = bare()?;
+    hosts.run(
+        0,
+        "format first --size 8M --clients-max 40 --quorum-count 1 --store --no-fence",
+    )?;
+    with_leader(&mut hosts, "first", "kv put first town Athens")?;
+    let [copy, witness] = [Device::Copy, Device::Witness].map(|device| hosts.path(0, device));
+    let convert = format!("mirror convert {STOPPED}");
+    for volume in [&witness, &copy] {
+        for sync in 1.. {
+            for path in [&copy, &witness].into_iter().filter(|path| path.exists()) {
+                fs::remove_file(path).unwrap();
+            }
+            fs::copy(hosts.cluster.folder().join("first"), volume).unwrap();
+            let kill = format!("inject=fdatasync:signal=KILL:when={sync}");
+            let strace = [
+                "strace",
+                "-f",
+                "-o",
+                "/dev/null",
+                "-e",
+                "trace=fdatasync",
+                "-e",
+                &kill,
+            ];
+            if within(&strace, &hosts.command(0, &convert))
+                .status()
+                .unwrap()
+                .success()
+            {
+                assert!(sync > 6, "{sync}");
+                break;
+            }
+            hosts.run(0, &convert)?;
+            says(&hosts, 0, 0, "status WITNESS --offline", "this is a witness")?;
+            says(&hosts, 0, 0, "kv export COPY --salvage", "Athens")?;
+        }
+    }
+    Ok(())
 }
 
 #[test]
@@ -115,8 +172,6 @@ fn no_command_changes_one_device_alone() -> Result<()> {
             "kv repair DEVICE --voters-are-stopped",
             "rekey DEVICE",
             "set-quorum-count DEVICE 2 --voters-are-stopped",
-            "seat DEVICE 1 --server-addr 127.0.0.1:1 --old-host-is-off",
-            "format DEVICE --quorum-count 1",
         ] {
             says(&hosts, 0, 3, &line.replace("DEVICE", device), "two copies")?;
         }
@@ -145,6 +200,14 @@ fn no_command_changes_one_device_alone() -> Result<()> {
             "mirror promote WITNESS --copy COPY --accept-loss",
             "the only current copy already",
         ),
+        (1, "kv export WITNESS --output COPY", "choose another file"),
+        (
+            2,
+            "seat WITNESS 1 --server-addr 127.0.0.1:1 --old-host-is-off",
+            "the copy stands for the seat",
+        ),
+        (3, "format WITNESS --quorum-count 1", "would destroy it"),
+        (3, "format COPY --quorum-count 1", "would destroy it"),
         (2, "mount COPY VOTER", "expected the witness"),
         (
             2,

@@ -42,8 +42,20 @@ fn an_older_copy_serves_only_after_its_promotion_and_with_higher_revisions() -> 
     let old = 1 - current;
     hosts.kill(old)?;
     hosts.run(current, "kv put WITNESS town Delphi")?;
+    will_say(&hosts, current, 0, "status WITNESS", "the only current copy")?;
     let lost = revision(&hosts, current)?;
     hosts.kill(current)?;
+    let mistyped = format!(
+        "mount WITNESS --copy typo --seat {} --server-addr 127.0.0.1:1",
+        current + 1
+    );
+    says(
+        &hosts,
+        current,
+        3,
+        &mistyped,
+        "has the only current copy, but typo is missing",
+    )?;
     start_in_vain(&mut hosts, old)?;
     says(
         &hosts,
@@ -63,15 +75,28 @@ fn an_older_copy_serves_only_after_its_promotion_and_with_higher_revisions() -> 
     hosts.kill(old)?;
     says(&hosts, old, 3, promote, "give --accept-loss")?;
     hosts.run(old, &format!("{promote} --accept-loss"))?;
+    // The lost copy returns first, and still says that it is the only one.
+    start_in_vain(&mut hosts, current)?;
+    hosts.kill(current)?;
     hosts.boot(old)?;
     has_town(&hosts, old, "Athens")?;
     hosts.run(old, "kv put WITNESS town Sparta")?;
     assert!(revision(&hosts, old)? > lost + 1_000_000);
-    // The lost copy returns, and still says that it is the only one.
-    hosts.boot(current)?;
-    hosts.wait_for_two_copies()?;
+    // The operator prefers the other copy after all.
+    let given = revision(&hosts, old)?;
     hosts.kill(old)?;
-    has_town(&hosts, current, "Sparta")
+    hosts.run(current, &format!("{promote} --accept-loss"))?;
+    [current, old].into_iter().try_for_each(|host| hosts.boot(host))?;
+    hosts.wait_for_two_copies()?;
+    let healed = hosts.cluster.log().find(Mark::START, |record| {
+        record.event.object["healed_blocks"]
+            .as_u64()
+            .filter(|&count| count > 0)
+    });
+    assert_eq!(healed, None, "no block was damaged");
+    hosts.kill(current)?;
+    assert!(revision(&hosts, old)? > given + 1_000_000);
+    has_town(&hosts, old, "Delphi")
 }
 
 #[test]
@@ -91,6 +116,13 @@ fn a_restored_copy_waits_for_the_current_one() -> Result<()> {
         .try_for_each(|host| hosts.stop(host))?;
     fs::write(&path, snapshot).unwrap();
     start_in_vain(&mut hosts, restored)?;
+    says(
+        &hosts,
+        restored,
+        10,
+        "kv export COPY --salvage",
+        "this copy is not current",
+    )?;
     hosts.boot(current)?;
     hosts.wait_for_two_copies()?;
     has_town(&hosts, restored, "Delphi")
@@ -104,6 +136,7 @@ fn both_hosts_start_without_the_witness_and_take_a_new_one() -> Result<()> {
     hosts.start(0)?;
     hosts.boot(1)?;
     hosts.run(0, "kv put WITNESS town Delphi")?;
+    says(&hosts, 1, 2, "kv export WITNESS --salvage", "Name the copy")?;
     hosts.run(1, "mirror witness WITNESS --copy COPY")?;
     let leader = hosts.wait_for_two_copies()?;
     hosts.kill(leader)?;
@@ -149,31 +182,53 @@ fn damaged_blocks_of_either_copy_heal_in_a_sweep() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn a_damaged_page_of_the_leader_heals_when_it_is_read() -> Result<()> {
-    let (mut hosts, _) = paired()?;
+/// Two copies with a long value, which is in pages, and not in the cache of their leader.
+fn with_long_value() -> Result<(Mirrored, usize, String)> {
+    let (hosts, _) = paired()?;
     let long = "Marathon".repeat(2_000);
     hosts.run(0, &format!("kv put WITNESS long {long}"))?;
-    // The next leader writes the value into pages, and has none of them in its cache after that.
     for _ in 0..2 {
         hosts.run(0, "move WITNESS")?;
         hosts.wait_for_two_copies()?;
     }
     let leader = hosts.wait_for_two_copies()?;
+    Ok((hosts, leader, long))
+}
+
+fn damage_long_value(hosts: &Mirrored, host: usize) {
     let file = File::options()
         .write(true)
-        .open(hosts.path(leader, Device::Copy))
+        .open(hosts.path(host, Device::Copy))
         .unwrap();
-    for at in blocks_with(&hosts, leader, "Marathon") {
+    for at in blocks_with(hosts, host, "Marathon") {
         file.write_all_at(b"rot", (at * BLOCK_BYTES + 2_000) as u64)
             .unwrap();
     }
     file.sync_all().unwrap();
+}
+
+#[test]
+fn a_damaged_page_of_the_leader_heals_when_it_is_read() -> Result<()> {
+    let (mut hosts, leader, long) = with_long_value()?;
+    damage_long_value(&hosts, leader);
     assert!(hosts.run(leader, "kv get WITNESS long")? == long);
     hosts.wait_for(leader, Mark::START, "copies", |copies| {
         copies["healed_blocks"].as_u64() > Some(0)
     })?;
     hosts.stop(1 - leader)?;
     hosts.stop(leader)?;
-    will_say(&hosts, leader, 0, "kv verify COPY", "")
+    says(&hosts, leader, 0, "kv verify COPY", "the store is whole")
+}
+
+#[test]
+fn damage_is_told_while_the_other_copy_is_away_and_heals_at_its_return() -> Result<()> {
+    let (mut hosts, leader, long) = with_long_value()?;
+    hosts.kill(1 - leader)?;
+    damage_long_value(&hosts, leader);
+    assert!(hosts.run(leader, "kv get WITNESS long").is_err());
+    will_say(&hosts, leader, 0, "status WITNESS", "start it before any repair")?;
+    says(&hosts, leader, 1, "check WITNESS", "of the store is damaged")?;
+    hosts.start(1 - leader)?;
+    hosts.wait_for_two_copies()?;
+    will_say(&hosts, leader, 0, "kv get WITNESS long", &long)
 }
