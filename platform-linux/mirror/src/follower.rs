@@ -79,7 +79,10 @@ impl Follower {
         };
         let wanted = match (self.opening, self.stage, work) {
             (Opening::AskConsent { .. }, ..) | (_, Stage::Opening, _) => return None,
-            (.., Work::Confirm) => return Some(self.reply(io, Reply::Done(theirs, Found::Nothing))),
+            (.., Work::Confirm) => {
+                self.reply(io, Reply::Done(theirs, Found::Nothing));
+                return Some(());
+            }
             (.., Work::Flush) => {
                 copy.flush(now, io, own);
                 Wanted::Nothing

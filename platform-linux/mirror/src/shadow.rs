@@ -270,10 +270,12 @@ impl Shadow {
         (copy, witness, link): (&mut OwnCopy, &mut Witness, &Link),
         serves: bool,
     ) {
-        let overdue = self
-            .at_witness
-            .extract_if(.., |_, waiting| now.since(waiting.since) > SLOW_AFTER);
-        for (_, waiting) in Vec::from_iter(overdue) {
+        let is_overdue = |(_, waiting): &(IoId, Waiting)| now.since(waiting.since) > SLOW_AFTER;
+        let overdue: BTreeMap<_, _>;
+        (overdue, self.at_witness) = std::mem::take(&mut self.at_witness)
+            .into_iter()
+            .partition(is_overdue);
+        for waiting in overdue.into_values() {
             self.give_up(now, io, witness, &waiting);
         }
         if serves && link.is_up() && !self.is_shared {

@@ -23,8 +23,9 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn new(blocks: u64) -> Self {
+        let zeros = Rc::new([0; BLOCK_BYTES]);
         Self {
-            blocks: vec![Rc::new([0; BLOCK_BYTES]); blocks as usize],
+            blocks: vec![zeros; blocks as usize],
             durable: BTreeMap::new(),
             bad: BTreeSet::new(),
         }
@@ -197,7 +198,11 @@ impl World {
 
     /// Ends the transfers to a device. A write may reach its cache.
     pub(crate) fn cut_flights(&mut self, is_cut: impl Fn(&Flight) -> bool) {
-        for (_, flight) in Vec::from_iter(self.flights.extract_if(.., |_, flight| is_cut(flight))) {
+        let cut: BTreeMap<_, _>;
+        (cut, self.flights) = std::mem::take(&mut self.flights)
+            .into_iter()
+            .partition(|(_, flight)| is_cut(flight));
+        for flight in cut.into_values() {
             if let (DiskRequest::Write { first, .. }, true) = (flight.request, self.dice.one_in(2)) {
                 self.disk_of(flight.host, flight.device)
                     .write(first.0, &flight.bytes, false);
