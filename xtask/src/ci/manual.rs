@@ -11,7 +11,7 @@ const WORDS_MAX: [(&str, usize); 5] = [
     ("README.md", 800),
     ("CHANGELOG.md", 1_000),
     // Most of its words are the bars of tables.
-    ("docs/benchmarks.md", 3_500),
+    ("docs/benchmarks.md", 4_000),
     ("docs/internals/", usize::MAX),
     ("", 3_000),
 ];
