@@ -20,7 +20,7 @@ pub const LABELS: [BlockNo; 2] = SUPER_COPIES;
 pub const SLOTS: u64 = 64;
 
 /// Each host has the client table in memory, and a witness of 4 MiB has room for it.
-pub const CLIENTS_MAX: u32 = 16_384;
+pub const CLIENTS_MAX: u32 = 8_192;
 
 /// The first blocks of the store stay free on a witness, but for the store's label.
 const SLOTS_FROM: u64 = 64;

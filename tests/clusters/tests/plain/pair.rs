@@ -282,7 +282,8 @@ fn the_alert_rules_use_real_metrics_and_pass_their_tests() {
     pair.await_gauge("ostrakon_service_ready", " 1");
     let rules = fs::read_to_string(format!("{packaging}/alerts.yml")).unwrap();
     let words = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-    for metric in words.filter(|word| word.starts_with("ostrakon_")) {
+    let is_ours = |word: &&str| word.starts_with("ostrakon_") && !crate::mirror::GAUGES.contains(word);
+    for metric in words.filter(is_ours) {
         assert!(
             pair.read("a.prom").contains(&format!("# TYPE {metric} ")),
             "{metric}"

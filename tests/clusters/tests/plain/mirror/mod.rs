@@ -16,6 +16,13 @@ use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::mirrored::Mirrored;
 use ostrakon_harness::wait::retry;
 
+/// The gauges that only a voter with a copy has.
+pub(crate) const GAUGES: [&str; 3] = [
+    "ostrakon_copies",
+    "ostrakon_swept_percent",
+    "ostrakon_healed_blocks",
+];
+
 /// Hosts without devices. A short W lets a host lead again soon after its crash.
 fn bare() -> Result<Mirrored> {
     let mut hosts = Mirrored::new(binary_under_test(), None)?;

@@ -9,7 +9,7 @@ use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::wait::retry;
 
-use super::{bare, has_town, paired, says, will_say};
+use super::{GAUGES, bare, has_town, paired, says, will_say};
 
 fn will_have_gauge(hosts: &Mirrored, name: &str, value: u8) -> Result<()> {
     retry(name, || {
@@ -45,7 +45,9 @@ fn each_signal_says_whether_there_are_two_copies() -> Result<()> {
     says(&hosts, 1, 0, "status WITNESS", "two copies")?;
     says(&hosts, 1, 0, "check WITNESS VOTER", "the store has two copies")?;
     says(&hosts, 1, 0, "drill WITNESS", "The store has two copies again")?;
-    will_have_gauge(&hosts, "ostrakon_copies", 2)?;
+    for (gauge, value) in GAUGES.into_iter().zip([2, 100, 0]) {
+        will_have_gauge(&hosts, gauge, value)?;
+    }
 
     hosts.stall(1, Device::Copy)?;
     will_say(&hosts, 0, 0, "status WITNESS", "ONE copy")?;
