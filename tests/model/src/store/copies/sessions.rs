@@ -49,8 +49,9 @@ impl State {
             if task.confirmation == Confirmation::Awaited {
                 task.confirmation = Confirmation::Unasked;
             }
+            // The read then ends with what its own copy has.
             if let Work::Fetch(_) = task.work {
-                task.work = Work::Read;
+                (task.work, task.confirmation) = (Work::Read, Confirmation::Unasked);
             }
         }
     }

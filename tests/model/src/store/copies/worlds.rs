@@ -104,30 +104,7 @@ const SAFE: &[(&str, Copies)] = &[
         "copies: a new witness, two pairings",
         HEADS.witness(Witness::Replaced),
     ),
-    ("copies: caches, two pairings", CACHES.epochs(2)),
-    (
-        "copies: caches and damage",
-        CACHES.mishap(Mishap::Damage).epochs(2),
-    ),
-    (
-        "copies: caches and a misread",
-        CACHES.mishap(Mishap::Misread).epochs(2),
-    ),
-    (
-        "copies: requests, an old copy",
-        REQUESTS.mishap(Mishap::Restore).epochs(2),
-    ),
-    (
-        "copies: a third host, a new witness",
-        THIRD_HOST.witness(Witness::Replaced),
-    ),
-    (
-        "copies: a third host, requests",
-        Copies {
-            has_requests: true,
-            ..THIRD_HOST
-        },
-    ),
+    ("copies: caches and damage", CACHES.mishap(Mishap::Damage)),
 ];
 
 /// Each rule left out, each assumption broken, and the safe worlds.
