@@ -102,7 +102,7 @@ pub struct CopyLabel {
     pub seq: u64,
     /// `None` until a voter has used the copy.
     pub seat: Option<SeatNumber>,
-    /// What the rules decide by.
+    /// The state by which the rules decide.
     pub head: Head,
     /// Whether the blocks are those of one moment. A sweep mixes old and new ones.
     pub is_consistent: bool,
@@ -127,7 +127,7 @@ impl CopyLabel {
     }
 }
 
-/// What the first label, or the second, says that a device is.
+/// A label says whether its device is a copy or a witness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Label {
     /// A copy.
@@ -136,7 +136,7 @@ pub enum Label {
     Witness(Option<WitnessId>),
 }
 
-/// What a host leaves on the witness for the other one.
+/// A host's note on the witness for the other host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Card {
     /// Begins at a random number, and grows with each write.

@@ -63,7 +63,7 @@ struct Visit {
 #[derive(Debug)]
 pub(crate) struct OwnCopy {
     is_open: bool,
-    /// What the device holds. `None` until it was read.
+    /// The label on the device. `None` until it was read.
     label: Option<CopyLabel>,
     /// Whether this process has written the label. An earlier one may have left only one of its blocks.
     is_ready: bool,

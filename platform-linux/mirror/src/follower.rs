@@ -21,7 +21,7 @@ enum Stage {
     Paired(Invitation, Option<WitnessId>),
 }
 
-/// What the leader gets when a transfer has ended.
+/// The answer that the leader gets when a transfer has ended.
 #[derive(Clone, Copy, Debug)]
 enum Wanted {
     Nothing,

@@ -32,7 +32,7 @@ const STORE_IDLE_TIME: Duration = Duration::from_millis(20);
 /// The *scrub* compares one part this often, while the copies are paired.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A leader tries the witness if its peer has not consented after this time, and the other way round.
+/// A leader gives a consent or a claim this long, and then tries the other one.
 const TRY_TIME: Duration = Duration::from_millis(500);
 
 /// The pause before a claim, in which a successor goes first. If both claim, both may lose.
