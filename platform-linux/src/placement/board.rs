@@ -154,7 +154,7 @@ impl Board {
         let Annex {
             profiles,
             orders,
-            witnesses,
+            mere_voters,
         } = &mut self.annex;
         profiles.retain(|id, _| hosts.contains_key(id));
         orders.retain(|id, order| {
@@ -162,8 +162,8 @@ impl Board {
                 .get(id)
                 .is_some_and(|host| !matches!(host.obeyed, Some((number, _)) if number == order.number))
         });
-        hosts.keys().for_each(|&id| self.register.note_no_witness(id));
-        *witnesses = self.register.witnesses();
+        hosts.keys().for_each(|&id| self.register.note_no_mere_voter(id));
+        *mere_voters = self.register.mere_voters();
         let (bulletin, annex) = (self.bulletin.clone(), self.annex.clone());
         self.published.set(&Edition { bulletin, annex });
     }
@@ -207,8 +207,8 @@ impl Service for Board {
         self.inbox.0.remove(&client.value());
         self.desk.client_gone(client.value());
         self.keep_hosts(|id, _| id != client.value());
-        self.register.note_no_witness(client.value());
-        if self.annex.witnesses != self.register.witnesses() {
+        self.register.note_no_mere_voter(client.value());
+        if self.annex.mere_voters != self.register.mere_voters() {
             self.publish();
         }
     }

@@ -62,7 +62,8 @@ pub(crate) struct Annex {
     /// The orders that their hosts have not carried out yet.
     pub(crate) orders: BTreeMap<MountId, StandbyOrder>,
     /// The number of voters that run no service.
-    pub(crate) witnesses: usize,
+    #[serde(rename = "witnesses")]
+    pub(crate) mere_voters: usize,
 }
 
 /// Everything that a server publishes.
@@ -103,7 +104,7 @@ impl Edition {
             .hosts
             .len()
             .saturating_sub(1)
-            .saturating_add(self.annex.witnesses)
+            .saturating_add(self.annex.mere_voters)
     }
 
     /// The names of the hosts that would run the service if the leader died now.
@@ -197,7 +198,7 @@ mod tests {
     fn a_voter_without_the_service_counts_for_the_quorum() {
         let mut edition = pair();
         assert!(edition.successors(2).is_empty());
-        edition.annex.witnesses = 1;
+        edition.annex.mere_voters = 1;
         assert_eq!(edition.successors(2), ["b"]);
     }
 }

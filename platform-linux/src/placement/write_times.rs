@@ -36,7 +36,7 @@ const TIME_MAX: Duration = Duration::from_secs(86_400);
 pub(super) struct Register {
     /// The server's own time, or that of a predecessor for which it still waits.
     own: Duration,
-    /// By address: the mount if it is a witness, and the time. The time of a voter that has gone
+    /// By address: the mount if it only votes, and the time. The time of a voter that has gone
     /// stays, because that voter may return unheard.
     voters: BTreeMap<[u8; 8], (Option<MountId>, Duration)>,
 }
@@ -60,12 +60,12 @@ impl Register {
     }
 
     /// The number of mounted voters that run no service.
-    pub(super) fn witnesses(&self) -> usize {
+    pub(super) fn mere_voters(&self) -> usize {
         self.voters.values().filter(|(id, _)| id.is_some()).count()
     }
 
     /// This mount runs the service, or is gone.
-    pub(super) fn note_no_witness(&mut self, mount: MountId) {
+    pub(super) fn note_no_mere_voter(&mut self, mount: MountId) {
         for (id, _) in self.voters.values_mut() {
             id.take_if(|id| *id == mount);
         }
@@ -193,7 +193,7 @@ mod tests {
     fn a_time_counts_until_its_host_names_another() {
         let mut register = Register::default();
         assert_eq!(ask(&mut register, 1, 20), Some(20));
-        register.note_no_witness(1);
+        register.note_no_mere_voter(1);
         assert_eq!(ask(&mut register, 2, 5), Some(20));
         assert_eq!(ask(&mut register, 1, 4), Some(5));
     }

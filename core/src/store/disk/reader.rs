@@ -16,8 +16,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// give it with any error.
 pub(super) const TRIES: u8 = 3;
 
-/// One of these blocks is read between two tries. No 64 KiB reach both.
-const WITNESSES: [u64; 2] = [0, LAST_LABEL];
+/// One of these *controls* is read between two tries. No 64 KiB reach both.
+const CONTROLS: [u64; 2] = [0, LAST_LABEL];
 
 /// Repeats a read that has failed, and finds the single blocks that the device cannot read.
 #[derive(Clone, Debug, Default)]
@@ -31,9 +31,9 @@ pub(super) struct BlockReader {
     pub(super) pause: Option<Duration>,
     /// The failed tries of the present block.
     tries: u8,
-    /// Whether the next read is that of a witness, and which one has answered last.
-    needs_witness: bool,
-    witness: bool,
+    /// Whether the next read is that of a control, and which one has answered last.
+    needs_control: bool,
+    control: bool,
     /// Nobody needs the read that is under way.
     is_ignored: bool,
     /// A block was unreadable.
@@ -47,8 +47,8 @@ impl BlockReader {
         if self.issued.is_some() || self.retry_at.is_some() || count == 0 {
             return None;
         }
-        let (first, count) = match self.needs_witness {
-            true => (WITNESSES[usize::from(self.witness)], 1),
+        let (first, count) = match self.needs_control {
+            true => (CONTROLS[usize::from(self.control)], 1),
             false => (first, if self.singles > 0 { 1 } else { count }),
         };
         self.issued = Some((first, count));
@@ -76,18 +76,18 @@ impl BlockReader {
         outcome: DiskOutcome<'a>,
     ) -> impl Iterator<Item = (u64, &'a [u8])> + use<'a> {
         let (first, count) = self.issued.take().unwrap_or_default();
-        let (is_witness, is_bad) = (
-            self.needs_witness,
+        let (is_control, is_bad) = (
+            self.needs_control,
             outcome == DiskOutcome::Failed(DiskError::Medium),
         );
         let (bytes, count) = match outcome {
             _ if core::mem::take(&mut self.is_ignored) => (&[][..], 0),
-            _ if is_witness && (is_bad || matches!(outcome, DiskOutcome::Read(_))) => {
-                self.needs_witness = false;
+            _ if is_control && (is_bad || matches!(outcome, DiskOutcome::Read(_))) => {
+                self.needs_control = false;
                 (&[][..], 0)
             }
             DiskOutcome::Read(bytes) if bytes.len() == count as usize * BLOCK_BYTES => (bytes, count),
-            _ if count == 1 && !is_witness && (is_bad || self.tries + 1 >= TRIES) => {
+            _ if count == 1 && !is_control && (is_bad || self.tries + 1 >= TRIES) => {
                 self.has_failed = true;
                 (&[][..], 1)
             }
@@ -95,8 +95,8 @@ impl BlockReader {
                 // A failed read does not say which of its blocks is bad.
                 self.singles = self.singles.max(count);
                 self.retry_at = (!is_bad).then_some(now + RETRY_PAUSE);
-                (self.needs_witness, self.witness) = (count == 1, self.witness != is_witness);
-                self.tries = if count == 1 && !is_witness {
+                (self.needs_control, self.control) = (count == 1, self.control != is_control);
+                self.tries = if count == 1 && !is_control {
                     self.tries + 1
                 } else {
                     0

@@ -115,14 +115,14 @@ impl Condition {
         if entries.is_empty() {
             return (!holds(None)).then(|| vec![Self::is_empty(self.span.clone())]);
         }
-        let witness = entries.iter().find(|&entry| !holds(Some(entry)))?;
-        let relation = match (self.relation, self.order(Some(witness))?) {
+        let counterexample = entries.iter().find(|&entry| !holds(Some(entry)))?;
+        let relation = match (self.relation, self.order(Some(counterexample))?) {
             (Relation::Equal, _) => Relation::NotEqual,
             (_, Ordering::Equal) => Relation::Equal,
             (_, Ordering::Less) => Relation::Less,
             (_, Ordering::Greater) => Relation::Greater,
         };
-        let key = Bytes::copy_from_slice(&witness.key);
+        let key = Bytes::copy_from_slice(&counterexample.key);
         let opposite = Self {
             span: Span::One(key.clone()),
             relation,
