@@ -45,6 +45,15 @@ enum Kind {
     Slot = 4,
 }
 
+pub(crate) const fn blocks_in(bytes: &[u8]) -> u32 {
+    (bytes.len() / BLOCK_BYTES) as u32
+}
+
+/// The bytes of the block with this index.
+pub(crate) fn nth(bytes: &[u8], index: usize) -> &[u8] {
+    &bytes[index * BLOCK_BYTES..][..BLOCK_BYTES]
+}
+
 /// Where a block of the volume lies on a copy or a witness.
 pub fn place(block: BlockNo) -> BlockNo {
     BlockNo(block.0 + u64::from(SUPER_COPIES.contains(&block)))
@@ -313,8 +322,8 @@ fn number(id: Option<PairId>) -> u64 {
     id.map_or(0, PairId::get)
 }
 
-/// A number that can still grow.
-fn counter(number: u64) -> Option<u64> {
+/// A number that can still grow. No block has a larger epoch or sequence number.
+pub(crate) fn counter(number: u64) -> Option<u64> {
     (number < 1 << 62).then_some(number)
 }
 
@@ -331,6 +340,11 @@ fn to_rank(standing: u64, epoch: u64) -> Option<Rank> {
         epoch: counter(epoch)?,
         is_alone: choose(standing, [None, Some(false), Some(true)])??,
     })
+}
+
+/// An address as it comes back from a block.
+pub(crate) fn stored(addr: Option<SocketAddr>) -> Option<SocketAddr> {
+    to_addr(of_addr(addr))
 }
 
 fn of_addr(addr: Option<SocketAddr>) -> [u64; 3] {

@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, DiskError, DiskOutcome, Duration, Instant, IoId};
 
-use crate::blocks::{self, CopyLabel, LABELS, Label};
-use crate::io::{Device, Io, Output, Settings, Ticket, blocks_in};
-use crate::message::Blocks;
+use crate::blocks::{self, CopyLabel, LABELS, Label, blocks_in};
+use crate::io::{Device, Io, Output, Settings};
+use crate::message::{Blocks, Ticket};
 use crate::report::CopyTrouble;
 use crate::rules::{Head, Occasion, Standing};
 
@@ -160,7 +160,8 @@ impl OwnCopy {
             seq: label.seq + 1,
             head,
             is_consistent: head.standing != Standing::Behind || label.is_consistent && !is_invited,
-            peer: self.peer,
+            // The next check must find this very label.
+            peer: blocks::stored(self.peer),
             seat: Some(io.settings.seat),
         };
         assert!(

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use ostrakon_core::Instant;
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 
-use crate::blocks::store;
+use crate::blocks::{blocks_in, store};
 use crate::copy::{Finished, OwnCopy};
-use crate::io::{Io, Ticket, blocks_in};
-use crate::message::{Blocks, Body, Found, Opening, Reply, Work};
+use crate::io::Io;
+use crate::message::{Blocks, Body, Found, Opening, Reply, Ticket, Work};
 use crate::rules::{Invitation, Occasion, Standing, WitnessId};
 use crate::witness::Witness;
 

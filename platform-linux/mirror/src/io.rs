@@ -3,13 +3,12 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::is_whole;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{BlockNo, DiskError, DiskRequest, Duration, IoId, SuperBlock};
 
-use crate::blocks::Codec;
-use crate::message::{Body, Message};
+use crate::blocks::{Codec, blocks_in};
+use crate::message::{Body, Message, Ticket};
 use crate::rules::Rules;
 
 /// The set-up of one host.
@@ -62,9 +61,6 @@ pub enum Output {
     /// The outcome of a request of the mount, with the bytes of a read.
     Answer(IoId, Result<Option<Vec<u8>>, DiskError>),
 }
-
-/// Names a piece of work within one mirror. No ticket is given twice.
-pub(crate) type Ticket = u64;
 
 /// The ids of the copy's transfers say that they are the store's. So the platform gives them its fast way.
 const OF_BACKEND: u32 = 4 << 24;
@@ -142,13 +138,4 @@ impl Io {
     pub(crate) fn answer(&mut self, id: IoId, outcome: Result<Option<Vec<u8>>, DiskError>) {
         self.outputs.push_back(Output::Answer(id, outcome));
     }
-}
-
-pub(crate) const fn blocks_in(bytes: &[u8]) -> u32 {
-    (bytes.len() / BLOCK_BYTES) as u32
-}
-
-/// The bytes of the block with this index.
-pub(crate) fn nth(bytes: &[u8], index: usize) -> &[u8] {
-    &bytes[index * BLOCK_BYTES..][..BLOCK_BYTES]
 }

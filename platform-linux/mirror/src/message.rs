@@ -7,8 +7,11 @@ use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::io::{Ticket, blocks_in, nth};
+use crate::blocks::{blocks_in, counter, nth};
 use crate::rules::{Head, Invitation, PairId, Rank, WitnessId};
+
+/// Names a piece of work within one mirror. No ticket is given twice.
+pub(crate) type Ticket = u64;
 
 /// A message between the two mirrors.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,6 +28,22 @@ pub(crate) enum Body {
     /// These two begin with the session, which the leader has named.
     Order(Ticket, Order),
     Reply(Ticket, Reply),
+}
+
+impl Body {
+    /// Whether a label or a card could keep the epoch that this host may take from the message.
+    pub(crate) fn has_valid_epoch(&self) -> bool {
+        match self {
+            Self::Status(Status {
+                newest: Rank { epoch, .. },
+                ..
+            })
+            | Self::Order(_, Order::Open(Opening::Invite(Invitation { epoch, .. }))) => {
+                counter(*epoch).is_some()
+            }
+            Self::Note(_) | Self::Noted(_) | Self::Order(..) | Self::Reply(..) => true,
+        }
+    }
 }
 
 /// The state of the sender. It is also its sign of life.

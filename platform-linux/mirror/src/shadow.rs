@@ -11,11 +11,11 @@ use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Instant, IoId, NewVolume};
 
-use crate::blocks::{election, place};
+use crate::blocks::{blocks_in, election, nth, place};
 use crate::copy::OwnCopy;
-use crate::io::{Device, Io, Settings, Ticket, blocks_in, nth};
+use crate::io::{Device, Io, Settings};
 use crate::link::Link;
-use crate::message::{Body, Note};
+use crate::message::{Body, Note, Ticket};
 use crate::rules::WitnessId;
 use crate::witness::{SLOW_AFTER, Witness};
 

@@ -53,7 +53,10 @@ const HOUSES: [House; 4] = [
         sources: "platform-linux/mirror/src/",
         within: &[],
         floors: &[
-            &["blocks", "io", "message", "report", "rules"],
+            &["rules"],
+            &["blocks", "report"],
+            &["message"],
+            &["io"],
             &["copy", "link", "tunnel", "witness"],
             &["follower", "outlook", "shadow"],
             &["leader"],

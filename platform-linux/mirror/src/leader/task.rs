@@ -5,9 +5,10 @@ use std::ops::Range;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskError, Instant, IoId};
 
+use crate::blocks::nth;
 use crate::copy::OwnCopy;
-use crate::io::{Io, Ticket, nth};
-use crate::message::{Blocks, Body, Found, Mask, Order, Work};
+use crate::io::Io;
+use crate::message::{Blocks, Body, Found, Mask, Order, Ticket, Work};
 use crate::rules::{Access, Condition, Confirmation, Mend};
 
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use ostrakon_core::{DiskError, Duration, Instant};
 
 use super::task::{Failed, Kind, Means, Task};
 use crate::copy::Finished;
-use crate::io::{Io, Ticket};
-use crate::message::Found;
+use crate::io::Io;
+use crate::message::{Found, Ticket};
 
 /// A request of the store waits this long for the peer, after the own disk has done its part.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use ostrakon_core::{DiskOutcome, Duration, Instant, IoId};
 
 pub(crate) use claim::{Claim, Verdict};
 
-use crate::blocks::{Card, LABELS, Label, card_block, other};
-use crate::io::{Device, Io, nth};
+use crate::blocks::{Card, LABELS, Label, card_block, nth, other};
+use crate::io::{Device, Io};
 use crate::report::WitnessTrouble;
 use crate::rules::{Head, Rank, Reading, Standing, WitnessId};
 

@@ -1,5 +1,8 @@
 //! The mirror of one host: takes all input, and keeps this host in one role (C1).
 
+#[cfg(test)]
+mod tests;
+
 use ostrakon_core::session::handshake::Entropy;
 use ostrakon_core::store::Notice;
 use ostrakon_core::{
@@ -10,10 +13,10 @@ use ostrakon_core::{
 use crate::blocks::store;
 use crate::copy::OwnCopy;
 use crate::follower::Follower;
-use crate::io::{Device, Io, Output, Settings, Ticket};
+use crate::io::{Device, Io, Output, Settings};
 use crate::leader::Leader;
 use crate::link::Link;
-use crate::message::{Body, Message, Opening, Order, Reply, Status};
+use crate::message::{Body, Message, Opening, Order, Reply, Status, Ticket};
 use crate::outlook::{Parts, random};
 use crate::report::{CopyTrouble, Report};
 use crate::rules::{Occasion, Rank, Standing};
@@ -169,7 +172,6 @@ impl Mirror {
 
     /// A message has arrived.
     pub fn handle_message(&mut self, now: Instant, Message(body): Message) {
-        self.parts.link.hear(now, &body);
         if self.parts.link.is_up() && self.take(now, body).is_none() {
             self.disconnect(now);
         }
@@ -177,7 +179,8 @@ impl Mirror {
 
     /// `None` if the peer breaks the protocol.
     fn take(&mut self, now: Instant, body: Body) -> Option<()> {
-        let Parts { io, copy, .. } = &mut self.parts;
+        let Parts { io, copy, link, .. } = &mut self.parts;
+        link.hear(now, Some(&body).filter(|body| body.has_valid_epoch())?);
         match (body, &mut self.role) {
             (Body::Note(note), _) => self.shadow.take_note(io, &note)?,
             (Body::Noted(ticket), _) => self.shadow.noted(io, ticket),

@@ -1,0 +1,377 @@
+//! Shows that the mirror obeys each rule. The model shows why each rule is needed.
+
+mod rig;
+
+use ostrakon_core::session::handshake::Entropy;
+use ostrakon_core::{DiskRequest, IoId};
+
+use self::rig::{Rig, WITNESS, place, version};
+use crate::blocks::{LABELS, SLOTS};
+use crate::message::{Body, Opening, Order};
+use crate::rules::Standing::{Alone, Behind, Paired};
+use crate::rules::{Head, Invitation, PairId, Rule, Rules, Standing, WitnessId};
+use crate::{Device, Message, Output};
+
+const EPOCH: u64 = 5;
+const PAIR: PairId = PairId::new(50).unwrap();
+const OTHER_PAIR: PairId = PairId::new(60).unwrap();
+
+const fn head(standing: Standing) -> Head {
+    Head {
+        standing,
+        epoch: EPOCH,
+        pair: Some(PAIR),
+        witness: Some(WITNESS),
+    }
+}
+
+/// Two hosts that have looked at their devices, and do not hear each other.
+fn apart(rules: Rules, heads: [Head; 2]) -> Rig {
+    let mut rig = Rig::new(rules, heads);
+    rig.settle();
+    rig
+}
+
+/// Host 0 leads alone, and has not invited its peer yet. That has an older block.
+fn before_sweep(rules: Rules) -> Rig {
+    let mut rig = Rig::new(rules, [head(Alone), head(Behind)]);
+    for (host, seq) in rig.hosts.iter_mut().zip([2, 1]) {
+        host.copy.durable.insert(place(), version(seq));
+    }
+    rig.link();
+    let read = rig.elect(0, 1);
+    assert!(rig.succeeds(0, read));
+    rig
+}
+
+fn sweep(mut rig: Rig) -> Rig {
+    rig.tell_recovered(0);
+    rig.settle();
+    assert_eq!(rig.standings(), [Paired; 2]);
+    rig
+}
+
+/// Host 0 leads both copies.
+fn paired(rules: Rules) -> Rig {
+    sweep(before_sweep(rules))
+}
+
+fn leads(mut rig: Rig, host: usize) -> bool {
+    let read = rig.elect(host, 9);
+    rig.succeeds(host, read)
+}
+
+fn writes_store(device: Device, request: &DiskRequest) -> bool {
+    device == Device::Copy && matches!(*request, DiskRequest::Write { first, .. } if first == place())
+}
+
+fn reads_store(device: Device, request: &DiskRequest) -> bool {
+    device == Device::Copy && matches!(*request, DiskRequest::Read { first, .. } if first == place())
+}
+
+/// Whether a request stays open while the peer is silent, and after the link has ended.
+fn waits_for_peer(rules: Rules, submit: fn(&mut Rig) -> IoId) -> bool {
+    let mut rig = paired(rules);
+    rig.hosts[1].is_mute = true;
+    let request = submit(&mut rig);
+    rig.settle();
+    rig.hosts[0].mirror.handle_unlinked(rig.now);
+    !rig.succeeds(0, request)
+}
+
+/// The head of host 1 after an invitation.
+fn invited(rules: Rules, own: Head) -> Head {
+    let mut rig = Rig::new(rules, [Head::default(), own]);
+    rig.link();
+    let (epoch, pair) = (EPOCH + 1, OTHER_PAIR);
+    let order = Order::Open(Opening::Invite(Invitation { epoch, pair }));
+    rig.hosts[1]
+        .mirror
+        .handle_message(rig.now, Message(Body::Order(1, order)));
+    rig.settle();
+    rig.head(1)
+}
+
+/// Returns whether the mirror has behaved.
+type Scene = fn(Rules) -> bool;
+
+/// `None` for a rule that the mirror cannot leave out. Each of those has a test below.
+fn scene(rule: Rule) -> Option<Scene> {
+    Some(match rule {
+        Rule::OneRole | Rule::ForgetClaim | Rule::AlwaysSweep | Rule::LeaderFirst => return None,
+        Rule::OwnWritesEnd => |rules| {
+            let mut rig = paired(rules);
+            rig.hosts[1].holds = writes_store;
+            rig.write(0, 3, true);
+            rig.settle();
+            !leads(rig, 1)
+        },
+        Rule::FlushFirst => |rules| {
+            let mut rig = paired(rules);
+            rig.write(0, 3, false);
+            rig.settle();
+            let read = rig.elect(1, 2);
+            rig.succeeds(1, read) && rig.hosts[1].copy.durable[&place()] == version(3)
+        },
+        Rule::BehindNeverLeads => |rules| !leads(apart(rules, [head(Behind); 2]), 0),
+        Rule::WaitForPeer => |rules| waits_for_peer(rules, |rig| rig.write(0, 3, true)),
+        Rule::PeerDurable => |rules| {
+            let mut rig = paired(rules);
+            let write = rig.write(0, 3, true);
+            rig.succeeds(0, write) && rig.hosts[1].copy.durable[&place()] == version(3)
+        },
+        Rule::ConfirmReads => |rules| waits_for_peer(rules, |rig| rig.read(0)),
+        Rule::ReadBefore => |rules| {
+            let mut rig = apart(rules, [head(Paired); 2]);
+            rig.put_claim(1, EPOCH);
+            rig.elect(0, 1);
+            rig.settle();
+            !rig.has_claimed(0, EPOCH)
+        },
+        Rule::ReadAfter => |rules| {
+            let mut rig = apart(rules, [head(Paired); 2]);
+            for host in 0..2 {
+                rig.elect(host, 1);
+            }
+            rig.settle();
+            assert!(rig.has_claimed(0, EPOCH) && rig.has_claimed(1, EPOCH));
+            rig.standings() != [Alone; 2]
+        },
+        Rule::OrHigher => |rules| {
+            let mut rig = apart(rules, [head(Paired); 2]);
+            rig.put_claim(1, EPOCH + SLOTS);
+            !leads(rig, 0)
+        },
+        Rule::OwnSlot => |rules| {
+            let mut rig = apart(rules, [head(Paired); 2]);
+            let read = rig.elect(0, 1);
+            rig.succeeds(0, read) && rig.has_claimed(0, EPOCH)
+        },
+        Rule::NamedWitness => |rules| {
+            let witness = WitnessId::new(7);
+            !leads(
+                apart(
+                    rules,
+                    [Head {
+                        witness,
+                        ..head(Paired)
+                    }; 2],
+                ),
+                0,
+            )
+        },
+        Rule::Consent => |rules| {
+            let witness = None;
+            let mut rig = Rig::new(
+                rules,
+                [Head {
+                    witness,
+                    ..head(Paired)
+                }; 2],
+            );
+            rig.link();
+            leads(rig, 0)
+        },
+        Rule::ConsentDurable => |rules| {
+            // Otherwise the leader's new rank would make its peer behind a moment later.
+            let mut rig = Rig::new(rules.without(Rule::HeedRank), [head(Paired); 2]);
+            rig.link();
+            let read = rig.elect(0, 1);
+            rig.succeeds(0, read) && rig.standings() == [Alone, Behind]
+        },
+        Rule::OneConsent => |rules| {
+            let mut rig = Rig::new(rules, [head(Paired); 2]);
+            rig.link();
+            rig.hosts[0].is_mute = true;
+            rig.elect(0, 2);
+            rig.settle();
+            rig.hosts[0].ballot = None;
+            rig.elect(1, 1);
+            rig.settle();
+            rig.standings() == [Paired; 2]
+        },
+        Rule::SamePair => |rules| {
+            let (one, pair) = (
+                Head {
+                    witness: None,
+                    ..head(Paired)
+                },
+                Some(OTHER_PAIR),
+            );
+            let mut rig = Rig::new(rules, [one, Head { pair, ..one }]);
+            rig.link();
+            !leads(rig, 0)
+        },
+        Rule::RandomPair => |rules| {
+            let mut other = before_sweep(rules);
+            other.hosts[0].mirror.parts.entropy = Entropy::new([9; 32]);
+            sweep(other).head(0).pair != paired(rules).head(0).pair
+        },
+        Rule::AloneRefuses => |rules| invited(rules, head(Alone)) == head(Alone),
+        Rule::BehindFirst => |rules| {
+            let found = invited(rules, head(Paired));
+            (found.standing, found.pair) == (Behind, Some(OTHER_PAIR))
+        },
+        Rule::ForwardInSweep => |rules| {
+            let mut rig = before_sweep(rules);
+            rig.hosts[1].holds = writes_store;
+            rig.tell_recovered(0);
+            rig.settle();
+            rig.hosts[1].is_mute = true;
+            let flush = rig.flush(0);
+            !rig.succeeds(0, flush)
+        },
+        Rule::RangeLock => |rules| {
+            let mut rig = before_sweep(rules);
+            rig.hosts[1].holds = reads_store;
+            rig.tell_recovered(0);
+            rig.settle();
+            rig.write(0, 3, true);
+            rig.settle();
+            rig.hosts[1].holds = |_, _| false;
+            sweep(rig).hosts[1].copy.block(place()) == version(3)
+        },
+        Rule::FlushSweep => |rules| paired(rules).hosts[1].copy.durable[&place()] == version(2),
+        Rule::ProveWitness => |rules| {
+            let mut rig = before_sweep(rules);
+            rig.hosts[1].own_witness = Some(rig.witness.clone());
+            let rig = sweep(rig);
+            [rig.head(0).witness, rig.head(1).witness] == [Some(WITNESS), None]
+        },
+        Rule::HealReads => |rules| {
+            let mut rig = paired(rules);
+            rig.hosts[0].copy.durable.remove(&place());
+            let read = rig.read(0);
+            rig.succeeds(0, read) && rig.hosts[0].copy.block(place()) == version(2)
+        },
+        Rule::KeepWhole => |rules| {
+            let mut rig = before_sweep(rules);
+            rig.hosts[0].copy.durable.remove(&place());
+            sweep(rig).hosts[1].copy.block(place()) == version(1)
+        },
+        Rule::ReadAgain => |rules| {
+            let mut rig = before_sweep(rules);
+            rig.hosts[0].copy.garbles = true;
+            sweep(rig)
+                .hosts
+                .iter()
+                .all(|host| host.copy.block(place()) == version(2))
+        },
+        Rule::HeedRank => |rules| {
+            let epoch = EPOCH + 1;
+            let mut rig = Rig::new(
+                rules,
+                [
+                    head(Alone),
+                    Head {
+                        epoch,
+                        ..head(Paired)
+                    },
+                ],
+            );
+            rig.link();
+            rig.standings() == [Behind, Paired]
+        },
+    })
+}
+
+#[test]
+fn the_mirror_misbehaves_without_each_rule() {
+    let behaves = |&rule: &Rule| Some((rule, [Rules::ALL, Rules::ALL.without(rule)].map(scene(rule)?)));
+    let wrong = Rule::ALL
+        .iter()
+        .filter_map(behaves)
+        .filter(|(_, found)| *found != [true, false]);
+    assert_eq!(
+        Vec::from_iter(wrong),
+        [],
+        "whether the mirror behaves with the rule, and without it"
+    );
+}
+
+#[test]
+fn a_leader_that_consents_fails_its_requests() {
+    let mut rig = paired(Rules::ALL);
+    rig.hosts[0].holds = reads_store;
+    let open = rig.read(0);
+    let theirs = rig.elect(1, 2);
+    assert!(rig.succeeds(1, theirs));
+    rig.hosts[0].holds = |_, _| false;
+    let later = rig.write(0, 3, true);
+    rig.settle();
+    assert_eq!([open, later].map(|id| rig.hosts[0].answers[&id]), [false; 2]);
+    assert!(
+        rig.hosts
+            .iter()
+            .all(|host| host.copy.block(place()) == version(2))
+    );
+}
+
+#[test]
+fn a_claim_ends_with_its_role() {
+    let mut rig = apart(Rules::ALL, [head(Paired); 2]);
+    rig.hosts[0].holds =
+        |device, request| device == Device::Witness && matches!(request, DiskRequest::Write { .. });
+    rig.elect(0, 1);
+    rig.settle();
+    rig.hosts[0].ballot = None;
+    rig.hosts[0].holds = |_, _| false;
+    rig.settle();
+    assert!(rig.has_claimed(0, EPOCH));
+    assert_eq!(rig.standings(), [Paired; 2]);
+}
+
+#[test]
+fn a_peer_that_was_paired_is_swept_too() {
+    let mut rig = paired(Rules::ALL);
+    rig.hosts[0].copy.durable.insert(place(), version(3));
+    rig.elect(0, 2);
+    rig.settle();
+    assert!(sweep(rig).hosts[1].copy.block(place()) == version(3));
+}
+
+#[test]
+fn the_leader_is_paired_before_its_peer() {
+    let mut rig = before_sweep(Rules::ALL);
+    rig.hosts[0].holds = |device, request| {
+        device == Device::Copy
+            && matches!(request, DiskRequest::Write { first, .. } if LABELS.contains(first))
+    };
+    rig.tell_recovered(0);
+    rig.settle();
+    assert!(rig.hosts[1].copy.block(place()) == version(2));
+    assert_eq!(rig.standings(), [Alone, Behind]);
+    rig.hosts[0].holds = |_, _| false;
+    sweep(rig);
+}
+
+#[test]
+fn a_leader_invites_only_when_its_store_has_recovered() {
+    let mut rig = before_sweep(Rules::ALL);
+    rig.write(0, 3, true);
+    // Longer than a store that has not written may take to open.
+    (0..50).for_each(|_| rig.settle());
+    assert_eq!(rig.head(1), head(Behind));
+    sweep(rig);
+}
+
+#[test]
+fn an_epoch_that_no_label_can_keep_ends_the_link() {
+    let mut rig = Rig::new(Rules::ALL, [head(Paired); 2]);
+    rig.link();
+    let (epoch, pair, mirror) = (u64::MAX, OTHER_PAIR, &mut rig.hosts[1].mirror);
+    let order = Order::Open(Opening::Invite(Invitation { epoch, pair }));
+    mirror.handle_message(rig.now, Message(Body::Order(1, order)));
+    assert!(matches!(mirror.next_output(), Some(Output::Disconnect)));
+    rig.settle();
+    assert_eq!(rig.head(1), head(Paired));
+}
+
+#[test]
+fn a_copy_works_with_each_spelling_of_its_peers_address() {
+    let mut rig = before_sweep(Rules::ALL);
+    rig.hosts[1].mirror.parts.io.settings.addr = "[::ffff:10.0.0.1]:341".parse().unwrap();
+    let mut rig = sweep(rig);
+    (0..20).for_each(|_| rig.settle());
+    assert_eq!(rig.hosts[0].mirror.report(rig.now).copy, None);
+}

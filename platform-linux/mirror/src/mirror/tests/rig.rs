@@ -1,0 +1,293 @@
+//! Two mirrors on disks in memory. A test decides who leads, and which transfers and messages wait.
+
+use std::collections::BTreeMap;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::Term;
+use ostrakon_core::platform::checksum::portable;
+use ostrakon_core::store::{Block, Notice, SeatNumber};
+use ostrakon_core::{
+    Ballot, BlockNo, DiskOutcome, DiskRequest, Duration, Geometry, Instant, IoId, Rid, SuperBlock, VolumeId,
+    VolumeKey,
+};
+
+use crate::blocks::{Codec, CopyLabel, Identity, LABELS, Label, SLOTS, identify, slot_block};
+use crate::rules::{Head, Rules, Slot, Standing, WitnessId};
+use crate::{Device, Message, Mirror, Output, Settings};
+
+pub(super) const WITNESS: WitnessId = WitnessId::MIN;
+
+const CODEC: Codec = Codec {
+    identity: Identity {
+        volume: VolumeId([1; 16]),
+        mirror: [2; 16],
+    },
+    checksum: portable,
+};
+
+const STEP: Duration = Duration::from_millis(1);
+
+fn state() -> SuperBlock {
+    let geometry = Geometry {
+        reserved_blocks: 8,
+        ..Geometry::plan(1 << 20, 8).unwrap().with_seats()
+    };
+    SuperBlock::of_new_volume(CODEC.identity.volume, VolumeKey([3; 32]), 1, geometry)
+}
+
+/// The one block of the store that the tests use.
+pub(super) fn place() -> BlockNo {
+    state().geometry.reserved
+}
+
+/// A whole block for that place. Each `seq` gives another.
+pub(super) fn version(seq: u64) -> Block {
+    let mut block = [0; BLOCK_BYTES];
+    SuperBlock { seq, ..state() }.encode(place(), portable, &mut block);
+    block
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Disk {
+    pub(super) durable: BTreeMap<BlockNo, Block>,
+    cache: BTreeMap<BlockNo, Block>,
+    /// The next read of the store gives zeros.
+    pub(super) garbles: bool,
+}
+
+impl Disk {
+    pub(super) fn block(&self, at: BlockNo) -> Block {
+        let found = self.cache.get(&at).or(self.durable.get(&at));
+        found.copied().unwrap_or([0; BLOCK_BYTES])
+    }
+
+    /// Returns the bytes of a read.
+    fn carry_out(&mut self, request: DiskRequest, bytes: &[u8]) -> Option<Vec<u8>> {
+        match request {
+            DiskRequest::Read { first, count, .. }
+                if first == place() && std::mem::take(&mut self.garbles) =>
+            {
+                return Some(vec![0; count as usize * BLOCK_BYTES]);
+            }
+            DiskRequest::Read { first, count, .. } => {
+                let blocks = (first.0..).take(count as usize).map(|at| self.block(BlockNo(at)));
+                return Some(Vec::from_iter(blocks).concat());
+            }
+            DiskRequest::Write { first, durable, .. } => {
+                for (at, block) in (first.0..).map(BlockNo).zip(bytes.as_chunks().0) {
+                    self.cache.remove(&at);
+                    let to = if durable {
+                        &mut self.durable
+                    } else {
+                        &mut self.cache
+                    };
+                    to.insert(at, *block);
+                }
+            }
+            DiskRequest::Flush { .. } => self.durable.append(&mut self.cache),
+        }
+        None
+    }
+}
+
+pub(super) struct Host {
+    pub(super) mirror: Mirror,
+    pub(super) copy: Disk,
+    /// A clone that this host uses in place of the witness.
+    pub(super) own_witness: Option<Disk>,
+    pub(super) ballot: Option<Ballot>,
+    /// These transfers wait.
+    pub(super) holds: fn(Device, &DiskRequest) -> bool,
+    /// Its messages wait.
+    pub(super) is_mute: bool,
+    transfers: Vec<(Device, DiskRequest, Vec<u8>)>,
+    outbox: Vec<Message>,
+    /// Whether each answered request has succeeded.
+    pub(super) answers: BTreeMap<IoId, bool>,
+}
+
+pub(super) struct Rig {
+    pub(super) now: Instant,
+    pub(super) hosts: [Host; 2],
+    pub(super) witness: Disk,
+    requests: u32,
+}
+
+impl Rig {
+    /// Two hosts without a link, which have not looked at their devices yet.
+    pub(super) fn new(rules: Rules, heads: [Head; 2]) -> Self {
+        let now = Instant(1);
+        let host = |index: usize| {
+            let settings = Settings {
+                codec: CODEC,
+                state: state(),
+                seat: SeatNumber::ALL[index],
+                addr: ([10, 0, 0, index as u8], 341).into(),
+                write_time_max: Duration::from_secs(4),
+                cut_off_delay: Duration::ZERO,
+                rules,
+            };
+            let mut mirror = Mirror::new(now, settings, &[], [index as u8; 32]);
+            mirror.handle_opened(now, Device::Copy);
+            mirror.handle_opened(now, Device::Witness);
+            let label = Label::Copy(CopyLabel {
+                head: heads[index],
+                ..CopyLabel::first(WITNESS)
+            });
+            Host {
+                mirror,
+                copy: Disk {
+                    durable: LABELS.map(|at| (at, CODEC.label(at, &label))).into(),
+                    ..Disk::default()
+                },
+                own_witness: None,
+                ballot: None,
+                holds: |_, _| false,
+                is_mute: false,
+                transfers: Vec::new(),
+                outbox: Vec::new(),
+                answers: BTreeMap::new(),
+            }
+        };
+        Self {
+            now,
+            hosts: [0, 1].map(host),
+            witness: Disk {
+                durable: CODEC.new_witness(state().geometry, WITNESS).collect(),
+                ..Disk::default()
+            },
+            requests: 0,
+        }
+    }
+
+    /// Lets both hosts find their devices, and each other.
+    pub(super) fn link(&mut self) {
+        for host in &mut self.hosts {
+            host.mirror.handle_linked(self.now);
+        }
+        self.settle();
+    }
+
+    /// Each host polls once, and its transfers and messages arrive.
+    pub(super) fn step(&mut self) {
+        self.now = self.now + STEP;
+        for index in 0..2 {
+            let (now, host) = (self.now, &mut self.hosts[index]);
+            host.mirror.poll(now, host.ballot);
+            while let Some(output) = host.mirror.next_output() {
+                match output {
+                    Output::Transfer(device, request, bytes) => host.transfers.push((device, request, bytes)),
+                    Output::Send(message) => host.outbox.push(message),
+                    Output::Answer(id, outcome) => _ = host.answers.insert(id, outcome.is_ok()),
+                    Output::Connect(_) => {}
+                    Output::Disconnect | Output::Reopen => panic!("host {index}: {output:?}"),
+                }
+            }
+            let holds = host.holds;
+            let due = host
+                .transfers
+                .extract_if(.., |(device, request, _)| !holds(*device, request));
+            for (device, request, bytes) in due {
+                let disk = match device {
+                    Device::Copy => &mut host.copy,
+                    Device::Witness => host.own_witness.as_mut().unwrap_or(&mut self.witness),
+                };
+                let read = disk.carry_out(request, &bytes);
+                let outcome = read.as_deref().map_or(DiskOutcome::Done, DiskOutcome::Read);
+                host.mirror.handle_transfer(now, device, request.id(), outcome);
+            }
+            if !host.is_mute {
+                for message in std::mem::take(&mut host.outbox) {
+                    self.hosts[1 - index].mirror.handle_message(now, message);
+                }
+            }
+        }
+    }
+
+    /// Long enough for any exchange, and too short for any time limit of the mirror.
+    pub(super) fn settle(&mut self) {
+        (0..60).for_each(|_| self.step());
+    }
+
+    /// The election names a leader, whose store begins with a read.
+    pub(super) fn elect(&mut self, host: usize, term: u64) -> IoId {
+        let (term, rid) = (Term(term), Rid::new(1 + host as u64).unwrap());
+        self.hosts[host].ballot = Some(Ballot { term, rid });
+        self.read(host)
+    }
+
+    pub(super) fn tell_recovered(&mut self, host: usize) {
+        let notice = Notice::Recovered {
+            generation: 1,
+            revision: 1,
+            records: 0,
+        };
+        self.hosts[host].mirror.handle_notice(self.now, &notice);
+    }
+
+    fn submit(&mut self, host: usize, bytes: &[u8], request: impl Fn(IoId) -> DiskRequest) -> IoId {
+        self.requests += 1;
+        let id = IoId(4 << 24 | self.requests);
+        assert!(id.is_of_backend());
+        self.hosts[host].mirror.submit(self.now, request(id), bytes);
+        id
+    }
+
+    pub(super) fn read(&mut self, host: usize) -> IoId {
+        self.submit(host, &[], |id| DiskRequest::Read {
+            id,
+            first: place(),
+            count: 1,
+            limit: STEP,
+        })
+    }
+
+    pub(super) fn write(&mut self, host: usize, seq: u64, durable: bool) -> IoId {
+        self.submit(host, &version(seq), |id| DiskRequest::Write {
+            id,
+            first: place(),
+            count: 1,
+            durable,
+            limit: STEP,
+        })
+    }
+
+    pub(super) fn flush(&mut self, host: usize) -> IoId {
+        self.submit(host, &[], |id| DiskRequest::Flush { id, limit: STEP })
+    }
+
+    /// Whether a request has succeeded by the time that all has settled.
+    pub(super) fn succeeds(&mut self, host: usize, id: IoId) -> bool {
+        self.settle();
+        self.hosts[host].answers.get(&id) == Some(&true)
+    }
+
+    /// The head that a new process would find.
+    pub(super) fn head(&self, host: usize) -> Head {
+        let labels = LABELS.map(|at| &self.hosts[host].copy.durable[&at][..]);
+        match identify(labels, portable) {
+            Some((_, Label::Copy(label))) => label.head,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub(super) fn standings(&self) -> [Standing; 2] {
+        [0, 1].map(|host| self.head(host).standing)
+    }
+
+    fn slot(host: usize, epoch: u64) -> BlockNo {
+        slot_block(&state().geometry, SeatNumber::ALL[host], epoch % SLOTS)
+    }
+
+    pub(super) fn put_claim(&mut self, host: usize, epoch: u64) {
+        let (at, witness) = (Self::slot(host, epoch), WITNESS);
+        self.witness
+            .durable
+            .insert(at, CODEC.slot(at, Slot { witness, epoch }));
+    }
+
+    pub(super) fn has_claimed(&self, host: usize, epoch: u64) -> bool {
+        let at = Self::slot(host, epoch);
+        CODEC.read_slot(at, &self.witness.block(at)).unwrap().epoch == epoch
+    }
+}
