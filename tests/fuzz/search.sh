@@ -1,8 +1,8 @@
 #!/bin/sh
 # cargo xtask fuzz [TARGET ...] [--minutes M]
 #
-# Runs libFuzzer on the named targets, or on all: blocks, messages, image, cluster, store. Each
-# target takes M minutes (default 1). docs/internals/testing.md says what the targets do.
+# Runs libFuzzer on the named targets, or on all: blocks, messages, image, cluster, store, mirror.
+# Each target takes M minutes (default 1). docs/internals/testing.md says what the targets do.
 #
 # The search keeps its corpus in target/fuzz/corpus. An input that breaks a target is printed as a
 # line. Add this line to tests/fuzz/corpus/TARGET.txt, and the ordinary tests run it too.

@@ -5,7 +5,7 @@ use ostrakon_core::bounds::{BLOCK_BYTES, TERM_MAX};
 use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::format::{
     BlockError, CLIENTS_PER_BLOCK, Doorbell, LogEntry, QuorumHead, RegionBlock, SuperBlock, TableBlock,
-    encode_empty, encode_quorum, encode_table_block, identify,
+    encode_empty, encode_quorum, encode_table_block, identify, is_whole,
 };
 use ostrakon_core::platform::checksum::padded;
 
@@ -23,6 +23,10 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
     }
     if u.ratio(15, 16)? {
         repair(&mut bytes);
+    } else if is_whole(&bytes, at, &volume, checksum) {
+        let found = bytes;
+        repair(&mut bytes);
+        assert!(bytes == found, "a block with a wrong checksum counts as whole");
     }
     let length = if u.ratio(1, 32)? {
         u.int_in_range(0..=BLOCK_BYTES)?
@@ -131,4 +135,7 @@ fn judge(bytes: &[u8], at: BlockNo, volume: VolumeId) {
         same(again);
     }
     assert!(believed <= 1, "a block was taken for two kinds at once");
+    // The mirror replaces a block that is not whole.
+    let is_whole = is_whole(bytes, at, &volume, checksum);
+    assert!(is_whole || believed == 0, "a valid block counts as damaged");
 }

@@ -10,17 +10,20 @@ use ostrakon_core::format::hello::{
     CHALLENGE_BYTES, HANDSHAKE, HELLO_BYTES, HELLO_HEAD_BYTES, Offer, REPLY_BYTES, hello, hello_head,
 };
 use ostrakon_core::format::ids::{Fingerprint, VolumeId, VolumeKey};
-use ostrakon_core::session::handshake::{Broken, Entropy, Heard, Initiator, KeyPair, Secret};
+use ostrakon_core::session::handshake::{
+    Arrived, Broken, Entropy, Heard, Initiator, KeyPair, Responder, Secret,
+};
 
 use crate::any::any_offer;
 use crate::mutate::damage;
 
-/// Runs one of the three tests.
+/// Runs one of the four tests.
 pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
-    match u.int_in_range(0..=2)? {
+    match u.int_in_range(0..=3)? {
         0 => read_hello(u),
         1 => read_offers(u),
-        _ => hear_a_stranger(u),
+        2 => hear_a_stranger(u),
+        _ => hear_a_damaged_hello(u),
     }
 }
 
@@ -113,5 +116,41 @@ fn hear_a_stranger(u: &mut Unstructured<'_>) -> Result<()> {
         Err(Broken) => {}
     }
     assert!(!client.is_open(), "a connection to a stranger is open");
+    Ok(())
+}
+
+/// A server gets a hello that may be damaged or incomplete. It must accept only the client's own bytes.
+fn hear_a_damaged_hello(u: &mut Unstructured<'_>) -> Result<()> {
+    let mut entropy = Entropy::new(u.arbitrary()?);
+    let (identity, key) = (KeyPair::draw(&mut entropy), VolumeKey(u.arbitrary()?));
+    let secret = Secret {
+        volume: VolumeId(u.arbitrary()?),
+        key: &key,
+        server: Fingerprint(u.arbitrary()?),
+    };
+    let mut client = Initiator::new(any_offer(u)?);
+    let mut server = Responder::default();
+    let (mut challenge, mut sent) = ([0; CHALLENGE_BYTES], [0; MESSAGE_BYTES_MAX]);
+    assert!(server.challenge(&mut entropy, &mut challenge).is_some());
+    assert!(client.take(&secret, &identity, &mut challenge).is_ok());
+    assert!(
+        client
+            .hello(&secret, &identity, &mut entropy, &mut sent)
+            .is_some()
+    );
+    let mut received = sent[..HELLO_BYTES].to_vec();
+    if u.ratio(7, 8)? {
+        damage(u, &mut received)?;
+    }
+    if u.ratio(1, 8)? {
+        received.truncate(u.choose_index(HELLO_BYTES)?);
+    }
+    let (is_intact, length) = (received == sent[..HELLO_BYTES], received.len());
+    match server.take(&secret, &mut received) {
+        Ok((Arrived::Hello, HELLO_BYTES)) => assert!(is_intact, "a damaged hello was accepted"),
+        Ok((Arrived::Nothing, 0)) => assert!(length < HELLO_BYTES, "a hello that never ends"),
+        Ok(arrived) => panic!("a hello was taken for {arrived:?}"),
+        Err(Broken) => assert!(!is_intact, "a valid hello was refused"),
+    }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Fuzzing of core's parsers, of whole devices, and of sequences of operations on the state
-//! machines.
+//! Fuzzing of the parsers of core and of the mirror, of whole devices, and of sequences of operations
+//! on the state machines.
 //!
 //! A [`Target`] takes any bytes, and panics if it finds an error. [`TARGETS`] run in two ways:
 //!
@@ -19,6 +19,7 @@ pub mod corpus;
 pub mod handshake;
 pub mod image;
 pub mod messages;
+pub mod mirror;
 pub mod mutate;
 pub mod store;
 pub mod volume;
@@ -67,6 +68,11 @@ pub const TARGETS: &[Target] = &[
         name: "store",
         about: "a store and its client, with forged frames and damaged blocks: neither panics",
         run: store::run,
+    },
+    Target {
+        name: "mirror",
+        about: "the blocks and the link of two copies: no stranger is heard, and no message breaks a copy",
+        run: mirror::run,
     },
 ];
 

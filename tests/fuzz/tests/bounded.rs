@@ -43,3 +43,8 @@ fn cluster() {
 fn store() {
     run("store", 2_000);
 }
+
+#[test]
+fn mirror() {
+    run("mirror", 1_000);
+}

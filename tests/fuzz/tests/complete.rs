@@ -1,4 +1,4 @@
-//! Checks that the targets call every public function of core that decodes bytes.
+//! Checks that the targets call every public function of core or of the mirror that decodes bytes.
 
 #![forbid(unsafe_code)]
 
@@ -8,8 +8,12 @@ use std::path::{Path, PathBuf};
 
 const FUZZ: &str = env!("CARGO_MANIFEST_DIR");
 
-/// The folders of core that decode bytes of a device or of a peer.
-const ROOMS: [&str; 2] = ["../../core/src/format", "../../core/src/session/handshake"];
+/// The folders that decode bytes of a device or of a peer.
+const ROOMS: [&str; 3] = [
+    "../../core/src/format",
+    "../../core/src/session/handshake",
+    "../../platform-linux/mirror/src",
+];
 
 fn sources(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -25,7 +29,7 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// A public function of core that decodes bytes.
+/// A public function that decodes bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Decoder {
     /// `function(`.
@@ -71,10 +75,12 @@ fn stands(code: &str, call: &str, joined: &[char]) -> bool {
     })
 }
 
-/// Names of values that a function of this type returned: `let mut NAME = TYPE::`.
+/// Names of values of this type: `let mut NAME = TYPE::`, or `let NAME = TYPE {`.
 fn values<'a>(code: &'a str, subject: &str) -> Vec<&'a str> {
-    let made = format!(" = {subject}::");
-    let lines = code.lines().filter_map(|line| line.split_once(&made));
+    let made = [format!(" = {subject}::"), format!(" = {subject} {{")];
+    let lines = code
+        .lines()
+        .filter_map(|line| made.iter().find_map(|made| line.split_once(made)));
     let names = lines.filter_map(|(left, _)| left.trim_start().strip_prefix("let "));
     names.map(|name| name.trim_start_matches("mut ")).collect()
 }
@@ -157,6 +163,7 @@ fn every_decoder_is_called_by_a_target() {
         associated("Message", "decode"),
         function("hello"),
         method("Initiator", "take"),
+        method("Codec", "read_label"),
     ] {
         assert!(known.contains(&decoder), "{decoder} is not among {known:?}");
     }

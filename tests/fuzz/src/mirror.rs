@@ -1,0 +1,288 @@
+//! Fuzzes the mirror of two copies: its blocks, a stranger on its link, and a peer that has the key.
+//!
+//! The simulator checks the rules of safety. This target checks that a mirror never panics, and that
+//! no message makes it write outside its devices.
+
+use std::collections::BTreeMap;
+
+use arbitrary::{Arbitrary, Result, Unstructured};
+use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
+use ostrakon_core::store::{Block, SeatNumber};
+use ostrakon_core::testing::{KEY, VOLUME, rid};
+use ostrakon_core::{
+    BlockNo, Config, DiskOutcome, DiskRequest, Duration, FixedMemory, Geometry, Instant, IoId, Mount,
+    NoService, SuperBlock,
+};
+use ostrakon_mirror::blocks::{Card, Codec, CopyLabel, Identity, LABELS, Label, identify, witness_blocks};
+use ostrakon_mirror::rules::{Head, PairId, Rank, Rules, Slot, Standing, WitnessId};
+use ostrakon_mirror::{Device, Message, Mirror, Output, Settings, Tunnel};
+
+use crate::mutate::{checksum, damage, repair};
+use crate::volume::CLIENTS;
+
+const IDENTITY: Identity = Identity {
+    volume: VOLUME,
+    mirror: [8; 16],
+};
+
+const STORE_BLOCKS: u64 = 256;
+
+/// A mirror that is not done with one input after so many turns never will be.
+const TURNS_MAX: usize = 1_000;
+
+/// Runs one of the three tests.
+pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
+    match u.int_in_range(0..=3)? {
+        0 => read_blocks(u),
+        1 => hear_a_stranger(u),
+        _ => hear_a_peer(u),
+    }
+}
+
+fn settings() -> Settings {
+    let geometry = Geometry {
+        reserved_blocks: STORE_BLOCKS,
+        ..Geometry::plan(1 << 20, CLIENTS).expect("it fits").with_seats()
+    };
+    Settings {
+        codec: Codec {
+            identity: IDENTITY,
+            checksum,
+        },
+        state: SuperBlock::of_new_volume(VOLUME, KEY, 1, geometry),
+        seat: SeatNumber::One,
+        addr: ([10, 0, 0, 1], 341).into(),
+        write_time_max: Duration::from_secs(4),
+        cut_off_delay: Duration::ZERO,
+        rules: Rules::ALL,
+    }
+}
+
+/// Its numbers are small, so that a message can name them.
+fn any_label(u: &mut Unstructured<'_>) -> Result<CopyLabel> {
+    let head = Head {
+        standing: *u.choose(&[Standing::Behind, Standing::Paired, Standing::Alone])?,
+        epoch: u.int_in_range(0..=2)?,
+        pair: PairId::new(u.int_in_range(0..=2)?),
+        witness: WitnessId::new(u.int_in_range(0..=2)?),
+    };
+    Ok(CopyLabel {
+        head,
+        ..CopyLabel::first(WitnessId::MIN)
+    })
+}
+
+/// At most one decoder accepts a block, and its result comes back from the encoder.
+fn read_blocks(u: &mut Unstructured<'_>) -> Result<()> {
+    let (at, seat, witness) = (LABELS[0], SeatNumber::One, WitnessId::MIN);
+    let Settings { codec, addr, .. } = settings();
+    let card = Card {
+        stamp: u.arbitrary()?,
+        addr,
+        own: any_label(u)?.head.rank(),
+        newest: Rank::default(),
+    };
+    let mut bytes = match u.int_in_range(0..=3)? {
+        0 => codec.label(at, &Label::Copy(any_label(u)?)),
+        1 => codec.label(at, &Label::Witness(Some(witness))),
+        2 => codec.card(seat, &card),
+        _ => codec.slot(at, Slot { witness, epoch: 1 }),
+    };
+    damage(u, &mut bytes[..192])?;
+    repair(&mut bytes);
+    let is_cut = u.ratio(1, 32)?;
+    judge(
+        &bytes[..if is_cut {
+            u.choose_index(BLOCK_BYTES)?
+        } else {
+            BLOCK_BYTES
+        }],
+    );
+    Ok(())
+}
+
+fn judge(bytes: &[u8]) {
+    let (at, seat) = (LABELS[0], SeatNumber::One);
+    let codec = Codec {
+        identity: IDENTITY,
+        checksum,
+    };
+    let label = codec.read_label(at, bytes);
+    let (card, slot) = (codec.read_card(seat, bytes), codec.read_slot(at, bytes));
+    let kinds = [label.is_some(), card.is_some(), slot.is_some()];
+    assert!(kinds.iter().filter(|&&is| is).count() <= 1, "two kinds at once");
+    assert_eq!(
+        label,
+        label.and_then(|label| codec.read_label(at, &codec.label(at, &label)))
+    );
+    assert_eq!(
+        card,
+        card.and_then(|card| codec.read_card(seat, &codec.card(seat, &card)))
+    );
+    assert_eq!(
+        slot,
+        slot.and_then(|slot| codec.read_slot(at, &codec.slot(at, slot)))
+    );
+    let own = identify([bytes, &[]], checksum).filter(|(identity, _)| *identity == IDENTITY);
+    assert_eq!(own.map(|(_, label)| label), label);
+}
+
+/// A host with another key is at the other end, and its bytes may be damaged.
+fn hear_a_stranger(u: &mut Unstructured<'_>) -> Result<()> {
+    let (ours, mut theirs) = (settings(), settings());
+    theirs.state.key.0[u.choose_index(KEY.0.len())?] ^= 1;
+    let (listens, connects) = if u.arbitrary()? {
+        (&ours, &theirs)
+    } else {
+        (&theirs, &ours)
+    };
+    let mut ends = [
+        Tunnel::accepted(listens, u.arbitrary()?),
+        Tunnel::connected(connects, u.arbitrary()?),
+    ];
+    for _ in 0..4 {
+        let ([from, to], mut wire) = (&mut ends, Vec::new());
+        from.transmit(&mut wire).expect("the keys are new");
+        if u.ratio(1, 2)? {
+            wire.extend(Vec::<u8>::arbitrary(u)?);
+            damage(u, &mut wire)?;
+        }
+        let is_broken = to.receive(&mut wire).is_err();
+        assert!(!to.is_open(), "a link to a stranger is open");
+        assert!(matches!(to.next_message(), Ok(None)), "a stranger was heard");
+        if is_broken {
+            break;
+        }
+        ends.reverse();
+    }
+    Ok(())
+}
+
+/// Most fields of a message are small numbers. Zeros follow, so that it can carry blocks.
+fn any_message(u: &mut Unstructured<'_>) -> Result<Option<Message>> {
+    let mut bytes = Vec::new();
+    for _ in 0..u.int_in_range(1..=24)? {
+        let number: u64 = match u.int_in_range(0..=7)? {
+            0..=3 => u.int_in_range(0..=4)?,
+            4 => u.int_in_range(0..=settings().state.geometry.total_blocks())?,
+            5 => u.int_in_range(0..=2)? * BLOCK_BYTES as u64,
+            6 => u64::MAX - u.int_in_range(0..=2)?,
+            _ => u.arbitrary()?,
+        };
+        bytes = postcard::to_extend(&number, bytes).expect("a vector takes each number");
+    }
+    bytes.resize(bytes.len() + 3 * BLOCK_BYTES, 0);
+    Ok(postcard::from_bytes(&bytes).ok())
+}
+
+/// The blocks that were written, by device.
+#[derive(Default)]
+struct Devices([BTreeMap<u64, Block>; 2]);
+
+impl Devices {
+    /// Returns the bytes of a read.
+    fn carry_out(&mut self, device: Device, request: DiskRequest, bytes: &[u8]) -> Option<Vec<u8>> {
+        let (DiskRequest::Read { first, count, .. } | DiskRequest::Write { first, count, .. }) = request
+        else {
+            return None;
+        };
+        let (geometry, blocks) = (settings().state.geometry, first.0..first.0 + u64::from(count));
+        let end = match device {
+            Device::Copy => geometry.total_blocks(),
+            Device::Witness => witness_blocks(&geometry),
+        };
+        assert!(
+            first >= LABELS[0] && blocks.end <= end && (1..=TRANSFER_BLOCKS_MAX).contains(&count),
+            "{request:?} for the {device:?}"
+        );
+        let written = &mut self.0[device as usize];
+        if matches!(request, DiskRequest::Read { .. }) {
+            let block = |at| written.get(&at).copied().unwrap_or([0; BLOCK_BYTES]);
+            return Some(Vec::from_iter(blocks.map(block)).concat());
+        }
+        assert_eq!(bytes.len(), count as usize * BLOCK_BYTES, "{request:?}");
+        written.extend(blocks.zip(bytes.as_chunks().0.iter().copied()));
+        None
+    }
+
+    /// Serves the mirror until it asks for nothing more.
+    fn settle(&mut self, now: Instant, mirror: &mut Mirror, mount: &mut Client) {
+        for _ in 0..TURNS_MAX {
+            mirror.turn(now, mount, false);
+            let outputs = Vec::from_iter(std::iter::from_fn(|| mirror.next_output()));
+            if outputs.is_empty() {
+                return;
+            }
+            for output in outputs {
+                match output {
+                    Output::Transfer(device, request, bytes) => {
+                        let read = self.carry_out(device, request, &bytes);
+                        let outcome = read.as_deref().map_or(DiskOutcome::Done, DiskOutcome::Read);
+                        mirror.handle_transfer(now, device, request.id(), outcome);
+                    }
+                    Output::Disconnect => mirror.handle_linked(now),
+                    Output::Reopen => panic!("the mirror cannot use a copy that only it has written"),
+                    Output::Connect(_) | Output::Send(_) | Output::Answer(..) => {}
+                }
+            }
+        }
+        panic!("the mirror never rests");
+    }
+}
+
+type Client = Mount<FixedMemory<1, 1>, NoService>;
+
+/// A host that does not lead gets any messages, between writes of its own election.
+fn hear_a_peer(u: &mut Unstructured<'_>) -> Result<()> {
+    let (settings, mut now, mut devices) = (settings(), Instant(1), Devices::default());
+    let (codec, geometry, label) = (
+        settings.codec,
+        settings.state.geometry,
+        Label::Copy(any_label(u)?),
+    );
+    let [copy, witness] = &mut devices.0;
+    copy.extend(LABELS.map(|at| (at.0, codec.label(at, &label))));
+    witness.extend(
+        codec
+            .new_witness(geometry, WitnessId::MIN)
+            .map(|(at, block)| (at.0, block)),
+    );
+    let mut mount = Client::new(
+        now,
+        Config::client(rid(1)),
+        [1; 32],
+        FixedMemory::default(),
+        NoService,
+    );
+    let mut mirror = Mirror::new(now, settings, &[], [2; 32]);
+    mirror.handle_opened(now, Device::Copy);
+    mirror.handle_opened(now, Device::Witness);
+    mirror.handle_linked(now);
+    devices.settle(now, &mut mirror, &mut mount);
+    while !u.is_empty() {
+        match u.int_in_range(0..=15)? {
+            0 => now = now + Duration::from_millis(u.int_in_range(0..=2_000)?),
+            1 => {
+                let request = DiskRequest::Write {
+                    id: IoId(1),
+                    first: BlockNo(u.int_in_range(0..=geometry.total_blocks())?),
+                    count: 1,
+                    durable: true,
+                    limit: settings.write_time_max,
+                };
+                mirror.submit(now, request, &[0; BLOCK_BYTES]);
+            }
+            _ => match any_message(u)? {
+                Some(message) => mirror.handle_message(now, message),
+                None => continue,
+            },
+        }
+        devices.settle(now, &mut mirror, &mut mount);
+    }
+    let labels = LABELS.map(|at| &devices.0[Device::Copy as usize][&at.0][..]);
+    assert!(
+        identify(labels, checksum).is_some(),
+        "the copy has lost its label"
+    );
+    Ok(())
+}
