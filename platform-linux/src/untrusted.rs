@@ -5,6 +5,7 @@
 //! that prints such a text must print [`printable`] of it.
 
 use std::fmt::Write;
+use std::path::Path;
 
 /// Escapes every character that a terminal, or the reader of a log, could take for something other
 /// than text. Bytes that are not UTF-8 become `\xNN`.
@@ -31,6 +32,11 @@ pub(crate) fn shell_line(words: &[impl AsRef<str>]) -> String {
     quoter
         .join(words.iter().map(AsRef::as_ref))
         .expect("every character is allowed")
+}
+
+/// A path as one word of a command that a message suggests.
+pub(crate) fn shell_word(path: impl AsRef<Path>) -> String {
+    shell_line(&[path.as_ref().to_string_lossy()])
 }
 
 /// Escapes the same characters in a JSON text, as JSON escapes. The meaning stays the same.
@@ -76,6 +82,12 @@ mod tests {
         ] {
             assert_eq!(printable(bytes), text);
         }
+    }
+
+    #[test]
+    fn a_path_stays_one_word_of_a_command() {
+        assert_eq!(shell_word("/dev/sdb"), "/dev/sdb");
+        assert_eq!(shell_word("my disk; reboot"), "'my disk; reboot'");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use ostrakon_core::superblock::SuperError;
 
 use super::first_layout;
 use crate::disk::{IoError, OpenError};
+use crate::untrusted::shell_word;
 
 /// Why a volume cannot be used. The text says what was found, what was expected and what to do.
 #[derive(Debug)]
@@ -65,8 +66,9 @@ impl fmt::Display for OfflineError {
             ),
             Self::Super { path, .. } if self.needs_upgrade() => write!(
                 f,
-                "{0} holds a volume of an earlier format: while nobody is mounted, `ostrakon upgrade {0}` converts it",
-                path.display()
+                "{} holds a volume of an earlier format: while nobody is mounted, `ostrakon upgrade {}` converts it",
+                path.display(),
+                shell_word(path)
             ),
             Self::Super { path, error } => {
                 write!(f, "{}: the super block cannot be used: ", path.display())?;

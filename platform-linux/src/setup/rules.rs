@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fmt::Display;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use ostrakon_core::platform::time::Duration;
@@ -135,13 +136,21 @@ impl Rules<'_> {
             "--fence, --fence-param and --disk are not for a volume with seats, where nobody is fenced",
             "Give either these or --seat",
         );
-        let is_usable = |addr: std::net::SocketAddr| {
+        let is_usable = |addr: SocketAddr| {
             addr.port() > 0 && !addr.ip().is_unspecified() && Some(addr) != options.server_addr
         };
         self.refuse_if(
             options.copy.is_some() && !options.copy_addr().is_some_and(is_usable),
             "the other copy needs an address and a port of its own to reach this one",
             "Give --copy-addr with an address of this host, and another port than that of --server-addr",
+        );
+        // The other host would need the number of its own interface.
+        let is_link_local =
+            |addr: SocketAddr| matches!(addr.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
+        self.refuse_if(
+            options.copy_addr().is_some_and(is_link_local),
+            "the other copy cannot reach this one at a link-local address",
+            "Give --copy-addr with another address of this host, such as one from fd00::/8",
         );
     }
 

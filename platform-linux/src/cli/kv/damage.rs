@@ -15,7 +15,7 @@ use crate::offline::Volume;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
 use crate::offline::store::{Draft, Flaw, Loss, Part, Scope, Source, StoreError, Survey, rewrite};
-use crate::untrusted::printable_json;
+use crate::untrusted::{printable_json, shell_word};
 
 // The arguments of the commands that need no server.
 #[derive(clap::Args, Debug)]
@@ -77,6 +77,13 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
     let (pages, damaged) = (survey.pages(), survey.flaws.len());
     let (exit, verdict) = match damaged {
         0 => (Exit::Done, "the store is whole".to_owned()),
+        _ if volume.mirror().is_some() => (
+            Exit::Failed,
+            format!(
+                "damaged blocks: {damaged}. Let both hosts run, and then `ostrakon drill`, whose sweeps heal them from the \
+                 other copy. If they stay, run `ostrakon mirror undo`, and then `ostrakon kv repair`"
+            ),
+        ),
         _ if survey
             .flaws
             .iter()
@@ -91,7 +98,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
             Exit::Failed,
             format!(
                 "damaged blocks: {damaged}. Stop all mounts, and run `ostrakon kv repair {}{}`",
-                args.device.display(),
+                shell_word(&args.device),
                 if volume.state().geometry.has_seats() {
                     " --voters-are-stopped"
                 } else {

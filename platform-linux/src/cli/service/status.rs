@@ -20,7 +20,7 @@ use crate::offline::Region;
 use crate::placement::roster::Roster;
 use crate::placement::{Activity, Bulletin, Edition, HostReport};
 use crate::runtime::RuntimeDir;
-use crate::untrusted::{printable, printable_json};
+use crate::untrusted::{printable, printable_json, shell_word};
 
 /// How long `--require-successor` waits for hosts that are examining themselves.
 const EXAMINATION_TIME: time::Duration = time::Duration::from_secs(10);
@@ -249,7 +249,8 @@ fn fence_failure(cluster: &Cluster, volume: VolumeId, victim: &LogEntry) -> Opti
     Some(printable(format!(
         "blocked, because this host cannot fence the leader at {}: {why}. Repair the fence. Or make sure that the \
          leader's host is off, and run `ostrakon fence {} {ballot} --confirmed`",
-        victim.addr, cluster.name
+        victim.addr,
+        shell_word(&cluster.name)
     )))
 }
 

@@ -8,6 +8,7 @@ use ostrakon_mirror::{CopyTrouble, Lack, Obstacle, Report, WitnessTrouble};
 
 use super::drive::Drive;
 use crate::host::{Copies, Part};
+use crate::untrusted::shell_word;
 
 /// Trouble is told when it has lasted for this long. A witness counts as slow for 3 s after one slow
 /// request, so that needs longer.
@@ -90,7 +91,7 @@ fn of_damage(block: u64, drive: &Drive) -> String {
     format!(
         "block {block} of the store is damaged, and the other copy has not healed it. If the other host is away, start \
          it before any repair. Otherwise run `ostrakon kv verify {}`",
-        drive.path.display()
+        shell_word(&drive.path)
     )
 }
 

@@ -15,6 +15,7 @@ use crate::offline::exclusive::write_durably;
 use crate::offline::seats::Seats;
 use crate::offline::store::{Source, rewrite};
 use crate::offline::{Volume, content};
+use crate::untrusted::shell_word;
 
 /// The lost copy may have given out revisions that this one has never seen. At 10,000 changes a second,
 /// it would need more than a day for so many.
@@ -159,7 +160,8 @@ pub(crate) fn promote(witness: &Path, copy: &Path, accepts_loss: bool) -> Result
     } else if !held.label.is_consistent {
         Some(format!(
             "{path} is blank, or a sweep has left it with a mix of old and new blocks. Restore a backup, or try \
-             `ostrakon kv export {path} --salvage`"
+             `ostrakon kv export {} --salvage`",
+            shell_word(copy)
         ))
     } else if !accepts_loss {
         Some(format!(

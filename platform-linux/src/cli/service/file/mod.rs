@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use crate::complain::complain;
+use crate::runtime::RuntimeDir;
 use crate::sys::device_tag;
 use parser::parse;
 
@@ -56,7 +57,8 @@ impl ServiceFile {
         let name = argument
             .to_str()
             .filter(|name| !name.contains('/') && !name.starts_with('-'))?;
-        (path_of(argument).is_none() && !is_there(name.as_ref()))
+        let is_lost_witness = || RuntimeDir::default_dir().mirror_of(name.as_ref()).is_some();
+        (path_of(argument).is_none() && !is_there(name.as_ref()) && !is_lost_witness())
             .then(|| format!("{FOLDER}/{name}.toml: no such service file. There is no {name}.conf either, and {name} is no device"))
     }
 

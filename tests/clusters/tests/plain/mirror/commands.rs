@@ -209,6 +209,7 @@ fn no_command_changes_one_device_alone() -> Result<()> {
         (3, "format WITNESS --quorum-count 1", "would destroy it"),
         (3, "format COPY --quorum-count 1", "would destroy it"),
         (2, "mount COPY VOTER", "expected the witness"),
+        (2, "mount WITNESS VOTER --copy-addr [fe80::1%1]:341", "link-local"),
         (
             2,
             "mount WITNESS --seat 1 --server-addr 127.0.0.1:1",

@@ -228,6 +228,7 @@ fn damage_is_told_while_the_other_copy_is_away_and_heals_at_its_return() -> Resu
     assert!(hosts.run(leader, "kv get WITNESS long").is_err());
     will_say(&hosts, leader, 0, "status WITNESS", "start it before any repair")?;
     says(&hosts, leader, 1, "check WITNESS", "of the store is damaged")?;
+    says(&hosts, leader, 1, "kv verify COPY", "Let both hosts run")?;
     hosts.start(1 - leader)?;
     hosts.wait_for_two_copies()?;
     will_say(&hosts, leader, 0, "kv get WITNESS long", &long)

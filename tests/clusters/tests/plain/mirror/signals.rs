@@ -69,6 +69,16 @@ fn a_lost_witness_is_told_with_its_remedy() -> Result<()> {
         "check WITNESS VOTER",
         "ostrakon mirror witness",
     )?;
+    // A bare name could also be that of a service.
+    let witness = hosts.path(leader, Device::Witness);
+    for command in ["check", "move"] {
+        let mut command = hosts.command(leader, command);
+        command
+            .arg(witness.file_name().unwrap())
+            .current_dir(witness.parent().unwrap());
+        let said = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        assert!(!said.contains("no such service file"), "{said}");
+    }
     has_town(&hosts, leader, "Athens")
 }
 
