@@ -261,7 +261,7 @@ fn hear_a_peer(u: &mut Unstructured<'_>) -> Result<()> {
     devices.settle(now, &mut mirror, &mut mount);
     while !u.is_empty() {
         match u.int_in_range(0..=15)? {
-            0 => now = now + Duration::from_millis(u.int_in_range(0..=2_000)?),
+            0 => now += Duration::from_millis(u.int_in_range(0..=2_000)?),
             1 => {
                 let request = DiskRequest::Write {
                     id: IoId(1),

@@ -170,7 +170,7 @@ impl Rig {
 
     /// Each host polls once, and its transfers and messages arrive.
     pub(super) fn step(&mut self) {
-        self.now = self.now + STEP;
+        self.now += STEP;
         for index in 0..2 {
             let (now, host) = (self.now, &mut self.hosts[index]);
             host.mirror.poll(now, host.ballot);
