@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use serde_json::Value;
 
 use crate::failure::{Failure, Result};
-use crate::processes::output;
+use crate::processes::{output, run};
 
 /// The folder of the workspace.
 pub fn workspace() -> PathBuf {
@@ -71,7 +71,14 @@ pub fn binary_under_test() -> &'static Path {
     })
 }
 
-/// Builds the user of the crate etcd-client, which needs `protoc`. It is a separate workspace.
+/// Why the crate etcd-client cannot be built here. It needs `protoc` with Google's standard files.
+pub fn without_protoc() -> Option<&'static str> {
+    let arguments = ["-o", "/dev/null", "google/protobuf/descriptor.proto"];
+    let reason = "the crate etcd-client (apt-get install protobuf-compiler libprotobuf-dev)";
+    run("protoc", &arguments).is_err().then_some(reason)
+}
+
+/// Builds the user of the crate etcd-client. It is a separate workspace.
 pub fn build_etcd_client() -> Result<PathBuf> {
     let folder = target_folder().join("etcd-client");
     output(cargo("build --locked --manifest-path tests/etcd/client/Cargo.toml --target-dir").arg(&folder))?;

@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use ostrakon_harness::cargo::{build, cargo, target_folder};
+use ostrakon_harness::cargo::{build, cargo, target_folder, without_protoc};
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::processes::{beside, follow, is_there, output, succeed};
 use ostrakon_harness::skipped::without_target;
@@ -278,8 +278,8 @@ fn clippy() -> Result<Vec<String>> {
     succeed(&mut cargo_apart(
         "clippy --workspace --all-targets -- -D warnings",
     ))?;
-    if !is_there("protoc") {
-        return Ok(vec![format!("{ETCD_CLIENT} (apt-get install protobuf-compiler)")]);
+    if let Some(reason) = without_protoc() {
+        return Ok(vec![reason.to_owned()]);
     }
     // In the folder of its test, which needs the same macros and build scripts.
     let mut command = cargo(&format!(

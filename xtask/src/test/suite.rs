@@ -4,9 +4,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
-use ostrakon_harness::cargo::{BINARY_VARIABLE, build_etcd_client, cargo, workspace};
+use ostrakon_harness::cargo::{BINARY_VARIABLE, build_etcd_client, cargo, without_protoc, workspace};
 use ostrakon_harness::failure::{During, Failure, Result};
-use ostrakon_harness::processes::{Wrapper, is_there, output, run};
+use ostrakon_harness::processes::{Wrapper, output, run};
 use ostrakon_harness::skipped;
 use serde_json::Value;
 
@@ -89,7 +89,7 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
         }
     }
     // Its test would build it too, but other tests would wait meanwhile.
-    if is_there("protoc") {
+    if without_protoc().is_none() {
         build_etcd_client()?;
     }
     // The tests of the C library run cargo, and wait for each other. No other suite waits for them.

@@ -6,11 +6,12 @@ use std::process::{Command, Stdio};
 
 use ostrakon_etcd_tests::client::Client;
 use ostrakon_etcd_tests::requests::{get, put};
-use ostrakon_harness::cargo::build_etcd_client;
+use ostrakon_harness::cargo::{build_etcd_client, without_protoc};
 use ostrakon_harness::cluster::Options;
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::fronts::{Fault, Fronts, Role};
 use ostrakon_harness::processes::output;
+use ostrakon_harness::skipped;
 use ostrakon_harness::wait::retry;
 
 use crate::has;
@@ -91,7 +92,8 @@ fn etcdctl_writes_watches_and_keeps_its_lease_and_lock_through_fail_overs() -> R
 /// `tests/etcd/client` is the program, and checks each answer.
 #[test]
 fn the_crate_etcd_client_counts_through_fail_overs() -> Result<()> {
-    if !has("protoc", "--version", "protobuf-compiler") {
+    if let Some(reason) = without_protoc() {
+        skipped::note("the etcd front", reason);
         return Ok(());
     }
     let program = build_etcd_client()?;
