@@ -9,7 +9,13 @@ use ostrakon_harness::processes::{run, succeed};
 use ostrakon_released::Trial;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const CRATES: [&str; 4] = ["ostrakon-core", "ostrakon-c", "ostrakon-kit", "ostrakon-linux"];
+const CRATES: [&str; 5] = [
+    "ostrakon-core",
+    "ostrakon-c",
+    "ostrakon-kit",
+    "ostrakon-linux",
+    "ostrakon-mirror",
+];
 
 /// `install` gets an empty folder outside the checkout, and returns the program.
 pub(crate) fn check(install: fn(&Path) -> Result<PathBuf>) -> Result<()> {
@@ -55,11 +61,13 @@ pub(crate) fn from_crates(folder: &Path) -> Result<PathBuf> {
             ensure(manifest.contains(key), || format!("{name} lacks {key}"))?;
         }
     }
-    // The packaged core stands in for the one of the registry.
-    let core = folder.join(format!("ostrakon-core-{VERSION}"));
-    let patch = format!("patch.crates-io.ostrakon-core.path='{}'", core.display());
+    // The packaged crates stand in for those of the registry.
+    let [core, mirror] = ["ostrakon-core", "ostrakon-mirror"].map(|name| {
+        let path = folder.join(format!("{name}-{VERSION}"));
+        format!("--config=patch.crates-io.{name}.path='{}'", path.display())
+    });
     let kit = folder.join(format!("ostrakon-kit-{VERSION}"));
-    succeed(cargo_in(&kit, "check --all-features --config").arg(&patch))?;
+    succeed(cargo_in(&kit, "check --all-features").arg(&core))?;
     let c_files = [
         "CMakeLists.txt",
         "cmake/firmware.toml",
@@ -69,9 +77,9 @@ pub(crate) fn from_crates(folder: &Path) -> Result<PathBuf> {
     has_files(&folder.join(format!("ostrakon-c-{VERSION}")), &c_files)?;
     let mut install = cargo_in(
         folder,
-        &format!("install --locked --root . --path ostrakon-linux-{VERSION} --config"),
+        &format!("install --locked --root . --path ostrakon-linux-{VERSION}"),
     );
-    succeed(install.arg(patch))?;
+    succeed(install.args([core, mirror]))?;
     Ok(folder.join("bin/ostrakon"))
 }
 
@@ -106,4 +114,27 @@ fn has_files(folder: &Path, names: &[&str]) -> Result<()> {
             format!("{} lacks {name}", folder.display())
         })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_harness::processes::output;
+    use serde_json::Value;
+
+    use super::*;
+
+    /// CI does not package, so it would miss a new crate.
+    #[test]
+    fn each_crate_that_is_published_is_packaged() -> Result<()> {
+        let text = output(&mut cargo("metadata --no-deps --format-version 1"))?;
+        let metadata: Value = serde_json::from_str(&text).unwrap();
+        let packages = metadata["packages"].as_array().unwrap().iter();
+        let published = packages.filter(|package| package["publish"].is_null());
+        let names = published.map(|package| package["name"].as_str().unwrap());
+        assert_eq!(
+            Vec::from_iter(names.filter(|name| !CRATES.contains(name))),
+            [""; 0]
+        );
+        Ok(())
+    }
 }
