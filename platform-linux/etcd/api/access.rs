@@ -72,10 +72,7 @@ where
     F: Future<Output = Result<T>>,
 {
     let cache = &caller.front.registry;
-    let mut registry = match cache.last() {
-        Some(last) => last,
-        None => cache.fresh().await?,
-    };
+    let mut registry = cache.any().await?;
     loop {
         let refusal = match Pass::new(caller, Arc::clone(&registry)) {
             Err(refusal) => refusal,

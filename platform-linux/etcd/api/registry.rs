@@ -50,6 +50,8 @@ pub(super) struct Cache {
     last: Mutex<Option<Arc<Registry>>>,
     /// After a change, all open requests find their copy outdated. Only one of them reads.
     reading: tokio::sync::Mutex<()>,
+    /// Set when there is a copy.
+    first_read: tokio::sync::OnceCell<()>,
 }
 
 impl Cache {
@@ -59,12 +61,25 @@ impl Cache {
             account,
             last: Mutex::default(),
             reading: tokio::sync::Mutex::default(),
+            first_read: tokio::sync::OnceCell::new(),
         }
     }
 
     /// The copy, however old.
     pub(super) fn last(&self) -> Option<Arc<Registry>> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The same, but waits for the first copy. All callers share one read, because a backlog of reads
+    /// would stand before other clients and their keep-alives.
+    pub(super) async fn any(&self) -> Result<Arc<Registry>> {
+        loop {
+            if let Some(last) = self.last() {
+                return Ok(last);
+            }
+            let read = || async { self.fresh().await.map(drop) };
+            Box::pin(self.first_read.get_or_try_init(read)).await?;
+        }
     }
 
     /// A state that the store has had since this call began.

@@ -24,9 +24,15 @@ async fn the_request_after_the_last_one_is_refused_at_once_and_the_others_are_ca
             .await;
         let (status, refusal) = greedy.try_call("kv/put", json!({ "key": encoded("a") })).await;
         assert_eq!((status, &refusal["message"]), (429, &json!(TOO_MANY)));
-        let (revision, voter) = tokio::join!(other.put("b", "1"), async { bench.voter(&[]) });
+        let (revision, voter) = tokio::join!(other.put("b", "1"), async {
+            // A put that comes after the leader would find a part of the backlog done.
+            other
+                .wait_for_metric("ostrakon_etcd_requests", |open| open == 2_002)
+                .await;
+            bench.voter(&[])
+        });
         assert!(
-            revision < 1_000,
+            revision < 200,
             "the other client has waited behind the backlog: {revision}"
         );
         voter
