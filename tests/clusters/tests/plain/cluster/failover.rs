@@ -91,6 +91,7 @@ fn a_leader_that_thaws_at_any_moment_does_no_harm() -> Result<()> {
         thread::sleep(Duration::from_millis(dice.below(3_000) + 2_000 * round));
         // The process was not collected yet. So its pid still belongs to it, even if it was fenced.
         cluster.get_mut(old).thaw()?;
+        watch.await_looks(3);
         thread::sleep(Duration::from_secs(1));
         if !cluster.get(old).is_running() {
             fenced += 1;

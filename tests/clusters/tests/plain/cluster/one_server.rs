@@ -35,6 +35,7 @@ fn four_voters_with_two_votes_never_have_two_servers() -> Result<()> {
         // The voter restarts during the election that its death has caused.
         ids = without(&ids, old);
         ids.push(cluster.mount(&format!("again{round}"), Options::voter(door))?);
+        watch.await_looks(3);
         cluster.wait_connected(&ids, from)?;
     }
     watch.finish()?;
@@ -86,6 +87,7 @@ fn a_voter_that_restarts_again_and_again_never_makes_two_servers() -> Result<()>
     for round in 0..20 {
         thread::sleep(Duration::from_millis(20 + dice.below(400)));
         cluster.kill(restless)?;
+        watch.await_looks(1);
         restless = cluster.mount(&format!("restless{round}"), Options::voter(doors[2]))?;
     }
     cluster.wait_connected(&[steady[0], steady[1], restless], Mark::START)?;

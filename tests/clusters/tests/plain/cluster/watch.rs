@@ -6,13 +6,14 @@
 
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use ostrakon_harness::cluster::device::{Ballot, Status};
 use ostrakon_harness::cluster::tool::Tool;
 use ostrakon_harness::failure::{Failure, Result, ensure};
+use ostrakon_harness::wait;
 
 /// Time between two looks.
 const INTERVAL: Duration = Duration::from_millis(10);
@@ -23,8 +24,6 @@ const KNOCK: Duration = Duration::from_millis(200);
 /// Result of a watch.
 #[derive(Default, Debug)]
 pub(crate) struct Seen {
-    /// Number of looks.
-    pub(crate) looks: u32,
     /// Servers, in the order in which the device named them.
     pub(crate) servers: Vec<Ballot>,
 }
@@ -32,16 +31,25 @@ pub(crate) struct Seen {
 /// A watch that runs until it is told to finish.
 pub(crate) struct Watch {
     over: Arc<AtomicBool>,
+    looks: Arc<AtomicU32>,
     thread: JoinHandle<Result<Seen>>,
 }
 
 impl Watch {
     /// Starts to watch a device and the ports of its voters.
     pub(crate) fn start(tool: &Tool, doors: Vec<SocketAddr>) -> Self {
-        let over = Arc::new(AtomicBool::new(false));
-        let (tool, stop) = (tool.clone(), Arc::clone(&over));
-        let thread = thread::spawn(move || watch(&tool, &doors, &stop));
-        Self { over, thread }
+        let (over, looks) = (Arc::default(), Arc::default());
+        let (tool, stop, count) = (tool.clone(), Arc::clone(&over), Arc::clone(&looks));
+        let thread = thread::spawn(move || watch(&tool, &doors, &stop, &count));
+        Self { over, looks, thread }
+    }
+
+    /// Waits for so many further looks. On a busy machine, a test could outrun its watch.
+    pub(crate) fn await_looks(&self, count: u32) {
+        let wanted = self.looks.load(Ordering::Relaxed) + count;
+        wait::until("the watch to look", || {
+            self.looks.load(Ordering::Relaxed) >= wanted || self.thread.is_finished()
+        });
     }
 
     /// Ends the watch and returns its result. Fails if there were two servers, or if a state went
@@ -52,13 +60,16 @@ impl Watch {
             .thread
             .join()
             .map_err(|_| Failure::new("the watch panicked"))??;
-        ensure(seen.looks > 10, || format!("the watch hardly looked: {seen:?}"))?;
-        println!("{} looks, servers {:?}", seen.looks, seen.servers);
+        let looks = self.looks.load(Ordering::Relaxed);
+        ensure(looks > 10, || {
+            format!("the watch looked only {looks} times: {seen:?}")
+        })?;
+        println!("{looks} looks, servers {:?}", seen.servers);
         Ok(seen)
     }
 }
 
-fn watch(tool: &Tool, doors: &[SocketAddr], over: &AtomicBool) -> Result<Seen> {
+fn watch(tool: &Tool, doors: &[SocketAddr], over: &AtomicBool, looks: &AtomicU32) -> Result<Seen> {
     let mut seen = Seen::default();
     let mut before: Option<Status> = None;
     loop {
@@ -74,7 +85,7 @@ fn watch(tool: &Tool, doors: &[SocketAddr], over: &AtomicBool) -> Result<Seen> {
             seen.servers.push(server.clone());
         }
         one_door_at_most(doors)?;
-        seen.looks += 1;
+        looks.fetch_add(1, Ordering::Relaxed);
         before = Some(now);
         if last {
             return Ok(seen);
