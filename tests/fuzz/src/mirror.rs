@@ -58,7 +58,7 @@ fn settings() -> Settings {
     }
 }
 
-/// Its numbers are small, so that a message can name them.
+/// The label has small numbers, so that a message can name them.
 fn any_label(u: &mut Unstructured<'_>) -> Result<CopyLabel> {
     let head = Head {
         standing: *u.choose(&[Standing::Behind, Standing::Paired, Standing::Alone])?,

@@ -35,7 +35,7 @@ fn state() -> SuperBlock {
     SuperBlock::of_new_volume(CODEC.identity.volume, VolumeKey([3; 32]), 1, geometry)
 }
 
-/// The one block of the store that the tests use.
+/// The tests use only this block of the store.
 pub(super) fn place() -> BlockNo {
     state().geometry.reserved
 }
@@ -98,7 +98,7 @@ pub(super) struct Host {
     pub(super) ballot: Option<Ballot>,
     /// These transfers wait.
     pub(super) holds: fn(Device, &DiskRequest) -> bool,
-    /// Its messages wait.
+    /// The messages of this host wait.
     pub(super) is_mute: bool,
     transfers: Vec<(Device, DiskRequest, Vec<u8>)>,
     outbox: Vec<Message>,
