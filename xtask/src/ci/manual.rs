@@ -6,15 +6,17 @@ use std::path::Path;
 use ostrakon_harness::cargo::workspace;
 use ostrakon_harness::failure::{During, Result, ensure};
 
-/// The most words of a page, as `wc -w` counts them. The first matching prefix counts.
-const WORDS_MAX: [(&str, usize); 5] = [
-    ("README.md", 800),
-    ("CHANGELOG.md", 1_000),
-    // Most of its words are the bars of tables.
-    ("docs/benchmarks.md", 4_000),
-    ("docs/internals/", usize::MAX),
-    ("", 3_000),
-];
+/// The most words of the README, without its code and tables.
+const README_WORDS_MAX: usize = 800;
+
+/// The most words of a guide, as `wc -w` counts them.
+const GUIDE_WORDS_MAX: usize = 3_000;
+
+/// Prefixes of the reference pages, which have no word limit.
+const REFERENCES: [&str; 3] = ["CHANGELOG.md", "docs/benchmarks.md", "docs/internals/"];
+
+/// One of these must link each page below `docs/`.
+const INDEXES: [&str; 2] = ["docs/README.md", "README.md"];
 
 /// Names of files that programs write, and that are no pages.
 const GENERATED: [&str; 2] = ["bench.md", "target/bench.md"];
@@ -74,19 +76,32 @@ fn complaints(tree: &Tree) -> Vec<String> {
         if !is_page(file) {
             continue;
         }
-        let words = text.split_whitespace().count();
-        let limit = WORDS_MAX.iter().find(|(prefix, _)| file.starts_with(prefix));
-        if let Some((_, most)) = limit.filter(|(_, most)| words > *most) {
+        if let Some((words, most)) = words_and_limit(file, text).filter(|(words, most)| words > most) {
             complain(format!("{words} words, at most {most} are allowed"));
         }
-        let listed = tree
-            .get("README.md")
-            .is_some_and(|readme| readme.contains(&format!("]({file})")));
-        if file.starts_with("docs/") && !listed {
-            complain("the README has no link to this page".to_owned());
+        if file.starts_with("docs/") && !is_indexed(tree, file) {
+            complain(format!("no link to this page in {}", INDEXES.join(" or ")));
         }
     }
     complaints
+}
+
+fn words_and_limit(file: &str, text: &str) -> Option<(usize, usize)> {
+    if file == "README.md" {
+        let lines = prose(text).filter(|line| !line.trim_start().starts_with('|'));
+        let words = lines.flat_map(str::split_whitespace);
+        let count = words.filter(|word| word.contains(char::is_alphanumeric)).count();
+        return Some((count, README_WORDS_MAX));
+    }
+    let is_guide = !REFERENCES.iter().any(|prefix| file.starts_with(prefix));
+    is_guide.then(|| (text.split_whitespace().count(), GUIDE_WORDS_MAX))
+}
+
+fn is_indexed(tree: &Tree, page: &str) -> bool {
+    INDEXES.iter().any(|&index| {
+        let mut targets = tree.get(index).into_iter().flat_map(|text| links(text));
+        targets.any(|target| resolve(index, target).as_deref() == Some(page))
+    })
 }
 
 fn is_page(path: &str) -> bool {
@@ -154,9 +169,12 @@ fn anchor(line: &str) -> Option<String> {
 mod tests {
     use super::*;
 
+    const README: &str = "[a](docs/a.md) [index](docs/README.md)\n";
+
     fn with(file: &str, text: &str) -> Vec<String> {
         let files = [
-            ("README.md", "[a](docs/a.md) [b](docs/b.md)"),
+            ("README.md", README),
+            ("docs/README.md", "[b](b.md)"),
             ("docs/a.md", "## Store: `fsync`\n```sh\n# comment\n```\n"),
             ("docs/b.md", ""),
             (file, text),
@@ -206,5 +224,14 @@ mod tests {
         assert!(with("docs/b.md", &"word ".repeat(3_000)).is_empty());
         assert!(with("docs/b.md", &"word ".repeat(3_001))[0].contains("3001 words"));
         assert!(with("docs/c.md", "")[0].contains("no link"));
+        assert!(with("docs/README.md", "")[0].starts_with("docs/b.md: no link"));
+    }
+
+    #[test]
+    fn code_and_tables_of_the_readme_and_the_changelog_have_no_limit() {
+        let long = "word ".repeat(5_000);
+        assert!(with("CHANGELOG.md", &long).is_empty());
+        assert!(with("README.md", &format!("{README}```\n{long}\n```\n| {long} |\n")).is_empty());
+        assert!(with("README.md", &format!("{README}- {long}"))[0].contains("5002 words"));
     }
 }
