@@ -66,5 +66,9 @@ pub use rng::WithRng;
 struct Guide;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../README.md")]
+struct Readme;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/firmware/fitting-in.md")]
 struct FittingIn;
