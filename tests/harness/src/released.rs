@@ -23,8 +23,17 @@ pub const VERSION_0_3_0: &str = "3046abed";
 /// The commit of version 0.4.0.
 pub const VERSION_0_4_0: &str = "bce8b134";
 
+/// The commit of version 0.5.0.
+pub const VERSION_0_5_0: &str = "e92dfa57";
+
 /// The commits whose interfaces must keep working, the newest first.
-pub const RELEASES: [&str; 4] = [VERSION_0_4_0, VERSION_0_3_0, VERSION_0_2_0, VERSION_0_1_0];
+pub const RELEASES: [&str; 5] = [
+    VERSION_0_5_0,
+    VERSION_0_4_0,
+    VERSION_0_3_0,
+    VERSION_0_2_0,
+    VERSION_0_1_0,
+];
 
 /// The content of a compressed file below `tests/released/stored`. `name` is without `.gz`.
 pub fn stored(name: &str) -> Result<Vec<u8>> {

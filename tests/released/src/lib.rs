@@ -5,13 +5,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use ostrakon_harness::cargo::target_folder;
 use ostrakon_harness::cluster::event::{Kind, Record};
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::cluster::{Cluster, MountId, Options};
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::processes::output;
 use ostrakon_harness::released;
+use ostrakon_harness::scratch;
 use serde_json::Value;
 
 /// The name of the image in command lines.
@@ -29,7 +29,7 @@ impl Trial {
     /// A folder without an image.
     pub fn new(program: &Path) -> Result<Self> {
         Ok(Self {
-            cluster: Cluster::unformatted(program, &target_folder(), "released")?,
+            cluster: Cluster::unformatted(program, &scratch::folder(), "released")?,
             program: program.to_owned(),
         })
     }

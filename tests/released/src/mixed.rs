@@ -10,17 +10,24 @@ use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::fronts::wait_healthy;
 use ostrakon_harness::http;
-use ostrakon_harness::processes::succeed;
-use ostrakon_harness::released::{self, FIRST_LAYOUT, VERSION_0_1_0, VERSION_0_3_0, VERSION_0_4_0};
+use ostrakon_harness::processes::{output, succeed};
+use ostrakon_harness::released::{
+    self, FIRST_LAYOUT, VERSION_0_1_0, VERSION_0_3_0, VERSION_0_4_0, VERSION_0_5_0,
+};
+use ostrakon_harness::wait::retry;
 use ostrakon_released::Trial;
 
 pub(crate) fn check() -> Result<()> {
     let new = build_with_front(false)?;
-    for commit in [VERSION_0_4_0, VERSION_0_3_0, VERSION_0_1_0] {
+    for commit in [VERSION_0_5_0, VERSION_0_4_0, VERSION_0_3_0, VERSION_0_1_0] {
         let old = build_commit(commit)?;
         store_host_by_host(&old, &new)?;
         service_on_both(&old, &new)?;
-        refuses_two_copies(&old)?;
+        if commit == VERSION_0_5_0 {
+            replicas_on_both(&old, &new)?;
+        } else {
+            refuses_two_copies(&old)?;
+        }
         if commit != VERSION_0_1_0 {
             seats_with_fronts(&old, &new)?;
         }
@@ -42,7 +49,7 @@ fn build_commit(commit: &str) -> Result<PathBuf> {
     Ok(kept.join("bin/ostrakon"))
 }
 
-/// An earlier release neither uses nor changes a copy or a witness.
+/// A release before 0.5.0 neither uses nor changes a copy or a witness.
 fn refuses_two_copies(old: &Path) -> Result<()> {
     for name in ["0.5.0/witness.img", "0.5.0/copy1.img"] {
         let trial = Trial::of_stored(old, name)?;
@@ -57,6 +64,61 @@ fn refuses_two_copies(old: &Path) -> Result<()> {
                 format!("{line} takes {name}")
             })?;
         }
+    }
+    Ok(())
+}
+
+/// One replica has each release. Each resyncs the other, and then takes over with all acknowledged writes.
+fn replicas_on_both(old: &Path, new: &Path) -> Result<()> {
+    let mut trial = Trial::new(old)?;
+    trial.run("mirror create IMAGE --copy copy1 --size 16M")?;
+    let voter = |seat: u8| -> Result<String> {
+        let (addr, copy_addr) = (trial.cluster.free_addr()?, trial.cluster.free_addr()?);
+        Ok(format!(
+            "mount IMAGE --json --copy copy{seat} --seat {seat} --server-addr {addr} --copy-addr {copy_addr}"
+        ))
+    };
+    let voters = [voter(1)?, voter(2)?];
+    let on_host = |trial: &mut Trial, host: usize, line: &str| {
+        [old, new][host].clone_into(&mut trial.program);
+        let (mut command, own) = (
+            trial.command(line),
+            trial.cluster.folder().join(format!("host{host}")),
+        );
+        command
+            .env("OSTRAKON_RUNTIME_DIR", own.join("runtime"))
+            .env("OSTRAKON_STATE_DIR", own.join("state"));
+        command
+    };
+    let boot = |trial: &mut Trial, host: usize| {
+        let command = on_host(trial, host, &voters[host]);
+        let mount = trial.start(command)?;
+        trial.wait(mount, Kind::Connected).map(|_| mount)
+    };
+    let mut mounts = [boot(&mut trial, 0)?, boot(&mut trial, 1)?];
+    for (round, (lost, survivor)) in (1..).zip([(0, 1), (1, 0), (0, 1)]) {
+        let mut status = on_host(&mut trial, lost, "status IMAGE --require-successor");
+        retry("the resync", || output(&mut status))?;
+        output(&mut on_host(
+            &mut trial,
+            lost,
+            &format!("kv put IMAGE paired{round} value"),
+        ))?;
+        trial.cluster.kill(mounts[lost])?;
+        output(&mut on_host(
+            &mut trial,
+            survivor,
+            &format!("kv put IMAGE degraded{round} value"),
+        ))?;
+        let found = output(&mut on_host(
+            &mut trial,
+            survivor,
+            "kv get IMAGE '' --prefix --count",
+        ))?;
+        ensure(found == (2 * round).to_string(), || {
+            format!("found {found} keys, expected {}", 2 * round)
+        })?;
+        mounts[lost] = boot(&mut trial, lost)?;
     }
     Ok(())
 }

@@ -3,11 +3,14 @@
 use std::fs;
 
 use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::fronts::wait_healthy;
+use ostrakon_harness::http;
 use ostrakon_harness::released::stored;
 use ostrakon_released::Trial;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 fn open(name: &str) -> Trial {
     Trial::of_stored(binary_under_test(), &format!("{name}.img")).unwrap()
@@ -260,6 +263,108 @@ fn either_of_two_copies_opens_with_its_witness() {
         trial.start(trial.command(&voter)).unwrap();
         assert_keys_and_history(&trial, "0.4.0");
         trial.run("kv put IMAGE town Delphi").unwrap();
+    }
+}
+
+/// Starts an etcd front with these options, and checks the users of the stores of 0.5.0.
+fn assert_users(trial: &mut Trial, options: &str) {
+    let front = trial.cluster.free_addr().unwrap();
+    let line = format!("etcd IMAGE --json --listen-client-urls http://{front} {options}");
+    trial.start(trial.command(&line)).unwrap();
+    wait_healthy(front).unwrap();
+    for (name, password, code) in [
+        ("root", "delphi", 200),
+        ("ann", "athens", 200),
+        ("ann", "delphi", 400),
+    ] {
+        let request = json!({ "name": name, "password": password }).to_string();
+        let (found, body) = http::post(front, "/v3/auth/authenticate", &request, PATIENCE).unwrap();
+        assert_eq!(found, code, "{name}: {body}");
+    }
+}
+
+#[test]
+fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
+    for (image, role) in [
+        ("fenced", "--fence agent:false"),
+        ("seats", "--seat 2"),
+        ("witness", "--seat 2 --copy copy"),
+    ] {
+        let name = format!("e92dfa57/{image}");
+        let mut trial = open(&name);
+        if image == "witness" {
+            trial
+                .write("copy", stored("e92dfa57/copy2.img").unwrap())
+                .unwrap();
+        } else {
+            assert_status(&trial, &name, &[]);
+        }
+        // A replica listens on the next port.
+        let [addr, _] = [(); 2].map(|()| trial.cluster.free_addr().unwrap());
+        assert_users(&mut trial, &format!("--server-addr {addr} {role}"));
+        for (range, expected) in [("''", "keys"), ("k/03/ --revision 12", "k03-at-12")] {
+            let found = trial
+                .run(&format!("kv get IMAGE {range} --prefix --json"))
+                .unwrap();
+            assert_holds(
+                &lines(&found),
+                &lines(&text(&format!("e92dfa57/{expected}.jsonl"))),
+                &name,
+            );
+        }
+        assert!(trial.run("kv lease list IMAGE").unwrap().contains("4711"));
+        trial.run("kv put IMAGE town Delphi").unwrap();
+    }
+}
+
+#[test]
+fn a_stale_replica_of_0_5_0_is_not_taken_for_current() {
+    let mut trial = open("e92dfa57/witness");
+    trial
+        .write("copy", stored("e92dfa57/copy1.img").unwrap())
+        .unwrap();
+    let addr = trial.cluster.free_addr().unwrap();
+    let voter = format!("mount IMAGE --json --copy copy --seat 1 --server-addr {addr}");
+    trial.start(trial.command(&voter)).unwrap();
+    let obstacle = trial
+        .cluster
+        .wait(Mark::START, PATIENCE, "an obstacle", |record| {
+            record
+                .event
+                .text("obstacle")?
+                .contains("Wait for that host")
+                .then_some(())
+        });
+    obstacle.unwrap();
+}
+
+#[test]
+fn the_export_and_the_snapshot_of_0_5_0_are_imported() {
+    let pairs = |text: &str| {
+        let entries = lines(text);
+        let found = entries
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|entry| entry["type"] == "found");
+        Vec::from_iter(found.map(|entry| ["key", "value", "value_hex"].map(|field| entry[field].clone())))
+    };
+    for backup in ["export.jsonl", "snapshot.db"] {
+        let mut trial = Trial::new(binary_under_test()).unwrap();
+        trial
+            .run("format IMAGE --size 16M --quorum-count 1 --store")
+            .unwrap();
+        trial
+            .write(backup, stored(&format!("e92dfa57/{backup}")).unwrap())
+            .unwrap();
+        trial.elect(1).unwrap();
+        trial.run(&format!("kv import IMAGE {backup}")).unwrap();
+        let found = pairs(&trial.run("kv get IMAGE '' --prefix --json").unwrap());
+        assert!(
+            found.len() == 1001 && found == pairs(&text("e92dfa57/keys.jsonl")),
+            "{backup}"
+        );
+        assert_users(&mut trial, "");
     }
 }
 
