@@ -119,19 +119,11 @@ const STEPS: &[Step] = &[
 
 /// These steps only compute. They run at the lowest priority beside their neighbours in [`WAITING`].
 /// `size` is the first of them, because its builds do not lock the folder of the other builds.
-const COMPUTING: [&str; 8] = [
-    "size",
-    "no-std",
-    "arm",
-    "big-endian",
-    "clippy",
-    "doc",
-    "api",
-    "rules-off",
-];
+const COMPUTING: [&str; 7] = ["size", "no-std", "arm", "big-endian", "clippy", "doc", "api"];
 
-/// These steps mostly wait for emulated machines or for time-outs.
-const WAITING: [&str; 3] = ["qemu", "firmware", "test"];
+/// These steps mostly wait for emulated machines or for timeouts. `rules-off` does not, but it must
+/// end before `test` begins.
+const WAITING: [&str; 4] = ["qemu", "firmware", "rules-off", "test"];
 
 /// Arguments of the simulator in CI. The seeds are fixed, so a failure never depends on luck.
 /// Longer runs are started by hand.
@@ -288,8 +280,9 @@ fn clippy() -> Result<Vec<String>> {
     all(command.env("CARGO_TARGET_DIR", target_folder().join("etcd-client")))
 }
 
+/// Shares the build folder of the tests, and replaces their `sim`. The next [`build`] restores it.
 fn rules_off() -> Result<Vec<String>> {
-    all(cargo_apart("test --workspace --test rules_off").arg("--features=ostrakon-tests/rules-off"))
+    all(cargo("test --workspace --test rules_off").arg("--features=ostrakon-tests/rules-off"))
 }
 
 /// `deny.toml` has the rules.
