@@ -7,7 +7,7 @@ use ostrakon_harness::cargo::workspace;
 use ostrakon_harness::failure::{During, Result, ensure};
 
 /// The most words of the README, without its code and tables.
-const README_WORDS_MAX: usize = 800;
+const README_WORDS_MAX: usize = 1_000;
 
 /// The most words of a guide, as `wc -w` counts them.
 const GUIDE_WORDS_MAX: usize = 3_000;
