@@ -17,7 +17,7 @@ cargo xtask COMMAND [OPTIONS]
 
   demo      see it work: a cluster of real processes on one image file. --etcd shows an etcd client
   test      run the tests, and say what was skipped and why. --all adds the slow ones
-  run-qemu  watch bare machines elect, fail over and leave, under QEMU
+  run-qemu  watch bare-metal machines elect, fail over and leave, under QEMU
   ci        check all that must hold before a merge, or single steps of it
 
 cargo xtask help lists the other commands by purpose. cargo xtask COMMAND --help says more about one.
@@ -26,16 +26,16 @@ cargo xtask help lists the other commands by purpose. cargo xtask COMMAND --help
 const MORE_HELP: &str = "\
 Search for faults, for as long as you like:
   sim       random runs of the simulator, one seed each
-  sim-copies  the same for a store with two copies and a witness
+  sim-copies  the same for a store with two replicas and a witness
   model     every interleaving of small worlds
   fuzz      inputs that break parsers or state machines
   torture   many faults of real hosts and filesystems
-  faults    half-dead hosts: link, address, disk, process and room, on leader and standby
-  etcd      the etcd front: against real etcd, through fail-overs, under Kubernetes and Patroni
+  faults    partial failures: link, address, disk, process and free space, on leader and standby
+  etcd      the etcd gateway: against real etcd, through failovers, under Kubernetes and Patroni
 
 Measure:
-  bench     fail-over, idle cost and scale, beside etcd and sanlock
-  counts    instructions of small things
+  bench     failover, idle cost and scale, beside etcd and sanlock
+  counts    instruction counts of core operations
   size      code, RAM and stack on small targets
 
 Try on other platforms:

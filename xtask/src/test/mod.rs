@@ -1,17 +1,19 @@
 //! `cargo xtask test`: builds all tests once, and runs their programs side by side.
 
+mod failures;
 mod suite;
 mod totals;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use ostrakon_harness::cargo::{cargo, target_folder};
+use ostrakon_harness::cargo::{build_etcd_client, cargo, without_protoc};
 use ostrakon_harness::failure::{During, Result, ensure};
-use ostrakon_harness::processes::{beside, follow};
+use ostrakon_harness::processes::follow;
 use ostrakon_harness::skipped;
+use tempfile::NamedTempFile;
 
 use suite::{Class, Suite};
 pub(crate) use totals::Totals;
@@ -20,11 +22,11 @@ pub(crate) const HELP: &str = "\
 cargo xtask test [--all]
 cargo xtask test ARGUMENTS OF cargo test
 
-Builds the tests, and runs them side by side. Prints the time of each suite, each test that could
-not run on this machine with the reason, and the sums.
+Builds the tests, and runs them side by side. Prints one line per suite, why tests were skipped, and
+each failure with the command that repeats it. The whole output is in target/test-logs.
 
-  --all   also the slow classes: tests with disks and hosts, which need root, and tests that need
-          the machine alone
+  --all   also the slow classes: tests that need root, tests that build the C library, and tests
+          with short timeouts, which need the machine alone
 
 Other arguments go to `cargo test --workspace`, which runs one suite after the other.
 ";
@@ -53,15 +55,15 @@ pub(crate) fn command(arguments: &[&str]) -> Result<()> {
     report.outcome
 }
 
-/// Runs the suites in three lanes, and then those that need the machine alone.
+/// Runs the suites in four lanes, and then those that need the machine alone.
 pub(crate) fn run(extent: Extent) -> Result<Report> {
-    let (reasons, started) = (empty_reasons()?, Instant::now());
+    let started = Instant::now();
     let (binary, suites) = suite::build()?;
     let build_time = started.elapsed();
     let (totals, failed) = (Mutex::new(Totals::default()), Mutex::new(Vec::new()));
     let lane = |class: Class| {
         for suite in suites.iter().filter(|suite| suite.class == class) {
-            if let Err(failure) = run_suite(suite, extent, &binary, &reasons, &totals) {
+            if let Err(failure) = run_suite(suite, extent, &binary, &totals) {
                 failed
                     .lock()
                     .expect("no lane panics")
@@ -69,62 +71,70 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
             }
         }
     };
-    let waiting = || {
-        thread::scope(|scope| {
-            scope.spawn(|| lane(Class::Root));
-            scope.spawn(|| lane(Class::Light));
-            lane(Class::Plain);
-        });
-    };
-    beside(waiting, || lane(Class::Computing));
+    // All at the same priority: on a busy machine, a lower one would get next to no processor time.
+    thread::scope(|scope| {
+        for class in [Class::Root, Class::Light, Class::Plain] {
+            scope.spawn(move || lane(class));
+        }
+        lane(Class::Computing);
+        lane(Class::Compiling);
+        if extent == Extent::All && without_protoc().is_none() {
+            // Only to overlap with the other lanes. Its test builds it again, and reports a failure.
+            let _ = build_etcd_client();
+        }
+    });
     lane(Class::Timed);
-    let mut totals = totals.into_inner().expect("no lane panics");
-    totals.add_skips(&read(&reasons)?);
-    totals.add_time("the build", build_time);
-    totals.add_time("all tests, after the build", started.elapsed() - build_time);
+    let totals = totals.into_inner().expect("no lane panics");
+    let test_time = started.elapsed() - build_time;
+    println!(
+        "The build took {} s, and the tests {} s.",
+        build_time.as_secs(),
+        test_time.as_secs()
+    );
     let failed = failed.into_inner().expect("no lane panics");
     let outcome = ensure(failed.is_empty(), || failed.join("\n"));
     Ok(Report { totals, outcome })
 }
 
-/// Prints the output in one piece, because other suites run at the same time.
-fn run_suite(
-    suite: &Suite,
-    extent: Extent,
-    binary: &Path,
-    reasons: &Path,
-    totals: &Mutex<Totals>,
-) -> Result<()> {
+/// Runs a suite, and prints its line.
+fn run_suite(suite: &Suite, extent: Extent, binary: &Path, totals: &Mutex<Totals>) -> Result<()> {
     if extent == Extent::Quick && suite.class.is_slow() {
         let count = suite.count()?;
         totals.lock().expect("no lane panics").left_out += count;
         return Ok(());
     }
     let started = Instant::now();
-    let (status, text) = suite.run(binary, reasons)?;
-    let mut totals = totals.lock().expect("no lane panics");
-    println!("== {}\n{}", suite.name, text.trim());
-    text.lines().for_each(|line| totals.add(line));
-    totals.add_time(&suite.name, started.elapsed());
+    let reasons = new_reasons()?;
+    let (status, text) = suite.run(binary, reasons.path())?;
+    let mut own = Totals::default();
+    text.lines().for_each(|line| own.add(line));
+    own.add_skips(&read(reasons.path())?);
+    if !status.success() {
+        let failures = failures::describe(&suite.name, &suite.selector, &text);
+        own.add_failures(&format!("{failures}  log: {}\n", suite.log().display()));
+    }
+    let verdict = if status.success() { "ok" } else { "FAILED" };
+    let seconds = started.elapsed().as_secs();
+    println!("{verdict:6} {seconds:4} s  {:40} {}", suite.name, own.counts());
+    totals.lock().expect("no lane panics").merge(own);
     ensure(status.success(), || format!("ended with {status}"))
 }
 
 fn through_cargo(arguments: &[&str]) -> Result<Report> {
-    let reasons = empty_reasons()?;
+    let reasons = new_reasons()?;
     let mut command = cargo("test --workspace --no-fail-fast");
-    command.args(arguments).env(skipped::FILE_VARIABLE, &reasons);
+    command
+        .args(arguments)
+        .env(skipped::FILE_VARIABLE, reasons.path());
     let mut totals = Totals::default();
     let outcome = follow(&mut command, |line| totals.add(line));
-    totals.add_skips(&read(&reasons)?);
+    totals.add_skips(&read(reasons.path())?);
     Ok(Report { totals, outcome })
 }
 
 /// Makes the file into which the tests write why they were skipped.
-fn empty_reasons() -> Result<PathBuf> {
-    let reasons = target_folder().join("skipped-tests.txt");
-    std::fs::create_dir_all(target_folder()).during("making the target folder")?;
-    std::fs::write(&reasons, "").during(format!("emptying {}", reasons.display()))?;
-    Ok(reasons)
+fn new_reasons() -> Result<NamedTempFile> {
+    NamedTempFile::new().during("making a temporary file")
 }
 
 fn read(reasons: &Path) -> Result<String> {

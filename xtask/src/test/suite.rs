@@ -1,10 +1,10 @@
 //! The programs of the tests, and what each needs of the machine.
 
-use std::io::Read;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
-use ostrakon_harness::cargo::{BINARY_VARIABLE, build_etcd_client, cargo, without_protoc, workspace};
+use ostrakon_harness::cargo::{BINARY_VARIABLE, cargo, target_folder, workspace};
 use ostrakon_harness::failure::{During, Failure, Result};
 use ostrakon_harness::processes::{Wrapper, output, run};
 use ostrakon_harness::skipped;
@@ -13,12 +13,14 @@ use serde_json::Value;
 /// What a suite needs. The suites of one class run one after the other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Class {
-    /// Only the processors. It gets those that the others leave.
+    /// Only the processors.
     Computing,
-    /// Real processes, which mostly wait for time-outs.
+    /// Real processes, which mostly wait for timeouts.
     Plain,
-    /// The same, in small suites.
+    /// The same, in smaller suites.
     Light,
+    /// Optimized builds of the C library, for several targets.
+    Compiling,
     /// Block devices and filesystems.
     Root,
     /// The whole machine.
@@ -26,18 +28,23 @@ pub(super) enum Class {
 }
 
 /// The suites that do not only compute, by the beginning of their names.
-const CLASSES: [(&str, Class); 10] = [
+const CLASSES: [(&str, Class); 12] = [
     ("tests/clusters: plain", Class::Plain),
     ("tests/clusters: root", Class::Root),
     ("tests/clusters: timed", Class::Timed),
-    ("platform-linux", Class::Light),
+    ("platform-linux:", Class::Light),
     ("tests/etcd: etcd", Class::Light),
     ("tests/harness", Class::Light),
     ("tests/released", Class::Light),
     ("core: example", Class::Light),
-    ("core/c: pair", Class::Light),
-    ("core/c: two_controllers", Class::Light),
+    ("core/c: archive", Class::Compiling),
+    ("core/c: package", Class::Compiling),
+    ("core/c: pair", Class::Timed),
+    ("core/c: two_controllers", Class::Timed),
 ];
+
+/// In any suite, the tests in a module of this name belong to [`Class::Timed`].
+const TIMED_MODULE: &str = "timed::";
 
 impl Class {
     fn of(name: &str) -> Self {
@@ -47,25 +54,31 @@ impl Class {
 
     /// Whether only `--all` runs it.
     pub(super) fn is_slow(self) -> bool {
-        matches!(self, Self::Root | Self::Timed)
+        matches!(self, Self::Compiling | Self::Root | Self::Timed)
     }
 
     /// How many tests run at once. `None` is one for each processor.
     fn threads(self) -> Option<usize> {
         match self {
-            Self::Computing => None,
+            Self::Computing | Self::Compiling => None,
             Self::Plain => Some(6),
-            Self::Light | Self::Root => Some(3),
+            Self::Light => Some(4),
+            Self::Root => Some(3),
             Self::Timed => Some(1),
         }
     }
 }
 
-/// One program of tests.
+/// One program of tests, or the part of it that has one class.
+#[derive(Clone)]
 pub(super) struct Suite {
     /// The folder of its package, and its target.
     pub(super) name: String,
     pub(super) class: Class,
+    /// The arguments of `cargo test` that select its program.
+    pub(super) selector: String,
+    /// The arguments of its program that select its tests.
+    filter: &'static [&'static str],
     folder: PathBuf,
     /// `None` for the examples in the documentation, which only cargo can run.
     program: Option<PathBuf>,
@@ -83,24 +96,32 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
         };
         let target = message["target"]["name"].as_str().unwrap_or_default();
         if message["profile"]["test"] == true {
-            suites.push(Suite::new(&manifest, target, Some(program)));
+            let selector = match message["target"]["kind"][0].as_str() {
+                Some(kind @ ("test" | "bin" | "example")) => format!("--{kind} {target}"),
+                _ => "--lib".to_owned(),
+            };
+            for part in Suite::new(&manifest, target, &selector, Some(program)).split() {
+                if part.count()? > 0 {
+                    suites.push(part);
+                }
+            }
         } else if target == "ostrakon" {
             binary = Some(program);
         }
     }
-    // Its test would build it too, but other tests would wait meanwhile.
-    if without_protoc().is_none() {
-        build_etcd_client()?;
-    }
-    // The tests of the C library run cargo, and wait for each other. No other suite waits for them.
-    suites.sort_by_key(|suite| (suite.name.starts_with("core/c:"), suite.name.clone()));
-    suites.push(Suite::new(&workspace().join("Cargo.toml"), "documentation", None));
+    suites.sort_by(|one, other| one.name.cmp(&other.name));
+    suites.push(Suite::new(
+        &workspace().join("Cargo.toml"),
+        "documentation",
+        "--doc",
+        None,
+    ));
     let binary = binary.ok_or_else(|| Failure::new("cargo built no program ostrakon"))?;
     Ok((binary, suites))
 }
 
 impl Suite {
-    fn new(manifest: &Path, target: &str, program: Option<PathBuf>) -> Self {
+    fn new(manifest: &Path, target: &str, selector: &str, program: Option<PathBuf>) -> Self {
         let folder = manifest.with_file_name("");
         let name = match folder.strip_prefix(workspace()).unwrap_or(&folder) {
             package if package.as_os_str().is_empty() => target.to_owned(),
@@ -109,17 +130,31 @@ impl Suite {
         Self {
             class: Class::of(&name),
             name,
+            selector: selector.to_owned(),
+            filter: &[],
             folder,
             program,
         }
     }
 
+    /// Separates the tests of its `timed` modules from the others.
+    fn split(self) -> [Self; 2] {
+        let timed = Self {
+            name: format!("{}, timed", self.name),
+            class: Class::Timed,
+            filter: &[TIMED_MODULE],
+            ..self.clone()
+        };
+        let filter = &["--skip", TIMED_MODULE];
+        [Self { filter, ..self }, timed]
+    }
+
     fn command(&self) -> Command {
         let mut command = match &self.program {
             Some(program) => Command::new(program),
-            None => cargo("test --workspace --doc --quiet --"),
+            None => cargo("test --workspace --doc --no-fail-fast --quiet --"),
         };
-        command.current_dir(&self.folder);
+        command.args(self.filter).current_dir(&self.folder);
         command
     }
 
@@ -127,6 +162,12 @@ impl Suite {
     pub(super) fn count(&self) -> Result<usize> {
         let list = output(self.command().arg("--list"))?;
         Ok(list.lines().filter(|line| line.ends_with(": test")).count())
+    }
+
+    /// The file with the output of its last run.
+    pub(super) fn log(&self) -> PathBuf {
+        let name = self.name.replace(' ', "").replace(['/', ':', ','], "-");
+        target_folder().join(format!("test-logs/{name}.log"))
     }
 
     /// Runs the tests. Returns stdout and stderr as one text.
@@ -147,13 +188,13 @@ impl Suite {
             command.arg("--mount").wrap(&inner).current_dir(&self.folder);
         }
         // Not a pipe: a process that a failed test leaves behind would keep it open.
-        let mut log = tempfile::NamedTempFile::new().during("making a file")?;
-        let end = || log.as_file().try_clone().during("sharing a file");
+        let path = self.log();
+        let log = fs::create_dir_all(path.with_file_name("")).and_then(|()| File::create(&path));
+        let log = log.during(format!("making {}", path.display()))?;
+        let end = || log.try_clone().during("sharing a file");
         command.stdin(Stdio::null()).stdout(end()?).stderr(end()?);
         let status = command.status().during(format!("running {command:?}"))?;
-        let mut bytes = Vec::new();
-        let read = std::io::Seek::rewind(&mut log).and_then(|()| log.read_to_end(&mut bytes));
-        read.during("reading the output")?;
+        let bytes = fs::read(&path).during("reading the output")?;
         Ok((status, String::from_utf8_lossy(&bytes).into_owned()))
     }
 }
@@ -165,11 +206,33 @@ mod tests {
     #[test]
     fn a_suite_gets_its_class_by_its_package_and_target() {
         let class = |package: &str, target| {
-            Suite::new(&workspace().join(package).join("Cargo.toml"), target, None).class
+            Suite::new(
+                &workspace().join(package).join("Cargo.toml"),
+                target,
+                "--lib",
+                None,
+            )
+            .class
         };
         assert_eq!(class("tests/clusters", "root"), Class::Root);
         assert_eq!(class("tests/clusters", "plain"), Class::Plain);
         assert_eq!(class("platform-linux", "conformance"), Class::Light);
         assert_eq!(class("core", "ostrakon_core"), Class::Computing);
+    }
+
+    #[test]
+    fn each_test_is_in_one_part_of_its_suite() {
+        let whole = Suite::new(
+            &workspace().join("Cargo.toml"),
+            "own",
+            "--lib",
+            std::env::current_exe().ok(),
+        );
+        let [others, timed] = whole.clone().split();
+        assert_eq!((others.class, timed.class), (Class::Computing, Class::Timed));
+        assert_eq!(
+            (others.count().unwrap(), timed.count().unwrap()),
+            (whole.count().unwrap(), 0)
+        );
     }
 }

@@ -2,12 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::time::Duration;
 
 use ostrakon_harness::skipped;
-
-/// Shorter times are not listed.
-const TIME_LISTED_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Default, Debug, PartialEq, Eq)]
 pub(crate) struct Totals {
@@ -19,7 +15,7 @@ pub(crate) struct Totals {
     pub(super) left_out: usize,
     /// Why tests were skipped.
     pub(crate) reasons: BTreeSet<String>,
-    times: Vec<(String, Duration)>,
+    failures: String,
 }
 
 impl Totals {
@@ -55,32 +51,46 @@ impl Totals {
         self.reasons.extend(reasons.into_iter().map(str::to_owned));
     }
 
-    pub(super) fn add_time(&mut self, what: &str, time: Duration) {
-        self.times.push((what.to_owned(), time));
+    /// Takes the description of a failed suite. One that has crashed counts as one failure.
+    pub(super) fn add_failures(&mut self, text: &str) {
+        self.failed = self.failed.max(1);
+        self.failures.push_str(text);
+    }
+
+    /// Adds the totals of one suite.
+    pub(super) fn merge(&mut self, suite: Self) {
+        self.suites += 1;
+        self.passed += suite.passed;
+        self.failed += suite.failed;
+        self.skipped += suite.skipped;
+        self.reasons.extend(suite.reasons);
+        self.failures.push_str(&suite.failures);
+    }
+
+    pub(super) fn counts(&self) -> String {
+        format!(
+            "{} passed, {} failed, {} skipped",
+            self.passed, self.failed, self.skipped
+        )
     }
 }
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (what, time) in self.times.iter().filter(|(_, time)| *time >= TIME_LISTED_MIN) {
-            writeln!(f, "{:5} s  {what}", time.as_secs())?;
-        }
         for reason in &self.reasons {
             writeln!(f, "Skipped on this machine: {reason}")?;
         }
         if self.left_out > 0 {
             writeln!(
                 f,
-                "Left out: {} slow tests. Add --all to run them.",
+                "Left out: {} tests that are slow, or need root or an idle machine. Add --all to run them.",
                 self.left_out
             )?;
         }
-        writeln!(f, "In all {} suites:", self.suites)?;
-        write!(
-            f,
-            "{} passed, {} failed, {} skipped",
-            self.passed, self.failed, self.skipped
-        )
+        if !self.failures.is_empty() {
+            writeln!(f, "{}", self.failures)?;
+        }
+        write!(f, "In all {} suites:\n{}", self.suites, self.counts())
     }
 }
 
