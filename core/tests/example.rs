@@ -12,6 +12,9 @@ use std::time::Duration;
 #[path = "../examples/common/mod.rs"]
 mod common;
 
+/// Only bounds a hang.
+const PATIENCE: Duration = Duration::from_secs(60);
+
 /// Cargo builds the examples of a package with its tests, in a folder beside them.
 fn example(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
@@ -49,7 +52,7 @@ impl Controller {
     fn expect(&self, start: &str) {
         while !self
             .lines
-            .recv_timeout(Duration::from_secs(20))
+            .recv_timeout(PATIENCE)
             .unwrap_or_else(|_| panic!("expected {start}"))
             .starts_with(start)
         {}
@@ -90,7 +93,7 @@ fn a_peer_that_core_turns_away_sees_the_end_of_its_connection() {
     controller.expect("ACTIVE");
     std::fs::remove_file(image).unwrap();
     let mut peer = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
-    peer.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    peer.set_read_timeout(Some(PATIENCE)).unwrap();
     peer.write_all(&[0xff; 64]).unwrap();
     peer.read_to_end(&mut Vec::new()).unwrap();
 }

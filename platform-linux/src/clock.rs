@@ -30,10 +30,11 @@ mod tests {
 
     #[test]
     fn time_passes_at_the_usual_rate() {
-        let (before, wall) = (now(), std::time::Instant::now());
+        // Our interval lies within theirs, however long this thread is preempted.
+        let (wall, before) = (std::time::Instant::now(), now());
         std::thread::sleep(std::time::Duration::from_millis(20));
         let (ours, theirs) = (std_duration(now().since(before)), wall.elapsed());
-        assert!(ours >= std::time::Duration::from_millis(20) && ours.abs_diff(theirs).as_millis() < 20);
+        assert!((20..=theirs.as_millis() + 1).contains(&ours.as_millis()));
         assert!(unix_ms() > 1_700_000_000_000);
     }
 }

@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cargo::binary_under_test;
-use ostrakon_harness::skipped;
+use ostrakon_harness::{scratch, skipped};
 
 /// Longest time for anything here: detection and a fence take seconds, the rest is room for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -172,7 +172,7 @@ fn controller_at(name: &'static str, program: &Path, image: &Path, port: &str) -
 
 #[test]
 fn a_controller_that_leaves_hands_over_without_a_fence() {
-    let scratch = tempfile::tempdir().expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(
         scratch.path(),
         "a_controller_that_leaves_hands_over_without_a_fence",
@@ -196,7 +196,7 @@ fn a_controller_that_leaves_hands_over_without_a_fence() {
 #[test]
 fn no_controller_is_active_before_the_cache_of_the_last_one_has_drained() {
     let test = "no_controller_is_active_before_the_cache_of_the_last_one_has_drained";
-    let scratch = tempfile::tempdir().expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), test) else {
         return;
     };
@@ -222,7 +222,7 @@ fn no_controller_is_active_before_the_cache_of_the_last_one_has_drained() {
 
 #[test]
 fn a_controller_whose_port_is_taken_is_never_active() {
-    let scratch = tempfile::tempdir().expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), "a_controller_whose_port_is_taken_is_never_active") else {
         return;
     };
@@ -277,7 +277,7 @@ fn a_fence_spares_the_process_that_got_the_id_of_a_dead_controller() {
         skipped::note(test, "no right to make a pid namespace and choose its ids");
         return;
     }
-    let scratch = tempfile::tempdir().expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), test) else {
         return;
     };
@@ -297,7 +297,7 @@ fn a_fence_spares_the_process_that_got_the_id_of_a_dead_controller() {
 
 #[test]
 fn two_controllers_elect_serve_a_linux_mount_and_take_over() {
-    let scratch = tempfile::tempdir().expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(
         scratch.path(),
         "two_controllers_elect_serve_a_linux_mount_and_take_over",

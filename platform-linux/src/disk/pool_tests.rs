@@ -104,23 +104,11 @@ impl Bench {
 
     /// Waits for the next answer.
     fn next(&mut self) -> Completed {
-        for _ in 0..10_000 {
-            if let Some(completed) = self.pool.next_completed(clock::now()) {
-                return completed;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(1));
-        }
-        panic!("no answer in ten seconds");
+        ostrakon_harness::wait::find("a completion", || self.pool.next_completed(clock::now()))
     }
 
     fn settle(&self, what: impl Fn(&Self) -> bool) {
-        for _ in 0..10_000 {
-            if what(self) {
-                return;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(1));
-        }
-        panic!("did not settle in ten seconds");
+        ostrakon_harness::wait::until("the pool to settle", || what(self));
     }
 }
 

@@ -227,6 +227,8 @@ mod tests {
     use std::path::Path;
     use std::sync::mpsc;
 
+    use ostrakon_harness::cluster::PATIENCE;
+
     use super::*;
     use crate::host::watchdog::WatchdogError;
     use crate::runtime::RuntimeDir;
@@ -260,10 +262,11 @@ mod tests {
         let guard = without_thread(None);
         assert!(guard.writing().is_none(), "who does not lead is not judged");
         guard.acting(Some(clock::now() + Duration::from_secs(60)));
+        let early = clock::now();
         let (hangs, ends) = (guard.writing(), guard.writing());
         drop(ends);
         let late = clock::now() + W;
-        assert!(guard.shared.is_well(clock::now()) && !guard.shared.is_well(late));
+        assert!(guard.shared.is_well(early) && !guard.shared.is_well(late));
         guard.acting(None);
         assert!(!guard.is_quiet() && guard.shared.has_hung(late));
         drop(hangs);
@@ -324,19 +327,25 @@ mod tests {
             let _ = told.send(());
         })
         .unwrap();
-        guard.acting(Some(clock::now() + Duration::from_millis(50)));
+        guard.acting(Some(clock::now() + Duration::from_secs(600)));
         guard.begin_round();
         guard.end_round();
+        guard.acting(Some(clock::now()));
         let pause = std::time::Duration::from_millis(200);
         assert!(aborted.recv_timeout(pause).is_err(), "it waits");
         guard.begin_round();
         assert!(aborted.recv_timeout(pause).is_err(), "it stops what it ran");
         let until = clock::now() + lease;
         guard.acting(Some(until));
-        guard.begin_round();
-        aborted
-            .recv_timeout(std::time::Duration::from_secs(5))
-            .expect("it is stalled");
+        aborted.recv_timeout(PATIENCE).expect("it is stalled");
         assert!(clock::now() >= until);
+    }
+
+    #[test]
+    fn a_round_must_end_within_the_lease_that_held_at_its_start() {
+        let (guard, until) = (without_thread(None), clock::now() + Duration::from_secs(600));
+        guard.acting(Some(until));
+        guard.begin_round();
+        assert!(!guard.shared.has_stalled(until) && guard.shared.has_stalled(until + STALL));
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration as StdDuration;
 
 use mio::{Events, Poll};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
+use ostrakon_harness::cluster::PATIENCE;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
 use super::*;
@@ -88,7 +89,8 @@ impl Bench {
 
     /// Runs turns until this news arrives.
     fn expect(&mut self, news: &str) {
-        for _ in 0..500 {
+        let begun = std::time::Instant::now();
+        while begun.elapsed() < PATIENCE {
             if self.sink.news.iter().any(|told| told == news) {
                 return;
             }
@@ -111,7 +113,7 @@ impl Bench {
     fn accepted(&mut self) -> StdStream {
         let addr = self.listen();
         let peer = StdStream::connect(addr).unwrap();
-        peer.set_read_timeout(Some(StdDuration::from_secs(5))).unwrap();
+        peer.set_read_timeout(Some(PATIENCE)).unwrap();
         self.expect("accept Some(ConnId(1))");
         peer
     }

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use ostrakon_etcd_tests::real::{self, Etcd};
+use ostrakon_harness::cargo::target_folder;
 use ostrakon_harness::cluster::{Cluster, MountId, Options};
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::fronts::{Fault, Fronts, Role};
@@ -22,7 +23,7 @@ const OBJECTS: usize = 5;
 
 /// Each host has a voter, a front and an API server. kubectl uses the host that survives.
 pub(crate) fn run(binary: &Path, bin: &Path) -> Result<()> {
-    let mut fronts = Fronts::start(binary, "256M", &[Role::Both, Role::Both])?;
+    let mut fronts = Fronts::start(binary, &target_folder(), "256M", &[Role::Both, Role::Both])?;
     let played = play(&mut fronts, bin);
     fronts.explain(played)
 }
@@ -89,7 +90,7 @@ fn make_secrets(folder: &Path) -> Result<String> {
 
 /// Takes the objects of an API server from etcd to the front and back, by snapshots.
 pub(crate) fn move_in_and_out(binary: &Path, bin: &Path) -> Result<()> {
-    let mut fronts = Fronts::start(binary, "256M", &[Role::Both])?;
+    let mut fronts = Fronts::start(binary, &target_folder(), "256M", &[Role::Both])?;
     let moved = travel(&mut fronts, bin);
     fronts.explain(moved)
 }

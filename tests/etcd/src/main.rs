@@ -14,7 +14,7 @@ use clap::{Parser, Subcommand};
 use ostrakon_etcd_tests::compare::{self, Mix};
 use ostrakon_etcd_tests::history::{self, Blow, Faults, Freeze, Plan};
 use ostrakon_etcd_tests::steady;
-use ostrakon_harness::cargo::build_with_front;
+use ostrakon_harness::cargo::{build_with_front, target_folder};
 use ostrakon_harness::failure::{During, Result, exit};
 use ostrakon_harness::fronts::Fault;
 
@@ -152,7 +152,7 @@ fn run(arguments: Arguments) -> Result<()> {
             };
             println!(
                 "linearizable through {fail_overs} fail-overs: {}",
-                history::run(&binary, &plan)?
+                history::run(&binary, &target_folder(), &plan)?
             );
         }
         Test::Freezes { count, seed } => {
@@ -168,7 +168,7 @@ fn run(arguments: Arguments) -> Result<()> {
                 workers: 2,
                 late_watchers: 1,
             };
-            let tally = history::run(&binary, &plan)?;
+            let tally = history::run(&binary, &target_folder(), &plan)?;
             println!(
                 "linearizable through {count} freezes with {leaders} further leaders, and {short} short ones: {tally}"
             );
@@ -182,7 +182,7 @@ fn run(arguments: Arguments) -> Result<()> {
             };
             println!(
                 "linearizable through {count} faults: {}",
-                history::run(&binary, &plan)?
+                history::run(&binary, &target_folder(), &plan)?
             );
         }
         Test::Steady { minutes } => {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use ostrakon_etcd_tests::client::Client;
 use ostrakon_etcd_tests::messages::KeyValue;
 use ostrakon_etcd_tests::requests::get;
+use ostrakon_harness::cargo::target_folder;
 use ostrakon_harness::cluster::{Cluster, MountId, Options, PATIENCE};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::fronts::{Fault, Fronts, Role};
@@ -29,7 +30,7 @@ const STATUS_KEY: &str = "/service/test/status";
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(crate) fn run(binary: &Path, patroni_bin: &Path, postgres_bin: &Path) -> Result<()> {
-    let mut fronts = Fronts::start(binary, "64M", &[Role::Both, Role::Both])?;
+    let mut fronts = Fronts::start(binary, &target_folder(), "64M", &[Role::Both, Role::Both])?;
     let mut databases = Databases::new(binary, patroni_bin, postgres_bin)?;
     let played = play(&mut fronts, &mut databases);
     fronts.explain(played.map_err(|failure| databases.cluster.failed(&failure.to_string())))

@@ -3,7 +3,6 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
-use crate::cargo::target_folder;
 use crate::cluster::event::Kind;
 use crate::cluster::log::Mark;
 use crate::cluster::{Cluster, MountId, Options, PATIENCE};
@@ -69,8 +68,14 @@ impl Fronts {
     }
 
     /// Like [`start`](Self::start), without a fence. The voters get further arguments.
-    pub fn start_with_seats(binary: &Path, size: &str, roles: &[Role], arguments: &[&str]) -> Result<Self> {
-        let mut fronts = Self::with_seats(Cluster::unformatted(binary, &target_folder(), "seats")?);
+    pub fn start_with_seats(
+        binary: &Path,
+        parent: &Path,
+        size: &str,
+        roles: &[Role],
+        arguments: &[&str],
+    ) -> Result<Self> {
+        let mut fronts = Self::with_seats(Cluster::unformatted(binary, parent, "seats")?);
         fronts.cluster.tool().format_seats(size)?;
         for &role in roles {
             fronts.add(role, if role == Role::Front { &[] } else { arguments })?;
@@ -83,9 +88,10 @@ impl Fronts {
         self.has_seats
     }
 
-    /// Formats a volume of a size such as `64M`, starts these hosts, and waits until they serve.
-    pub fn start(binary: &Path, size: &str, roles: &[Role]) -> Result<Self> {
-        let mut fronts = Self::on(Cluster::unformatted(binary, &target_folder(), "fronts")?);
+    /// Formats a volume of a size such as `64M` below `parent`, starts these hosts, and waits until
+    /// they serve.
+    pub fn start(binary: &Path, parent: &Path, size: &str, roles: &[Role]) -> Result<Self> {
+        let mut fronts = Self::on(Cluster::unformatted(binary, parent, "fronts")?);
         fronts.cluster.tool().format_store(size)?;
         for &role in roles {
             fronts.add(role, &[])?;

@@ -18,7 +18,7 @@ use crate::cluster::{Cluster, Mount, MountId, Options, PATIENCE};
 use crate::failure::{During, Failure, Result, ensure};
 use crate::fronts::wait_healthy;
 use crate::lan::Lan;
-use crate::processes::{beside, output};
+use crate::processes::{in_own_thread, output};
 use crate::wait::retry;
 
 /// The hosts with a copy.
@@ -56,7 +56,12 @@ pub struct Mirrored {
 impl Mirrored {
     /// Makes no device, and starts no host. A LAN needs three hosts.
     pub fn new(binary: &Path, lan: Option<Lan>) -> Result<Self> {
-        let cluster = Cluster::unformatted(binary, &target_folder(), "copies")?;
+        Self::below(binary, &target_folder(), lan)
+    }
+
+    /// The same, with the devices in a new folder below `parent`.
+    pub fn below(binary: &Path, parent: &Path, lan: Option<Lan>) -> Result<Self> {
+        let cluster = Cluster::unformatted(binary, parent, "copies")?;
         let host = |host: usize| {
             // The port above that of the voter is for its copy.
             let [voter, _, clients] = match &lan {
@@ -178,7 +183,7 @@ impl Mirrored {
             lan.map_or(Ok(()), |lan| lan.enter(host))
                 .and_then(|()| wait_healthy(addr))
         };
-        self.explain(beside(|| (), wait).1)
+        self.explain(in_own_thread(wait))
     }
 
     /// Kills a host, and waits until its front has ended too.

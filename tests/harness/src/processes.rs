@@ -106,6 +106,11 @@ pub fn beside<A, B: Send>(main: impl FnOnce() -> A, behind: impl FnOnce() -> B +
     })
 }
 
+/// Runs `work` in a new thread, which may enter a namespace, and waits for its result.
+pub fn in_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| resume_unwind(panic))
+}
+
 /// The children of all threads of a process.
 pub fn children(process: impl Display) -> Vec<Pid> {
     let tasks = fs::read_dir(format!("/proc/{process}/task"))

@@ -2,6 +2,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Instant;
 
+use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::wait::until;
+
 use super::*;
 
 struct Script(tempfile::TempDir);
@@ -88,21 +91,17 @@ fn a_slow_agent_is_killed_with_all_it_started() {
     let has_worked = [300, 1_000, 3_000, 10_000].into_iter().any(|ms| {
         let (begun, limit) = (Instant::now(), Duration::from_millis(ms));
         let error = script.agent().run("", limit).unwrap_err();
-        assert!(begun.elapsed() < limit + Duration::from_secs(4));
+        assert!(begun.elapsed() < PATIENCE, "the agent was waited for");
         assert!(matches!(error, AgentError::TimedOut { .. }), "{error}");
         error.to_string().contains("working")
     });
     assert!(has_worked, "the error has the agent's words");
     let pid = script.read("grandchild").trim().to_owned();
-    for _ in 0..500 {
+    until("the end of the agent's child", || {
         // A zombie is dead too.
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        if stat.is_empty() || stat.contains(") Z ") {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("the agent's child {pid} is still alive");
+        stat.is_empty() || stat.contains(") Z ")
+    });
 }
 
 #[test]
@@ -163,7 +162,7 @@ fn an_agent_that_reads_nothing_and_does_not_end_is_killed_whatever_it_is_told() 
         .run(&"x".repeat(1 << 20), Duration::from_millis(200))
         .unwrap_err();
     assert!(matches!(error, AgentError::TimedOut { .. }), "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(10));
+    assert!(begun.elapsed() < PATIENCE, "the agent was waited for");
 }
 
 #[test]

@@ -14,13 +14,7 @@ fn request() -> FenceRequest {
 }
 
 fn answer(fencer: &mut Fencer) -> FenceReport {
-    for _ in 0..1_000 {
-        if let Some(report) = fencer.next_report() {
-            return report;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("no answer in ten seconds");
+    ostrakon_harness::wait::find("the fencer's report", || fencer.next_report())
 }
 
 fn fence(means: Means, request: &FenceRequest) -> FenceReport {

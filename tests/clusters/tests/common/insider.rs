@@ -4,7 +4,6 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::time::Duration;
 
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::format::hello::{CHALLENGE_BYTES, HELLO_BYTES, Offer, REPLY_BYTES};
@@ -12,13 +11,11 @@ use ostrakon_core::format::ids::{BootId, HostId, Rid};
 use ostrakon_core::format::wire::{Command, Greeting, Message, RequestId, Status, frame_length};
 use ostrakon_core::format::{SuperBlock, VERSION};
 use ostrakon_core::session::handshake::{Entropy, Heard, Initiator, KeyPair, Secret};
+use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::entropy;
 use ostrakon_linux::offline::Volume;
-
-/// The server closes bad connections at once. The rest of this time is for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The key pair of all insiders, whatever rid they claim.
 fn identity() -> KeyPair {

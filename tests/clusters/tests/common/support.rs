@@ -7,15 +7,16 @@ pub(crate) use ostrakon_harness::cargo::binary_under_test as binary;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::cluster::{Cluster, MountId, PATIENCE};
 use ostrakon_harness::failure::{Failure, Result};
+use ostrakon_harness::scratch;
 
-/// Folder for the clusters.
+/// A folder for clusters that need a real disk.
 pub(crate) fn folder() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR"))
 }
 
 /// A new volume that nobody has mounted.
 pub(crate) fn volume(name: &str, quorum_count: u16) -> Result<Cluster> {
-    Cluster::format(binary(), folder(), name, quorum_count)
+    Cluster::format(binary(), &scratch::folder(), name, quorum_count)
 }
 
 /// A new volume with voters. All are connected to one of them.

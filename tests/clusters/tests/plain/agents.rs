@@ -19,15 +19,7 @@ use serde_json::{Value, json};
 /// and must ask an agent.
 fn voter(bench: &Bench, runtime: &str, options: &[&str]) -> Mount {
     let addr = free_addr();
-    let own = [
-        "mount",
-        "IMAGE",
-        "--json",
-        "--server-addr",
-        &addr,
-        "--silence-ms",
-        "400",
-    ];
+    let own = ["mount", "IMAGE", "--json", "--server-addr", &addr];
     let mut command = bench.command(&[&own, options].concat());
     let folder = bench.image().with_file_name(runtime);
     fs::create_dir_all(&folder).unwrap();
@@ -105,7 +97,7 @@ fn a_script_finds_the_victim_and_the_map_in_its_environment() {
 /// The second host fences the first, and has hooks. Returns it, and when its fence began.
 fn settling(bench: &Bench) -> (Mount, u64) {
     let fence = ["--fence", "agent:true", "--fence-param", "node-2"];
-    let hooks = ["--on-elected", "true", "--on-deposed", "true"];
+    let hooks = ["--on-elected", "true", "--on-deposed", "true", "--disk=none"];
     let options = [&fence[..], &hooks, &["--io-timeout-ms", "1000"]].concat();
     let (mut second, _) = second_after_crash(bench, &options);
     // The event `fenced` is dated after the wait has begun.
@@ -120,16 +112,6 @@ fn nothing_is_started_before_the_last_write_of_a_fenced_leader_is_over() {
     let (mut second, fenced) = settling(&Bench::formatted("1"));
     let started = second.wait("hook")["at_ms"].as_u64().unwrap();
     assert!(started >= fenced + 1000, "started after {} ms", started - fenced);
-}
-
-/// Its successor would start its program at once.
-#[test]
-fn nobody_stops_cleanly_before_the_last_write_of_a_fenced_leader_is_over() {
-    let (mut second, fenced) = settling(&Bench::formatted("1"));
-    second.signal(Signal::TERM);
-    let stopped = second.wait("stopped_serving")["at_ms"].as_u64().unwrap();
-    assert!(stopped >= fenced + 1000, "stopped after {} ms", stopped - fenced);
-    assert_eq!(second.end().code(), Some(0));
 }
 
 #[test]
@@ -215,24 +197,6 @@ fn an_agent_that_takes_this_host_for_off_is_told_of_when_a_mount_starts() {
     let actions: Vec<_> = asked.lines().filter(|line| line.starts_with("action=")).collect();
     assert_eq!(actions, ["action=status"], "{asked}");
     assert!(asked.contains("ip=10.1.0.9\n"), "{asked}");
-}
-
-#[test]
-fn a_slow_agent_is_killed_and_the_next_one_asked() {
-    let bench = Bench::formatted("1");
-    let options = [
-        "--fence",
-        "agent:sleep 100",
-        "--fence",
-        "agent:true",
-        "--fence-timeout-ms",
-        "1000",
-    ];
-    let (mut second, _) = second_after_crash(&bench, &options);
-    let report = second.wait("fence_report");
-    assert_eq!(report["how"], json!("confirmed by true"));
-    second.wait("fenced");
-    second.wait("serving");
 }
 
 #[test]
@@ -367,7 +331,7 @@ fn traced_voter(bench: &Bench, addr: &str, more: &[&str]) -> Command {
 fn a_leader_that_is_killed_and_started_again_is_never_switched_off_by_itself() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
-    let options = ["--silence-ms", "400", "--io-timeout-ms", "1500"];
+    let options = ["--io-timeout-ms", "1500"];
     for _ in 0..2 {
         let mut leader = Mount::start(traced_voter(&bench, &addr, &options));
         leader.wait("serving");
@@ -392,7 +356,7 @@ fn a_leader_that_is_killed_and_started_again_is_never_switched_off_by_itself() {
 fn an_earlier_boot_of_this_host_is_gone_when_it_was_silent_and_no_agent_is_asked() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
-    let options = ["--silence-ms", "400", "--io-timeout-ms", "1500"];
+    let options = ["--io-timeout-ms", "1500"];
     let mut tried = on_another_boot(&Command::new("true"));
     if !tried.status().is_ok_and(|status| status.success()) {
         return skipped::note(
@@ -433,47 +397,6 @@ fn a_new_boot_id_of_a_container_is_no_reboot() {
     let mut second = Mount::start(traced_voter(&bench, &addr, &[]));
     let report = second.wait("fence_report");
     assert_eq!(report["done"], json!(false), "{report}");
-}
-
-#[test]
-fn an_earlier_boot_that_still_acts_as_leader_elsewhere_is_not_believed_to_be_gone() {
-    let bench = Bench::formatted("1");
-    let addr = free_addr();
-    let mut tried = on_another_boot(&Command::new("true"));
-    if !tried.status().is_ok_and(|status| status.success()) {
-        return skipped::note("a copy of this machine", "no mount namespace, which takes root");
-    }
-    // The copy goes on acting as leader while its second command runs.
-    let acts = ["--on-elected", "true", "--on-deposed", "exec sleep 60"];
-    let mut copy = Mount::start(on_another_boot(&traced_voter(&bench, &addr, &acts)));
-    copy.wait("hook");
-    copy.signal(Signal::STOP);
-    // The frozen copy still holds its port. On another machine it would be no problem.
-    let (ip, _) = addr.rsplit_once(':').unwrap();
-    let beside = free_addr();
-    let (_, port) = beside.rsplit_once(':').unwrap();
-    let mut second = Mount::start(traced_voter(&bench, &format!("{ip}:{port}"), &[]));
-    second.wait("fencing");
-    // The copy writes once when it wakes. By then the fencer must have read its last write before that.
-    std::thread::sleep(Duration::from_secs(1));
-    copy.signal(Signal::CONT);
-    let report = second.wait("fence_report");
-    assert_eq!(report["done"], json!(false), "{report}");
-    assert!(
-        report["failures"][0].as_str().unwrap().contains("still writes"),
-        "{report}"
-    );
-    // The copy writes no block any more, but nobody has undone its first command.
-    copy.signal(Signal::KILL);
-    for _ in 0..2 {
-        assert_eq!(second.wait("fence_report")["done"], json!(false));
-    }
-    bench.expect(0, &["fence", "IMAGE", &copy.rid(), "--confirmed"]);
-    second.wait("serving");
-    assert!(
-        !bench.image().with_file_name("asked").exists(),
-        "an agent was asked"
-    );
 }
 
 #[test]
@@ -575,4 +498,78 @@ fn an_agent_gets_a_plug_from_its_victim_and_nothing_else() {
     assert!(told.lines().any(|line| line == "port=7"), "{told}");
     let others = ["ip=", "debug=", "ssl=", "6.6.6.6"];
     assert!(!others.iter().any(|word| told.contains(word)), "{told}");
+}
+
+/// In these tests, a step must end within a second.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_slow_agent_is_killed_and_the_next_one_asked() {
+        let bench = Bench::formatted("1");
+        let options = [
+            "--fence",
+            "agent:sleep 100",
+            "--fence",
+            "agent:true",
+            "--fence-timeout-ms",
+            "1000",
+        ];
+        let (mut second, _) = second_after_crash(&bench, &options);
+        let report = second.wait("fence_report");
+        assert_eq!(report["how"], json!("confirmed by true"));
+        second.wait("fenced");
+        second.wait("serving");
+    }
+
+    #[test]
+    fn an_earlier_boot_that_still_acts_as_leader_elsewhere_is_not_believed_to_be_gone() {
+        let bench = Bench::formatted("1");
+        let addr = free_addr();
+        let mut tried = on_another_boot(&Command::new("true"));
+        if !tried.status().is_ok_and(|status| status.success()) {
+            return skipped::note("a copy of this machine", "no mount namespace, which takes root");
+        }
+        // The copy goes on acting as leader while its second command runs.
+        let acts = ["--on-elected", "true", "--on-deposed", "exec sleep 60"];
+        let mut copy = Mount::start(on_another_boot(&traced_voter(&bench, &addr, &acts)));
+        copy.wait("hook");
+        copy.signal(Signal::STOP);
+        // The frozen copy still holds its port. On another machine it would be no problem.
+        let (ip, _) = addr.rsplit_once(':').unwrap();
+        let beside = free_addr();
+        let (_, port) = beside.rsplit_once(':').unwrap();
+        let mut second = Mount::start(traced_voter(&bench, &format!("{ip}:{port}"), &[]));
+        second.wait("fencing");
+        // The copy writes once when it wakes. By then the fencer must have read its last write before that.
+        std::thread::sleep(Duration::from_secs(1));
+        copy.signal(Signal::CONT);
+        let report = second.wait("fence_report");
+        assert_eq!(report["done"], json!(false), "{report}");
+        assert!(
+            report["failures"][0].as_str().unwrap().contains("still writes"),
+            "{report}"
+        );
+        // The copy writes no block any more, but nobody has undone its first command.
+        copy.signal(Signal::KILL);
+        for _ in 0..2 {
+            assert_eq!(second.wait("fence_report")["done"], json!(false));
+        }
+        bench.expect(0, &["fence", "IMAGE", &copy.rid(), "--confirmed"]);
+        second.wait("serving");
+        assert!(
+            !bench.image().with_file_name("asked").exists(),
+            "an agent was asked"
+        );
+    }
+
+    /// Its successor would start its program at once.
+    #[test]
+    fn nobody_stops_cleanly_before_the_last_write_of_a_fenced_leader_is_over() {
+        let (mut second, fenced) = settling(&Bench::formatted("1"));
+        second.signal(Signal::TERM);
+        let stopped = second.wait("stopped_serving")["at_ms"].as_u64().unwrap();
+        assert!(stopped >= fenced + 1000, "stopped after {} ms", stopped - fenced);
+        assert_eq!(second.end().code(), Some(0));
+    }
 }

@@ -54,88 +54,6 @@ fn a_mount_says_at_its_start_what_its_way_of_fencing_survives() {
 }
 
 #[test]
-fn a_watchdog_is_fed_while_the_lease_holds_and_stopped_only_by_who_leaves() {
-    let bench = Bench::formatted("1");
-    let path = bench.image().with_file_name("watchdog");
-    let fed = || fs::read(&path).unwrap();
-    for kill in [false, true] {
-        fs::write(&path, "").unwrap();
-        let device = path.to_str().unwrap().to_owned();
-        let mut host = voter(&bench, &["--watchdog", &device, "--watchdog-pretend-ms", "400"]);
-        assert_eq!(host.wait("silencing")["method"], json!("lease + watchdog"));
-        host.wait("serving");
-        let status = bench.status();
-        assert_eq!(
-            status["log"][0]["quiet_ms"],
-            json!(600 + 3 * 400 + 500),
-            "others wait for it too"
-        );
-        let (begun, before) = (Instant::now(), fed().len());
-        while fed().len() < before + 8 {
-            assert!(begun.elapsed() < Duration::from_secs(20), "it is hardly fed");
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        // The watchdog is fed four times within its time-out, if no feeding is late.
-        assert!(
-            begun.elapsed() >= Duration::from_millis(600),
-            "it is fed too often"
-        );
-        // A frozen mount does not feed the watchdog.
-        host.freeze();
-        let before = fed().len();
-        std::thread::sleep(Duration::from_millis(300));
-        assert_eq!(fed().len(), before);
-        host.signal(Signal::CONT);
-        host.signal(if kill { Signal::KILL } else { Signal::TERM });
-        host.end();
-        assert_eq!(fed().ends_with(b"V"), !kill, "{:?}", fed());
-    }
-    // The killed leader may have left something that runs. So its successor on this host must let the
-    // watchdog reset the host.
-    let (before, addr) = (fed(), free_addr());
-    let guarded = [
-        "--watchdog",
-        path.to_str().unwrap(),
-        "--watchdog-pretend-ms",
-        "400",
-    ];
-    let host = [&["mount", "IMAGE", "--server-addr", &addr], LEASE, &guarded].concat();
-    let (_, error) = bench.expect(1, &host);
-    assert!(error.contains("has to reset this host"), "{error}");
-    assert_eq!(fed(), before);
-}
-
-/// The kernel lets nobody open a watchdog that is open, so `wdctl` cannot stop it.
-#[test]
-fn the_watchdog_stays_open_after_the_death_of_a_leader_but_not_after_a_clean_stop() {
-    let bench = Bench::formatted("1");
-    let path = bench.image().with_file_name("watchdog");
-    fs::write(&path, "").unwrap();
-    let is_open = || {
-        let processes = fs::read_dir("/proc").unwrap().flatten();
-        let files = processes.flat_map(|process| fs::read_dir(process.path().join("fd")));
-        let mut files = files.flatten().flatten();
-        files.any(|file| fs::read_link(file.path()).is_ok_and(|file| file == path))
-    };
-    for signal in [Signal::TERM, Signal::KILL] {
-        let options = [
-            "--watchdog",
-            path.to_str().unwrap(),
-            "--watchdog-pretend-ms",
-            "600",
-        ];
-        let mut host = voter(&bench, &options);
-        host.wait("connected");
-        host.signal(signal);
-        host.end();
-        if signal == Signal::KILL {
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        assert_eq!(is_open(), signal == Signal::KILL);
-    }
-}
-
-#[test]
 fn a_watchdog_that_is_none_or_too_slow_is_refused() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
@@ -150,38 +68,125 @@ fn a_watchdog_that_is_none_or_too_slow_is_refused() {
     assert!(error.contains("guards a lease"), "{error}");
 }
 
-#[test]
-fn a_leader_whose_write_hangs_in_the_kernel_ends_and_lets_its_watchdog_reset_the_host() {
-    let bench = Bench::formatted("1");
-    let watchdog = bench.image().with_file_name("watchdog");
-    let stall = bench.image().with_file_name("stall");
-    fs::write(&watchdog, "").unwrap();
-    let (device, file) = (watchdog.to_str().unwrap(), stall.to_str().unwrap());
-    let addr = free_addr();
-    let host = [
-        "mount",
-        "IMAGE",
-        "--json",
-        "--server-addr",
-        &addr,
-        "--fence",
-        "lease",
-    ];
-    let times = [
-        "--lease-ms",
-        "2000",
-        "--io-timeout-ms",
-        "2000",
-        "--io-stall-file",
-        file,
-    ];
-    let guarded = ["--watchdog", device, "--watchdog-pretend-ms", "1000"];
-    let mut host = Mount::start(bench.command(&[&host[..], &times, &guarded].concat()));
-    host.wait("serving");
-    // Reads still work, so the lease goes on. The record of a client needs a write.
-    fs::write(&stall, "writes").unwrap();
-    let _client = bench.client(&[]);
-    assert_eq!(host.end().signal(), Some(Signal::ABORT.as_raw()));
-    let fed = fs::read(&watchdog).unwrap();
-    assert!(!fed.is_empty() && !fed.contains(&b'V'), "it still runs: {fed:?}");
+/// These leaders must renew a short lease in time.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_watchdog_is_fed_while_the_lease_holds_and_stopped_only_by_who_leaves() {
+        let bench = Bench::formatted("1");
+        let path = bench.image().with_file_name("watchdog");
+        let fed = || fs::read(&path).unwrap();
+        for kill in [false, true] {
+            fs::write(&path, "").unwrap();
+            let device = path.to_str().unwrap().to_owned();
+            let mut host = voter(&bench, &["--watchdog", &device, "--watchdog-pretend-ms", "400"]);
+            assert_eq!(host.wait("silencing")["method"], json!("lease + watchdog"));
+            host.wait("serving");
+            let status = bench.status();
+            assert_eq!(
+                status["log"][0]["quiet_ms"],
+                json!(600 + 3 * 400 + 500),
+                "others wait for it too"
+            );
+            let (begun, before) = (Instant::now(), fed().len());
+            while fed().len() < before + 8 {
+                assert!(begun.elapsed() < Duration::from_secs(20), "it is hardly fed");
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            // The watchdog is fed four times within its time-out, if no feeding is late.
+            assert!(
+                begun.elapsed() >= Duration::from_millis(600),
+                "it is fed too often"
+            );
+            // A frozen mount does not feed the watchdog.
+            host.freeze();
+            let before = fed().len();
+            std::thread::sleep(Duration::from_millis(300));
+            assert_eq!(fed().len(), before);
+            host.signal(Signal::CONT);
+            host.signal(if kill { Signal::KILL } else { Signal::TERM });
+            host.end();
+            assert_eq!(fed().ends_with(b"V"), !kill, "{:?}", fed());
+        }
+        // The killed leader may have left something that runs. So its successor on this host must let the
+        // watchdog reset the host.
+        let (before, addr) = (fed(), free_addr());
+        let guarded = [
+            "--watchdog",
+            path.to_str().unwrap(),
+            "--watchdog-pretend-ms",
+            "400",
+        ];
+        let host = [&["mount", "IMAGE", "--server-addr", &addr], LEASE, &guarded].concat();
+        let (_, error) = bench.expect(1, &host);
+        assert!(error.contains("has to reset this host"), "{error}");
+        assert_eq!(fed(), before);
+    }
+
+    /// The kernel lets nobody open a watchdog that is open, so `wdctl` cannot stop it.
+    #[test]
+    fn the_watchdog_stays_open_after_the_death_of_a_leader_but_not_after_a_clean_stop() {
+        let bench = Bench::formatted("1");
+        let path = bench.image().with_file_name("watchdog");
+        fs::write(&path, "").unwrap();
+        let is_open = || {
+            let processes = fs::read_dir("/proc").unwrap().flatten();
+            let files = processes.flat_map(|process| fs::read_dir(process.path().join("fd")));
+            let mut files = files.flatten().flatten();
+            files.any(|file| fs::read_link(file.path()).is_ok_and(|file| file == path))
+        };
+        for signal in [Signal::TERM, Signal::KILL] {
+            let options = [
+                "--watchdog",
+                path.to_str().unwrap(),
+                "--watchdog-pretend-ms",
+                "600",
+            ];
+            let mut host = voter(&bench, &options);
+            host.wait("connected");
+            host.signal(signal);
+            host.end();
+            if signal == Signal::KILL {
+                std::thread::sleep(Duration::from_millis(100));
+            }
+            assert_eq!(is_open(), signal == Signal::KILL);
+        }
+    }
+
+    #[test]
+    fn a_leader_whose_write_hangs_in_the_kernel_ends_and_lets_its_watchdog_reset_the_host() {
+        let bench = Bench::formatted("1");
+        let watchdog = bench.image().with_file_name("watchdog");
+        let stall = bench.image().with_file_name("stall");
+        fs::write(&watchdog, "").unwrap();
+        let (device, file) = (watchdog.to_str().unwrap(), stall.to_str().unwrap());
+        let addr = free_addr();
+        let host = [
+            "mount",
+            "IMAGE",
+            "--json",
+            "--server-addr",
+            &addr,
+            "--fence",
+            "lease",
+        ];
+        let times = [
+            "--lease-ms",
+            "2000",
+            "--io-timeout-ms",
+            "2000",
+            "--io-stall-file",
+            file,
+        ];
+        let guarded = ["--watchdog", device, "--watchdog-pretend-ms", "1000"];
+        let mut host = Mount::start(bench.command(&[&host[..], &times, &guarded].concat()));
+        host.wait("serving");
+        // Reads still work, so the lease goes on. The record of a client needs a write.
+        fs::write(&stall, "writes").unwrap();
+        let _client = bench.client(&[]);
+        assert_eq!(host.end().signal(), Some(Signal::ABORT.as_raw()));
+        let fed = fs::read(&watchdog).unwrap();
+        assert!(!fed.is_empty() && !fed.contains(&b'V'), "it still runs: {fed:?}");
+    }
 }

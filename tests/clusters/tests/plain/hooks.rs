@@ -5,6 +5,8 @@ use std::os::unix::net::UnixDatagram;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::wait::until;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -41,10 +43,14 @@ fn hooks_are_run_in_order_and_the_next_leader_waits_for_the_last() {
 #[test]
 fn a_hook_for_the_connected_that_takes_long_holds_up_no_leader() {
     let bench = Bench::formatted("1");
-    let slow = "exec >/dev/null 2>&1; sleep 6";
+    // It ends only when the test has removed its folder.
+    let slow = format!(
+        "exec >/dev/null 2>&1; while [ -e {} ]; do sleep 0.1; done",
+        bench.image().display()
+    );
     let hooks = [
         "--on-connected",
-        slow,
+        &slow,
         "--on-elected",
         "true",
         "--on-deposed",
@@ -52,11 +58,9 @@ fn a_hook_for_the_connected_that_takes_long_holds_up_no_leader() {
     ];
     let mut host = bench.voter(&hooks);
     assert_eq!(host.wait("hook")["hook"], json!("elected"));
-    let begun = Instant::now();
     host.signal(Signal::TERM);
     assert_eq!(host.wait("hook")["hook"], json!("deposed"));
     assert_eq!(host.end().code(), Some(0));
-    assert!(begun.elapsed() < Duration::from_secs(5), "it waited");
 }
 
 /// Another host starts its program as soon as this one has stopped cleanly.
@@ -120,9 +124,7 @@ fn the_program_runs_between_its_hooks() {
         say("runs")
     );
     let mut host = run(&bench, &elected, &say("deposed"), &program);
-    while !told.exists() || lines(&told).len() < 2 {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    until("the program", || told.exists() && lines(&told).len() >= 2);
     host.signal(Signal::TERM);
     assert_eq!(host.end().code(), Some(0));
     assert_eq!(lines(&told), ["elected", "runs", "stops", "deposed"]);
@@ -232,9 +234,7 @@ fn a_hook_that_outlives_its_mount_has_ended_before_it_is_undone() {
         bench.voter_with_agent("false", &hooks)
     };
     let mut first = voter(&elected);
-    while !told.exists() {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    until("the hook", || told.exists());
     let mut second = voter("true");
     second.wait("connected");
     first.signal(Signal::KILL);
@@ -248,7 +248,7 @@ fn a_service_manager_is_told_of_readiness_life_and_the_end() {
     let bench = Bench::formatted("1");
     let path = bench.image().with_file_name("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let addr = free_addr();
     let mut command = bench.command(&[
         "mount",
@@ -286,7 +286,7 @@ fn a_service_manager_hears_of_life_while_the_device_does_not_answer() {
     let bench = Bench::formatted("1");
     let path = bench.image().with_file_name("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut command = bench.command(&["mount", "IMAGE", "--json", "--io-delay-ms", "60000"]);
     command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "200000");
     let _host = Mount::start(command);

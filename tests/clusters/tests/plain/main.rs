@@ -1,4 +1,5 @@
 //! Tests with real processes on image files. Several run at once, beside all other tests.
+//! Those in a module named `timed` run alone, with `cargo xtask test --all`.
 //!
 //! They use no block device. A voter with a program or a hook gets `--disk none`, because it would
 //! otherwise wait for the disks of other tests.
@@ -11,7 +12,6 @@ mod common;
 mod agents;
 mod clear_log;
 mod cluster;
-mod death;
 mod device;
 mod directives;
 mod fence_kill;

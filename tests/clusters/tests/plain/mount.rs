@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::processes::Wrapper;
 use rustix::process::Signal;
 use serde_json::json;
@@ -165,39 +166,6 @@ fn an_unmount_without_a_quorum_gives_up_after_its_time() {
 }
 
 #[test]
-fn the_lease_alone_carries_a_fail_over() {
-    let bench = Bench::formatted("1");
-    let lease = |addr: &str| {
-        let own = [
-            "mount",
-            "IMAGE",
-            "--json",
-            "--server-addr",
-            addr,
-            "--fence",
-            "lease",
-        ];
-        let times = ["--lease-ms", "500", "--io-timeout-ms", "400"];
-        Mount::start(bench.command(&[&own[..], &times].concat()))
-    };
-    let mut first = lease(&free_addr());
-    let serving = first.wait("serving");
-    first.wait("connected");
-    let mut second = lease(&free_addr());
-    second.wait("connected");
-    let killed = Instant::now();
-    first.signal(Signal::KILL);
-    let silenced = second.wait("silenced");
-    assert_eq!(silenced["how"], json!("lease_ran_out"));
-    assert_eq!(silenced["victim_term"], serving["term"]);
-    assert!(
-        killed.elapsed() >= Duration::from_millis(900),
-        "lease and the longest write were waited out"
-    );
-    second.wait("serving");
-}
-
-#[test]
 fn nobody_who_reads_standard_output_stops_a_mount() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
@@ -218,31 +186,6 @@ fn nobody_who_reads_standard_output_stops_a_mount() {
     assert_eq!(client.end().code(), Some(0));
     rustix::process::kill_process(rustix::process::Pid::from_child(&child), Signal::TERM).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(0));
-}
-
-#[test]
-fn garbage_silence_and_a_flood_on_the_port_disturb_nobody() {
-    let bench = Bench::formatted("1");
-    let mut voter = bench.voter(&[]);
-    let addr = voter.wait("serving")["server_addr"].as_str().unwrap().to_owned();
-    let mut strangers = Vec::new();
-    for number in 0..200u32 {
-        let Ok(mut stranger) = TcpStream::connect(&addr) else {
-            continue;
-        };
-        if number % 2 == 0 {
-            let _ = stranger.write_all(&[number as u8; 2000]);
-        }
-        strangers.push(stranger);
-    }
-    let begun = Instant::now();
-    let mut client = bench.client(&[]);
-    client.wait("connected");
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
-    drop(strangers);
-    client.signal(Signal::TERM);
-    assert_eq!(client.end().code(), Some(0));
-    voter.expect_unchallenged_end();
 }
 
 #[test]
@@ -282,10 +225,9 @@ fn events_come_in_order_with_their_common_fields() {
 #[test]
 fn a_frozen_leader_is_fenced_and_killed_and_never_writes_again() {
     let bench = Bench::formatted("1");
-    let quick = ["--silence-ms", "500"];
-    let mut first = bench.voter(&quick);
+    let mut first = bench.voter(&[]);
     first.wait("serving");
-    let mut second = bench.voter(&quick);
+    let mut second = bench.voter(&[]);
     second.wait("connected");
     first.signal(Signal::STOP);
     assert_eq!(second.wait("fenced")["victim_rid"], json!(first.rid()));
@@ -298,7 +240,7 @@ fn a_frozen_leader_is_fenced_and_killed_and_never_writes_again() {
 #[test]
 fn a_client_that_was_evicted_mounts_anew_under_another_identity() {
     let bench = Bench::formatted("1");
-    let quick = ["--silence-ms", "400", "--recovery-ms", "400"];
+    let quick = ["--recovery-ms", "400"];
     let mut voter = bench.voter(&quick);
     let mut client = bench.client(&quick);
     client.wait("connected");
@@ -325,7 +267,7 @@ fn numbers_for_a_collector_are_kept_up_to_date() {
             found.starts_with(line.split_once(' ').unwrap().0)
                 && found.ends_with(line.split_once(' ').unwrap().1)
         }) {
-            assert!(begun.elapsed() < Duration::from_secs(10), "{line}");
+            assert!(begun.elapsed() < PATIENCE, "{line}");
             std::thread::sleep(Duration::from_millis(5));
         }
     };
@@ -337,4 +279,67 @@ fn numbers_for_a_collector_are_kept_up_to_date() {
     expect("ostrakon_events_total{ 1");
     let last = std::fs::read_to_string(&path).unwrap();
     assert!(last.contains("event=\"unmounted\"} 1"), "{last}");
+}
+
+/// These tests have a short lease or a deadline.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn the_lease_alone_carries_a_fail_over() {
+        let bench = Bench::formatted("1");
+        let lease = |addr: &str| {
+            let own = [
+                "mount",
+                "IMAGE",
+                "--json",
+                "--server-addr",
+                addr,
+                "--fence",
+                "lease",
+            ];
+            let times = ["--lease-ms", "500", "--io-timeout-ms", "400"];
+            Mount::start(bench.command(&[&own[..], &times].concat()))
+        };
+        let mut first = lease(&free_addr());
+        let serving = first.wait("serving");
+        first.wait("connected");
+        let mut second = lease(&free_addr());
+        second.wait("connected");
+        let killed = Instant::now();
+        first.signal(Signal::KILL);
+        let silenced = second.wait("silenced");
+        assert_eq!(silenced["how"], json!("lease_ran_out"));
+        assert_eq!(silenced["victim_term"], serving["term"]);
+        assert!(
+            killed.elapsed() >= Duration::from_millis(900),
+            "lease and the longest write were waited out"
+        );
+        second.wait("serving");
+    }
+
+    #[test]
+    fn garbage_silence_and_a_flood_on_the_port_disturb_nobody() {
+        let bench = Bench::formatted("1");
+        let mut voter = bench.voter(&[]);
+        let addr = voter.wait("serving")["server_addr"].as_str().unwrap().to_owned();
+        let mut strangers = Vec::new();
+        for number in 0..200u32 {
+            let Ok(mut stranger) = TcpStream::connect(&addr) else {
+                continue;
+            };
+            if number % 2 == 0 {
+                let _ = stranger.write_all(&[number as u8; 2000]);
+            }
+            strangers.push(stranger);
+        }
+        let begun = Instant::now();
+        let mut client = bench.client(&[]);
+        client.wait("connected");
+        assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+        drop(strangers);
+        client.signal(Signal::TERM);
+        assert_eq!(client.end().code(), Some(0));
+        voter.expect_unchallenged_end();
+    }
 }

@@ -5,6 +5,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod death;
 mod flood;
 mod idle;
 mod intruders;

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use ostrakon_harness::cluster::{Cluster, Options};
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::fronts::{Fronts, Role, wait_healthy};
+use ostrakon_harness::scratch;
 
 use crate::client::{Client, Error, Watcher};
 use crate::messages::{Compact, Delete, Event, Filter, Op, Put, RangeAnswer, Revoke, Watch, WatchAnswer};
@@ -105,7 +106,7 @@ struct Servers {
 
 impl Servers {
     fn start(binary: &Path, mix: Mix) -> Result<Self> {
-        let mut fronts = Fronts::start(binary, "64M", &[])?;
+        let mut fronts = Fronts::start(binary, &scratch::folder(), "64M", &[])?;
         fronts.add(Role::Both, &QUICK_HASHES)?;
         if mix == Mix::Users {
             fronts.add(Role::Front, &QUICK_HASHES)?;

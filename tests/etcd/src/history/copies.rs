@@ -61,8 +61,8 @@ impl Blow {
     }
 }
 
-pub(super) fn run(binary: &Path, plan: &Plan, blows: &[Blow]) -> Result<Tally> {
-    let mut hosts = Mirrored::new(binary, Some(Lan::new(VOTERS + 1)?))?;
+pub(super) fn run(binary: &Path, parent: &Path, plan: &Plan, blows: &[Blow]) -> Result<Tally> {
+    let mut hosts = Mirrored::below(binary, parent, Some(Lan::new(VOTERS + 1)?))?;
     let lan = hosts.lan.clone().expect("it was given");
     hosts.options = format!(
         "{} --must-reach {}",

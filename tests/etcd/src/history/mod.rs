@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::fronts::{Fronts, Role};
-use ostrakon_harness::processes::beside;
+use ostrakon_harness::processes::in_own_thread;
 use ostrakon_harness::wait::retry;
 
 use crate::client::Client;
@@ -86,13 +86,15 @@ impl fmt::Display for Tally {
     }
 }
 
-/// Plays a plan. Fails if the history breaks a rule, or if a surviving front gave an error.
+/// Plays a plan, with the devices below `parent`.
+///
+/// Fails if the history breaks a rule, or if a surviving front gave an error.
 /// Without a fence, such errors are only counted: a late write may evict a healthy mount.
-pub fn run(binary: &Path, plan: &Plan) -> Result<Tally> {
+pub fn run(binary: &Path, parent: &Path, plan: &Plan) -> Result<Tally> {
     let mut hosts = match &plan.faults {
-        Faults::Fenced(_) => Fronts::start(binary, "256M", &ROLES)?,
-        Faults::Unfenced(_) => Fronts::start_with_seats(binary, "256M", &ROLES, &SHORT_WRITES)?,
-        Faults::Mirrored(blows) => return copies::run(binary, plan, blows),
+        Faults::Fenced(_) => Fronts::start(binary, parent, "256M", &ROLES)?,
+        Faults::Unfenced(_) => Fronts::start_with_seats(binary, parent, "256M", &ROLES, &SHORT_WRITES)?,
+        Faults::Mirrored(blows) => return copies::run(binary, parent, plan, blows),
     };
     let addrs = [0, 1, 2].map(|host| hosts.addr(host));
     let outcome = play(plan, addrs, &|_| Ok(()), |fronts, rng| {
@@ -123,7 +125,7 @@ fn play(
             .header
             .revision)
     };
-    let first = beside(|| (), read).1?;
+    let first = in_own_thread(read)?;
     let shared = Shared {
         started: Instant::now(),
         first,
@@ -182,7 +184,7 @@ fn record(
         let played = strike(fronts, &mut rng);
         shared.stops.store(true, SeqCst);
         let mut operations = Vec::from_iter(workers.into_iter().flat_map(join));
-        let ended = beside(|| (), || write_last(shared, front(SURVIVOR), &mut operations)).1;
+        let ended = in_own_thread(|| write_last(shared, front(SURVIVOR), &mut operations));
         let history = History {
             first: shared.first,
             operations,

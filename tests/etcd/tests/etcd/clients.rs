@@ -89,41 +89,46 @@ fn etcdctl_writes_watches_and_keeps_its_lease_and_lock_through_fail_overs() -> R
     })
 }
 
-/// `tests/etcd/client` is the program, and checks each answer.
-#[test]
-fn the_crate_etcd_client_counts_through_fail_overs() -> Result<()> {
-    if let Some(reason) = without_protoc() {
-        skipped::note("the etcd front", reason);
-        return Ok(());
-    }
-    let program = build_etcd_client()?;
-    on(&[Role::Voter, Role::Voter, Role::Front], |fronts| {
-        let mut command = Command::new(&program);
-        command
-            .arg(fronts.url(2))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null());
-        let program = fronts.cluster.start("etcd-client", Options::default(), command)?;
-        let client = Client::connect(fronts.addr(2))?;
-        let count = || -> Result<i64> {
-            Ok(client
-                .call(&get("counter"))?
-                .kvs
-                .first()
-                .map_or(0, |kv| kv.version))
-        };
-        let wait_for_progress = || {
-            let goal = count()? + 10;
-            retry("the counter", || {
-                ensure(count()? >= goal, || format!("it is below {goal}"))
-            })
-        };
-        for fault in [Fault::Kill, Fault::Freeze] {
-            wait_for_progress()?;
-            fronts.fail_over(fault)?;
+/// The build of this client, with a hundred crates, loads the machine.
+mod timed {
+    use super::*;
+
+    /// `tests/etcd/client` is the program, and checks each answer.
+    #[test]
+    fn the_crate_etcd_client_counts_through_fail_overs() -> Result<()> {
+        if let Some(reason) = without_protoc() {
+            skipped::note("the etcd front", reason);
+            return Ok(());
         }
-        wait_for_progress()?;
-        client.call(&put("stop", ""))?;
-        fronts.cluster.wait_clean_exit(program)
-    })
+        let program = build_etcd_client()?;
+        on(&[Role::Voter, Role::Voter, Role::Front], |fronts| {
+            let mut command = Command::new(&program);
+            command
+                .arg(fronts.url(2))
+                .stdin(Stdio::null())
+                .stdout(Stdio::null());
+            let program = fronts.cluster.start("etcd-client", Options::default(), command)?;
+            let client = Client::connect(fronts.addr(2))?;
+            let count = || -> Result<i64> {
+                Ok(client
+                    .call(&get("counter"))?
+                    .kvs
+                    .first()
+                    .map_or(0, |kv| kv.version))
+            };
+            let wait_for_progress = || {
+                let goal = count()? + 10;
+                retry("the counter", || {
+                    ensure(count()? >= goal, || format!("it is below {goal}"))
+                })
+            };
+            for fault in [Fault::Kill, Fault::Freeze] {
+                wait_for_progress()?;
+                fronts.fail_over(fault)?;
+            }
+            wait_for_progress()?;
+            client.call(&put("stop", ""))?;
+            fronts.cluster.wait_clean_exit(program)
+        })
+    }
 }

@@ -14,7 +14,7 @@ use ostrakon_harness::cargo::binary_under_test as binary;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::Fault;
 use ostrakon_harness::lan::Lan;
-use ostrakon_harness::{processes, skipped};
+use ostrakon_harness::{processes, scratch, skipped};
 
 /// Whether a program runs with this argument. Otherwise notes that the test is skipped.
 fn has(program: &str, argument: &str, package: &str) -> bool {
@@ -63,7 +63,7 @@ fn clients_are_linearizable_through_killed_and_frozen_leaders() -> Result<()> {
         workers: 3,
         late_watchers: 0,
     };
-    let tally = history::run(binary(), &plan)?;
+    let tally = history::run(binary(), &scratch::folder(), &plan)?;
     assert!(tally.answered > 400 && tally.events > 100, "{tally}");
     Ok(())
 }
@@ -80,7 +80,7 @@ fn clients_are_linearizable_without_a_fence_when_frozen_leaders_wake() -> Result
         workers: 3,
         late_watchers: 0,
     };
-    let tally = history::run(binary(), &plan)?;
+    let tally = history::run(binary(), &scratch::folder(), &plan)?;
     assert!(tally.answered > 400 && tally.events > 100, "{tally}");
     Ok(())
 }
@@ -104,7 +104,7 @@ fn clients_are_linearizable_when_each_part_of_two_copies_is_lost() -> Result<()>
         workers: 1,
         late_watchers: 0,
     };
-    let tally = history::run(binary(), &plan)?;
+    let tally = history::run(binary(), &scratch::folder(), &plan)?;
     assert!(tally.answered > 400 && tally.events > 100, "{tally}");
     Ok(())
 }

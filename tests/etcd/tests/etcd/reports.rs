@@ -12,6 +12,7 @@ use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::fronts::{Fault, Fronts, Role, is_healthy};
 use ostrakon_harness::http;
 use ostrakon_harness::processes::output;
+use ostrakon_harness::scratch;
 use ostrakon_harness::wait::retry;
 
 use crate::{binary, compare_with_etcd};
@@ -20,7 +21,7 @@ const HOUR: Grant = Grant { ttl: 3600, id: 0 };
 
 /// Runs a test on a new volume. A failure has the last output of the hosts.
 pub(crate) fn on(roles: &[Role], test: impl FnOnce(&mut Fronts) -> Result<()>) -> Result<()> {
-    let mut fronts = Fronts::start(binary(), "64M", roles)?;
+    let mut fronts = Fronts::start(binary(), &scratch::folder(), "64M", roles)?;
     let outcome = test(&mut fronts);
     fronts.explain(outcome)
 }
@@ -121,7 +122,7 @@ fn watches_from_old_revisions_lose_no_event_during_writes_and_fail_overs() -> Re
         workers: 1,
         late_watchers: 3,
     };
-    let tally = history::run(binary(), &plan)?;
+    let tally = history::run(binary(), &scratch::folder(), &plan)?;
     assert!(tally.watches > 12 && tally.events > 100, "{tally}");
     Ok(())
 }
@@ -134,47 +135,6 @@ fn nested_transactions_get_the_answers_of_etcd() -> Result<()> {
         assert!(tally.answers > 200 && has_duplicates, "{tally:?}");
     }
     Ok(())
-}
-
-/// <https://github.com/patroni/patroni/issues/2180>. Patroni trusts its cache while its watch is open.
-#[test]
-fn watches_end_when_all_voters_have_stopped() -> Result<()> {
-    const NO_LEADER: &str = "etcdserver: no leader";
-    on(&[Role::Voter], |fronts| {
-        let front = fronts.add(Role::Front, &["--no-leader-timeout", "2s"])?;
-        let addr = fronts.addr(front);
-        let (mut needy, _) = Client::connect(addr)?.needing_leader().watch(watch("key", 0))?;
-        let (mut patient, _) = Client::connect(addr)?.watch(watch("key", 0))?;
-        let mut json = http::send(
-            addr,
-            "POST /v3/watch",
-            r#"{"create_request":{"key":"a2V5"}}"#,
-            PATIENCE,
-        )?;
-        let mut text = Vec::new();
-        while !text.ends_with(b"\"created\"") {
-            let mut byte = [0];
-            json.read_exact(&mut byte).during(text.escape_ascii())?;
-            text.extend(byte);
-        }
-
-        fronts.strike(0, Fault::Kill)?;
-        assert_eq!(
-            needy.answer(),
-            Err(Error::Status(UNAVAILABLE, NO_LEADER.to_owned()))
-        );
-        let mut rest = String::new();
-        json.read_to_string(&mut rest)
-            .during("waiting for the end of the JSON watch")?;
-        assert!(rest.contains(NO_LEADER), "{rest}");
-        assert!(!is_healthy(addr)?);
-
-        // A stream without `hasleader` waits, as in etcd.
-        fronts.revive(0)?;
-        let revision = Client::connect(addr)?.call(&put("key", ""))?.header.revision;
-        assert_eq!(patient.events()?[0].kv.mod_revision, revision);
-        Ok(())
-    })
 }
 
 /// <https://github.com/kubernetes/kubernetes/issues/110210>
@@ -262,4 +222,50 @@ fn a_restored_store_refuses_old_watches_and_old_leases() -> Result<()> {
             Ok(())
         })
     })
+}
+
+/// A short `--no-leader-timeout` is also the deadline of each call.
+mod timed {
+    use super::*;
+
+    /// <https://github.com/patroni/patroni/issues/2180>. Patroni trusts its cache while its watch is open.
+    #[test]
+    fn watches_end_when_all_voters_have_stopped() -> Result<()> {
+        const NO_LEADER: &str = "etcdserver: no leader";
+        on(&[Role::Voter], |fronts| {
+            let front = fronts.add(Role::Front, &["--no-leader-timeout", "2s"])?;
+            let addr = fronts.addr(front);
+            let (mut needy, _) = Client::connect(addr)?.needing_leader().watch(watch("key", 0))?;
+            let (mut patient, _) = Client::connect(addr)?.watch(watch("key", 0))?;
+            let mut json = http::send(
+                addr,
+                "POST /v3/watch",
+                r#"{"create_request":{"key":"a2V5"}}"#,
+                PATIENCE,
+            )?;
+            let mut text = Vec::new();
+            while !text.ends_with(b"\"created\"") {
+                let mut byte = [0];
+                json.read_exact(&mut byte).during(text.escape_ascii())?;
+                text.extend(byte);
+            }
+
+            fronts.strike(0, Fault::Kill)?;
+            assert_eq!(
+                needy.answer(),
+                Err(Error::Status(UNAVAILABLE, NO_LEADER.to_owned()))
+            );
+            let mut rest = String::new();
+            json.read_to_string(&mut rest)
+                .during("waiting for the end of the JSON watch")?;
+            assert!(rest.contains(NO_LEADER), "{rest}");
+            assert!(!is_healthy(addr)?);
+
+            // A stream without `hasleader` waits, as in etcd.
+            fronts.revive(0)?;
+            let revision = Client::connect(addr)?.call(&put("key", ""))?.header.revision;
+            assert_eq!(patient.events()?[0].kv.mod_revision, revision);
+            Ok(())
+        })
+    }
 }

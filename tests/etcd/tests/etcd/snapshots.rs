@@ -9,6 +9,7 @@ use ostrakon_etcd_tests::real::{Etcd, offline_tool, script};
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::{Fronts, Role};
 use ostrakon_harness::processes::output;
+use ostrakon_harness::scratch;
 use serde_json::Value;
 
 use crate::{binary, has};
@@ -32,7 +33,7 @@ const ADD_USERS: &str = "
 fn front() -> Result<Option<Fronts>> {
     let has_tools = has("etcd", "--version", "etcd-server") && has("etcdctl", "version", "etcd-client");
     has_tools
-        .then(|| Fronts::start(binary(), "32M", &[Role::Both]))
+        .then(|| Fronts::start(binary(), &scratch::folder(), "32M", &[Role::Both]))
         .transpose()
 }
 

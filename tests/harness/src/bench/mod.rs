@@ -17,12 +17,10 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::Value;
 
 use crate::cargo::binary_under_test;
+use crate::cluster::PATIENCE;
 use crate::cluster::reaper::Reaper;
 use crate::cluster::sandbox::Sandbox;
 use crate::scratch;
-
-/// Longest duration of a step. After that the test fails. Every step should take much less.
-const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Without these words, a voter on an image file waits for the disks of all other tests.
 pub const NO_DISK: &[&str] = &["--disk", "none"];

@@ -11,44 +11,6 @@ use ostrakon_harness::failure::{Result, ensure};
 use super::watch::Watch;
 use crate::common::support::{Dice, leader, volume, voters, without};
 
-/// Much more than a fail-over with a fast fence takes. The real time is printed.
-const GENEROUS: Duration = Duration::from_secs(5);
-
-#[test]
-fn a_survivors_client_is_served_soon_after_the_leader_was_killed() -> Result<()> {
-    let (mut cluster, mut ids) = voters("failover", 3, 2)?;
-    let client = cluster.client("client")?;
-    cluster.wait_connected(&[client], Mark::START)?;
-    for round in 0..3 {
-        let old = leader(&cluster)?;
-        let ballot = cluster.status()?.server;
-        let addr = cluster.get(old).options().server_addr;
-        let from = cluster.log().mark();
-        let killed = Instant::now();
-        cluster.kill(old)?;
-        ids = without(&ids, old);
-        let served = cluster.wait_connected(&[client], from)?;
-        let took = served.duration_since(killed);
-        println!("round {round}: the client was served again after {took:?}");
-        ensure(took < GENEROUS, || {
-            format!("took {took:?}, at most {GENEROUS:?} expected")
-        })?;
-        let status = cluster.status()?;
-        let named =
-            ballot.is_some_and(|ballot| status.silent_up_to >= ballot && status.server > Some(ballot));
-        ensure(named, || {
-            format!("expected the killed one silenced and succeeded; the device shows {status:?}")
-        })?;
-        // The host must return, so that the next round has two votes.
-        let returned = cluster.log().mark();
-        let options = addr.map(Options::voter).unwrap_or_default();
-        let id = cluster.mount(&format!("returned{round}"), options)?;
-        cluster.wait_connected(&[id], returned)?;
-        ids.push(id);
-    }
-    Ok(())
-}
-
 #[test]
 fn elections_complete_on_a_disk_that_takes_40_ms_for_everything() -> Result<()> {
     let mut cluster = volume("slow-disk", 2)?;
@@ -67,45 +29,6 @@ fn elections_complete_on_a_disk_that_takes_40_ms_for_everything() -> Result<()> 
     let connected = cluster.wait_connected(&without(&ids, old), from)?;
     println!("fail-over: {:?}", connected.duration_since(killed));
     Ok(())
-}
-
-/// How long a leader is frozen: from a moment to long after its successor serves. With these times
-/// it is fenced after about five seconds.
-#[test]
-fn a_leader_that_thaws_at_any_moment_does_no_harm() -> Result<()> {
-    let mut dice = Dice::new()?;
-    let mut cluster = volume("thaw", 2)?;
-    let doors = (0..3).map(|_| cluster.free_addr()).collect::<Result<Vec<_>>>()?;
-    let voter = |door| Options::voter(door).with(&["--silence-ms", "1000"]);
-    let mut ids = Vec::new();
-    for &door in &doors {
-        ids.push(cluster.mount(&format!("thaw{}", ids.len()), voter(door))?);
-    }
-    cluster.wait_connected(&ids, Mark::START)?;
-    let watch = Watch::start(cluster.tool(), doors.clone());
-    let mut fenced = 0;
-    for round in 0..4 {
-        let old = leader(&cluster)?;
-        let from = cluster.log().mark();
-        cluster.get_mut(old).freeze()?;
-        thread::sleep(Duration::from_millis(dice.below(3_000) + 2_000 * round));
-        // The process was not collected yet. So its pid still belongs to it, even if it was fenced.
-        cluster.get_mut(old).thaw()?;
-        watch.await_looks(3);
-        thread::sleep(Duration::from_secs(1));
-        if !cluster.get(old).is_running() {
-            fenced += 1;
-            ids = without(&ids, old);
-            let door = cluster.get(old).options().server_addr.unwrap_or(doors[0]);
-            ids.push(cluster.mount(&format!("thaw-again{round}"), voter(door))?);
-            cluster.wait_connected(&ids, from)?;
-        }
-        cluster.wait_status(PATIENCE, "a server", |status| status.server_addr.is_some())?;
-    }
-    watch.finish()?;
-    ensure(fenced > 0, || {
-        cluster.failed("frozen for seconds, and never fenced").to_string()
-    })
 }
 
 #[test]
@@ -147,4 +70,86 @@ fn a_voter_that_cannot_silence_anybody_is_refused() -> Result<()> {
     ensure(!status.success() && said.contains("--fence"), || {
         format!("expected a refusal that names --fence; it ended with {status} and said {said:?}")
     })
+}
+
+/// These tests expect a failover within seconds.
+mod timed {
+    use super::*;
+
+    /// Much more than a fail-over with a fast fence takes. The real time is printed.
+    const GENEROUS: Duration = Duration::from_secs(5);
+
+    #[test]
+    fn a_survivors_client_is_served_soon_after_the_leader_was_killed() -> Result<()> {
+        let (mut cluster, mut ids) = voters("failover", 3, 2)?;
+        let client = cluster.client("client")?;
+        cluster.wait_connected(&[client], Mark::START)?;
+        for round in 0..3 {
+            let old = leader(&cluster)?;
+            let ballot = cluster.status()?.server;
+            let addr = cluster.get(old).options().server_addr;
+            let from = cluster.log().mark();
+            let killed = Instant::now();
+            cluster.kill(old)?;
+            ids = without(&ids, old);
+            let served = cluster.wait_connected(&[client], from)?;
+            let took = served.duration_since(killed);
+            println!("round {round}: the client was served again after {took:?}");
+            ensure(took < GENEROUS, || {
+                format!("took {took:?}, at most {GENEROUS:?} expected")
+            })?;
+            let status = cluster.status()?;
+            let named =
+                ballot.is_some_and(|ballot| status.silent_up_to >= ballot && status.server > Some(ballot));
+            ensure(named, || {
+                format!("expected the killed one silenced and succeeded; the device shows {status:?}")
+            })?;
+            // The host must return, so that the next round has two votes.
+            let returned = cluster.log().mark();
+            let options = addr.map(Options::voter).unwrap_or_default();
+            let id = cluster.mount(&format!("returned{round}"), options)?;
+            cluster.wait_connected(&[id], returned)?;
+            ids.push(id);
+        }
+        Ok(())
+    }
+
+    /// How long a leader is frozen: from a moment to long after its successor serves. With these times
+    /// it is fenced after about five seconds.
+    #[test]
+    fn a_leader_that_thaws_at_any_moment_does_no_harm() -> Result<()> {
+        let mut dice = Dice::new()?;
+        let mut cluster = volume("thaw", 2)?;
+        let doors = (0..3).map(|_| cluster.free_addr()).collect::<Result<Vec<_>>>()?;
+        let voter = |door| Options::voter(door).with(&["--silence-ms", "1000"]);
+        let mut ids = Vec::new();
+        for &door in &doors {
+            ids.push(cluster.mount(&format!("thaw{}", ids.len()), voter(door))?);
+        }
+        cluster.wait_connected(&ids, Mark::START)?;
+        let watch = Watch::start(cluster.tool(), doors.clone());
+        let mut fenced = 0;
+        for round in 0..4 {
+            let old = leader(&cluster)?;
+            let from = cluster.log().mark();
+            cluster.get_mut(old).freeze()?;
+            thread::sleep(Duration::from_millis(dice.below(3_000) + 2_000 * round));
+            // The process was not collected yet. So its pid still belongs to it, even if it was fenced.
+            cluster.get_mut(old).thaw()?;
+            watch.await_looks(3);
+            thread::sleep(Duration::from_secs(1));
+            if !cluster.get(old).is_running() {
+                fenced += 1;
+                ids = without(&ids, old);
+                let door = cluster.get(old).options().server_addr.unwrap_or(doors[0]);
+                ids.push(cluster.mount(&format!("thaw-again{round}"), voter(door))?);
+                cluster.wait_connected(&ids, from)?;
+            }
+            cluster.wait_status(PATIENCE, "a server", |status| status.server_addr.is_some())?;
+        }
+        watch.finish()?;
+        ensure(fenced > 0, || {
+            cluster.failed("frozen for seconds, and never fenced").to_string()
+        })
+    }
 }

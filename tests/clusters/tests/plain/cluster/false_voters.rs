@@ -20,61 +20,6 @@ use ostrakon_harness::failure::{Failure, Result, ensure};
 use crate::common::insider::{Insider, Target, until_closed};
 use crate::common::support::{leader, volume, voters, without};
 
-/// Short, so that the false voters are evicted soon.
-const TIMES: [&str; 4] = ["--silence-ms", "500", "--recovery-ms", "1500"];
-
-/// False voters claim the address of a healthy host, take every free place, and leave. Then a real
-/// voter comes and finds no place.
-#[test]
-fn false_voters_get_no_healthy_host_fenced() -> Result<()> {
-    let mut cluster = volume("false-voters", 1)?;
-    let io = |error: std::io::Error| Failure::new(error.to_string());
-    // The agent only writes down its victims.
-    let (agent, called) = (cluster.folder().join("agent"), cluster.folder().join("called"));
-    fs::write(
-        &agent,
-        format!("#!/bin/sh\nenv | grep OSTRAKON_VICTIM >>{}\n", called.display()),
-    )
-    .map_err(io)?;
-    fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).map_err(io)?;
-    let mut voters = Vec::new();
-    for name in ["leader", "healthy"] {
-        let addr = cluster.free_addr()?;
-        let options = Options {
-            server_addr: Some(addr),
-            fence: Some(Fence::Other(format!("script:{}", agent.display()))),
-            more: Vec::new(),
-        };
-        let param = ["--fence-param", name];
-        let id = cluster.mount(name, options.with(&TIMES).with(&param))?;
-        cluster.wait_connected(&[id], Mark::START)?;
-        voters.push((id, addr));
-    }
-    let (_, healthy) = voters[1];
-    let port = cluster
-        .status()?
-        .server_addr
-        .ok_or_else(|| Failure::new("no server"))?;
-    let target = Target::read(port, cluster.image())?;
-    let mut crowd = Vec::new();
-    for number in 0..VOTERS_MAX {
-        crowd.push(Insider::greet_as(&target, |greeting| {
-            (greeting.voter, greeting.addr) = (true, Some(healthy));
-            greeting.host = HostId(number as u64 + 1);
-        })?);
-    }
-    let from = cluster.log().mark();
-    drop(crowd);
-    cluster.wait_event(voters[0].0, Kind::Other("client_evicted".to_owned()), from)?;
-    let late = cluster.voter("late")?;
-    cluster.wait_connected(&[late], from)?;
-    // The server would ask for a fence as soon as a voter finds no place.
-    thread::sleep(Duration::from_secs(3));
-    let told = fs::read_to_string(&called).unwrap_or_default();
-    ensure(told.is_empty(), || format!("somebody was to be fenced:\n{told}"))?;
-    cluster.expect_undisturbed(from)
-}
-
 /// The test uses an old copy of the device: a backup, a snapshot, or the disk of a host that has
 /// left.
 #[test]
@@ -103,4 +48,64 @@ fn an_old_copy_of_the_device_opens_nothing_once_another_server_is_elected() -> R
         format!("expected no reply to what stands in the copy, heard {heard:?}")
     })?;
     Insider::greet(&Target::read(copy.port, cluster.image())?).map(drop)
+}
+
+/// No healthy host may be silent for half a second.
+mod timed {
+    use super::*;
+
+    /// Short, so that the false voters are evicted soon.
+    const TIMES: [&str; 4] = ["--silence-ms", "500", "--recovery-ms", "1500"];
+
+    /// False voters claim the address of a healthy host, take every free place, and leave. Then a real
+    /// voter comes and finds no place.
+    #[test]
+    fn false_voters_get_no_healthy_host_fenced() -> Result<()> {
+        let mut cluster = volume("false-voters", 1)?;
+        let io = |error: std::io::Error| Failure::new(error.to_string());
+        // The agent only writes down its victims.
+        let (agent, called) = (cluster.folder().join("agent"), cluster.folder().join("called"));
+        fs::write(
+            &agent,
+            format!("#!/bin/sh\nenv | grep OSTRAKON_VICTIM >>{}\n", called.display()),
+        )
+        .map_err(io)?;
+        fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).map_err(io)?;
+        let mut voters = Vec::new();
+        for name in ["leader", "healthy"] {
+            let addr = cluster.free_addr()?;
+            let options = Options {
+                server_addr: Some(addr),
+                fence: Some(Fence::Other(format!("script:{}", agent.display()))),
+                more: Vec::new(),
+            };
+            let param = ["--fence-param", name];
+            let id = cluster.mount(name, options.with(&TIMES).with(&param))?;
+            cluster.wait_connected(&[id], Mark::START)?;
+            voters.push((id, addr));
+        }
+        let (_, healthy) = voters[1];
+        let port = cluster
+            .status()?
+            .server_addr
+            .ok_or_else(|| Failure::new("no server"))?;
+        let target = Target::read(port, cluster.image())?;
+        let mut crowd = Vec::new();
+        for number in 0..VOTERS_MAX {
+            crowd.push(Insider::greet_as(&target, |greeting| {
+                (greeting.voter, greeting.addr) = (true, Some(healthy));
+                greeting.host = HostId(number as u64 + 1);
+            })?);
+        }
+        let from = cluster.log().mark();
+        drop(crowd);
+        cluster.wait_event(voters[0].0, Kind::Other("client_evicted".to_owned()), from)?;
+        let late = cluster.voter("late")?;
+        cluster.wait_connected(&[late], from)?;
+        // The server would ask for a fence as soon as a voter finds no place.
+        thread::sleep(Duration::from_secs(3));
+        let told = fs::read_to_string(&called).unwrap_or_default();
+        ensure(told.is_empty(), || format!("somebody was to be fenced:\n{told}"))?;
+        cluster.expect_undisturbed(from)
+    }
 }

@@ -46,32 +46,6 @@ fn four_voters_with_two_votes_never_have_two_servers() -> Result<()> {
     })
 }
 
-/// More voters than the seal allows for (A5) start at once. The leader is then frozen, twice.
-#[test]
-fn a_crowd_of_voters_never_has_two_servers() -> Result<()> {
-    let mut cluster = volume("crowd", 2)?;
-    let mut ids = (0..VOTERS_MAX + 4)
-        .map(|number| cluster.voter(&format!("crowd{number}")))
-        .collect::<Result<Vec<_>>>()?;
-    cluster.wait_connected(&ids, Mark::START)?;
-    let status = cluster.wait_status(PATIENCE, "all records", |status| {
-        status.clients.len() == ids.len()
-    })?;
-    ensure(status.voters() == VOTERS_MAX, || {
-        format!("expected {VOTERS_MAX} admitted voters: {status:?}")
-    })?;
-    for _ in 0..2 {
-        let (old, from) = (leader(&cluster)?, cluster.log().mark());
-        cluster.get_mut(old).freeze()?;
-        ids = without(&ids, old);
-        cluster.wait_connected(&ids, from)?;
-        ensure(!cluster.get(old).is_running(), || {
-            cluster.failed("the frozen leader was not fenced").to_string()
-        })?;
-    }
-    terms_of_servers_grow(&cluster).map(|_| ())
-}
-
 /// A restarted voter has forgotten its vote. For the rules, each mount is another voter.
 #[test]
 fn a_voter_that_restarts_again_and_again_never_makes_two_servers() -> Result<()> {
@@ -113,4 +87,35 @@ fn terms_of_servers_grow(cluster: &Cluster) -> Result<usize> {
         }
     }
     Ok(servers)
+}
+
+/// So many voters load the machine.
+mod timed {
+    use super::*;
+
+    /// More voters than the seal allows for (A5) start at once. The leader is then frozen, twice.
+    #[test]
+    fn a_crowd_of_voters_never_has_two_servers() -> Result<()> {
+        let mut cluster = volume("crowd", 2)?;
+        let mut ids = (0..VOTERS_MAX + 4)
+            .map(|number| cluster.voter(&format!("crowd{number}")))
+            .collect::<Result<Vec<_>>>()?;
+        cluster.wait_connected(&ids, Mark::START)?;
+        let status = cluster.wait_status(PATIENCE, "all records", |status| {
+            status.clients.len() == ids.len()
+        })?;
+        ensure(status.voters() == VOTERS_MAX, || {
+            format!("expected {VOTERS_MAX} admitted voters: {status:?}")
+        })?;
+        for _ in 0..2 {
+            let (old, from) = (leader(&cluster)?, cluster.log().mark());
+            cluster.get_mut(old).freeze()?;
+            ids = without(&ids, old);
+            cluster.wait_connected(&ids, from)?;
+            ensure(!cluster.get(old).is_running(), || {
+                cluster.failed("the frozen leader was not fenced").to_string()
+            })?;
+        }
+        terms_of_servers_grow(&cluster).map(|_| ())
+    }
 }

@@ -14,6 +14,7 @@ use ostrakon_harness::bench::namespace::within;
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::mirrored::Mirrored;
+use ostrakon_harness::scratch;
 use ostrakon_harness::wait::retry;
 
 /// The gauges that only a voter with a copy has.
@@ -23,10 +24,11 @@ pub(crate) const GAUGES: [&str; 3] = [
     "ostrakon_healed_blocks",
 ];
 
-/// Hosts without devices. A short W lets a host lead again soon after its crash.
+/// Hosts without devices. A short W lets a host lead again soon after its crash. The long silence
+/// keeps a busy machine from causing a failover: a killed host closes its connections.
 fn bare() -> Result<Mirrored> {
-    let mut hosts = Mirrored::new(binary_under_test(), None)?;
-    "--io-timeout-ms 1500".clone_into(&mut hosts.options);
+    let mut hosts = Mirrored::below(binary_under_test(), &scratch::folder(), None)?;
+    "--io-timeout-ms 1500 --silence-ms 8000".clone_into(&mut hosts.options);
     Ok(hosts)
 }
 

@@ -8,13 +8,23 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::bench::{Bench, Mount, NO_DISK, free_addr};
+use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::skipped;
 use ostrakon_harness::wait::until;
 use rustix::process::{Pid, Signal};
 use serde_json::json;
 
-const AGENT: &[&str] = &["--fence", "agent:ostrakon fence-kill", "--silence-ms", "500"];
-const LEASE: &[&str] = &["--fence", "lease", "--lease-ms", "600", "--io-timeout-ms", "500"];
+const AGENT: &[&str] = &["--fence", "agent:ostrakon fence-kill"];
+
+/// A lease that outlasts every test.
+const LEASE: &[&str] = &[
+    "--fence",
+    "lease",
+    "--lease-ms",
+    "600000",
+    "--io-timeout-ms",
+    "60000",
+];
 
 /// Writes its term and a number, again and again.
 const WITNESS: &str = "i=0; while :; do i=$((i+1)); echo $OSTRAKON_TERM $i >>$W; sleep 0.002; done";
@@ -62,11 +72,8 @@ impl Stage {
     }
 
     fn wait_for_lines(&self, more: usize) {
-        let (begun, wanted) = (Instant::now(), self.lines().len() + more);
-        while self.lines().len() < wanted {
-            assert!(begun.elapsed() < Duration::from_secs(20), "nothing is written");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let wanted = self.lines().len() + more;
+        until("the program's output", || self.lines().len() >= wanted);
     }
 
     /// Checks that no program writes after the next one has begun. Terms must grow, and each
@@ -162,35 +169,6 @@ fn a_frozen_host_is_fenced_with_its_program_even_if_the_supervisor_is_frozen_too
     }
 }
 
-#[test]
-fn under_a_lease_the_supervisor_ends_the_program_of_a_frozen_host_in_time() {
-    let stage = Stage::new();
-    let mut first = stage.host(LEASE, WITNESS);
-    let started = first.wait("program_started");
-    let mut second = stage.host(LEASE, WITNESS);
-    second.wait("connected");
-    stage.wait_for_lines(20);
-    // However many processes the program starts, one thread of the supervisor runs before them.
-    let threads = fs::read_dir(format!("/proc/{}/task", pid_of(&started)))
-        .unwrap()
-        .flatten();
-    let policies = threads.map(|thread| {
-        let stat = fs::read_to_string(thread.path().join("stat")).unwrap();
-        stat.split_whitespace().nth(40).unwrap().to_owned()
-    });
-    const FIFO: &str = "1";
-    assert_eq!(policies.filter(|policy| policy == FIFO).count(), 1);
-    first.signal(Signal::STOP);
-    second.wait("program_started");
-    assert!(
-        !is_alive(pid_of(&started)),
-        "its lease was waited out, and it still runs"
-    );
-    first.signal(Signal::CONT);
-    stage.wait_for_lines(20);
-    stage.check_witness();
-}
-
 /// Only the supervisor ends the program, also when the lease runs out.
 #[test]
 fn a_stopped_supervisor_still_ends_its_program() {
@@ -201,49 +179,6 @@ fn a_stopped_supervisor_still_ends_its_program() {
     rustix::process::kill_process(supervisor, Signal::STOP).unwrap();
     host.signal(Signal::TERM);
     host.wait("program_gone");
-}
-
-/// Fills the mount tables of two namespaces, as any user can.
-const HOARD: &str = "for n in 1 2; do unshare --user --map-root-user --mount sh -c '
-    mount -t tmpfs none /mnt && i=0
-    while mkdir /mnt/$i && mount --rbind /mnt /mnt/$i; do i=$((i+1)); done
-    touch $W.$0 && exec sleep 300' $n & done
-    until [ -e $W.1 -a -e $W.2 ]; do sleep 0.1; done;";
-
-#[test]
-fn a_program_with_endless_mount_tables_does_not_outlive_its_lease() {
-    let unshare = ["--user", "--map-root-user", "--mount", "true"];
-    if !std::process::Command::new("unshare")
-        .args(unshare)
-        .status()
-        .is_ok_and(|status| status.success())
-    {
-        skipped::note("endless mount tables", "this user may not make user namespaces");
-        return;
-    }
-    // Longer than in other tests: the tables are made while others run, too.
-    let lease = ["--fence", "lease", "--lease-ms", "2000", "--io-timeout-ms", "500"];
-    for watchdog in [false, true] {
-        let stage = Stage::new();
-        let file = stage.bench.image().with_file_name("watchdog");
-        fs::write(&file, "").unwrap();
-        let file = [
-            "--watchdog",
-            file.to_str().unwrap(),
-            "--watchdog-pretend-ms",
-            "500",
-        ];
-        let options = [&lease[..], if watchdog { &file } else { &[] }].concat();
-        let mut host = stage.host(&options, &format!("{HOARD} {WITNESS}"));
-        host.wait("program_started");
-        stage.wait_for_lines(20);
-        host.signal(Signal::STOP);
-        std::thread::sleep(Duration::from_secs(2));
-        let written = stage.lines().len();
-        std::thread::sleep(Duration::from_millis(200));
-        assert_eq!(stage.lines().len(), written, "the lease is over");
-        host.signal(Signal::CONT);
-    }
 }
 
 #[test]
@@ -264,7 +199,7 @@ fn events_that_nobody_reads_keep_no_host_from_leaving() {
     rustix::process::kill_process(Pid::from_child(&host), Signal::TERM).unwrap();
     let begun = Instant::now();
     while host.try_wait().unwrap().is_none() {
-        if begun.elapsed() > Duration::from_secs(20) {
+        if begun.elapsed() > PATIENCE {
             host.kill().unwrap();
             panic!("it does not end");
         }
@@ -319,20 +254,6 @@ fn a_program_that_does_not_end_is_killed() {
     assert_eq!(host.wait("program_gone")["in_time"], json!(false));
     assert_eq!(host.end().code(), Some(5), "no clean stop");
     assert_eq!(stage.bench.status()["server"]["live"], json!(true));
-}
-
-#[test]
-fn a_program_may_take_longer_than_the_lease_to_end_when_its_host_leaves() {
-    let stage = Stage::new();
-    let options = ["--fence", "lease", "--lease-ms", "1500", "--io-timeout-ms", "500"];
-    let slow = "trap 'sleep 4; exit 0' TERM; echo ready >>$W; while :; do sleep 0.01; done";
-    let mut host = stage.host(&options, slow);
-    host.wait("program_started");
-    until("the program's trap", || stage.lines() == ["ready"]);
-    host.signal(Signal::TERM);
-    assert_eq!(host.wait("program_gone")["in_time"], json!(true));
-    assert_eq!(host.end().code(), Some(0));
-    assert_eq!(stage.bench.status()["server"]["live"], json!(false));
 }
 
 #[test]
@@ -526,32 +447,6 @@ fn a_second_signal_kills_the_program_and_leaves_at_once() {
     assert!(!is_alive(pid_of(&started)), "nothing outlives it");
 }
 
-/// The disk answers so late that the program is told to end. Then the next look gives the right back.
-#[test]
-fn a_program_whose_lease_nearly_ran_out_ends_and_is_started_again() {
-    for script in [
-        "trap 'sleep 0.3; exit 0' TERM; while :; do sleep 0.01; done",
-        "exec sleep 1000",
-    ] {
-        let stage = Stage::new();
-        let stall = stage.witness().with_file_name("stall");
-        let stall_file = ["--io-stall-file", stall.to_str().unwrap()];
-        let options = [&["--fence", "lease", "--on-exit", "leave"], &stall_file[..]].concat();
-        let mut host = stage.host(&options, script);
-        let term = host.wait("program_started")["term"].clone();
-        std::thread::sleep(Duration::from_secs(1));
-        fs::write(&stall, "").unwrap();
-        std::thread::sleep(Duration::from_millis(1_900));
-        fs::remove_file(&stall).unwrap();
-        let ended = host.wait("program_ended");
-        // Nothing failed, so no write is waited for. A watchdog would reset the host meanwhile.
-        assert!(at_ms(&host.wait("program_gone")) - at_ms(&ended) < 3_500);
-        assert_eq!(host.wait("program_started")["term"], term);
-        host.signal(Signal::TERM);
-        assert_eq!(host.end().code(), Some(0));
-    }
-}
-
 #[test]
 fn a_program_gets_the_signal_that_it_expects() {
     let stage = Stage::new();
@@ -562,4 +457,123 @@ fn a_program_gets_the_signal_that_it_expects() {
     host.signal(Signal::TERM);
     assert_eq!(host.wait("program_gone")["in_time"], json!(true));
     assert_eq!(host.end().code(), Some(0));
+}
+
+/// These tests need short leases, or stall the kernel for all processes.
+mod timed {
+    use super::*;
+
+    const SHORT_LEASE: &[&str] = &["--fence", "lease", "--lease-ms", "600", "--io-timeout-ms", "500"];
+
+    #[test]
+    fn under_a_lease_the_supervisor_ends_the_program_of_a_frozen_host_in_time() {
+        let stage = Stage::new();
+        let mut first = stage.host(SHORT_LEASE, WITNESS);
+        let started = first.wait("program_started");
+        let mut second = stage.host(SHORT_LEASE, WITNESS);
+        second.wait("connected");
+        stage.wait_for_lines(20);
+        // However many processes the program starts, one thread of the supervisor runs before them.
+        let threads = fs::read_dir(format!("/proc/{}/task", pid_of(&started)))
+            .unwrap()
+            .flatten();
+        let policies = threads.map(|thread| {
+            let stat = fs::read_to_string(thread.path().join("stat")).unwrap();
+            stat.split_whitespace().nth(40).unwrap().to_owned()
+        });
+        const FIFO: &str = "1";
+        assert_eq!(policies.filter(|policy| policy == FIFO).count(), 1);
+        first.signal(Signal::STOP);
+        second.wait("program_started");
+        assert!(
+            !is_alive(pid_of(&started)),
+            "its lease was waited out, and it still runs"
+        );
+        first.signal(Signal::CONT);
+        stage.wait_for_lines(20);
+        stage.check_witness();
+    }
+
+    /// Fills the mount tables of two namespaces, as any user can.
+    const HOARD: &str = "for n in 1 2; do unshare --user --map-root-user --mount sh -c '
+        mount -t tmpfs none /mnt && i=0
+        while mkdir /mnt/$i && mount --rbind /mnt /mnt/$i; do i=$((i+1)); done
+        touch $W.$0 && exec sleep 300' $n & done
+        until [ -e $W.1 -a -e $W.2 ]; do sleep 0.1; done;";
+
+    #[test]
+    fn a_program_with_endless_mount_tables_does_not_outlive_its_lease() {
+        let unshare = ["--user", "--map-root-user", "--mount", "true"];
+        if !std::process::Command::new("unshare")
+            .args(unshare)
+            .status()
+            .is_ok_and(|status| status.success())
+        {
+            skipped::note("endless mount tables", "this user may not make user namespaces");
+            return;
+        }
+        // Longer than in other tests: the kernel stalls other processes while it fills the tables.
+        let lease = ["--fence", "lease", "--lease-ms", "2000", "--io-timeout-ms", "500"];
+        for watchdog in [false, true] {
+            let stage = Stage::new();
+            let file = stage.bench.image().with_file_name("watchdog");
+            fs::write(&file, "").unwrap();
+            let file = [
+                "--watchdog",
+                file.to_str().unwrap(),
+                "--watchdog-pretend-ms",
+                "500",
+            ];
+            let options = [&lease[..], if watchdog { &file } else { &[] }].concat();
+            let mut host = stage.host(&options, &format!("{HOARD} {WITNESS}"));
+            host.wait("program_started");
+            stage.wait_for_lines(20);
+            host.signal(Signal::STOP);
+            std::thread::sleep(Duration::from_secs(2));
+            let written = stage.lines().len();
+            std::thread::sleep(Duration::from_millis(200));
+            assert_eq!(stage.lines().len(), written, "the lease is over");
+            host.signal(Signal::CONT);
+        }
+    }
+
+    #[test]
+    fn a_program_may_take_longer_than_the_lease_to_end_when_its_host_leaves() {
+        let stage = Stage::new();
+        let options = ["--fence", "lease", "--lease-ms", "1500", "--io-timeout-ms", "500"];
+        let slow = "trap 'sleep 4; exit 0' TERM; echo ready >>$W; while :; do sleep 0.01; done";
+        let mut host = stage.host(&options, slow);
+        host.wait("program_started");
+        until("the program's trap", || stage.lines() == ["ready"]);
+        host.signal(Signal::TERM);
+        assert_eq!(host.wait("program_gone")["in_time"], json!(true));
+        assert_eq!(host.end().code(), Some(0));
+        assert_eq!(stage.bench.status()["server"]["live"], json!(false));
+    }
+
+    /// The disk answers so late that the program is told to end. Then the next look gives the right back.
+    #[test]
+    fn a_program_whose_lease_nearly_ran_out_ends_and_is_started_again() {
+        for script in [
+            "trap 'sleep 0.3; exit 0' TERM; while :; do sleep 0.01; done",
+            "exec sleep 1000",
+        ] {
+            let stage = Stage::new();
+            let stall = stage.witness().with_file_name("stall");
+            let stall_file = ["--io-stall-file", stall.to_str().unwrap()];
+            let options = [&["--fence", "lease", "--on-exit", "leave"], &stall_file[..]].concat();
+            let mut host = stage.host(&options, script);
+            let term = host.wait("program_started")["term"].clone();
+            std::thread::sleep(Duration::from_secs(1));
+            fs::write(&stall, "").unwrap();
+            std::thread::sleep(Duration::from_millis(1_900));
+            fs::remove_file(&stall).unwrap();
+            let ended = host.wait("program_ended");
+            // Nothing failed, so no write is waited for. A watchdog would reset the host meanwhile.
+            assert!(at_ms(&host.wait("program_gone")) - at_ms(&ended) < 3_500);
+            assert_eq!(host.wait("program_started")["term"], term);
+            host.signal(Signal::TERM);
+            assert_eq!(host.end().code(), Some(0));
+        }
+    }
 }

@@ -12,7 +12,7 @@ fn a_key_or_value_is_never_taken_for_an_option_in_silence() {
         "--version",
         "-Very",
         "--json",
-        "--timeout-ms=5000",
+        "--timeout-ms=60000",
         "--",
     ] {
         site.says(0, &format!("kv put IMAGE -- key {word}"));

@@ -110,41 +110,46 @@ fn a_refused_io_uring_is_told_once_and_the_store_works() {
     );
 }
 
-#[test]
-fn each_time_out_holds_while_a_connected_leader_answers_nothing() {
-    let mut site = Site::of_size("4M");
-    site.leader.expect_unchallenged_end();
-    let stall = site.bench.image().with_file_name("stall");
-    let options = format!("--io-timeout-ms 300000 --io-stall-file {}", stall.display());
-    site.leader = site.bench.voter(&words(&options));
-    site.says(0, "kv put IMAGE held 1");
-    let start = |line: &str| {
-        let mut command = site.bench.command(&words(line));
-        Running::start(command.stdout(Stdio::null()))
-    };
-    let mut quiet = [
-        "kv watch IMAGE quiet --timeout-ms 3000",
-        "lock IMAGE held --timeout-ms 3000 -- true",
-    ]
-    .map(start);
-    let mut keeper = start(&format!(
-        "kv lease keep-alive IMAGE {} --until-ended --timeout-ms 3000",
-        site.says(0, "kv lease grant IMAGE 6s").trim()
-    ));
-    std::thread::sleep(Duration::from_secs(4));
-    assert!(
-        quiet
-            .iter_mut()
-            .all(|command| command.0.try_wait().unwrap().is_none())
-    );
+/// The commands must connect within their short timeouts.
+mod timed {
+    use super::*;
 
-    // This put never becomes durable, and each later request waits behind it.
-    let store = site.connect();
-    store.put(b"first", b"").unwrap();
-    fs::write(&stall, "writes").unwrap();
-    let _hung = store.send(&Request::of(&[Op::put(b"second", b"")]));
-    for command in quiet.iter_mut().chain([&mut keeper]) {
-        assert_eq!(command.end(), Some(8));
+    #[test]
+    fn each_time_out_holds_while_a_connected_leader_answers_nothing() {
+        let mut site = Site::of_size("4M");
+        site.leader.expect_unchallenged_end();
+        let stall = site.bench.image().with_file_name("stall");
+        let options = format!("--io-timeout-ms 300000 --io-stall-file {}", stall.display());
+        site.leader = site.bench.voter(&words(&options));
+        site.says(0, "kv put IMAGE held 1");
+        let start = |line: &str| {
+            let mut command = site.bench.command(&words(line));
+            Running::start(command.stdout(Stdio::null()))
+        };
+        let mut quiet = [
+            "kv watch IMAGE quiet --timeout-ms 3000",
+            "lock IMAGE held --timeout-ms 3000 -- true",
+        ]
+        .map(start);
+        let mut keeper = start(&format!(
+            "kv lease keep-alive IMAGE {} --until-ended --timeout-ms 3000",
+            site.says(0, "kv lease grant IMAGE 6s").trim()
+        ));
+        std::thread::sleep(Duration::from_secs(4));
+        assert!(
+            quiet
+                .iter_mut()
+                .all(|command| command.0.try_wait().unwrap().is_none())
+        );
+
+        // This put never becomes durable, and each later request waits behind it.
+        let store = site.connect();
+        store.put(b"first", b"").unwrap();
+        fs::write(&stall, "writes").unwrap();
+        let _hung = store.send(&Request::of(&[Op::put(b"second", b"")]));
+        for command in quiet.iter_mut().chain([&mut keeper]) {
+            assert_eq!(command.end(), Some(8));
+        }
+        assert!(store.server().is_some());
     }
-    assert!(store.server().is_some());
 }

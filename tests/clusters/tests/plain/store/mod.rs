@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::bench::{Bench, Mount};
+use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::wait::until;
 use ostrakon_linux::kv::{Compare, Connection, Field, Keys, Op, Part, Relation, Request, Tenure};
 use rustix::process::{Pid, Signal};
 use serde_json::{Value, json};
 
-const PATIENCE: Duration = Duration::from_secs(40);
 const LONG_BYTES: usize = 3 << 19;
 
 /// A volume with a store, and its leader.
@@ -453,86 +453,6 @@ fn two_lockers_take_turns_across_a_fail_over() {
 }
 
 #[test]
-fn a_program_and_its_children_end_before_their_lock_can() {
-    let site = Site::new();
-    let start = |name: &str, options: &str| {
-        let locker = site.lock(
-            &format!("{name}{options}"),
-            // `timeout` makes a process group of its own.
-            "timeout 100 sh -c 'echo $$ >$OSTRAKON_LOCK; exec sleep 100' & wait",
-        );
-        (locker, site.lines_of(name, 1))
-    };
-    let (mut locker, child) = start("deleted", "");
-    site.says(0, "kv del IMAGE deleted");
-    assert!(locker.end() == Some(9) && !runs(&child));
-
-    let (mut locker, child) = start("signalled", "");
-    locker.signal(Signal::TERM);
-    assert!(locker.end() == Some(128 + 15) && !runs(&child));
-    site.says(7, "kv get IMAGE signalled");
-
-    let (locker, child) = start("orphaned", "");
-    locker.signal(Signal::KILL);
-    until("the end of the orphan", || !runs(&child));
-
-    let (mut locker, child) = start("unwatched", " --with-mount");
-    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", locker.0.id())).unwrap();
-    let keeper = children
-        .split(' ')
-        .next()
-        .unwrap()
-        .parse()
-        .ok()
-        .and_then(Pid::from_raw);
-    assert_eq!(
-        rustix::process::getsid(keeper).ok(),
-        keeper,
-        "a session of its own"
-    );
-    rustix::process::kill_process(keeper.unwrap(), Signal::KILL).unwrap();
-    assert!(locker.end() == Some(9) && !runs(&child));
-    let (store, begun) = (site.connect(), Instant::now());
-    until("the end of the lock", || {
-        store.get(b"unwatched").unwrap().is_none()
-    });
-    assert!(
-        begun.elapsed() < Duration::from_secs(10),
-        "no lease was waited for"
-    );
-
-    let inner = format!(
-        "outer -- {} lock IMAGE inner",
-        ostrakon_harness::cargo::binary_under_test().display()
-    );
-    let mut locker = site.lock(&inner, "sleep 100 & echo $! >inner; wait");
-    let child = site.lines_of("inner", 1);
-    site.says(0, "kv del IMAGE outer");
-    assert_eq!(locker.end(), Some(9));
-    until("the end of the inner program", || !runs(&child));
-
-    let (mut locker, child) = start("stopped", " --lease-ms 2000");
-    locker.signal(Signal::STOP);
-    let next = format!("! grep -qs ') [^Z] ' /proc/{}/stat", child.trim());
-    assert_eq!(site.lock("stopped", &next).end(), Some(0));
-    locker.signal(Signal::CONT);
-    assert_eq!(locker.end(), Some(9));
-
-    let (mut locker, child) = start("unconfirmed", " --lease-ms 1500");
-    site.leader.signal(Signal::STOP);
-    let stopped = Instant::now();
-    until("the kill", || !runs(&child));
-    assert!(
-        stopped.elapsed() < Duration::from_secs(2),
-        "{:?}",
-        stopped.elapsed()
-    );
-    site.leader.signal(Signal::CONT);
-    assert_eq!(locker.end(), Some(9));
-    site.says(0, "lock IMAGE unconfirmed -- true");
-}
-
-#[test]
 fn a_lock_without_a_lease_of_its_own_ends_with_its_mount() {
     let site = Site::new();
     let (holder, next) = (site.connect(), site.connect());
@@ -577,4 +497,89 @@ fn a_transaction_puts_with_a_lease_and_takes_no_value_for_a_wish_for_help() {
     );
     site.says(0, &format!("kv lease revoke IMAGE {}", lease.trim()));
     site.says(7, "kv get IMAGE job");
+}
+
+/// These locks have short leases.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_program_and_its_children_end_before_their_lock_can() {
+        let site = Site::new();
+        let start = |name: &str, options: &str| {
+            let locker = site.lock(
+                &format!("{name}{options}"),
+                // `timeout` makes a process group of its own.
+                "timeout 100 sh -c 'echo $$ >$OSTRAKON_LOCK; exec sleep 100' & wait",
+            );
+            (locker, site.lines_of(name, 1))
+        };
+        let (mut locker, child) = start("deleted", "");
+        site.says(0, "kv del IMAGE deleted");
+        assert!(locker.end() == Some(9) && !runs(&child));
+
+        let (mut locker, child) = start("signalled", "");
+        locker.signal(Signal::TERM);
+        assert!(locker.end() == Some(128 + 15) && !runs(&child));
+        site.says(7, "kv get IMAGE signalled");
+
+        let (locker, child) = start("orphaned", "");
+        locker.signal(Signal::KILL);
+        until("the end of the orphan", || !runs(&child));
+
+        let (mut locker, child) = start("unwatched", " --with-mount");
+        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", locker.0.id())).unwrap();
+        let keeper = children
+            .split(' ')
+            .next()
+            .unwrap()
+            .parse()
+            .ok()
+            .and_then(Pid::from_raw);
+        assert_eq!(
+            rustix::process::getsid(keeper).ok(),
+            keeper,
+            "a session of its own"
+        );
+        rustix::process::kill_process(keeper.unwrap(), Signal::KILL).unwrap();
+        assert!(locker.end() == Some(9) && !runs(&child));
+        let (store, begun) = (site.connect(), Instant::now());
+        until("the end of the lock", || {
+            store.get(b"unwatched").unwrap().is_none()
+        });
+        assert!(
+            begun.elapsed() < Duration::from_secs(10),
+            "no lease was waited for"
+        );
+
+        let inner = format!(
+            "outer -- {} lock IMAGE inner",
+            ostrakon_harness::cargo::binary_under_test().display()
+        );
+        let mut locker = site.lock(&inner, "sleep 100 & echo $! >inner; wait");
+        let child = site.lines_of("inner", 1);
+        site.says(0, "kv del IMAGE outer");
+        assert_eq!(locker.end(), Some(9));
+        until("the end of the inner program", || !runs(&child));
+
+        let (mut locker, child) = start("stopped", " --lease-ms 2000");
+        locker.signal(Signal::STOP);
+        let next = format!("! grep -qs ') [^Z] ' /proc/{}/stat", child.trim());
+        assert_eq!(site.lock("stopped", &next).end(), Some(0));
+        locker.signal(Signal::CONT);
+        assert_eq!(locker.end(), Some(9));
+
+        let (mut locker, child) = start("unconfirmed", " --lease-ms 1500");
+        site.leader.signal(Signal::STOP);
+        let stopped = Instant::now();
+        until("the kill", || !runs(&child));
+        assert!(
+            stopped.elapsed() < Duration::from_secs(2),
+            "{:?}",
+            stopped.elapsed()
+        );
+        site.leader.signal(Signal::CONT);
+        assert_eq!(locker.end(), Some(9));
+        site.says(0, "lock IMAGE unconfirmed -- true");
+    }
 }

@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::cargo::{binary_under_test, target_folder};
+use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::event::{Kind, Record};
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::cluster::{Cluster, MountId, Options, PATIENCE};
+use ostrakon_harness::scratch;
 
 /// W of all voters.
 const WRITE_TIME: Duration = Duration::from_millis(1500);
@@ -20,7 +21,7 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        let cluster = Cluster::unformatted(binary_under_test(), &target_folder(), "seats").unwrap();
+        let cluster = Cluster::unformatted(binary_under_test(), &scratch::folder(), "seats").unwrap();
         cluster.tool().format_seats("16M").unwrap();
         let addrs = [(); 3].map(|()| cluster.free_addr().unwrap());
         Self { cluster, addrs }

@@ -130,40 +130,6 @@ fn a_restored_store_repeats_no_number_of_its_original() {
 }
 
 #[test]
-fn a_lease_gets_a_chosen_id_and_is_kept_alive_until_it_is_ended() {
-    let site = Site::of_size("4M");
-    assert_eq!(site.says(0, "kv lease grant IMAGE 8s --id cafe"), "cafe\n");
-    let mut keeper = Running::start(
-        &mut site
-            .bench
-            .command(&words("kv lease keep-alive IMAGE cafe --until-ended")),
-    );
-    site.complains(3, "kv lease grant IMAGE 1h --id cafe", "exists");
-    site.complains(2, "kv lease grant IMAGE 10M", "10m");
-    site.says(0, "kv put IMAGE job 1 --lease cafe");
-    assert_eq!(site.says(0, "kv lease keys IMAGE cafe"), "job\n");
-    let left_ms = || {
-        site.bench.json(&words("kv lease list IMAGE --json"))["left_ms"]
-            .as_u64()
-            .unwrap()
-    };
-    until("a second has passed", || left_ms() < 7000);
-    until("the next keep-alive", || left_ms() > 7000);
-    site.says(0, "kv lease revoke IMAGE cafe");
-    assert_eq!(keeper.end(), Some(3));
-    site.complains(
-        2,
-        &format!("kv get IMAGE {}", "k".repeat(593)),
-        "593 bytes, expected at most 592",
-    );
-    site.complains(
-        2,
-        &format!("kv txn IMAGE{}", " --else get k".repeat(129)),
-        "--else 129 times",
-    );
-}
-
-#[test]
 fn an_image_is_allocated_and_clients_hear_of_holes_in_a_full_filesystem() {
     const SCRIPT: &str = r#"
         mkdir fs; mount -t tmpfs -o size=8M none fs
@@ -183,4 +149,43 @@ fn an_image_is_allocated_and_clients_hear_of_holes_in_a_full_filesystem() {
         .arg(free_addr());
     let said = processes::output(command.env("OSTRAKON_RUNTIME_DIR", &folder).current_dir(&folder)).unwrap();
     assert!(said.contains("the filesystem of the image is full"), "{said}");
+}
+
+/// The test must see the lease within a second of its renewal.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_lease_gets_a_chosen_id_and_is_kept_alive_until_it_is_ended() {
+        let site = Site::of_size("4M");
+        assert_eq!(site.says(0, "kv lease grant IMAGE 8s --id cafe"), "cafe\n");
+        let mut keeper = Running::start(
+            &mut site
+                .bench
+                .command(&words("kv lease keep-alive IMAGE cafe --until-ended")),
+        );
+        site.complains(3, "kv lease grant IMAGE 1h --id cafe", "exists");
+        site.complains(2, "kv lease grant IMAGE 10M", "10m");
+        site.says(0, "kv put IMAGE job 1 --lease cafe");
+        assert_eq!(site.says(0, "kv lease keys IMAGE cafe"), "job\n");
+        let left_ms = || {
+            site.bench.json(&words("kv lease list IMAGE --json"))["left_ms"]
+                .as_u64()
+                .unwrap()
+        };
+        until("a second has passed", || left_ms() < 7000);
+        until("the next keep-alive", || left_ms() > 7000);
+        site.says(0, "kv lease revoke IMAGE cafe");
+        assert_eq!(keeper.end(), Some(3));
+        site.complains(
+            2,
+            &format!("kv get IMAGE {}", "k".repeat(593)),
+            "593 bytes, expected at most 592",
+        );
+        site.complains(
+            2,
+            &format!("kv txn IMAGE{}", " --else get k".repeat(129)),
+            "--else 129 times",
+        );
+    }
 }

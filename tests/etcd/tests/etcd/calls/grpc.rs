@@ -93,28 +93,6 @@ async fn gzip_works_and_all_else_is_refused_as_the_specification_says() {
     assert_eq!(client.send(of_the_web, plain).await.status(), 415);
 }
 
-#[tokio::test]
-async fn the_service_of_health_follows_the_leader() {
-    let bench = store("8M");
-    let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
-    let client = front.client().await;
-    front.wait_for_log("no leader has answered");
-    let (all, other) = (frame(false, b""), frame(false, b"\n\x01x"));
-    let (check, watch) = (
-        || request("grpc.health.v1.Health/Check"),
-        || request("grpc.health.v1.Health/Watch"),
-    );
-    assert_eq!(call(&client, check(), other.clone()).await.0, 5);
-    let (code, messages, _) = call(&client, watch().header("grpc-timeout", "50m"), other).await;
-    assert_eq!((code, &messages[..]), (4, &[Bytes::from("\x08\x03")][..]));
-    let mut changes = client.send(watch(), all.clone()).await.into_body();
-    let mut next = async || changes.frame().await.unwrap().unwrap().into_data().unwrap();
-    assert_eq!(next().await, frame(false, b"\x08\x02"));
-    let _voter = bench.voter(&[]);
-    assert_eq!(next().await, frame(false, b"\x08\x01"));
-    assert_eq!(call(&client, check(), all).await.1, ["\x08\x01"]);
-}
-
 #[derive(Clone, PartialEq, Message)]
 struct Chunk {
     #[prost(message, required, tag = "1")]
@@ -227,5 +205,32 @@ async fn the_chunks_of_a_stream_together_are_the_answer_of_a_range() {
         ),
     ] {
         assert_eq!(ask("RangeStream", &range).await.0, code, "{range:?}");
+    }
+}
+
+/// These calls have deadlines of 50 and 100 ms.
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_service_of_health_follows_the_leader() {
+        let bench = store("8M");
+        let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
+        let client = front.client().await;
+        front.wait_for_log("no leader has answered");
+        let (all, other) = (frame(false, b""), frame(false, b"\n\x01x"));
+        let (check, watch) = (
+            || request("grpc.health.v1.Health/Check"),
+            || request("grpc.health.v1.Health/Watch"),
+        );
+        assert_eq!(call(&client, check(), other.clone()).await.0, 5);
+        let (code, messages, _) = call(&client, watch().header("grpc-timeout", "50m"), other).await;
+        assert_eq!((code, &messages[..]), (4, &[Bytes::from("\x08\x03")][..]));
+        let mut changes = client.send(watch(), all.clone()).await.into_body();
+        let mut next = async || changes.frame().await.unwrap().unwrap().into_data().unwrap();
+        assert_eq!(next().await, frame(false, b"\x08\x02"));
+        let _voter = bench.voter(&[]);
+        assert_eq!(next().await, frame(false, b"\x08\x01"));
+        assert_eq!(call(&client, check(), all).await.1, ["\x08\x01"]);
     }
 }

@@ -163,76 +163,6 @@ fn a_front_does_not_outlive_its_command() {
     }
 }
 
-#[tokio::test]
-async fn a_front_alone_waits_for_a_leader_and_says_when_there_is_none() {
-    let bench = store("8M");
-    let mut front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
-    let client = front.client().await;
-    front.wait_for_log("no leader has answered");
-    assert_eq!(
-        client.get("health").await,
-        (
-            503,
-            json!({ "health": "false", "reason": "RAFT NO LEADER" }).to_string()
-        )
-    );
-    assert_eq!(
-        (client.get("readyz").await.0, client.get("livez").await.0),
-        (503, 200)
-    );
-    assert!(client.get("readyz").await.1.contains("[-]serializable_read"));
-    assert_eq!(
-        client.call("maintenance/status", json!({})).await["errors"],
-        json!(["etcdserver: no leader"])
-    );
-    assert_eq!(
-        client.try_call("watch", "{}").await.1["message"],
-        "etcdserver: no leader"
-    );
-    let range = json!({ "key": encoded("a") });
-    assert_eq!(
-        client.try_call("kv/range", &range).await.1["message"],
-        "etcdserver: request timed out"
-    );
-    let patient = hyper::Request::post("http://front/v3/kv/put").header("grpc-timeout", "1M");
-    let (answer, _voter) = tokio::join!(client.send(patient, range.to_string()), async {
-        client
-            .wait_for_metric("ostrakon_etcd_requests", |open| open == 2)
-            .await;
-        bench.voter(&[])
-    });
-    assert_eq!(
-        (answer.status().as_u16(), client.get("readyz").await),
-        (200, (200, "ok\n".to_owned()))
-    );
-    front.command.signal(Signal::TERM);
-    assert_eq!(front.command.end().code(), Some(0));
-}
-
-#[tokio::test]
-async fn a_pause_of_the_front_is_no_time_without_a_leader() {
-    let bench = store("8M");
-    let voter = bench.voter(&[]);
-    let front = Front::alone(&bench, &["--no-leader-timeout", "5s"]);
-    let client = front.client().await;
-    front.wait_for_log("the leader of term");
-    let mut watch = client.watch(json!({ "key": encoded("a") })).await;
-    voter.signal(Signal::KILL);
-    front.wait_for_log("the leader is lost");
-    kill_process(front.process(), Signal::STOP).unwrap();
-    let pause = tokio::time::sleep(std::time::Duration::from_secs(5));
-    let _next = bench.voter(&[]);
-    bench.expect(0, &["kv", "put", "IMAGE", "a", "meanwhile"]);
-    pause.await;
-    kill_process(front.process(), Signal::CONT).unwrap();
-    let line = watch.next().await;
-    assert_eq!(
-        line["result"]["events"][0]["kv"]["value"],
-        encoded("meanwhile"),
-        "{line}"
-    );
-}
-
 #[test]
 fn a_front_logs_each_change_of_its_leader() {
     let bench = store("8M");
@@ -267,7 +197,7 @@ async fn no_thread_of_the_front_has_real_time_priority() {
 #[tokio::test]
 async fn an_evicted_front_mounts_again_and_its_watches_lose_nothing() {
     let bench = store("8M");
-    let mut voter = bench.voter(&["--silence-ms", "500", "--recovery-ms", "100"]);
+    let mut voter = bench.voter(&["--recovery-ms", "100"]);
     let front = Front::alone(&bench, &[]);
     let client = front.client().await;
     let mut watch = client.watch(json!({ "key": encoded("a") })).await;
@@ -300,5 +230,80 @@ fn the_voter_links_none_of_the_crates_of_the_front() {
     for name in [&b"/tokio-1."[..], b"/hyper-1.", b"/rustls-0."] {
         let voter = binary_under_test();
         assert!(has(&voter.with_file_name("ostrakon-etcd"), name) && !has(voter, name));
+    }
+}
+
+/// A short `--no-leader-timeout` is also the deadline of each call.
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_front_alone_waits_for_a_leader_and_says_when_there_is_none() {
+        let bench = store("8M");
+        let mut front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
+        let client = front.client().await;
+        front.wait_for_log("no leader has answered");
+        assert_eq!(
+            client.get("health").await,
+            (
+                503,
+                json!({ "health": "false", "reason": "RAFT NO LEADER" }).to_string()
+            )
+        );
+        assert_eq!(
+            (client.get("readyz").await.0, client.get("livez").await.0),
+            (503, 200)
+        );
+        assert!(client.get("readyz").await.1.contains("[-]serializable_read"));
+        assert_eq!(
+            client.call("maintenance/status", json!({})).await["errors"],
+            json!(["etcdserver: no leader"])
+        );
+        assert_eq!(
+            client.try_call("watch", "{}").await.1["message"],
+            "etcdserver: no leader"
+        );
+        let range = json!({ "key": encoded("a") });
+        assert_eq!(
+            client.try_call("kv/range", &range).await.1["message"],
+            "etcdserver: request timed out"
+        );
+        let patient = hyper::Request::post("http://front/v3/kv/put").header("grpc-timeout", "1M");
+        let (answer, _voter) = tokio::join!(client.send(patient, range.to_string()), async {
+            client
+                .wait_for_metric("ostrakon_etcd_requests", |open| open == 2)
+                .await;
+            bench.voter(&[])
+        });
+        assert_eq!(
+            (answer.status().as_u16(), client.get("readyz").await),
+            (200, (200, "ok\n".to_owned()))
+        );
+        front.command.signal(Signal::TERM);
+        assert_eq!(front.command.end().code(), Some(0));
+    }
+
+    #[tokio::test]
+    async fn a_pause_of_the_front_is_no_time_without_a_leader() {
+        let bench = store("8M");
+        let voter = bench.voter(&[]);
+        let front = Front::alone(&bench, &["--no-leader-timeout", "5s"]);
+        let client = front.client().await;
+        front.wait_for_log("the leader of term");
+        let mut watch = client.watch(json!({ "key": encoded("a") })).await;
+        voter.signal(Signal::KILL);
+        front.wait_for_log("the leader is lost");
+        kill_process(front.process(), Signal::STOP).unwrap();
+        let pause = tokio::time::sleep(std::time::Duration::from_secs(5));
+        let _next = bench.voter(&[]);
+        bench.expect(0, &["kv", "put", "IMAGE", "a", "meanwhile"]);
+        pause.await;
+        kill_process(front.process(), Signal::CONT).unwrap();
+        let line = watch.next().await;
+        assert_eq!(
+            line["result"]["events"][0]["kv"]["value"],
+            encoded("meanwhile"),
+            "{line}"
+        );
     }
 }

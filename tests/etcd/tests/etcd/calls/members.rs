@@ -121,16 +121,21 @@ async fn the_leader_moves_to_a_member_with_a_voter() {
     assert_eq!(ids(&here).await.1, other);
 }
 
-#[tokio::test]
-async fn before_the_first_election_the_status_has_a_size_to_divide_by() {
-    let bench = store("8M");
-    let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
-    let client = front.client().await;
-    front.wait_for_log("no leader has answered");
-    let status = client.call("maintenance/status", json!({})).await;
-    assert!(
-        number(&status["dbSize"]) > 0 && number(&status["dbSizeQuota"]) > 0 && status["leader"].is_null(),
-        "{status}"
-    );
-    members(&client, 1).await;
+/// The call has a deadline of 100 ms.
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn before_the_first_election_the_status_has_a_size_to_divide_by() {
+        let bench = store("8M");
+        let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
+        let client = front.client().await;
+        front.wait_for_log("no leader has answered");
+        let status = client.call("maintenance/status", json!({})).await;
+        assert!(
+            number(&status["dbSize"]) > 0 && number(&status["dbSizeQuota"]) > 0 && status["leader"].is_null(),
+            "{status}"
+        );
+        members(&client, 1).await;
+    }
 }

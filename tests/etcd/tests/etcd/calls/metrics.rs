@@ -65,54 +65,60 @@ async fn four_elections_raise_an_alert_and_three_do_not() {
     assert!(!fires(&bench, &condition, &series(&values[..4])), "{values:?}");
 }
 
-#[tokio::test]
-async fn a_slow_disk_raises_an_alert() {
-    if !has_promtool() {
-        return;
-    }
-    let bench = store("8M");
-    let stall = bench.image().with_file_name("stall");
-    let front = Front::with_voter(&bench, &["--io-stall-file", &stall.display().to_string()]);
-    let client = front.client().await;
-    // The alert sees the writes so far once a minute.
-    let is_slower_than = async |seconds: f64| {
-        let (_, text) = client.get("metrics").await;
-        let buckets = text
-            .lines()
-            .filter(|line| line.starts_with(WRITES))
-            .filter_map(|line| line.split_once(' '));
-        let series = Vec::from_iter(buckets.map(|(name, count)| (name.to_owned(), format!("0+{count}x20"))));
-        fires(
-            &bench,
-            &format!("histogram_quantile(0.99, rate({WRITES}[5m])) > {seconds}"),
-            &series,
-        )
-    };
-    client.read("a").await;
-    assert!(!is_slower_than(0.5).await);
-    std::fs::write(&stall, "writes").unwrap();
-    tokio::join!(client.put("a", "1"), async {
-        client
-            .wait_for_metric("etcd_server_proposals_pending", |open| open == 1)
-            .await;
-        tokio::time::sleep(Duration::from_millis(600)).await;
-        std::fs::remove_file(&stall).unwrap();
-    });
-    assert!(is_slower_than(0.5).await && !is_slower_than(8.0).await);
-    assert_eq!(client.metric("etcd_server_is_leader").await, 1);
+/// The test judges the latency of writes.
+mod timed {
+    use super::*;
 
-    // Code 3 only means advice on names, and those are etcd's.
-    let mut lint = Command::new("promtool")
-        .args(["check", "metrics"])
-        .stdin(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    lint.stdin
-        .take()
-        .unwrap()
-        .write_all(client.get("metrics").await.1.as_bytes())
-        .unwrap();
-    let linted = lint.wait_with_output().unwrap();
-    assert!(matches!(linted.status.code(), Some(0 | 3)), "{linted:?}");
+    #[tokio::test]
+    async fn a_slow_disk_raises_an_alert() {
+        if !has_promtool() {
+            return;
+        }
+        let bench = store("8M");
+        let stall = bench.image().with_file_name("stall");
+        let front = Front::with_voter(&bench, &["--io-stall-file", &stall.display().to_string()]);
+        let client = front.client().await;
+        // The alert sees the writes so far once a minute.
+        let is_slower_than = async |seconds: f64| {
+            let (_, text) = client.get("metrics").await;
+            let buckets = text
+                .lines()
+                .filter(|line| line.starts_with(WRITES))
+                .filter_map(|line| line.split_once(' '));
+            let series =
+                Vec::from_iter(buckets.map(|(name, count)| (name.to_owned(), format!("0+{count}x20"))));
+            fires(
+                &bench,
+                &format!("histogram_quantile(0.99, rate({WRITES}[5m])) > {seconds}"),
+                &series,
+            )
+        };
+        client.read("a").await;
+        assert!(!is_slower_than(0.5).await);
+        std::fs::write(&stall, "writes").unwrap();
+        tokio::join!(client.put("a", "1"), async {
+            client
+                .wait_for_metric("etcd_server_proposals_pending", |open| open == 1)
+                .await;
+            tokio::time::sleep(Duration::from_millis(600)).await;
+            std::fs::remove_file(&stall).unwrap();
+        });
+        assert!(is_slower_than(0.5).await && !is_slower_than(8.0).await);
+        assert_eq!(client.metric("etcd_server_is_leader").await, 1);
+
+        // Code 3 only means advice on names, and those are etcd's.
+        let mut lint = Command::new("promtool")
+            .args(["check", "metrics"])
+            .stdin(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        lint.stdin
+            .take()
+            .unwrap()
+            .write_all(client.get("metrics").await.1.as_bytes())
+            .unwrap();
+        let linted = lint.wait_with_output().unwrap();
+        assert!(matches!(linted.status.code(), Some(0 | 3)), "{linted:?}");
+    }
 }

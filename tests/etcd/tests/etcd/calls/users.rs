@@ -172,28 +172,6 @@ async fn a_token_and_each_change_hold_at_once_on_the_other_front_and_after_a_fai
 }
 
 #[tokio::test]
-async fn a_token_ends_only_when_no_front_has_seen_it_for_its_time() {
-    let bench = store("8M");
-    let options = [QUICK_HASHES, "--auth-token-ttl=4"];
-    let (first, second) = (
-        Front::with_voter(&bench, &options),
-        Front::alone(&bench, &options),
-    );
-    let (here, there) = (first.client().await, second.client().await);
-    enable(&here).await;
-    let (used, unused) = (here.log_in("app", "word").await, here.log_in("app", "word").await);
-    for _ in 0..21 {
-        used.read("app/a").await;
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    assert_eq!(refusal(&there.like(&used), "kv/range", &key("app/a")).await, "");
-    assert_eq!(
-        refusal(&there.like(&unused), "kv/range", &key("app/a")).await,
-        INVALID
-    );
-}
-
-#[tokio::test]
 async fn a_slow_hash_holds_up_no_other_client() {
     let bench = store("8M");
     // Such a hash takes hours.
@@ -284,47 +262,74 @@ async fn a_store_of_format_2_works_as_before_and_says_how_to_get_users() {
     assert!(!front.log().contains("list of members"), "{}", front.log());
 }
 
-#[tokio::test]
-async fn a_waiter_keeps_its_token_and_leaves_the_queue_if_it_loses_its_rights() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[QUICK_HASHES, "--auth-token-ttl=3"]);
-    let client = front.client().await;
-    enable(&client).await;
-    let root = async || client.log_in("root", "secret").await;
-    let queue = json!({ "key": encoded("app/l/"), "range_end": encoded("app/l0") });
-    let members = async |count| {
-        for _ in 0..500 {
-            if number(&root().await.call("kv/range", queue.clone()).await["count"]) == count {
-                return tokio::time::sleep(Duration::from_millis(200)).await;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+/// These tokens expire within seconds.
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_token_ends_only_when_no_front_has_seen_it_for_its_time() {
+        let bench = store("8M");
+        let options = [QUICK_HASHES, "--auth-token-ttl=4"];
+        let (first, second) = (
+            Front::with_voter(&bench, &options),
+            Front::alone(&bench, &options),
+        );
+        let (here, there) = (first.client().await, second.client().await);
+        enable(&here).await;
+        let (used, unused) = (here.log_in("app", "word").await, here.log_in("app", "word").await);
+        for _ in 0..21 {
+            used.read("app/a").await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        panic!("the queue does not get {count} members");
-    };
-    let lock = async |lease: i64| {
-        let app = client.log_in("app", "word").await;
-        app.grant(lease).await;
-        refusal(
-            &app,
-            "lock/lock",
-            &json!({ "name": encoded("app/l"), "lease": lease }),
-        )
-        .await
-    };
-    assert_eq!(lock(1).await, "");
-    let (second, _) = tokio::join!(lock(2), async {
-        members(2).await;
-        tokio::time::sleep(Duration::from_secs(3)).await;
-        root().await.call("lease/revoke", json!({ "ID": 1 })).await
-    });
-    let (third, _) = tokio::join!(lock(3), async {
-        members(2).await;
-        root()
+        assert_eq!(refusal(&there.like(&used), "kv/range", &key("app/a")).await, "");
+        assert_eq!(
+            refusal(&there.like(&unused), "kv/range", &key("app/a")).await,
+            INVALID
+        );
+    }
+
+    #[tokio::test]
+    async fn a_waiter_keeps_its_token_and_leaves_the_queue_if_it_loses_its_rights() {
+        let bench = store("8M");
+        let front = Front::with_voter(&bench, &[QUICK_HASHES, "--auth-token-ttl=3"]);
+        let client = front.client().await;
+        enable(&client).await;
+        let root = async || client.log_in("root", "secret").await;
+        let queue = json!({ "key": encoded("app/l/"), "range_end": encoded("app/l0") });
+        let members = async |count| {
+            for _ in 0..500 {
+                if number(&root().await.call("kv/range", queue.clone()).await["count"]) == count {
+                    return tokio::time::sleep(Duration::from_millis(200)).await;
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            panic!("the queue does not get {count} members");
+        };
+        let lock = async |lease: i64| {
+            let app = client.log_in("app", "word").await;
+            app.grant(lease).await;
+            refusal(
+                &app,
+                "lock/lock",
+                &json!({ "name": encoded("app/l"), "lease": lease }),
+            )
             .await
-            .call("auth/user/revoke", json!({ "name": "app", "role": "own" }))
-            .await;
-        root().await.call("lease/revoke", json!({ "ID": 2 })).await
-    });
-    assert_eq!([second, third], ["", DENIED]);
-    members(0).await;
+        };
+        assert_eq!(lock(1).await, "");
+        let (second, _) = tokio::join!(lock(2), async {
+            members(2).await;
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            root().await.call("lease/revoke", json!({ "ID": 1 })).await
+        });
+        let (third, _) = tokio::join!(lock(3), async {
+            members(2).await;
+            root()
+                .await
+                .call("auth/user/revoke", json!({ "name": "app", "role": "own" }))
+                .await;
+            root().await.call("lease/revoke", json!({ "ID": 2 })).await
+        });
+        assert_eq!([second, third], ["", DENIED]);
+        members(0).await;
+    }
 }
