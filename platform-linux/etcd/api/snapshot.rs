@@ -49,7 +49,7 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
         Ok(()) => Ok(()),
         Err(SaveError::Store(error)) => Err(error.into()),
         Err(SaveError::Files(error)) => Err(Error::Unavailable(format!(
-            "the front cannot keep the snapshot in a temporary file, whose folder TMPDIR names: {error}"
+            "the gateway cannot keep the snapshot in a temporary file under TMPDIR: {error}"
         ))),
         Err(SaveError::Abandoned) => Err(Error::Stopped),
     }

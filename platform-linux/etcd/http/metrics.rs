@@ -93,7 +93,7 @@ pub(super) async fn text(tally: &Tally, caller: &Caller) -> String {
     page.label(
         "etcd_server_version",
         "server_version",
-        "The version of etcd that the front speaks",
+        "The etcd version that the gateway implements",
         VERSION,
     );
     let cluster_version = CLUSTER_VERSION.trim_end_matches(".0");
@@ -285,12 +285,12 @@ fn of_process(page: &mut Page) {
         (
             "process_resident_memory_bytes",
             "VmRSS:",
-            "Memory that the front uses",
+            "Resident memory of the gateway",
         ),
         (
             "process_virtual_memory_bytes",
             "VmSize:",
-            "Address space of the front",
+            "Virtual memory of the gateway",
         ),
     ] {
         let found = status
@@ -305,7 +305,7 @@ fn of_process(page: &mut Page) {
     page.counter(
         "process_cpu_seconds_total",
         "",
-        "Processor time of the front",
+        "CPU time of the gateway",
         seconds,
     );
     if let Ok(files) = std::fs::read_dir("/proc/self/fd") {

@@ -58,9 +58,7 @@ pub(crate) fn load(
 }
 
 fn temporary(error: io::Error) -> io::Error {
-    io::Error::other(format!(
-        "cannot use a temporary file, whose folder TMPDIR names: {error}"
-    ))
+    io::Error::other(format!("cannot use a temporary file under TMPDIR: {error}"))
 }
 
 /// Copies a stream to a file. The header says how much of it can matter, so it may be endless.

@@ -182,8 +182,8 @@ impl Link {
                 }
             };
             let news = match remounted {
-                Ok(()) => format!("the front has mounted again: {ended}"),
-                Err(error) => format!("the front cannot mount again, and goes on trying: {error}"),
+                Ok(()) => format!("the gateway has mounted again: {ended}"),
+                Err(error) => format!("the gateway cannot mount again, and keeps trying: {error}"),
             };
             if news != told || remount_at.elapsed() > no_leader_time {
                 warn(&news);

@@ -54,7 +54,7 @@ fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
         ));
     } else if !lacking.is_empty() {
         warn(format_args!(
-            "--cipher-suites: the front never offers {}",
+            "--cipher-suites: the gateway never offers {}",
             printable(lacking.join(", "))
         ));
     }

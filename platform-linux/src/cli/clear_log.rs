@@ -7,12 +7,11 @@ use super::exit::refusal;
 use super::show::print_line;
 use crate::offline::log::{self, ClearError};
 
-/// Empty an election log that leaders with leases have filled.
+/// Clear an election log that is full of leaders with leases.
 ///
-/// Use this if the voters say that the log is full, and cannot fence. Stop the voters first. This
-/// command waits until the leases in the log have run out, and refuses if any host writes meanwhile.
-/// Terms, clients and the store stay as they are. The newest entry stays too, so the next leader
-/// waits for one lease.
+/// Use this if the voters report a full log and cannot fence. Stop the voters first. The command waits
+/// for the leases in the log to expire, and fails if any host writes meanwhile. Terms, clients and the
+/// store are unchanged. The newest entry is kept, so the next leader waits for one lease period.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file

@@ -17,9 +17,9 @@ use crate::offline::{
 };
 use crate::untrusted::printable_json;
 
-/// Show the content of each block of a volume, and say what is wrong with invalid ones.
+/// Decode a volume's blocks and explain invalid ones.
 ///
-/// If a block has two copies, both are shown. The volume's key is never shown.
+/// Both copies of a redundant block are shown. The volume key is never shown.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file
@@ -33,7 +33,7 @@ pub(super) struct Args {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
 enum Part {
-    /// Both copies of the super block
+    /// Both copies of the superblock
     Super,
     /// The quorum region: votes and election logs
     Quorum,

@@ -20,15 +20,15 @@ use crate::machine;
 use crate::offline::{Region, Volume};
 use crate::runtime::RuntimeDir;
 
-/// Fence an earlier leader by hand, or confirm that it is off.
+/// Fence a former leader manually, or confirm that it is off.
 ///
-/// Use this command when a new leader cannot fence an old one (event fence_failed). Run it on the
-/// host that tries to serve. The confirmation is stored in this host's runtime directory until the
-/// next boot. When a mount of this host has used it, it counts on all hosts.
+/// Use this when a new leader cannot fence its predecessor (event fence_failed), and run it on the new
+/// leader's host. The confirmation stays in that host's runtime directory until reboot. Once a node
+/// there has used it, it is valid on all hosts.
 ///
-/// With --fence, this command runs the given agents, as a mount does. With --confirmed, you say
-/// that the host of the old leader (the victim) is off, or cut off from the device for good. Make
-/// sure of it first: if it is not true, two hosts may write at once.
+/// With --fence, the command runs the given agents as a node would. With --confirmed, you assert that
+/// the former leader's host (the victim) is off or permanently cut off from the device. Verify that
+/// first: a false confirmation can cause split brain.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device, image file, or the name or file of a service
@@ -36,16 +36,16 @@ pub(super) struct Args {
     /// Rid of the victim, in hexadecimal. It may begin with a term and a dot, as in the log
     #[arg(value_name = "RID", value_parser = parse_victim)]
     victim: (Option<u64>, Rid),
-    /// Confirm that the victim writes no more
+    /// Confirm that the victim can no longer write
     #[arg(long, conflicts_with = "fence")]
     confirmed: bool,
     /// Fence agent: agent:PROGRAM or script:PROGRAM, as for `ostrakon mount`
     #[arg(long, value_name = "agent:PROGRAM|script:PROGRAM", value_parser = mount_args::parse_agent, required_unless_present = "confirmed")]
     fence: Vec<FenceAgent>,
-    /// File with the parameters of fence agents for each host, as for `ostrakon mount`
+    /// File with per-host fence agent parameters, as for `ostrakon mount`
     #[arg(long, value_name = "FILE")]
     fence_map: Option<PathBuf>,
-    /// Longest time for all agents together. Default: what the agents say they need, at least 30000
+    /// Timeout for all agents together [default: what the agents declare, at least 30000]
     #[arg(long, value_name = "MS")]
     fence_timeout_ms: Option<u64>,
 }

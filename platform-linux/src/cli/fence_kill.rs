@@ -18,20 +18,18 @@ const OFF: u8 = 2;
 /// Longest input, in bytes.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
 
-/// A fence agent that kills the process of a mount on this host.
+/// Fence agent that kills a node on this host (for tests).
 ///
-/// This agent is for demonstrations, for tests, and for several mounts on one machine. It cannot
-/// reach another machine, and refuses a mount that it does not know. Use it as --fence
-/// agent:'ostrakon fence-kill'.
+/// Use it for demos, tests and several nodes on one machine: --fence agent:'ostrakon fence-kill'. It
+/// cannot reach another machine, and fails for an unknown node.
 ///
-/// The agent finds the mount by the lock that the mount holds under the runtime directory:
-/// $OSTRAKON_RUNTIME_DIR, or /run for root, or $XDG_RUNTIME_DIR or /tmp/ostrakon-UID for other
-/// users. The agent ignores folders that other users can write to. It sends SIGKILL, and confirms
-/// when the last thread of the process is gone. Then no I/O can follow.
+/// The agent finds the node by its lock in the runtime directory: $OSTRAKON_RUNTIME_DIR, /run for root,
+/// or $XDG_RUNTIME_DIR or /tmp/ostrakon-UID for other users. It ignores directories that other users
+/// can write to. It sends SIGKILL and confirms once the last thread has exited, after which no I/O is
+/// possible.
 ///
-/// The agent follows the convention of ClusterLabs fence agents. It reads key=value lines on
-/// standard input (action, ostrakon_rid or plug, ostrakon_volume, timeout_ms), or the same as
-/// options.
+/// Like a ClusterLabs fence agent, it reads key=value lines from standard input (action, ostrakon_rid
+/// or plug, ostrakon_volume, timeout_ms), or takes them as options.
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Exit codes:\n  0  done, and for status: on\n  1  not confirmed: take the victim for alive\n  2  for status: off"

@@ -13,37 +13,36 @@ use crate::offline::format::{Exposed, FormatError, FormatOptions, Leaders, Store
 
 /// Create a volume on a device or image file.
 ///
-/// This command refuses a device that is in use on this host, or that is not empty: the first and
-/// the last 2 MiB may contain only zeros. If `wipefs` is installed, the error names what the device
-/// holds. With --force, the device is formatted anyway.
+/// Without --force, the device must be unused on this host and empty: its first and last 2 MiB must be
+/// zero. If `wipefs` is installed, the error says what the device contains.
 ///
-/// The device then holds the key of the cluster. Every host that can read the device, or a backup
-/// or snapshot of it, can join the cluster. Only the owner can read a new image file (mode 0600).
+/// The volume contains the cluster's key, so any host that can read the device, or a backup or snapshot
+/// of it, can join. A new image file gets mode 0600.
 #[derive(clap::Args, Debug)]
 #[command(mut_group("StoreArgs", |limits| limits.requires("store")))]
 pub(super) struct Args {
     /// Block device or image file
     device: PathBuf,
-    /// Votes that elect a leader. Choose more than half of your voters, so that a minority that is
-    /// cut off cannot take over. Choose 1 for two voters
+    /// Votes needed to elect a leader. Use 1 for two voters; otherwise a majority, so that a
+    /// partitioned minority cannot take over
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=VOTERS_MAX as i64))]
     quorum_count: u16,
-    /// Largest number of mounted clients. With 0, the volume is for firmware without a network
-    /// (electors), and `ostrakon mount` refuses it
+    /// Maximum number of mounted clients. Use 0 for firmware without a network (electors); `ostrakon
+    /// mount` refuses such a volume
     #[arg(long, value_name = "M", default_value_t = CLIENTS_DEFAULT,
           value_parser = clap::value_parser!(u32).range(..=i64::from(CLIENTS_LIMIT)))]
     clients_max: u32,
-    /// Make a new image file of this size, such as 64M. Refused if the file exists
+    /// Create an image file of this size, such as 64M. Fails if the file exists
     #[arg(long, value_name = "S", value_parser = parse_size)]
     size: Option<u64>,
-    /// Overwrite the device, even if it holds something or is in use
+    /// Overwrite the device even if it contains data or is in use
     #[arg(long)]
     force: bool,
-    /// Put a key-value store on the volume, for `ostrakon kv` and `ostrakon lock`
+    /// Add a key-value store, for `ostrakon kv`, `lock` and `etcd`
     #[arg(long)]
     store: bool,
-    /// Let two hosts serve that store without a fence, each with its --seat. Such a volume runs no
-    /// program
+    /// Let two hosts, each with its own --seat, serve the store without fencing. Such a volume cannot
+    /// run a service
     #[arg(long, requires = "store", conflicts_with = "store_for_firmware")]
     no_fence: bool,
     #[command(flatten)]
@@ -53,14 +52,14 @@ pub(super) struct Args {
 // The options of a store, for `format` and `grow`.
 #[derive(clap::Args, Debug)]
 pub(super) struct StoreArgs {
-    /// Largest size of the store [default: the rest of the device, up to 32G]
+    /// Maximum store size [default: the rest of the device, up to 32G]
     #[arg(long, value_name = "S", value_parser = parse_size)]
     store_size: Option<u64>,
-    /// Longest request, with its keys and values [default: a 32nd of the store, up to 1600K]
+    /// Maximum request size, including keys and values [default: 1/32 of the store, up to 1600K]
     #[arg(long, value_name = "S", value_parser = parse_request_size)]
     store_request_max: Option<usize>,
-    /// Size of the history above which the store forgets old revisions [default: about an eighth of
-    /// the store, up to 256M]
+    /// History size above which old revisions are compacted [default: about 1/8 of the store, up to
+    /// 256M]
     #[arg(long, value_name = "S", value_parser = parse_size)]
     store_history: Option<u64>,
     /// Keep the recovery short for a leader with little memory. A large store is then slower

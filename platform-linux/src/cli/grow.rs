@@ -10,10 +10,10 @@ use super::show::print_line;
 use crate::offline::exclusive::write_durably;
 use crate::offline::store::rewrite::{Growth, grow};
 
-/// Give the store the room of a device that has grown, while nobody is mounted.
+/// Expand the store after its device was enlarged.
 ///
-/// The store keeps its keys, revisions and history. Let every host see the new size first. If the
-/// command is interrupted, run it again.
+/// Stop all nodes first, and make sure that every host sees the new size. Keys, revisions and history
+/// are preserved. If the command is interrupted, run it again.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file
@@ -37,7 +37,7 @@ pub(super) fn run(args: &Args) -> Exit {
     let words = match grow(&args.device, growth, &mut write_durably) {
         Ok([_, None]) => "the volume has no store; --store adds one".to_owned(),
         Ok([old, Some(new)]) if old == Some(new) => format!(
-            "no further room to use, so the size and the limits stay: {}",
+            "no additional space to use, so the size and limits are unchanged: {}",
             describe(&new)
         ),
         Ok([_, Some(new)]) => describe(&new),

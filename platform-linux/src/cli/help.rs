@@ -5,31 +5,47 @@ use clap::{Arg, Command};
 // The groups of options.
 pub(super) const CLIENTS: &str = "Clients";
 pub(super) const FENCING: &str = "Fencing";
-pub(super) const TIMES: &str = "Times";
+pub(super) const TIMES: &str = "Timeouts";
 pub(super) const HOOKS: &str = "Hooks";
 pub(super) const OUTPUT: &str = "Output";
 pub(super) const HEALTH: &str = "Health";
 pub(super) const PLACEMENT: &str = "Placement";
 
+/// The sections of `ostrakon --help`. clap can group options, but not subcommands.
+const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
+    ("Setup", &["format", "mirror", "check"]),
+    ("Daemon", &["mount", "run", "etcd"]),
+    (
+        "Cluster",
+        &["status", "move", "standby", "maintenance", "cleanup", "drill"],
+    ),
+    ("Store", &["kv", "lock"]),
+    ("Volume", &["grow", "upgrade", "seat", "set-quorum-count"]),
+    (
+        "Recovery",
+        &["fence", "fence-kill", "dump", "clear-log", "rescue-journal"],
+    ),
+];
+
 const MOUNT: &str = "\
-Join the cluster of a volume, until SIGTERM or ctrl-c. A second signal makes the mount leave at once.
+Run a node: join a volume's cluster until SIGTERM or ctrl-c. A second signal makes it exit immediately.
 
-With --server-addr the mount is a voter, and serves there when it is elected. Otherwise it is a plain client.
+With --server-addr the node is a voter, and serves at that address when elected. Otherwise it is a plain client.
 
-FENCING. A volume from `format --no-fence` needs --seat, and one from `ostrakon mirror` also --copy. On any other, every voter needs --fence, which keeps an earlier leader from writing:
-  agent:PROGRAM   a fence agent switches its host off. It gets --fence-map's pairs, and ostrakon_rid
-  script:PROGRAM  your own program does so. It gets OSTRAKON_VICTIM_IP
-  scsi            the disks refuse its writes, by persistent reservations
-  lease           others wait. This does NOT cover a paused virtual machine, and covers a
-                  frozen host only with --watchdog
+FENCING. A `format --no-fence` volume needs --seat, and a replicated one also --copy. On any other volume, every voter needs --fence to stop a former leader from writing:
+  agent:PROGRAM   a fence agent powers its host off, given --fence-map's pairs and ostrakon_rid
+  script:PROGRAM  your own program does so, given OSTRAKON_VICTIM_IP
+  scsi            persistent reservations make the disks reject its writes
+  lease           wait for its lease to expire. This does NOT cover a paused virtual machine,
+                  and covers a frozen host only with --watchdog
 
 Try the same arguments with `ostrakon check` first. Details: `man ostrakon-mount`, docs/fences.md.";
 
 const RUN: &str = "\
-Run a service on exactly one host: the host that leads, and only while it leads.
+Run a service on exactly one host, with automatic failover.
 
-A service is a program, with its filesystems, addresses and checks. Describe it with these options, or with \
-the same words as keys in /etc/ostrakon/NAME.toml. With --on-exit leave, the exit code is that of PROGRAM.
+A service is a program with its filesystems, floating IPs and health checks. Configure it with these options, \
+or with keys of the same names in /etc/ostrakon/NAME.toml. With --on-exit leave, the exit code is PROGRAM's.
 
 Try the same arguments with `ostrakon check` first. Details: `man ostrakon-run`, docs/services.md.";
 
@@ -40,14 +56,51 @@ pub(super) fn shorten(command: Command) -> Command {
         "run" => Some(RUN.into()),
         _ => command.get_long_about().or(command.get_about()).cloned(),
     };
+    let body: String = match command.get_name() {
+        "ostrakon" => grouped_commands(&command),
+        _ => "{all-args}".to_owned(),
+    };
+    let command: Command = match command.get_name() {
+        "run" => command.mut_args(hide_seat_option),
+        _ => command,
+    };
     // If a command has any long text, clap gives each option several lines.
     command
         .before_help(description.unwrap_or_default())
-        .help_template("{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}")
+        .help_template(["{before-help}{usage-heading} {usage}\n\n", &body, "{after-help}"].concat())
         .long_about(None)
         .after_long_help(None)
         .mut_args(shorten_option)
         .mut_subcommands(shorten)
+}
+
+/// The part of the top-level help template that replaces `{all-args}`.
+fn grouped_commands(root: &Command) -> String {
+    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let name_lengths = root.get_subcommands().map(|command| command.get_name().len());
+    let width: usize = name_lengths.max().unwrap_or_default();
+    let mut lines: Vec<String> = Vec::new();
+    for (title, names) in COMMAND_GROUPS {
+        lines.push(format!("{header}{title} commands:{header:#}"));
+        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            let (name, about) = (
+                command.get_name(),
+                command.get_about().cloned().unwrap_or_default(),
+            );
+            lines.push(format!("  {literal}{name:width$}{literal:#}  {about}"));
+        }
+        lines.push(String::new());
+    }
+    lines.push(format!("{header}Options:{header:#}\n{{options}}"));
+    lines.join("\n")
+}
+
+/// A service is refused on a volume with seats. The options still parse, so that the refusal can say why.
+fn hide_seat_option(argument: Arg) -> Arg {
+    match argument.get_id().as_str() {
+        "seat" | "copy" | "copy_addr" => argument.hide(true),
+        _ => argument,
+    }
 }
 
 fn shorten_option(option: Arg) -> Arg {
@@ -92,6 +145,17 @@ mod tests {
     }
 
     #[test]
+    fn each_visible_command_is_in_one_group() {
+        let root: Command = crate::cli::command();
+        let help: String = shorten(root.clone()).render_help().to_string();
+        assert!(help.contains("\nDaemon commands:\n  mount "), "{help}");
+        for command in root.get_subcommands() {
+            let listed: usize = help.matches(&format!("\n  {} ", command.get_name())).count();
+            assert_eq!(listed, usize::from(!command.is_hide_set()), "{command}: {help}");
+        }
+    }
+
+    #[test]
     fn the_details_are_only_in_the_long_text() {
         let help = |all: Command| {
             all.try_get_matches_from(["ostrakon", "run", "--help"])
@@ -99,7 +163,12 @@ mod tests {
                 .to_string()
         };
         let (long, short) = (help(crate::cli::command()), help(shorten(crate::cli::command())));
-        for detail in ["OSTRAKON_TERM", "watchdog.stop_on_reboot", "doubles"] {
+        for detail in [
+            "OSTRAKON_TERM",
+            "watchdog.stop_on_reboot",
+            "doubles",
+            "--copy-addr",
+        ] {
             assert!(long.contains(detail) && !short.contains(detail), "{detail}");
         }
         assert!(

@@ -50,19 +50,18 @@ pub use exit::Exit;
 /// Exit codes, at the end of each help text.
 const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  an error of the system or the device
-  2  the command line is wrong, or asks for a combination that cannot work
-  3  refused: the device holds something, is in use, or has mounted clients
+  0  success
+  1  system or device error
+  2  invalid arguments, or an unsupported combination
+  3  refused: the device contains data, is in use, or has mounted clients
   4  there is no ostrakon volume, or it cannot be read
-  5  the mount did not end cleanly: it was forced, or left its record behind
-  6  the service does not run, or is not healthy";
+  5  unclean exit: the node was forced to stop, or left its record behind
+  6  the service is not running, or is unhealthy";
 
-/// Elect a leader among hosts that share a block device, through that device alone.
+/// Leader election, fencing and a key-value store for high-availability clusters.
 ///
-/// Every host that can read and write the device can join its cluster, with `ostrakon mount`. A
-/// mount with --server-addr is a voter. When no server can be reached, the voters elect one. Before
-/// the new server serves, it fences earlier ones.
+/// Hosts elect a leader through a shared block device. To get started, `format` a volume, then start
+/// `mount`, `run` or `etcd` on each host. docs/README.md helps you choose a setup.
 #[derive(Parser, Debug)]
 #[command(name = "ostrakon", version, after_help = EXIT_CODES, propagate_version = true)]
 struct Cli {
@@ -76,14 +75,16 @@ enum Command {
     Format(format::Args),
     Mount(Box<mount_args::Args>),
     Run(Box<run::Args>),
-    /// Examine this host for a service or a unit, and say how to mend each fault.
+    /// Check this host's setup and suggest fixes.
     ///
-    /// In place of a name, this command takes the arguments of `run`, `mount` or `etcd`.
+    /// Pass the name of a service or unit, or the arguments of `run`, `mount` or `etcd`. Run it as root
+    /// on every host.
     ///
-    /// Each finding is good, a warning or a refusal. The fence agents are asked for the status of
-    /// every host, but nothing is switched or changed. Run this as root, on every host.
+    /// Each finding is good, a warning or a refusal. Fence agents are queried for each host's status,
+    /// but nothing is powered off or changed.
     ///
-    /// After a refusal, the exit code is that of `run`. It is 1 if a fail-over would not work.
+    /// After a refusal, the exit code is the one that `run` would return. It is 1 if failover would not
+    /// work.
     Check(Box<run::Args>),
     Status(status::Args),
     #[command(flatten)]

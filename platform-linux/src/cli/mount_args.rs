@@ -14,65 +14,60 @@ use crate::fence::{FenceAgent, Volatile, fence_param};
 use crate::setup::{Fence, Options, Pretence};
 use crate::sys::root::Root;
 
-/// Join the cluster of a volume, until a signal ends this command.
+/// Run a node: join a volume's cluster until stopped.
 ///
-/// A mount with --server-addr is a voter. When no server can be reached, it takes part in the
-/// election. If it is elected, it serves at that address. A mount without --server-addr is a plain
-/// client.
+/// With --server-addr the node is a voter: it takes part in an election when no leader is reachable,
+/// and serves at that address if it wins. Otherwise it is a plain client.
 ///
-/// SIGTERM or ctrl-c makes the mount leave cleanly. A second signal makes it leave at once, and the
-/// server then removes its record. A leader then kills its program, and the program's filesystems
-/// lose what was not synced, as in a power cut. SIGHUP and SIGQUIT also make the mount leave
-/// cleanly. A mount that was evicted mounts again under a new identity.
+/// SIGTERM, SIGHUP, SIGQUIT or ctrl-c makes the node leave cleanly. After a second signal it exits
+/// immediately, and the leader removes its record. If the node itself leads, it then kills its program,
+/// whose filesystems lose unsynced data as in a power failure. An evicted node rejoins under a new
+/// identity.
 ///
-/// WHO MAY JOIN. The device holds the key that a host needs to join. Each backup and snapshot of
-/// the device holds it too. Use a firewall, so that only the hosts of the cluster can reach the
-/// port of --server-addr.
+/// WHO MAY JOIN. The key needed to join is on the device, and in every backup and snapshot of it. Use a
+/// firewall to restrict the port of --server-addr to cluster hosts.
 ///
-/// FENCING. Before a new leader serves, it makes sure that an earlier leader (the victim) can issue
-/// no more writes. Programs and hooks also wait for a write that may still be under way. --fence
-/// says how, and every voter needs it. The option may be given several times, and agents are tried
-/// in order.
+/// FENCING. To prevent split brain, a new leader makes sure that each former leader (the victim) can no
+/// longer write. Programs and hooks also wait for in-flight writes. --fence selects the method, and
+/// every voter needs it unless the volume has seats. The option may be repeated; agents are tried in
+/// order.
 ///
-/// agent:PROGRAM[,key=value...]: a ClusterLabs fence agent (fence_ipmilan, fence_apc, fence_virt,
-/// ...). Exit code 0 means that the victim is off. After any other code, or no answer in time, the
-/// fence is tried again. The agent gets key=value lines on standard input: action=off, the pairs of
-/// --fence-map for the victim, the pairs after the program's name, and ostrakon_volume,
-/// ostrakon_rid, ostrakon_boot and ostrakon_addr. A plug is the name of a host at its power switch.
-/// The default plug is the victim's --fence-param, or else its address.
+/// agent:PROGRAM[,key=value...]: STONITH with a ClusterLabs fence agent (fence_ipmilan, fence_apc,
+/// fence_virt, ...). Exit code 0 means that the victim is off; any other code or a timeout causes a
+/// retry. The agent receives key=value lines on standard input: action=off, the victim's pairs from
+/// --fence-map, the pairs after the program name, and ostrakon_volume, ostrakon_rid, ostrakon_boot and
+/// ostrakon_addr. A plug identifies a host at its power switch. It defaults to the victim's
+/// --fence-param, or else its address.
 ///
-/// A mount never asks an agent to switch off its own host. If the victim was a process of the same
-/// host, or ran there before the last boot, the new leader waits until the victim's writes are
-/// over. agent:'ostrakon fence-kill' kills a process of this host, for demonstrations.
+/// A node never asks an agent to power off its own host. If the victim ran on the same host, even
+/// before the last boot, the new leader waits for its writes to finish. agent:'ostrakon fence-kill'
+/// kills a local process, for demos.
 ///
-/// script:PROGRAM [ARGS]: a program of your own. Exit code 0 means that the victim is off. The
-/// environment describes the victim: OSTRAKON_VICTIM_RID, _TERM, _ADDR, _IP, _HOST, _BOOT and
-/// _PARAM, and OSTRAKON_MAP_KEY for each pair of --fence-map.
+/// script:PROGRAM [ARGS]: your own program. Exit code 0 means that the victim is off. The environment
+/// describes the victim: OSTRAKON_VICTIM_RID, _TERM, _ADDR, _IP, _HOST, _BOOT and _PARAM, and
+/// OSTRAKON_MAP_KEY for each pair of --fence-map.
 ///
-/// scsi: persistent reservations of SCSI or NVMe disks. Each voter registers a key on the volume
-/// and on the data disks (--disk, --filesystem), on each of their paths. A new leader removes the
-/// key of the old one, and the disks then refuse the old host's writes. This also covers a frozen
-/// or paused host. It needs root, and the same disks on all voters. If a disk lacks something, this
-/// command ends with an error. A reservation covers a whole disk with all its partitions, so the
-/// disk must hold nothing else. The disks tell hosts apart, but not processes, so a host can have
-/// only one mount of the volume. The fence ends no program: a barred host may answer clients with
-/// old data until it notices the fence. So scsi does not work with --on-elected or --unit. It
-/// cannot be combined with other ways, because these could confirm a fence while the disks still
-/// accept writes of the victim.
+/// scsi: SCSI or NVMe persistent reservations. Each voter registers a key on every path of the volume
+/// and the data disks (--disk, --filesystem). A new leader preempts the victim's key, and the disks
+/// then reject that host's writes, even if it was frozen or paused. This needs root and the same disks
+/// on all voters; an unsuitable disk is an error. A reservation covers all partitions, so the disk must
+/// be dedicated. Disks distinguish hosts but not processes, so each host can run only one node per
+/// volume. The fence stops no program: a fenced host may serve stale data until it notices, so scsi
+/// does not work with --on-elected or --unit. It cannot be combined with other methods, which could
+/// confirm a fence while the disks still accept the victim's writes.
 ///
-/// scsi:volatile: like scsi, but also accepts disks that may forget a fence when the storage
-/// restarts. These are disks without APTPL, and those of Linux's target LIO. You must then switch
-/// all hosts off before the storage starts, also after a crash. Otherwise TWO HOSTS MAY WRITE.
-/// A mount knows LIO by its vendor or its WWID. If both were changed, LIO is accepted and NOT safe.
+/// scsi:volatile: like scsi, but also accepts disks that may forget a fence when the storage restarts:
+/// disks without APTPL, and Linux LIO targets. You must then power off all hosts before the storage
+/// starts, even after a crash, or risk SPLIT BRAIN. LIO is detected by vendor or WWID. If both were
+/// changed, it is accepted and NOT safe.
 ///
-/// lease: time instead of a fence. While this mount leads, it writes only if it has read the device
-/// within --lease-ms. A new leader waits until the lease of the victim is over. This covers a
-/// crash and a cut network. It covers a cut path to the disk, if no failed write arrives when the
-/// path returns: see docs/storage.md#how-long-a-write-may-hang. It does NOT cover a process or
-/// host that freezes just before a write, and continues after the lease. It does NOT cover a
-/// virtual machine that is paused, migrated or restored from a snapshot, because its clock stops
-/// too. Where these can happen, use an agent. A voter with only a lease cannot take over from a
-/// leader without a lease.
+/// lease: time-based self-fencing. The leader writes only within --lease-ms of its last read of the
+/// device, and a new leader waits for the victim's lease to expire. This covers crashes and network
+/// partitions. It covers a lost disk path if no failed write arrives when the path recovers: see
+/// docs/storage.md#how-long-a-write-may-hang. It does NOT cover a process or host that freezes just
+/// before a write and resumes after the lease. It does NOT cover a virtual machine that is paused,
+/// migrated or restored from a snapshot, because its clock stops too. Use an agent where these can
+/// happen. A voter with only a lease cannot take over from a leader without one.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file
@@ -83,15 +78,15 @@ pub(super) struct Args {
     /// the NFS client do not take these.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
     server_addr: Option<SocketAddr>,
-    /// What stops earlier leaders: agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile or lease.
+    /// Fencing method: agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile or lease.
     ///
     /// Required for a voter, unless the volume has no fence. May be repeated.
     #[arg(long, help_heading = help::FENCING, value_name = "HOW", value_parser = parse_fence)]
     fence: Vec<Fence>,
-    /// The seat of this host on a volume from `format --no-fence`: 1 or 2.
+    /// This host's seat (leader slot) on a `format --no-fence` volume: 1 or 2.
     ///
-    /// Only the two hosts with a seat lead there, and further voters only vote. The first host that
-    /// names a seat keeps it, with its --server-addr. `ostrakon seat` gives it to another.
+    /// Only the two hosts with a seat can lead; other voters only vote. The first host to use a seat
+    /// keeps it, with its --server-addr. `ostrakon seat` reassigns it.
     #[arg(long, help_heading = help::FENCING, value_name = "N", requires = "server_addr", value_parser = parse_seat)]
     seat: Option<SeatNumber>,
     /// The file or block device with this host's copy of the store, after `ostrakon mirror`.
@@ -115,12 +110,12 @@ pub(super) struct Args {
     /// every host.
     #[arg(long, help_heading = help::FENCING, value_name = "FILE")]
     fence_map: Option<PathBuf>,
-    /// Longest time for a fence, all agents together [default: what they need, at least 30000]
+    /// Timeout for all fence agents together [default: what they declare, at least 30000]
     ///
-    /// After that this leader gives up and lets another one try.
+    /// The candidate then gives up and lets another one try.
     #[arg(long, help_heading = help::FENCING, value_name = "MS", value_parser = milliseconds(100))]
     fence_timeout_ms: Option<u64>,
-    /// How long this mount may act as leader after one look at the device
+    /// How long the leader may act after each lease renewal
     #[arg(long, help_heading = help::FENCING, value_name = "MS", default_value_t = 2_500, value_parser = milliseconds(200))]
     lease_ms: u64,
     /// Watchdog device, such as /dev/watchdog0, for --fence lease.
@@ -131,51 +126,50 @@ pub(super) struct Args {
     /// shows.
     #[arg(long, help_heading = help::FENCING, value_name = "DEVICE")]
     watchdog: Option<PathBuf>,
-    /// Use a file in place of the watchdog, with this time-out
+    /// Use a file in place of the watchdog, with this timeout
     #[arg(long, value_name = "MS", hide = true, requires = "watchdog")]
     watchdog_pretend_ms: Option<u64>,
-    /// Longest time of a write, the same on all hosts.
+    /// Maximum write latency, the same on all hosts.
     ///
-    /// An I/O that takes longer has failed.
+    /// An I/O that takes longer counts as failed.
     #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
     io_timeout_ms: u64,
-    /// Silence after which a peer counts as disconnected. With --seat the default is 1500.
+    /// Disconnect a peer after this much silence. With --seat the default is 1500.
     ///
-    /// Plain clients get more time if there are thousands of them. A leader may be fenced if it
-    /// stands still for 1.2 s plus an eighth of this time.
+    /// Plain clients get more time if there are thousands of them. A leader may be fenced if it stalls
+    /// for 1.2 s plus an eighth of this time.
     #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 3_000, value_parser = milliseconds(100))]
     #[arg(default_value_if("seat", ArgPredicate::IsPresent, "1500"))]
     silence_ms: u64,
-    /// How long a server waits for absent clients before it evicts them.
+    /// How long the leader waits before evicting absent clients.
     ///
-    /// It waits at least --silence-ms plus 1 s, and adds 5 ms for each client.
+    /// It waits at least --silence-ms plus 1 s, and adds 5 ms per client.
     #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 10_000, value_parser = milliseconds(100))]
     recovery_ms: u64,
-    /// Longest time to leave the cluster.
+    /// Timeout for leaving the cluster.
     ///
-    /// Leaving can take long if clients stay, or if there are too few voters to elect a server.
-    /// After this time the mount ends without an answer, and the next server removes its record. A
-    /// leader then has as long again to stop its server. If it needs longer, it may be fenced.
-    /// Choose less than the time after which your service manager kills a process.
+    /// Leaving can be slow while clients remain, or if there is no quorum. After the timeout the node
+    /// exits unacknowledged, and the next leader removes its record. A leader gets the same time again
+    /// to stop serving, and may be fenced if it takes longer. Set this below your service manager's
+    /// kill timeout.
     #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 25_000, value_parser = milliseconds(1))]
     unmount_timeout_ms: u64,
-    /// Shell command to run when this mount begins to serve.
+    /// Shell command to run when this node becomes leader.
     ///
-    /// If the command fails, another host takes over. The next leader waits until --on-deposed has
-    /// ended, this host is fenced, or its lease is over. Sets OSTRAKON_TERM, OSTRAKON_RID,
-    /// OSTRAKON_SERVER_RID, OSTRAKON_SERVER_ADDR, OSTRAKON_VOLUME and OSTRAKON_HOOK. Needs
+    /// If it fails, another host takes over. The next leader waits until --on-deposed has finished,
+    /// this host is fenced, or its lease expires. Sets OSTRAKON_TERM, OSTRAKON_RID,
+    /// OSTRAKON_SERVER_RID, OSTRAKON_SERVER_ADDR, OSTRAKON_VOLUME and OSTRAKON_HOOK. Requires
     /// --on-deposed, and with --fence lease also --watchdog.
     #[arg(long, help_heading = help::HOOKS, value_name = "COMMAND", requires = "server_addr")]
     on_elected: Option<String>,
-    /// Shell command to run when this mount no longer leads.
+    /// Shell command to run when this node stops leading.
     ///
-    /// If the command fails, this host has not stopped cleanly: the next leader fences it, or waits
-    /// until its lease has ended. If ostrakon was killed, its next mount on this host runs the
-    /// command first, or --watchdog resets the host. With --fence lease and no --watchdog, the
-    /// command may then never run.
+    /// If it fails, the stop is unclean: the next leader fences this host or waits for its lease to
+    /// expire. If ostrakon was killed, the next node on this host runs the command first, or --watchdog
+    /// resets the host. With --fence lease and no --watchdog, the command may then never run.
     #[arg(long, help_heading = help::HOOKS, value_name = "COMMAND", requires = "server_addr")]
     on_deposed: Option<String>,
-    /// Shell command to run whenever this mount connects to a server, also to its own
+    /// Shell command to run whenever this node connects to a leader, including itself
     #[arg(long, help_heading = help::HOOKS, value_name = "COMMAND")]
     on_connected: Option<String>,
     /// Each shared disk that the service writes to, or "none".
@@ -187,17 +181,17 @@ pub(super) struct Args {
     /// waits for every disk of this host.
     #[arg(long, value_name = "DEVICE", requires = "server_addr")]
     disk: Vec<PathBuf>,
-    /// An address that a leader must reach by ping, such as the gateway.
+    /// Address that the leader must be able to ping, such as the router.
     ///
-    /// A leader that gets no answer hands over to a host that gets one. This finds a cut that leaves
-    /// the link up, as behind a virtual switch. Name the same address on all hosts, and none of a
-    /// voter. May be repeated, and each address must then answer.
+    /// A leader that gets no reply hands over to a host that does. This detects partitions that leave
+    /// the link up, as behind a virtual switch. Use the same address on all hosts, and not a voter's.
+    /// If repeated, every address must reply.
     #[arg(long, value_name = "IP", requires = "server_addr", value_delimiter = ',', value_parser = parse_must_reach)]
     must_reach: Vec<IpAddr>,
-    /// Keep this file up to date with metrics for Prometheus
+    /// Write Prometheus metrics to this file
     #[arg(long, help_heading = help::OUTPUT, value_name = "FILE")]
     metrics_file: Option<PathBuf>,
-    /// Print events as JSON, one object a line.
+    /// Print events as JSON, one object per line.
     ///
     /// Each has event, rid, at_ms and, where they apply, term and server_addr.
     #[arg(long, help_heading = help::OUTPUT)]

@@ -7,14 +7,14 @@ use crate::program::service::rescue_journal;
 use crate::remains::{Disks, NoStart};
 use crate::sys::devices;
 
-/// Save the journal of an ext4 whose unmount or thaw has failed, before you mount it yourself.
+/// Preserve an ext4 journal after a failed unmount or thaw.
 ///
-/// A plain mount, even a read-only one, would discard that journal and lose acknowledged files. So run
-/// `ostrakon rescue-journal DEVICE && mount DEVICE DIRECTORY`. `ostrakon run --filesystem` does this
-/// by itself. This command does not change other filesystems.
+/// Mounting such a filesystem, even read-only, would discard the journal and lose acknowledged writes.
+/// Run `ostrakon rescue-journal DEVICE && mount DEVICE DIRECTORY` instead. `ostrakon run --filesystem`
+/// does this automatically. Other filesystems are left unchanged.
 ///
-/// Make sure that no host has the filesystem mounted, or can start the service. This command checks
-/// only this host.
+/// Make sure that no host has the filesystem mounted or can start the service: this command checks only
+/// the local host.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Path of the block device that you will mount

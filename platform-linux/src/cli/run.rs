@@ -8,47 +8,46 @@ use super::{Exit, mount, mount_args, service};
 use crate::cli::help;
 use crate::setup::Options;
 
-/// Run a service on exactly one host: the host that leads, and only while it leads.
+/// Run a service on exactly one host, with automatic failover.
 ///
-/// A service is a program, with its filesystems, addresses and checks. Describe it with the options
-/// below, or in a file /etc/ostrakon/NAME.toml with the same words as keys. NAME.host.toml beside
-/// it has what differs between hosts. docs/services.md has examples.
+/// A service is a program, with its filesystems, floating IPs and health checks. Describe it with the
+/// options below, or in a file /etc/ostrakon/NAME.toml with the option names as keys. NAME.host.toml
+/// holds per-host settings. docs/services.md has examples.
 ///
 /// This command mounts the volume as a voter, like `ostrakon mount`, whose man page explains --fence.
-/// When this host is elected, it first makes sure that earlier leaders write no more. Then it
-/// starts the server, runs --on-elected, and starts PROGRAM. When this host no longer leads, or
-/// leaves, PROGRAM gets --stop-signal. If PROGRAM takes too long, it gets SIGKILL. With --fence
-/// lease this happens before the lease ends. Then --on-deposed runs. If ostrakon itself dies, even
-/// by SIGKILL, PROGRAM is killed at once.
+/// When this host is elected, it first fences former leaders. Then it starts the server, runs
+/// --on-elected, and starts PROGRAM. When this host no longer leads, or leaves, PROGRAM gets
+/// --stop-signal. If PROGRAM takes too long, it gets SIGKILL. With --fence lease this happens before
+/// the lease expires. Then --on-deposed runs. If ostrakon itself dies, even by SIGKILL, PROGRAM is
+/// killed at once.
 ///
 /// PROGRAM runs in its own pid and mount namespaces. When it ends, every process that it started is
-/// killed, and every filesystem that it mounted is unmounted. This host stops cleanly only if
-/// PROGRAM ended in time and left nothing behind: no device in use, no IP address, and no lost
-/// disk path. Otherwise the next leader fences this host, or waits until its lease has ended.
-/// docs/clean-stop.md lists what this check misses. It misses an address that a --user other than root
-/// adds.
+/// killed, and every filesystem that it mounted is unmounted. This host stops cleanly only if PROGRAM
+/// ended in time and left nothing behind: no device in use, no IP address, and no lost disk path.
+/// Otherwise the next leader fences this host, or waits until its lease expires. docs/clean-stop.md
+/// lists what this check misses. It misses an address that a --user other than root adds.
 ///
-/// With --fence lease and no --watchdog, PROGRAM can neither open nor mount block devices, because
-/// the kernel could still write to them after the lease. If this user may not make namespaces,
-/// PROGRAM runs without them, and an event says so.
+/// With --fence lease and no --watchdog, PROGRAM can neither open nor mount block devices, because the
+/// kernel could still write to them after the lease. If this user may not create namespaces, PROGRAM
+/// runs without them, and an event says so.
 ///
-/// Name every shared disk of PROGRAM with --filesystem or --disk, or give `--disk none`. --fence
-/// scsi stops writes to these disks, and nothing else.
+/// Name every shared disk of PROGRAM with --filesystem or --disk, or give `--disk none`. --fence scsi
+/// stops writes to these disks, and nothing else.
 ///
-/// The environment of PROGRAM contains OSTRAKON_TERM, OSTRAKON_RID, OSTRAKON_DEVICE,
-/// OSTRAKON_VOLUME and OSTRAKON_SERVER_ADDR. PROGRAM gets no other variable OSTRAKON_*.
-/// OSTRAKON_TERM is a fencing token: each new leader has a higher one, on whichever host. Pass it
-/// to the systems that PROGRAM writes to, and let them refuse lower ones.
+/// The environment of PROGRAM contains OSTRAKON_TERM, OSTRAKON_RID, OSTRAKON_DEVICE, OSTRAKON_VOLUME
+/// and OSTRAKON_SERVER_ADDR. PROGRAM gets no other variable OSTRAKON_*. OSTRAKON_TERM is a fencing
+/// token: each new leader has a higher one, on whichever host. Pass it to the systems that PROGRAM
+/// writes to, and let them refuse lower ones.
 ///
 /// PROGRAM shares standard output and error with ostrakon, whose events go to standard error. Its
 /// standard input is empty.
 ///
 /// SIGTERM and SIGINT end PROGRAM and leave the volume. After a second one, ostrakon does not wait.
-/// SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are passed on to PROGRAM.
+/// SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are forwarded to PROGRAM.
 ///
-/// Exit code: with --on-exit leave it is the exit code of PROGRAM, if PROGRAM ended by itself and
-/// this host left cleanly. If a signal ended PROGRAM, it is 128 plus the signal's number.
-/// The code is 1 if PROGRAM could not start, or has failed a check. Otherwise:
+/// Exit code: with --on-exit leave it is the exit code of PROGRAM, if PROGRAM ended by itself and this
+/// host left cleanly. If a signal ended PROGRAM, it is 128 plus the signal's number. The code is 1 if
+/// PROGRAM could not start, or has failed a check. Otherwise:
 #[derive(clap::Args, Debug)]
 #[group(skip)]
 pub(super) struct Args {

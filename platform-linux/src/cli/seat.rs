@@ -23,10 +23,10 @@ use crate::setup::hold_port;
 /// How long a server has to show that it lives.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 
-/// Give a seat of a volume without a fence to this host.
+/// Replace one of the two hosts of a --no-fence volume.
 ///
-/// Run this on the host that replaces a broken one, or when a host gets another --server-addr. The
-/// other seat serves meanwhile. If the command is interrupted, run it again.
+/// Run this on the replacement host, or when a host's --server-addr changes. The other seat keeps
+/// serving. If the command is interrupted, run it again.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file
@@ -34,14 +34,13 @@ pub(super) struct Args {
     /// The seat: 1 or 2
     #[arg(value_parser = parse_seat)]
     seat: SeatNumber,
-    /// The address that the voter of this host will have
+    /// This host's future voter address
     #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
     server_addr: SocketAddr,
-    /// Confirm that the old voter of this seat has ended, or that its host is off. A pause is not
-    /// enough
+    /// Confirm that the seat's old voter has exited or its host is off. Pausing it is not enough
     #[arg(long)]
     old_host_is_off: bool,
-    /// Longest time of a write of the old host. The command waits for that long
+    /// The old host's maximum write latency. The command waits this long
     #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
     io_timeout_ms: u64,
 }
@@ -140,7 +139,7 @@ fn is_alive(volume: &Volume, voter: SocketAddr) -> bool {
 // The option of the commands that change a volume while nobody is mounted.
 #[derive(clap::Args, Debug)]
 pub(super) struct Stopped {
-    /// Confirm that the voters of both seats have ended. Only a volume without a fence needs this
+    /// Confirm that the voters of both seats have exited. Only needed for a --no-fence volume
     #[arg(long)]
     voters_are_stopped: bool,
 }

@@ -9,10 +9,10 @@ use super::show::print_line;
 use crate::disk::Access;
 use crate::offline::{Volume, change};
 
-/// Change the number of votes that elect a leader, while nobody is mounted.
+/// Change the number of votes needed to elect a leader.
 ///
-/// This command refuses while a client is mounted, while an earlier server may be alive, or if
-/// damaged blocks could hide a mount. Do not mount the volume on any host while this command runs.
+/// Stop all nodes first, and start none until the command finishes. It fails if a client is mounted, a
+/// former leader may be alive, or corrupt blocks could hide a node.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file

@@ -11,11 +11,11 @@ use crate::offline::exclusive::write_durably;
 use crate::offline::store::rewrite::{self, Voters};
 use crate::offline::upgrade::{Idle, Upgrade, upgrade};
 
-/// Convert a volume of an earlier format, while nobody is mounted.
+/// Convert a volume to the current on-disk format.
 ///
-/// The volume keeps its id, its quorum count and its terms. A store keeps its revisions and its
-/// history. Install this release on all hosts first, because earlier ones cannot serve the result.
-/// If the command is interrupted, run it again.
+/// Install this release on all hosts first, because older ones cannot serve the result, and stop all
+/// nodes. The volume ID, quorum count, terms, revisions and history are preserved. If the command is
+/// interrupted, run it again.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file

@@ -94,7 +94,7 @@ impl fmt::Display for WatchdogError {
             Self::Open(path, error) => write!(f, "watchdog {}: cannot be opened: {error}", path.display()),
             Self::NotAWatchdog(path, error) => write!(
                 f,
-                "{}: not a watchdog: it reports no time-out ({error}); expected a device such as /dev/watchdog0",
+                "{}: not a watchdog: it reports no timeout ({error}); expected a device such as /dev/watchdog0",
                 path.display()
             ),
             Self::Harmless(path) => write!(
@@ -126,7 +126,7 @@ impl fmt::Display for WatchdogError {
             Self::Note(error) => write!(f, "the note about the watchdog cannot be written: {error}"),
             Self::TooSlow { path, timeout, lease } => write!(
                 f,
-                "watchdog {}: its time-out is {} ms, but the lease is only {} ms. Give --lease-ms {} or more",
+                "watchdog {}: its timeout is {} ms, but the lease is only {} ms. Give --lease-ms {} or more",
                 path.display(),
                 timeout.as_millis_ceil(),
                 lease.as_millis_ceil(),

@@ -39,7 +39,7 @@ impl fmt::Display for ChangeError {
             Self::Held => f.write_str("a mount on this host holds the device: unmount it first"),
             Self::ServerLive(ballot) => write!(
                 f,
-                "the super block names server {ballot}, which did not stop cleanly and was not fenced: mount and \
+                "the superblock names server {ballot}, which did not stop cleanly and was not fenced: mount and \
                  unmount a voter, which fences it"
             ),
             Self::EntryLive(ballot) => write!(

@@ -71,7 +71,7 @@ impl fmt::Display for OfflineError {
                 shell_word(path)
             ),
             Self::Super { path, error } => {
-                write!(f, "{}: the super block cannot be used: ", path.display())?;
+                write!(f, "{}: the superblock cannot be used: ", path.display())?;
                 super_error(*error, f)
             }
             Self::Truncated {

@@ -38,7 +38,7 @@ impl VoterGauges {
             ),
             (
                 "unfit",
-                "Whether the set-up of this standby would keep it from taking over.",
+                "Whether this standby's setup would keep it from taking over.",
                 (self.is_unfit && !leads).into(),
             ),
             (

@@ -432,7 +432,7 @@ pub(crate) fn noted_process(path: &Path) -> Option<i32> {
 /// Makes a folder to which nobody else can write.
 fn make_own(dir: PathBuf) -> io::Result<PathBuf> {
     let refused = |why: String| {
-        let remedy = "set OSTRAKON_RUNTIME_DIR to a folder that only this user can write to";
+        let remedy = "set OSTRAKON_RUNTIME_DIR to a directory that only this user can write to";
         io::Error::new(io::ErrorKind::PermissionDenied, format!("{why}; {remedy}"))
     };
     // Checks before, so that nothing is made behind another user's link. Checks again after,

@@ -231,7 +231,7 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
         if stack.disks.is_empty() {
             return;
         }
-        return about.good("the kernel shows no time-out of the volume above --io-timeout-ms");
+        return about.good("the kernel shows no timeout of the volume above --io-timeout-ms");
     };
     let text = format!(
         "{}: {}, but other hosts wait for only --io-timeout-ms ({})",
@@ -293,7 +293,7 @@ fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
         return NO_SETTING.to_owned();
     }
     if stack.disks.iter().any(|disk| disk.needs_long_waits) {
-        return "Do not shorten the time-outs of iSCSI with multipath: see docs/storage.md#lost-paths. Give --watchdog \
+        return "Do not shorten the iSCSI timeouts with multipath: see docs/storage.md#lost-paths. Give --watchdog \
                 too, or use a fence agent without a lease"
             .to_owned();
     }

@@ -31,14 +31,14 @@ impl Front {
             about.refuse(
                 Cause::NoVolume,
                 format!(
-                    "{} has no store, so the front would have nothing to serve",
+                    "{} has no store, so the gateway would have nothing to serve",
                     options.device.display()
                 ),
                 "Format a volume with --store",
             );
         } else {
             match &self.files {
-                Ok(()) => about.good("the front is installed, and can use each file that its options name"),
+                Ok(()) => about.good("the gateway is installed, and can use each file that its options name"),
                 Err(why) => about.refuse_error(Cause::Host, why, "Correct that file, or its option"),
             }
         }
@@ -51,10 +51,10 @@ impl Front {
             let end_it =
                 "Unless that is this front, end it or choose another port. `ss -tanp` names the program";
             match TcpListener::bind(addr) {
-                Ok(_) => about.good(format!("the front could listen at {addr}")),
+                Ok(_) => about.good(format!("the gateway could listen at {addr}")),
                 Err(error) if error.kind() != ErrorKind::AddrInUse => about.refuse(
                     Cause::Host,
-                    format!("--listen-client-urls: the front cannot listen at {addr}: {error}"),
+                    format!("--listen-client-urls: the gateway cannot listen at {addr}: {error}"),
                     "Choose an address from `ip address`",
                 ),
                 Err(_) if runs_here => {

@@ -100,7 +100,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
         findings.about(Topic::Files).refuse(
             Cause::Host,
             format!("a mount cannot take its lock: {why}"),
-            "Set OSTRAKON_RUNTIME_DIR to a folder that only this user can write to",
+            "Set OSTRAKON_RUNTIME_DIR to a directory that only this user can write to",
         );
     }
     if !runs_here {

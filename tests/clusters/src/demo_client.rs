@@ -70,7 +70,7 @@ impl Client {
         self.puts += 1;
         self.narrate(cluster, from);
         self.say(&format!(
-            "the put is answered after {waited_ms:.0} ms, with revision {revision}"
+            "the put is acknowledged after {waited_ms:.0} ms, with revision {revision}"
         ));
         let answer = watch.next()?;
         let events = &answer["result"]["events"];

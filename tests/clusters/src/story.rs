@@ -255,7 +255,7 @@ impl Story {
         self.narrate(serving.mount, from);
         self.say(connected, "all others are connected to it");
         self.took(
-            &format!("fail-over after {fault:?}, until all are connected"),
+            &format!("failover after {fault:?}, until all are connected"),
             connected - moment,
         );
         let events = self.cluster.log().since(from);

@@ -74,7 +74,7 @@ impl Report<'_> {
         Some((
             Exit::Failed,
             format!(
-                "this host would start, but a fail-over would not work: {}",
+                "this host would start, but failover would not work: {}",
                 printable(&first.text)
             ),
         ))
@@ -114,7 +114,7 @@ impl Report<'_> {
                 .filter(|finding| word(finding.level) == wanted)
             {
                 let mark = if finding.level == Level::NoFailOver {
-                    "NO FAIL-OVER: "
+                    "NO FAILOVER: "
                 } else {
                     ""
                 };

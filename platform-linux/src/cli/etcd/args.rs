@@ -22,16 +22,16 @@ const METRICS_OPTION: &str = "--listen-metrics-urls";
 /// These options of `mount` matter little here. The man page of `mount` has them.
 const RARE: [&str; 4] = ["on_elected", "on_deposed", "on_connected", "disk"];
 
-const ABOUT: &str = "Serve the store to etcd clients, such as etcdctl, Kubernetes and Patroni";
+const ABOUT: &str = "Serve the etcd v3 API to etcdctl, Kubernetes or Patroni";
 
 const DETAILS: &str = "\
-With --server-addr this command is also a voter, and takes all options of `ostrakon mount`. Without, it \
-runs only the front. Run it on each host, and let each client name the front of its own host.
+With --server-addr this command is also a voter, and takes all options of `ostrakon mount`. Otherwise it \
+runs only the etcd gateway. Run it on each host, and point each client at its local endpoint.
 
-The front is the program `ostrakon-etcd`. It speaks etcd v3, as gRPC and as JSON on one port. It stops with \
-the voter, and is started again if it dies.
+The gateway is the program `ostrakon-etcd`, which serves gRPC and JSON on one port. It stops with the \
+voter, and is restarted if it dies.
 
-Each option of etcd is taken, also from ETCD_ variables. The log names those that have no effect here. \
+etcd's own options and ETCD_ variables are recognized. The log lists those that have no effect here. \
 Details: docs/etcd.md, and docs/etcd-options.md for the options that are not shown below.";
 
 // A doc comment would give way to that of `mount`: see `explain`.
@@ -57,45 +57,46 @@ pub(in crate::cli) fn explain(command: Command) -> Command {
 #[non_exhaustive]
 #[allow(missing_docs)]
 pub struct Settings {
-    /// Where to listen, such as http://127.0.0.1:2379. Commas separate several URLs
+    /// Comma-separated URLs to listen on, such as http://127.0.0.1:2379
     #[arg(long, help_heading = help::CLIENTS, value_name = "URLS", required = true, value_delimiter = ',')]
     pub listen_client_urls: Vec<Url>,
-    /// The URLs in the list of members [default: those of --listen-client-urls]
+    /// URLs to show in the member list [default: --listen-client-urls]
     #[arg(long, help_heading = help::CLIENTS, value_name = "URLS", value_delimiter = ',')]
     pub advertise_client_urls: Vec<Url>,
-    /// Where to give only /metrics and /health, without a client certificate if the URL is http
+    /// URLs that serve only /metrics and /health. An http URL needs no client certificate
     #[arg(long, help_heading = help::CLIENTS, value_name = "URLS", value_delimiter = ',')]
     pub listen_metrics_urls: Vec<Url>,
-    /// A file of etcd's options, as YAML
+    /// etcd configuration file (YAML)
     #[arg(long, help_heading = help::CLIENTS, value_name = "FILE")]
     config_file: Option<PathBuf>,
-    /// The name in the list of members [default: the name of this host]
+    /// Name in the member list [default: the host name]
     #[arg(long, help_heading = help::CLIENTS)]
     pub name: Option<String>,
-    /// The certificate for https URLs, with its chain, as PEM. It is read again when it changes
+    /// Server certificate chain for https URLs (PEM). Reloaded when it changes
     #[arg(long, help_heading = help::CLIENTS, value_name = "FILE", requires = "key_file")]
     pub cert_file: Option<PathBuf>,
-    /// The private key of that certificate, as PEM
+    /// Private key of the server certificate (PEM)
     #[arg(long, help_heading = help::CLIENTS, value_name = "FILE", requires = "cert_file")]
     pub key_file: Option<PathBuf>,
-    /// Accept only https clients with a certificate from these authorities
+    /// Require https clients to present a certificate from these CAs (mTLS)
     #[arg(long, help_heading = help::CLIENTS, value_name = "FILE", requires = "cert_file")]
     pub trusted_ca_file: Option<PathBuf>,
-    /// Count the name in a client's certificate as a user. --trusted-ca-file alone demands certificates too
+    /// Use the name in a client certificate as the user. --trusted-ca-file alone already requires
+    /// certificates
     #[arg(long, help_heading = help::CLIENTS, value_name = "BOOL", default_value = "false", hide_default_value = true)]
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = parse_switch)]
     client_cert_auth: bool,
-    /// Allow http URLs beyond loopback. Everybody who reaches the port can read and change all keys
+    /// Allow http on non-loopback addresses. Anyone who reaches the port can read and change all keys
     #[arg(long, help_heading = help::CLIENTS, value_name = "BOOL", default_value = "false", hide_default_value = true)]
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = parse_switch)]
     allow_plain_http: bool,
-    /// How often a quiet watch is told the revision, if it has asked for that
+    /// Interval of progress notifications, for idle watches that request them
     #[arg(long, help_heading = help::CLIENTS, value_name = "TIME", default_value = PROGRESS_INTERVAL, value_parser = parse_interval)]
     #[arg(alias = "experimental-watch-progress-notify-interval")]
     pub watch_progress_notify_interval: Duration,
-    /// After this time without a leader, clients are told so. Choose more than a fail-over takes
+    /// Report "no leader" to clients after this long. Set it above the failover time
     #[arg(long, help_heading = help::CLIENTS, value_name = "TIME", default_value = "15s", value_parser = parse_time)]
     pub no_leader_timeout: Duration,
     #[arg(long, hide = true, value_name = "URLS", value_delimiter = ',')]
@@ -151,13 +152,13 @@ pub struct Source {
     /// Copy the keys and leases of the etcd at this URL, in place of a file. Stop its clients first
     #[arg(long, value_name = "URL", conflicts_with_all = ["file", "edited"])]
     pub from_etcd: Option<Url>,
-    /// The authorities of that etcd's certificate, as PEM. An https URL needs them
+    /// CA certificates that verify that etcd (PEM). Required for https
     #[arg(long, value_name = "FILE", requires = "from_etcd")]
     pub cacert: Option<PathBuf>,
-    /// The certificate to show to that etcd, as PEM
+    /// Client certificate to present to that etcd (PEM)
     #[arg(long, value_name = "FILE", requires_all = ["cacert", "key"])]
     pub cert: Option<PathBuf>,
-    /// The private key of that certificate, as PEM
+    /// Private key of the client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
 }

@@ -67,14 +67,14 @@ pub(super) fn refusal(name: &str, value: &str, has_certificate: bool) -> Option<
     let is_on = !["false", "f", "0"].contains(&value.to_lowercase().as_str());
     match name {
         "auto-tls" if is_on && !has_certificate => Some(
-            "the front makes no certificate. Make one with `openssl req -x509`, and give --cert-file and --key-file",
+            "the gateway does not generate certificates. Create one with `openssl req -x509`, and give --cert-file and --key-file",
         ),
         "auth-token" if value != "simple" => Some(
-            "the front has only its own kind of token, which holds on all fronts. Leave this option out, and set \
+            "the gateway has its own token type, valid on every endpoint. Leave this option out, and set \
              the time with --auth-token-ttl",
         ),
         "proxy" if value != "off" => Some(
-            "the front is no proxy of API v2. Leave this option out. Without --server-addr, a front runs alone",
+            "the gateway is not a v2 proxy. Leave this option out. Without --server-addr, a gateway runs alone",
         ),
         _ => None,
     }

@@ -189,7 +189,7 @@ impl Joiner {
             let is_known = find(&self.own, &key.option).is_some() || foreign::form(&key.option).is_some();
             if key.is_of_client_security && !is_known && !key.value.is_empty() {
                 return Err(format!(
-                    "{label}: the front does not know this key, which may restrict access. Correct or remove it"
+                    "{label}: the gateway does not know this key, which may restrict access. Correct or remove it"
                 ));
             }
             self.take(Given {
@@ -355,7 +355,7 @@ mod tests {
                 "ETCD_CLIENT_CERT_AUTH: invalid value 'sure'",
             ),
             ("DEVICE", "ETCD_AUTH_TOKEN=jwt,ttl=1m", "--auth-token-ttl"),
-            ("--auto-tls", "", "makes no certificate"),
+            ("--auto-tls", "", "does not generate certificates"),
             ("--trusted-ca-file --seat 1", "", "lacks its value"),
             ("--config-file /nonexistent", "", "No such file"),
         ] {

@@ -22,7 +22,7 @@ use crate::untrusted::{printable_json, shell_word};
 pub(in crate::cli) struct Args {
     /// Block device or image file
     device: PathBuf,
-    /// Print JSON, one object a line
+    /// Print JSON, one object per line
     #[arg(long)]
     json: bool,
 }

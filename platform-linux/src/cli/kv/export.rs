@@ -15,19 +15,19 @@ use crate::offline::change::ChangeError;
 use crate::offline::store::{Draft, Loss, Scope, Source, StoreError, Survey};
 use crate::untrusted::printable;
 
-/// Write all keys of one revision to standard output. This is the backup of a store.
+/// Back up the store: write all keys of one revision to standard output.
 ///
-/// Other clients go on meanwhile. The export is text, with one object of JSON a line and a checksum
-/// at its end. It has the users of the etcd front, but no history and no leases. A file is synced before the command ends.
+/// The store stays online. The export has one JSON object per line and ends with a checksum. It
+/// includes the etcd gateway's users, but neither history nor leases. An output file is synced before
+/// the command exits.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Export {
     #[command(flatten)]
     volume: Volume,
-    /// Export this revision, and not the newest one
+    /// Export this revision instead of the latest
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
-    /// Leave damaged blocks out, and name them. The exit code is then 10, and the export can be
-    /// imported
+    /// Skip corrupt blocks and list them. The exit code is then 10, and the export can be imported
     #[arg(long)]
     salvage: bool,
     /// Write to this file. An older file is replaced only by a complete export

@@ -18,7 +18,7 @@ struct Selection {
     /// All keys that begin with KEY. An empty KEY means all keys
     #[arg(long)]
     prefix: bool,
-    /// All keys from KEY on, and below END
+    /// All keys from KEY up to, but excluding, END
     #[arg(long, value_name = "END", conflicts_with = "prefix")]
     below: Option<OsString>,
 }
@@ -43,7 +43,7 @@ pub(in crate::cli) struct Get {
     target: Target,
     #[command(flatten)]
     selection: Selection,
-    /// Read this revision, and not the newest one
+    /// Read this revision instead of the latest
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
     /// Read at most this many keys
@@ -89,7 +89,7 @@ pub(in crate::cli) struct Put {
     /// The value. Without it, the value is read from standard input
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
-    /// Delete the key when this lease ends
+    /// Attach the key to this lease
     #[arg(long, value_name = "ID", value_parser = parse_lease)]
     lease: Option<LeaseId>,
 }
@@ -109,7 +109,7 @@ pub(super) fn put(args: &Put) -> Result<Exit, Stop> {
     Ok(Exit::Done)
 }
 
-/// Delete keys, and print their number.
+/// Delete keys, and print how many were deleted.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Del {
     #[command(flatten)]
@@ -127,22 +127,22 @@ pub(super) fn del(args: &Del) -> Result<Exit, Stop> {
     Ok(Exit::Done)
 }
 
-/// Print each change of some keys, in order, without gaps or repeats.
+/// Stream changes to keys, in order and without gaps or duplicates.
 ///
-/// A line has the revision, `put` or `deleted`, the key and the value, with tabs between them.
+/// Each line has four tab-separated fields: revision, `put` or `deleted`, key and value.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Watch {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
     selection: Selection,
-    /// Begin with this revision, and not with the next one
+    /// Start at this revision instead of the next one
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
     /// Before each change, print the earlier version of the key
     #[arg(long)]
     previous: bool,
-    /// End after this many changes
+    /// Exit after this many changes
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
 }

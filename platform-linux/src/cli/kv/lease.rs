@@ -23,30 +23,30 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Grant, renew, end and list leases. A key with a lease is deleted when the lease ends.
 #[derive(clap::Subcommand, Debug)]
 pub(in crate::cli) enum Command {
-    /// Make a lease, and print its id.
+    /// Create a lease and print its ID.
     Grant {
         #[command(flatten)]
         target: Target,
-        /// The lease ends this long after its last keep-alive, such as 30s. A number alone is milliseconds
+        /// Time to live (TTL) after the last keep-alive, such as 30s. A bare number means milliseconds
         #[arg(value_name = "TIME", value_parser = parse_time)]
         time_ms: u64,
-        /// Choose the id, in hexadecimal. Refused if a lease has it
+        /// Use this lease ID (hexadecimal). Fails if it is taken
         #[arg(long, value_parser = parse_chosen)]
         id: Option<LeaseId>,
     },
-    /// Begin the time of a lease anew.
+    /// Renew a lease.
     KeepAlive {
         #[command(flatten)]
         one: One,
-        /// Go on doing so, until this command or the lease is ended
+        /// Keep renewing until interrupted, or until the lease is gone
         #[arg(long)]
         until_ended: bool,
     },
-    /// List the keys that have a lease.
+    /// List the keys attached to a lease.
     Keys(One),
-    /// End a lease, and delete its keys.
+    /// Revoke a lease and delete its keys.
     Revoke(One),
-    /// List the leases, with the time that each has left.
+    /// List leases with their remaining TTL.
     List(Target),
 }
 

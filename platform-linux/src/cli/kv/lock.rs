@@ -39,13 +39,13 @@ Exit codes: that of PROGRAM, or 128 plus the signal that ended it. Otherwise:
   8  no server has answered in time, and PROGRAM was not started
   9  the lock was lost or could not be confirmed, and PROGRAM was killed";
 
-/// Hold a lock of the store while a program runs.
+/// Run a program while holding a distributed lock.
 ///
-/// The lock is the key NAME. PROGRAM gets the fencing token in OSTRAKON_LOCK_TOKEN: each later
-/// holder has a higher one. PROGRAM and its session are killed before the lock could expire,
-/// and when the key is deleted. SIGTERM, SIGINT, SIGQUIT and SIGHUP are passed on to its group.
+/// The lock is the key NAME in the store. PROGRAM receives a fencing token in OSTRAKON_LOCK_TOKEN,
+/// which increases with each holder. PROGRAM and its session are killed before the lock can expire, or
+/// when the key is deleted. SIGTERM, SIGINT, SIGQUIT and SIGHUP are forwarded to its process group.
 ///
-/// A frozen host kills nothing. When it wakes up, PROGRAM may run for a moment beside the next
+/// A frozen host cannot kill PROGRAM, so after it resumes PROGRAM may briefly overlap with the next
 /// holder. Only a resource that checks the token is safe from that.
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXIT_CODES)]
@@ -57,14 +57,14 @@ pub(in crate::cli) struct Args {
     /// Do not wait if another client has the lock
     #[arg(long)]
     no_wait: bool,
-    /// The lease of the lock. PROGRAM survives a fail-over of up to three quarters of this time,
-    /// but none beyond --timeout-ms.
+    /// TTL of the lock. PROGRAM survives a failover of up to 3/4 of this time, but no longer than
+    /// --timeout-ms.
     ///
-    /// The lock of a dead holder stays for all of this time.
+    /// If the holder dies, the lock stays held for the full TTL.
     #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = milliseconds(1_000))]
     lease_ms: u64,
-    /// Let the mount of this command be the lease. The lock then ends when the mount leaves or is
-    /// evicted, and PROGRAM is killed after 0.9 s without a server
+    /// Tie the lock to this command's mount: it is released on unmount or eviction, and PROGRAM is
+    /// killed after 0.9 s without a leader
     #[arg(long, conflicts_with = "lease_ms")]
     with_mount: bool,
     /// The program and its arguments
@@ -263,7 +263,7 @@ fn follow(
         }
     }
     Ok(Err(format!(
-        "its lock was not confirmed within {} ms, and could expire. A lock with a longer lease (--lease-ms) survives a longer fail-over",
+        "its lock was not confirmed within {} ms, and could expire. A lock with a longer lease (--lease-ms) survives a longer failover",
         tenure.safe_time().as_millis_ceil()
     )))
 }

@@ -36,19 +36,19 @@ use session::{Stop, Target};
 /// Exit codes, at the end of each help text.
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  an error of the system or the device, or the store is damaged
-  2  the command line is wrong
+  0  success
+  1  system or device error, or the store is corrupt
+  2  invalid arguments
   3  refused: the store is full, the request is too long, or no such revision or lease exists
   4  there is no ostrakon volume, or it has no store
   7  no key was found, or a condition does not hold
-  8  no server has answered in time; a change may or may not have been made
-  10 export --salvage or repair has left out damaged blocks";
+  8  no response from a leader in time; a write may or may not have been applied
+  10 export --salvage or repair skipped corrupt blocks";
 
 /// Read and change the key-value store of a volume.
 ///
 /// The volume must be formatted with --store, and a voter must lead. Each command joins the cluster
-/// as a plain client. Its request is carried out once, also if the leader dies meanwhile.
+/// as a plain client. Its request is applied exactly once, even across a failover.
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Command {
     Get(keys::Get),
@@ -56,34 +56,34 @@ pub(super) enum Command {
     Del(keys::Del),
     Txn(txn::Args),
     Watch(keys::Watch),
-    /// Forget the revisions below one, and free their space.
+    /// Discard history older than a revision, and free its space.
     ///
-    /// The store also does this by itself when its history has reached its size.
+    /// The store also compacts automatically when the history reaches its size limit.
     Compact {
         #[command(flatten)]
         target: Target,
-        /// The oldest revision that stays
+        /// The oldest revision to keep
         revision: u64,
     },
-    /// Show the newest revision, the use of space and the limits.
+    /// Show the latest revision, space usage and limits.
     Usage(Target),
     #[command(subcommand)]
     Lease(lease::Command),
     Export(export::Export),
     Import(import::Args),
-    /// Switch the authentication of the etcd fronts off, without root's password.
+    /// Disable etcd authentication without the root password.
     ///
-    /// Users and roles stay. Each client that reaches a front may then do everything. So set a new
-    /// password at once with `etcdctl user passwd root`, and run `etcdctl auth enable`.
+    /// Users and roles are kept, but any client that reaches a gateway gets full access. Set a new
+    /// password immediately with `etcdctl user passwd root`, then run `etcdctl auth enable`.
     DisableAuth(session::Volume),
-    /// Read the whole store from the device, and name each damaged block with what it costs.
+    /// Scan the whole store, and list corrupt blocks and the data they affect.
     ///
-    /// This command changes nothing, and works with or without a leader.
+    /// The scan is read-only and works online or offline.
     Verify(damage::Args),
-    /// Make a damaged store whole again, while nobody is mounted.
+    /// Repair a corrupt store. All nodes must be stopped.
     ///
-    /// Only the keys in damaged leaves are lost, and their range is named. `kv verify` shows that
-    /// beforehand. If the command is interrupted, run it again.
+    /// Only keys in corrupt leaves are lost, and their ranges are printed; `kv verify` shows them in
+    /// advance. If the command is interrupted, run it again.
     Repair(damage::RepairArgs),
 }
 

@@ -27,7 +27,7 @@ use crate::offline::{self, StoreHead};
 pub(in crate::cli) struct Volume {
     /// Block device or image file
     device: PathBuf,
-    /// Give up after this time without a server, or without an answer. Choose more than a fail-over takes
+    /// Give up after this long without a leader or a response. Set it above the failover time
     #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = milliseconds(1_000))]
     timeout_ms: u64,
     #[arg(skip)]
@@ -39,7 +39,7 @@ pub(in crate::cli) struct Volume {
 pub(in crate::cli) struct Target {
     #[command(flatten)]
     pub(super) volume: Volume,
-    /// Print the answer as JSON, one object a line
+    /// Print the response as JSON, one object per line
     #[arg(long)]
     pub(super) json: bool,
 }

@@ -12,11 +12,11 @@ use crate::cli::Exit;
 use crate::kv::{Compare, Field, Keys, LeaseId, Op, Range, Relation, Request};
 use crate::untrusted::printable;
 
-/// Carry out several operations at once, if some conditions hold.
+/// Run a transaction: apply operations atomically if conditions hold.
 ///
 /// Example: ostrakon kv txn DEVICE --if value town = Delphi --then put town Athens --else get town
 ///
-/// The keys that were read are printed as a list. The exit code is 7 if a condition does not hold.
+/// Keys that were read are printed as a list. The exit code is 7 if a condition is false.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Args {
     compares: Vec<OsString>,
     #[command(flatten)]
     lists: Lists,
-    /// Delete the keys that are put when this lease ends
+    /// Attach the written keys to this lease
     #[arg(long, value_name = "ID", value_parser = parse_lease)]
     lease: Option<LeaseId>,
 }

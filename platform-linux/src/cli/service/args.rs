@@ -28,12 +28,12 @@ pub(in crate::cli) struct Args {
     /// Only the service sees the mount. The device counts as a --disk. May be repeated.
     #[arg(long, value_name = "DEVICE=DIRECTORY[,type=TYPE][,OPTION...]")]
     pub(in crate::cli) filesystem: Vec<Filesystem>,
-    /// Add this address after the filesystems, and announce it.
+    /// Floating IP to add and announce after mounting the filesystems.
     ///
     /// If the interface loses its link, another host takes over. May be repeated.
     #[arg(long, value_name = "IP/PREFIX@NIC")]
     address: Vec<Address>,
-    /// How long a link, the address of this host, or one of --must-reach may be gone
+    /// How long a link, this host's address or a --must-reach address may be down
     #[arg(long, value_name = "MS", default_value_t = ms(Address::CARRIER_DELAY), value_parser = milliseconds(0))]
     carrier_delay_ms: u64,
     /// Start, monitor and stop this OCF resource agent in place of PROGRAM
@@ -60,31 +60,32 @@ pub(in crate::cli) struct Args {
     /// Run PROGRAM and --check with this main group
     #[arg(long, value_name = "NAME", conflicts_with_all = ["ocf", "unit"])]
     group: Option<String>,
-    /// A variable for PROGRAM and --check. May be repeated
+    /// Environment variable for PROGRAM and --check. May be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_variable, conflicts_with_all = ["ocf", "unit"])]
     environment: Vec<(String, String)>,
-    /// The sign that the service is ready
+    /// How readiness is detected
     #[arg(long, help_heading = help::HEALTH, value_enum, value_name = "SIGN", default_value = "check")]
     ready: Ready,
-    /// A service that is not ready after this time has failed. Default: 300000, or as --ocf advises.
+    /// Startup timeout. Default: 300000, or as --ocf advises.
     ///
-    /// Leave time for its crash recovery. The mounts have the same time before that, but at least 5 s.
+    /// Allow for crash recovery. Mounting the filesystems beforehand gets the same time, but at least 5
+    /// s.
     #[arg(long, help_heading = help::HEALTH, value_name = "MS", value_parser = milliseconds(1))]
     ready_timeout_ms: Option<u64>,
-    /// Run this command with the shell, again and again, beside PROGRAM.
+    /// Health check: a shell command that runs periodically.
     ///
-    /// It must succeed while the service works.
+    /// It must succeed while the service is healthy.
     #[arg(long, help_heading = help::HEALTH, value_name = "COMMAND")]
     check: Option<String>,
-    /// Pause between two checks.
+    /// Interval between health checks.
     ///
     /// These also fail the service if an error has made a --filesystem read-only.
     #[arg(long, help_heading = help::HEALTH, value_name = "MS", default_value_t = ms(Health::default().interval), value_parser = milliseconds(10))]
     check_interval_ms: u64,
-    /// A check that takes longer has failed. Default: 10000, or as --ocf advises
+    /// Health check timeout. Default: 10000, or as --ocf advises
     #[arg(long, help_heading = help::HEALTH, value_name = "MS", value_parser = milliseconds(10))]
     check_timeout_ms: Option<u64>,
-    /// After this many failed checks in a row, the service has failed
+    /// Consecutive failed checks after which the service has failed
     #[arg(long, help_heading = help::HEALTH, value_name = "N", default_value_t = Health::default().fall, value_parser = clap::value_parser!(u32).range(1..))]
     check_fall: u32,
     /// The action after a failure.
@@ -93,15 +94,14 @@ pub(in crate::cli) struct Args {
     /// fail.
     #[arg(long, help_heading = help::PLACEMENT, value_enum, value_name = "POLICY", default_value = "resign")]
     pub(in crate::cli) on_exit: OnExit,
-    /// After this many failures, this host does not run the service any more.
-    ///
-    /// 0 means no limit. The default with a service file is 3.
+    /// Ban the service from this host after this many failures. 0 means no limit; with a service file
+    /// the default is 3
     #[arg(long, help_heading = help::PLACEMENT, value_name = "N", default_value_t = 0)]
     failure_limit: u32,
-    /// When this host forgets its failures.
+    /// When this host's failure count expires.
     ///
-    /// It does so when the service has neither failed here nor started anywhere for this long, or
-    /// at `ostrakon cleanup`.
+    /// It is reset once the service has neither failed here nor started anywhere for this long, or by
+    /// `ostrakon cleanup`.
     #[arg(long, help_heading = help::PLACEMENT, value_name = "MS", default_value_t = 600_000, value_parser = milliseconds(1))]
     failure_timeout_ms: u64,
     /// The name of this host, for `ostrakon move` and --preferred-nodes.
@@ -109,9 +109,9 @@ pub(in crate::cli) struct Args {
     /// The default is the host name without its domain.
     #[arg(long, help_heading = help::PLACEMENT, value_name = "NAME", value_parser = parse_node)]
     node: Option<String>,
-    /// Hosts that take over before others, the best first.
+    /// Preferred failover targets, best first.
     ///
-    /// A service that runs does not move back.
+    /// There is no automatic failback.
     #[arg(long, help_heading = help::PLACEMENT, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_node)]
     preferred_nodes: Vec<String>,
     /// How long PROGRAM may take to end in a planned stop. Default: 10000, or as --ocf advises.
@@ -120,7 +120,7 @@ pub(in crate::cli) struct Args {
     /// new leader then fences this host.
     #[arg(long, value_name = "MS", value_parser = milliseconds(0))]
     stop_timeout_ms: Option<u64>,
-    /// Any signal that asks PROGRAM to end, usually one of these
+    /// Signal that stops PROGRAM, usually one of these
     #[arg(long, value_name = "SIGNAL", default_value = "TERM", value_parser = SignalParser)]
     stop_signal: AnySignal,
     /// The program and its arguments

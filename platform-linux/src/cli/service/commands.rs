@@ -20,39 +20,37 @@ pub(super) const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 /// The commands that change where and whether a service runs.
 #[derive(clap::Subcommand, Debug)]
 pub(in crate::cli) enum Command {
-    /// Move a service to another host, and wait until it is ready there.
+    /// Switch a service or the leadership over to another host.
     ///
-    /// The service stays there until there is a reason to move again. A move leaves no constraint
-    /// behind.
+    /// The command waits until the service is ready there. It leaves no location constraint behind.
     ///
-    /// Without a service, as for `ostrakon etcd`, the leader hands over to the other host. Name
-    /// that host by its name or by its --server-addr.
+    /// Without a service, as for `ostrakon etcd`, the leader hands over to the other host, which you
+    /// can identify by name or by --server-addr.
     Move {
         #[command(flatten)]
         common: Common,
-        /// The name of the host. The default is the best of the other hosts
+        /// Target host [default: the best other host]
         host: Option<String>,
     },
-    /// Keep a service away from a host, also after a reboot.
+    /// Keep a service off a host, even across reboots.
     ///
-    /// If the service runs there, it moves. If no other host may run it, it stops. The host still
-    /// votes. If the leader does not hear that host, the standby is noted only on this one, and the
-    /// exit code is not 0.
+    /// If the service runs there it moves, or stops if no other host is eligible. The host still votes.
+    /// If the leader cannot reach that host, the setting is only recorded locally and the exit code is
+    /// nonzero.
     Standby {
         #[command(flatten)]
         common: Common,
-        /// End the standby. The service does not move back
+        /// Make the host eligible again. The service does not move back
         #[arg(long)]
         off: bool,
         /// The name of the host. The default is this host
         #[arg(long, value_name = "NAME", value_parser = parse_node)]
         node: Option<String>,
     },
-    /// Leave a service alone, on all hosts.
+    /// Suspend management of a service on all hosts.
     ///
-    /// In maintenance, failed checks and a lost link have no effect, and no host starts the
-    /// service. Its host is still fenced if it dies. If a PROGRAM ends, its filesystems and
-    /// addresses go too.
+    /// During maintenance, failed checks and lost links are ignored and no host starts the service. Its
+    /// host is still fenced if it dies. If PROGRAM exits, its filesystems and addresses are released.
     Maintenance {
         #[command(flatten)]
         common: Common,
@@ -60,7 +58,7 @@ pub(in crate::cli) enum Command {
         #[arg(long)]
         off: bool,
     },
-    /// Forget the failures of a service on all hosts, so that they try it again.
+    /// Reset a service's failure counts on all hosts.
     Cleanup {
         #[command(flatten)]
         common: Common,
@@ -71,7 +69,7 @@ pub(in crate::cli) enum Command {
 pub(in crate::cli) struct Common {
     /// The name of the service or unit in /etc/ostrakon, its file, or its device
     service: PathBuf,
-    /// Wait at most this long for the result. The order stays in force after that
+    /// How long to wait for the result. The command stays in effect afterwards
     #[arg(long, value_name = "MS", default_value_t = 120_000, value_parser = crate::cli::mount_args::milliseconds(1_000))]
     wait_ms: u64,
 }
@@ -243,7 +241,7 @@ pub(super) fn choose(edition: &Edition, name: Option<&str>) -> Result<MountId, S
     let (id, host) = find(bulletin, name)?;
     if let Some(why) = edition.cannot_run(id) {
         return Err(printable(format!(
-            "{name} cannot run the service: {why}. Mend that, and run `ostrakon cleanup SERVICE`"
+            "{name} cannot run the service: {why}. Fix that, and run `ostrakon cleanup SERVICE`"
         )));
     }
     let refusal = |obstacle| Err(printable(format!("{name} may not run the service: {obstacle}")));

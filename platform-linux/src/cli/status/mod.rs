@@ -22,14 +22,14 @@ use crate::offline::{Region, StoreHead, Table, Volume};
 use crate::placement::roster::Caller;
 use crate::untrusted::{printable, printable_json};
 
-/// Show where a service runs, or who serves a volume.
+/// Show the state of a service or volume.
 ///
-/// For a SERVICE, this command asks the server: where the service runs, since when, whether it is
-/// healthy, and what it waits for. The exit code is 6 unless the service works. The same goes for
-/// the name of a unit such as ostrakon-etcd@NAME, which works while its leader and its store serve.
+/// For a SERVICE, the leader reports where it runs, since when, whether it is healthy, and what it is
+/// waiting for. The exit code is 6 unless it is healthy. A unit such as ostrakon-etcd@NAME is healthy
+/// while its leader and store are serving.
 ///
-/// For a DEVICE, this command shows what the device holds. It then asks the leader whether it lives,
-/// and who could take over. The answer does not change the exit code.
+/// For a DEVICE, the command shows the on-disk state, then asks the leader whether it is alive and who
+/// could take over. The response does not affect the exit code.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// The name of a service or unit in /etc/ostrakon, or its file. Or a block device or image
@@ -51,7 +51,7 @@ pub(super) struct Args {
     /// Repeat until interrupted
     #[arg(long)]
     watch: bool,
-    /// Pause between two looks
+    /// Polling interval
     #[arg(long, value_name = "MS", default_value_t = 1_000, requires = "watch", value_parser = clap::value_parser!(u64).range(10..=86_400_000))]
     interval_ms: u64,
 }
@@ -201,7 +201,7 @@ fn text(status: &Value) -> String {
         format!("votes needed  {}", status["quorum_count"]),
         format!("barrier       {}", status["unmount_barrier"]),
         format!(
-            "super block   update {}, copies: {}",
+            "superblock    update {}, redundant blocks: {}",
             status["super_seq"],
             word(&status["super_copies"])
         ),

@@ -24,7 +24,7 @@ pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), String> {
         }
         longest = longest.max(time.ok_or_else(|| {
             format!(
-                "{} shows no keep-alive time-out, so a write of a barred host may land at any time. Connect with \
+                "{} shows no keep-alive timeout, so a fenced host's write may land at any time. Connect with \
                  --keep-alive-tmo, on Linux 5.13 or later",
                 path.name()
             )

@@ -201,7 +201,7 @@ impl Stay {
                 }
             }
             Err(error) if self.looks == 0 => complain(format_args!(
-                "the connections of the service cannot be listed, so clients may hang after a fail-over: {error}. Run `modprobe tcp_diag`"
+                "the connections of the service cannot be listed, so clients may hang after a failover: {error}. Run `modprobe tcp_diag`"
             )),
             Err(_) => {}
         }

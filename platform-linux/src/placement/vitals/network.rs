@@ -188,10 +188,7 @@ impl Watch {
             lost.insert(Part::Address, why);
         }
         if let Some(route) = self.routes.iter().find(|route| route.outage.is_lost()) {
-            let why = format!(
-                "{} answers no ping (must-reach). Check the way there",
-                route.echo.to
-            );
+            let why = format!("{} answers no ping (must-reach). Check the route", route.echo.to);
             lost.insert(Part::Route, why);
         }
         Sight {

@@ -11,7 +11,7 @@ const RELIEF_PERCENT: u64 = 2;
 /// A new number is published after this time, and a new verdict at once.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(5);
 
-const REMEDY: &str = "Delete keys and compact, or let the store grow: see docs/store.md#size-and-limits";
+const REMEDY: &str = "Delete keys and compact, or expand the store: see docs/store.md#size-and-limits";
 
 #[derive(Debug, Default)]
 pub(super) struct Room {

@@ -138,7 +138,7 @@ fn rescue(device: &str) -> Result<(), String> {
     }
     // The purge before a start cannot drop every page.
     if real.super_block() != Head::read(device, 0, OFlags::empty())?.super_block() {
-        return Err("end its readers, which keep an old super block in the kernel's cache".to_owned());
+        return Err("end its readers, which keep a stale superblock in the kernel's cache".to_owned());
     }
     if may_lose_journal(device, &real) {
         mark_for_recovery(device).map_err(|why| {

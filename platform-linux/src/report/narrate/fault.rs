@@ -10,7 +10,7 @@ use crate::offline::super_error_text;
 /// The kind of a fault, and its message.
 pub(in crate::report) fn fault_words(fault: &Fault) -> (&'static str, String) {
     match fault {
-        Fault::Super(error) => ("super", format!("the super block: {}", super_error_text(*error))),
+        Fault::Super(error) => ("super", format!("the superblock: {}", super_error_text(*error))),
         Fault::Disk { first, write, error } => {
             let operation = if *write { "writing" } else { "reading" };
             ("disk", format!("{operation} at block {first}: {error:?}"))
@@ -80,12 +80,12 @@ pub(in crate::report) fn fault_words(fault: &Fault) -> (&'static str, String) {
         ),
         Fault::LeaseRanOut => (
             "lease_ran_out",
-            "the device could not be read within the lease; clients get no answers until it can be read"
+            "the device could not be read within the lease; requests wait until it can be read"
                 .to_owned(),
         ),
         Fault::ClockWentBack => (
             "clock_went_back",
-            "the clock of this host has gone back; this mount ends, and a new one begins".to_owned(),
+            "this host's clock went backwards; the node restarts under a new rid".to_owned(),
         ),
         Fault::RidInUse => (
             "rid_in_use",

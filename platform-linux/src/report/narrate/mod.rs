@@ -169,12 +169,12 @@ impl Narrator {
             Event::VoterAfterAll => say(
                 "voter",
                 json!({}),
-                "a voter's place has become free; this mount is a voter now",
+                "a voter slot is free; this node is now a voter",
             ),
             _ => say(
                 "plain_client",
                 json!({}),
-                "the server admits no more voters; this mount is a plain client",
+                "the voter limit is reached; this node is a plain client",
             ),
         }
     }
@@ -184,7 +184,7 @@ impl Narrator {
             Event::Asking { votes, needed } => say(
                 "asking",
                 json!({ "votes": votes, "needed": needed }),
-                format!("no server can be reached; this host has {votes} votes and needs {needed}"),
+                format!("no leader is reachable; {votes} of {needed} votes"),
             ),
             Event::Elected(ballot) => {
                 self.ballot = Some(*ballot);
@@ -315,7 +315,7 @@ fn describe_leaving(event: &Event) -> Description {
         Event::WaitingForQuorum { votes, needed } => say(
             "waiting_for_quorum",
             json!({ "votes": votes, "needed": needed }),
-            format!("too few voters to elect a server, which leaving needs: {votes} of {needed} votes"),
+            format!("leaving needs a leader, but there is no quorum: {votes} of {needed} votes"),
         ),
         Event::Unmounted(how) => {
             let name = unmounted(*how);
@@ -334,7 +334,7 @@ fn describe_leaving(event: &Event) -> Description {
         Event::Evicted => say(
             "evicted",
             json!({}),
-            "the server has evicted this mount; it mounts again under a new rid",
+            "the leader evicted this node; it rejoins under a new rid",
         ),
         Event::Answered { id, status, length } => say(
             "answered",
@@ -377,7 +377,7 @@ fn gave_up(why: GaveUp) -> (&'static str, Option<Ballot>, String) {
             Some(by),
             format!("leader {by} has no lease, and this host has no fence agent"),
         ),
-        GaveUp::ServerReached => ("server_reached", None, "a server was reached".to_owned()),
+        GaveUp::ServerReached => ("server_reached", None, "a leader is reachable".to_owned()),
         GaveUp::Unmounting => ("unmounting", None, "leaving".to_owned()),
         GaveUp::ServerFailed => ("server_failed", None, "the server could not start".to_owned()),
     }
@@ -461,7 +461,7 @@ fn describe_notice(notice: &Notice) -> Description {
             "settling",
             json!({ "wait_ms": time.as_millis_ceil() }),
             format!(
-                "nothing is started for {} ms (--io-timeout-ms): the storage may still carry out a last write of the \
+                "nothing is started for {} ms (--io-timeout-ms): the storage may still apply an in-flight write of the \
                  fenced leader",
                 time.as_millis_ceil()
             ),

@@ -14,7 +14,7 @@ pub(super) fn describe_refused_ring(error: &str) -> Description {
         "io_uring_refused",
         json!({ "message": error }),
         format!(
-            "the system refuses io_uring: {error}. The store uses threads, which take about twice the processor \
+            "the system refuses io_uring: {error}. The store uses threads, which take about twice the CPU \
              time. io_uring needs Linux 5.19, kernel.io_uring_disabled = 0, and no seccomp filter against it"
         ),
     )
@@ -35,7 +35,7 @@ pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
                 "records": records,
                 "recovery_us": age.0,
             }),
-            format!("revision {revision}; records from the log: {records}"),
+            format!("revision {revision}; log records replayed: {records}"),
         ),
         Notice::LacksMemory(_) => say(
             "store_off",

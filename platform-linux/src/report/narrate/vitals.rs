@@ -16,7 +16,7 @@ pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
         Part::Route => "each address of must-reach answers again",
         Part::Disk => "the shared disk works again",
         Part::SharedDisk => "the disk shows the leader's writes again",
-        Part::Room => "the store has room again, or this host no longer leads",
+        Part::Room => "the store has free space again, or this host no longer leads",
         Part::Copy => "the copy works again",
         Part::Witness => "the witness works again",
         Part::Other => "the part works again",
@@ -26,7 +26,7 @@ pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
 
 pub(super) fn fill(fill: Option<Fill>) -> Description {
     let text = fill.map_or("the store does not serve here".to_owned(), |fill| {
-        format!("{}% of the store are used", fill.percent())
+        format!("{}% of the store is used", fill.percent())
     });
     say("store_fill", json!({ "fill": fill }), text)
 }

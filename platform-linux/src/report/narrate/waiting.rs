@@ -15,7 +15,7 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
         Wait::SuperBlock => (
             "super_block",
             json!({}),
-            "no copy of this volume's super block can be read; if the device was formatted anew, start this mount again; if \
+            "no copy of this volume's superblock can be read; if the device was reformatted, restart this node; if \
              both copies are lost, stop all mounts and format the device".to_owned(),
         ),
         Wait::Fence { victim, attempts } => (
@@ -36,7 +36,7 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
         Wait::Votes { votes, needed } => (
             "votes",
             json!({ "votes": votes, "needed": needed }),
-            format!("{votes} of {needed} votes to elect a server; start another voter"),
+            format!("{votes} of {needed} votes to elect a leader; start another voter"),
         ),
         Wait::Server { server, addr } => (
             "server",
@@ -55,7 +55,7 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
         Wait::Voter => (
             "voter",
             json!({}),
-            "there is no server, and this mount does not vote; start a mount with --server-addr".to_owned(),
+            "there is no leader, and this node does not vote; start a node with --server-addr".to_owned(),
         ),
         Wait::Hook(occasion) => (
             "hook",
@@ -69,7 +69,7 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
         Wait::Others => (
             "others",
             json!({}),
-            "the last voters of a volume leave together, and after all plain clients, such as a front or a watch; \
+            "the last voters of a volume leave together, and after all plain clients, such as an etcd gateway or a watch; \
              stop the others too".to_owned(),
         ),
     };

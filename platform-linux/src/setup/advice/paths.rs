@@ -103,7 +103,7 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
         }
     }
     if !disks.is_empty() {
-        about.otherwise("no path is down, and none shows a time-out that lets a write arrive late");
+        about.otherwise("no path is down, and none shows a timeout that lets a write arrive late");
     }
 }
 

@@ -132,7 +132,7 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
         Err(_) if !ocf.path().exists() => return,
         Err(why) => {
             return about.warn(
-                format!("--ocf: the agent advises no time-outs, because its meta-data {why}"),
+                format!("--ocf: the agent advises no timeouts, because its meta-data {why}"),
                 "Set ready-timeout and stop-timeout yourself",
             );
         }

@@ -377,7 +377,7 @@ fn hang(story: &mut Story) -> Result<()> {
     );
     let (serving, connected) = story.cluster.wait_settled(&story.everyone(), from)?;
     story.took(
-        "fail-over after a hang, until all are connected",
+        "failover after a hang, until all are connected",
         connected - moment,
     );
     story.verify_server(&serving, Some(&ballot))?;

@@ -242,7 +242,7 @@ fn check_asks_a_resource_agent() {
     let good = check(&advice("9s"), "7");
     for (words, found) in [
         ("advises at least 10s", check(&advice("10s"), "7")),
-        ("advises no time-outs", check("<", "7")),
+        ("advises no timeouts", check("<", "7")),
         ("already runs", check(&advice("9s"), "0")),
     ] {
         assert!(found.contains(words) && !good.contains(words), "{words}: {found}");

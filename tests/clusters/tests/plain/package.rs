@@ -20,7 +20,7 @@ const FILES: [&str; 22] = [
     "-rw-r--r-- ./usr/share/doc/ostrakon/README.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/CHANGELOG.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/alerts.yml",
-    "-rw-r--r-- ./usr/share/doc/ostrakon/examples/etcd.toml",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/examples/upstream-etcd.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/pg.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/samba.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/smb.conf",
@@ -45,9 +45,10 @@ fn said_by(command: &mut Command) -> String {
 /// The commands that `--help` names below this one, as in `kv-get`. Each must have a man page.
 fn subcommands(bench: &Bench, above: &[&str]) -> Vec<String> {
     let help = bench.expect(0, &[above, &["--help"]].concat()).0;
-    let (_, list) = help.split_once("Commands:\n").unwrap_or_default();
-    list.lines()
-        .take_while(|line| !line.is_empty())
+    help.split("\n\n")
+        .filter_map(|section| section.split_once(":\n"))
+        .filter(|(heading, _)| heading.to_lowercase().ends_with("commands"))
+        .flat_map(|(_, list)| list.lines())
         .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
         .filter(|name| !name.is_empty() && *name != "help")
         .map(|name| [above, &[name]].concat())

@@ -134,7 +134,7 @@ fn status_tells_a_frozen_leader_from_a_live_one_and_keeps_its_exit_code() {
 fn check_takes_the_options_of_the_front() {
     let seats = Seats::new();
     let url = format!("--listen-client-urls=http://{}", free_addr());
-    seats.says(0, &["check", &seats.unit_file(&url)], "the front could listen");
+    seats.says(0, &["check", &seats.unit_file(&url)], "the gateway could listen");
     let tls = format!(
         "{} --cert-file /no/such.pem --key-file /no/such.key",
         url.replace("http:", "https:")

@@ -154,7 +154,7 @@ fn rescue_journal_fails_while_the_cache_keeps_an_old_super_block() {
         let mut rescue = within(&["setpriv", "--bounding-set=-sys_admin"], &rescue);
         let refusal = rescue.output().unwrap();
         assert_eq!(refusal.status.code(), Some(1));
-        assert!(String::from_utf8_lossy(&refusal.stderr).contains("old super block"));
+        assert!(String::from_utf8_lossy(&refusal.stderr).contains("stale superblock"));
         drop(held);
         assert!(rescue.status().unwrap().success());
     }

@@ -51,7 +51,7 @@ pub const PG: Recipe = Recipe {
 /// One member of etcd. A key is a number with eight digits, which is valid base64.
 pub const ETCD: Recipe = Recipe {
     name: "etcd",
-    file: include_str!("../../../../platform-linux/examples/etcd.toml"),
+    file: include_str!("../../../../platform-linux/examples/upstream-etcd.toml"),
     programs: &["/usr/bin/etcd", "/usr/bin/etcdctl"],
     prepare: "chown etcd .",
     write: |number| post("put", &format!(r#"{{"key":"{number:08}"}}"#)).map(drop),

@@ -33,28 +33,27 @@ use crate::complain::complain;
 use crate::kv::{Connection, Detail, Error, Failure, Keys, Op, Range};
 use input::Content;
 
-/// Put keys from a file, or from a running etcd, into an empty store.
+/// Load keys from a file or a running etcd into an empty store.
 ///
-/// The file is an export, a snapshot of etcd, lines such as {"key":"a","value":"b"}, or the output of
-/// `etcdctl get -w json`. All of it is checked before the first change. Revisions, fencing tokens and
-/// the ids of leases then go on above those of the original. A snapshot brings its leases. From other
-/// files, keys that had a lease, such as locks, are left out.
+/// The file can be an export, an etcd snapshot, lines such as {"key":"a","value":"b"}, or the output of
+/// `etcdctl get -w json`. All input is validated before the first write. Revisions, fencing tokens and
+/// lease IDs continue above those of the source. Leases are restored from a snapshot; with other files,
+/// leased keys such as locks are skipped.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
     target: Target,
     /// The file. Without it, or with -, standard input is read
     file: Option<PathBuf>,
-    /// Import into a store that has keys. Equal keys are overwritten, and the others stay.
+    /// Import into a non-empty store, overwriting keys of the same name.
     ///
-    /// This also finishes an import that was interrupted. If the input has users, they replace those
-    /// of the store.
+    /// This also completes an interrupted import. Users in the input replace the store's users.
     #[arg(long)]
     force: bool,
-    /// Accept an export that you have changed, so that its checksum does not match
+    /// Accept an edited export, whose checksum no longer matches
     #[arg(long)]
     edited: bool,
-    /// Accept a snapshot of etcd without checking its hash, such as the file member/snap/db
+    /// Skip the hash check of an etcd snapshot, as needed for member/snap/db
     #[arg(long, conflicts_with = "from_etcd")]
     pub(in crate::cli) skip_hash_check: bool,
     #[command(flatten)]

@@ -10,10 +10,7 @@ use crate::cli::kv::sorted::{Sorted, Sorter};
 use crate::kv::LeaseId;
 
 pub(super) fn failed(error: io::Error) -> Stop {
-    Stop::failed(
-        "cannot keep the keys in a temporary file, whose folder TMPDIR names",
-        &error,
-    )
+    Stop::failed("cannot keep the keys in a temporary file under TMPDIR", &error)
 }
 
 /// A key that keeps its lease.

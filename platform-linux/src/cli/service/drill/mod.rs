@@ -17,25 +17,25 @@ use crate::untrusted::printable;
 /// How long a host may need to report to a new leader.
 const RETURN_TIME: Duration = Duration::from_secs(10);
 
-/// Move a service to each host and back, and show how long each step takes.
+/// Test and time a switchover of a service or the leadership.
 ///
-/// Each move interrupts the service. A host that may not run the service is left out. The exit code
-/// is 0 only if the service has worked on every host.
+/// The service moves to each eligible host and back, and each move interrupts it. The exit code is 0
+/// only if it worked on every host.
 ///
-/// Without a service, as for `ostrakon etcd`, each host leads in turn. Each leader writes a key below
-/// /ostrakon/drill/, which is read back through the next one, and deleted at the end.
+/// Without a service, as for `ostrakon etcd`, each host leads in turn. Each leader writes a key under
+/// /ostrakon/drill/, which is read back through the next leader and deleted at the end.
 ///
-/// With --fence, the drill tries the fence agent instead. It moves the service away from HOST,
-/// switches HOST off, and confirms that this very host has gone silent. If plugs are swapped, another
-/// machine goes off. Run it once for each host, from another host.
+/// With --fence, the drill tests the fence agent instead: it moves the service off HOST, powers HOST
+/// off, and verifies that the right host went silent. If plugs are swapped, another machine loses
+/// power. Run it once per host, from a different host.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     /// The name of the service or unit in /etc/ostrakon, its file, or its device
     service: PathBuf,
-    /// Really fence this host, after a question. Needs a service file
+    /// Really fence this host, after confirmation. Requires a service file
     #[arg(long, value_name = "HOST")]
     fence: Option<String>,
-    /// Fence without the question
+    /// Do not ask for confirmation
     #[arg(long, requires = "fence")]
     yes: bool,
     /// Wait at most this long for each move

@@ -110,7 +110,7 @@ impl ServiceFile {
             return Err(mistake);
         };
         complain(format_args!(
-            "{mistake}. Mend this before ostrakon starts again on this host"
+            "{mistake}. Fix this before ostrakon starts again on this host"
         ));
         Ok(Self { hash: None, ..file })
     }

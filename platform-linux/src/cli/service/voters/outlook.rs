@@ -189,7 +189,7 @@ impl Outlook {
         let Some((roster, leader)) = self.roster().and_then(|roster| Some((roster, roster.leading()?)))
         else {
             return format!(
-                "the leader at {addr} answers, in term {term}. It does not tell who could take over"
+                "the leader at {addr} answers, in term {term}. It does not report who could take over"
             );
         };
         let flaw = self
@@ -303,7 +303,7 @@ fn state(voter: &Voter, leads: bool) -> String {
     let impaired = String::from_iter(voter.impaired.values().map(|why| format!("; {why}")));
     let fill = voter
         .store
-        .map(|fill| format!("; {}% of the store are used", fill.percent()));
+        .map(|fill| format!("; {}% of the store is used", fill.percent()));
     match (voter.role, voter.hindrance()) {
         _ if leads => format!("leads{}{impaired}", fill.unwrap_or_default()),
         (Role::OnlyVotes, _) => format!("only votes{impaired}"),

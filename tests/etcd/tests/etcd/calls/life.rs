@@ -46,7 +46,10 @@ fn options_that_cannot_work_or_would_open_the_store_are_refused() {
         ),
         ("http://127.0.0.1:1 --fence lease".to_owned(), "for voters"),
         ("http://127.0.0.1:1 --metrics-file m".to_owned(), "for the voter"),
-        ("http://127.0.0.1:1 --auto-tls".to_owned(), "makes no certificate"),
+        (
+            "http://127.0.0.1:1 --auto-tls".to_owned(),
+            "does not generate certificates",
+        ),
         (
             "http://127.0.0.1:1 --client-crl-file c".to_owned(),
             "need --trusted-ca-file",
