@@ -312,7 +312,7 @@ fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
                 &name,
             );
         }
-        assert!(trial.run("kv lease list IMAGE").unwrap().contains("4711"));
+        assert!(trial.run("kv lease list IMAGE").unwrap().starts_with("1267\t"));
         trial.run("kv put IMAGE town Delphi").unwrap();
     }
 }
@@ -349,7 +349,8 @@ fn the_export_and_the_snapshot_of_0_5_0_are_imported() {
             .filter(|entry| entry["type"] == "found");
         Vec::from_iter(found.map(|entry| ["key", "value", "value_hex"].map(|field| entry[field].clone())))
     };
-    for backup in ["export.jsonl", "snapshot.db"] {
+    // The first key has a lease, which only a snapshot restores.
+    for (backup, skipped) in [("export.jsonl", 1), ("snapshot.db", 0)] {
         let mut trial = Trial::new(binary_under_test()).unwrap();
         trial
             .run("format IMAGE --size 16M --quorum-count 1 --store")
@@ -361,7 +362,7 @@ fn the_export_and_the_snapshot_of_0_5_0_are_imported() {
         trial.run(&format!("kv import IMAGE {backup}")).unwrap();
         let found = pairs(&trial.run("kv get IMAGE '' --prefix --json").unwrap());
         assert!(
-            found.len() == 1001 && found == pairs(&text("e92dfa57/keys.jsonl")),
+            found.len() == 1001 - skipped && found == pairs(&text("e92dfa57/keys.jsonl"))[skipped..],
             "{backup}"
         );
         assert_users(&mut trial, "");
