@@ -19,6 +19,12 @@ fn revision(hosts: &Mirrored, host: usize) -> Result<u64> {
     Ok(outcome["revision"].as_u64().unwrap())
 }
 
+/// Kills both hosts as a power cut would: neither sees the other die and takes over.
+fn kill_both(hosts: &mut Mirrored) -> Result<()> {
+    (0..2).try_for_each(|host| hosts.process(host).freeze())?;
+    (0..2).try_for_each(|host| hosts.kill(host))
+}
+
 /// Starts a host whose copy is not current, and checks that it says so and does not serve.
 fn start_in_vain(hosts: &mut Mirrored, host: usize) -> Result<()> {
     let mark = hosts.cluster.log().mark();
@@ -132,7 +138,7 @@ fn a_restored_copy_waits_for_the_current_one() -> Result<()> {
 fn both_hosts_start_without_the_witness_and_take_a_new_one() -> Result<()> {
     let (mut hosts, _) = paired()?;
     hosts.delete(0, Device::Witness)?;
-    (0..2).try_for_each(|host| hosts.kill(host))?;
+    kill_both(&mut hosts)?;
     hosts.start(0)?;
     hosts.boot(1)?;
     hosts.run(0, "kv put WITNESS town Delphi")?;
@@ -149,7 +155,7 @@ fn blocks_with(hosts: &Mirrored, host: usize, text: &str) -> Vec<usize> {
     let has_text = |block: &[u8]| block.windows(text.len()).any(|bytes| bytes == text.as_bytes());
     let blocks = bytes.chunks(BLOCK_BYTES).enumerate();
     blocks
-        .filter(|(_, block)| has_text(block))
+        .filter(|(_, block)| **block != [0; BLOCK_BYTES] && has_text(block))
         .map(|(at, _)| at)
         .collect()
 }
@@ -159,7 +165,7 @@ fn damaged_blocks_of_either_copy_heal_in_a_sweep() -> Result<()> {
     let (mut hosts, _) = paired()?;
     for (damaged, text) in [(0, "Olympia"), (1, "Corinth")] {
         hosts.run(0, &format!("kv put WITNESS town {text}"))?;
-        (0..2).try_for_each(|host| hosts.kill(host))?;
+        kill_both(&mut hosts)?;
         let (blocks, mark) = (blocks_with(&hosts, damaged, text), hosts.cluster.log().mark());
         let file = File::options()
             .write(true)
@@ -208,19 +214,6 @@ fn damage_long_value(hosts: &Mirrored, host: usize) {
 }
 
 #[test]
-fn a_damaged_page_of_the_leader_heals_when_it_is_read() -> Result<()> {
-    let (mut hosts, leader, long) = with_long_value()?;
-    damage_long_value(&hosts, leader);
-    assert!(hosts.run(leader, "kv get WITNESS long")? == long);
-    hosts.wait_for(leader, Mark::START, "copies", |copies| {
-        copies["healed_blocks"].as_u64() > Some(0)
-    })?;
-    hosts.stop(1 - leader)?;
-    hosts.stop(leader)?;
-    says(&hosts, leader, 0, "kv verify COPY", "the store is whole")
-}
-
-#[test]
 fn damage_is_told_while_the_other_copy_is_away_and_heals_at_its_return() -> Result<()> {
     let (mut hosts, leader, long) = with_long_value()?;
     hosts.kill(1 - leader)?;
@@ -232,4 +225,22 @@ fn damage_is_told_while_the_other_copy_is_away_and_heals_at_its_return() -> Resu
     hosts.start(1 - leader)?;
     hosts.wait_for_two_copies()?;
     will_say(&hosts, leader, 0, "kv get WITNESS long", &long)
+}
+
+/// The damage must be in place before the scrub, which reads a page every 10 s, has cached one.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_damaged_page_of_the_leader_heals_when_it_is_read() -> Result<()> {
+        let (mut hosts, leader, long) = with_long_value()?;
+        damage_long_value(&hosts, leader);
+        assert!(hosts.run(leader, "kv get WITNESS long")? == long);
+        hosts.wait_for(leader, Mark::START, "copies", |copies| {
+            copies["healed_blocks"].as_u64() > Some(0)
+        })?;
+        hosts.stop(1 - leader)?;
+        hosts.stop(leader)?;
+        says(&hosts, leader, 0, "kv verify COPY", "the store is whole")
+    }
 }
