@@ -41,7 +41,7 @@ fn a_client_waits_for_a_voter_and_a_voter_for_votes() {
     assert!(bytes[..length].starts_with(b"READY=1\nSTATUS=started"));
     expect(&mut client, "voter", "--server-addr");
     let length = heard.recv(&mut bytes).unwrap();
-    assert!(bytes[..length].starts_with(b"STATUS=waiting there is no server"));
+    assert!(bytes[..length].starts_with(b"STATUS=waiting there is no leader"));
     let told = expect(&mut voter, "votes", "A second signal leaves at once");
     assert_eq!((&told["votes"], &told["needed"]), (&json!(1), &json!(2)));
     let again = expect(&mut client, "voter", "--server-addr");
