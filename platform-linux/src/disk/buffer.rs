@@ -1,6 +1,6 @@
 //! Buffers that O_DIRECT accepts.
 
-use memmap2::MmapMut;
+use memmap2::{Advice, MmapMut};
 use ostrakon_core::bounds::BLOCK_BYTES;
 
 use crate::complain::abort;
@@ -27,6 +27,9 @@ impl AlignedBuffer {
             memory.as_ptr().align_offset(BLOCK_BYTES) == 0,
             "a page is a block or several"
         );
+        // open(2) forbids direct I/O on private memory during a fork, unless the child does not inherit
+        // it. A sandbox may refuse the advice, which is no reason to stop.
+        let _ = memory.advise(Advice::DontFork);
         Self {
             memory,
             is_used: false,
@@ -58,6 +61,18 @@ mod tests {
     #[test]
     fn a_lack_of_memory_ends_the_whole_process() {
         assert_aborts(|| drop(AlignedBuffer::blocks(usize::MAX / BLOCK_BYTES)));
+    }
+
+    #[test]
+    fn a_child_process_does_not_inherit_a_buffer() {
+        let buffer = AlignedBuffer::blocks(1);
+        let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let end_of = |line: &str| usize::from_str_radix(line.split(' ').next()?.split_once('-')?.1, 16).ok();
+        let mut mapping = maps
+            .lines()
+            .skip_while(|line| end_of(line) <= Some(buffer.bytes().as_ptr().addr()));
+        let flags = mapping.find(|line| line.starts_with("VmFlags:")).unwrap();
+        assert!(flags.contains(" dc"), "{flags}");
     }
 
     #[test]
