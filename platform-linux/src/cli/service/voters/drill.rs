@@ -5,13 +5,13 @@ use std::time::Instant;
 use ostrakon_core::platform::time::Duration;
 
 use super::print_status;
+use super::replicas::await_in_sync;
 use crate::cli::Exit;
 use crate::cli::service::cluster::Cluster;
 use crate::cli::service::drill::{say, seconds};
 use crate::disk::Access;
-use crate::host::Copies;
 use crate::kv::{Connection, Keys};
-use crate::placement::roster::{Role, Roster, Voter};
+use crate::placement::roster::Role;
 use crate::untrusted::printable;
 use crate::{clock, entropy};
 
@@ -57,7 +57,12 @@ pub(in crate::cli::service) fn tour(cluster: &Cluster, patience: Duration) -> Re
         return Err(Exit::Down.because("the leader does not serve. Repair that before a drill"));
     }
     let refused = |why| Exit::Refused.because(printable(why));
-    await_copies(cluster, patience).map_err(refused)?;
+    let is_replicated = cluster.open(Access::Read)?.mirror().is_some();
+    let await_replicas = || match is_replicated {
+        true => await_in_sync(cluster, patience).map(|()| ". Both replicas are in sync again"),
+        false => Ok(""),
+    };
+    await_replicas().map_err(refused)?;
     let (roster, _) = cluster.caller().choose(None).map_err(refused)?;
     let open = || Connection::open(&cluster.device, clock::std_duration(patience));
     let store = outlook.has_store().then(open).transpose();
@@ -75,7 +80,7 @@ pub(in crate::cli::service) fn tour(cluster: &Cluster, patience: Duration) -> Re
     for voter in others.chain(roster.leading()) {
         let name = roster.name_of(voter);
         let step = step(cluster, &voter.addr.to_string(), trial.as_ref(), patience);
-        let step = step.and_then(|done| Ok(done + await_copies(cluster, patience)?));
+        let step = step.and_then(|done| Ok(done + await_replicas()?));
         if cluster.was_interrupted() {
             return Err(Exit::Failed.because("interrupted. `ostrakon status` shows who leads"));
         }
@@ -98,43 +103,6 @@ pub(in crate::cli::service) fn tour(cluster: &Cluster, patience: Duration) -> Re
         home.unwrap_or_default()
     ));
     Ok(())
-}
-
-/// Waits for two copies, if the volume has a witness. Each step of a sweep renews the patience. Returns
-/// the end of a sentence.
-fn await_copies(cluster: &Cluster, patience: Duration) -> Result<&'static str, String> {
-    let mut swept = None;
-    loop {
-        let is_ready = |roster: &Roster| {
-            let says_two = |voter: &Voter| voter.copies.as_ref().is_some_and(|copies| copies.count == 2);
-            roster.voters.len() > 1 && roster.voters.values().all(says_two)
-        };
-        if cluster
-            .open(Access::Read)
-            .is_ok_and(|volume| volume.mirror().is_none())
-        {
-            return Ok("");
-        }
-        let roster = cluster
-            .caller()
-            .look_until(patience, is_ready)?
-            .and_then(|seen| seen.roster);
-        match roster
-            .as_ref()
-            .and_then(|roster| roster.leading()?.copies.as_ref())
-        {
-            _ if roster.as_ref().is_some_and(is_ready) => return Ok(". The store has two copies again"),
-            Some(copies) if copies.swept_percent > swept && !cluster.was_interrupted() => {
-                swept = copies.swept_percent
-            }
-            copies => {
-                return Err(copies.map_or(
-                    "no leader says whether there are two copies".to_owned(),
-                    Copies::to_string,
-                ));
-            }
-        }
-    }
 }
 
 /// Hands over to one voter, and says how that went.

@@ -202,8 +202,8 @@ impl Outlook {
             names => format!("{} could take over", names.join(", ")),
         };
         let copies = match self.copies().map(|copies| copies.count) {
-            Some(2) => "; two copies",
-            Some(_) => "; ONE copy",
+            Some(2) => "; replicas in sync",
+            Some(_) => "; DEGRADED",
             None => "",
         };
         printable(format!(

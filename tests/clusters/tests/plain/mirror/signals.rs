@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::cluster::event::Record;
 use ostrakon_harness::cluster::log::Mark;
@@ -22,13 +23,15 @@ fn will_have_gauge(hosts: &Mirrored, name: &str, value: u8) -> Result<()> {
 
 #[test]
 fn each_signal_says_whether_there_are_two_copies() -> Result<()> {
-    let mut hosts = bare()?;
+    // On a disk, because `check` fails for a replica in memory.
+    let mut hosts = Mirrored::new(binary_under_test(), None)?;
+    hosts.options = bare()?.options;
     hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
     let plain = hosts.options.clone();
     hosts.options += " --metrics-file metrics";
     hosts.boot(0)?;
     hosts.options = plain;
-    will_say(&hosts, 0, 0, "status WITNESS", "ONE copy")?;
+    will_say(&hosts, 0, 0, "status WITNESS", "DEGRADED")?;
     will_say(&hosts, 0, 1, "check WITNESS VOTER", "the store has one copy")?;
     says(
         &hosts,
@@ -42,15 +45,15 @@ fn each_signal_says_whether_there_are_two_copies() -> Result<()> {
     hosts.can_stall = true;
     hosts.boot(1)?;
     hosts.wait_for_two_copies()?;
-    says(&hosts, 1, 0, "status WITNESS", "two copies")?;
+    says(&hosts, 1, 0, "status WITNESS", "replicas in sync")?;
     says(&hosts, 1, 0, "check WITNESS VOTER", "the store has two copies")?;
-    says(&hosts, 1, 0, "drill WITNESS", "The store has two copies again")?;
+    says(&hosts, 1, 0, "drill WITNESS", "Both replicas are in sync again")?;
     for (gauge, value) in GAUGES.into_iter().zip([2, 100, 0]) {
         will_have_gauge(&hosts, gauge, value)?;
     }
 
     hosts.stall(1, Device::Copy)?;
-    will_say(&hosts, 0, 0, "status WITNESS", "ONE copy")?;
+    will_say(&hosts, 0, 0, "status WITNESS", "DEGRADED")?;
     will_say(&hosts, 0, 1, "check WITNESS VOTER", "the copy")?;
     will_have_gauge(&hosts, "ostrakon_copies", 1)?;
     hosts.release(1, Device::Copy)?;

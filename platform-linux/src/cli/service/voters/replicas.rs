@@ -1,0 +1,79 @@
+//! Waits for the replicas before and after a planned handover.
+
+use ostrakon_core::platform::time::Duration;
+
+use crate::cli::service::cluster::Cluster;
+use crate::cli::service::commands::ARRIVAL_TIME;
+use crate::host::{Copies, Part};
+use crate::placement::roster::{Roster, Voter};
+
+/// A leader pauses for up to 16 s before it retries a resync.
+const RESYNC_START_TIME: Duration = Duration::from_secs(20);
+
+fn replicas(roster: &Roster) -> Option<&Copies> {
+    roster.leading()?.copies.as_ref()
+}
+
+fn is_resyncing(roster: &Roster) -> bool {
+    replicas(roster).is_some_and(|replicas| replicas.swept_percent.is_some())
+}
+
+fn is_in_sync(roster: &Roster) -> bool {
+    let agrees = |voter: &Voter| voter.copies.as_ref().is_some_and(|copies| copies.count == 2);
+    // Until its store serves, a new leader's report may date from before the handover.
+    let serves = roster.leading().is_some_and(|leader| leader.store.is_some());
+    serves && roster.voters.len() > 1 && roster.voters.values().all(agrees)
+}
+
+fn can_resync(roster: &Roster) -> bool {
+    is_resyncing(roster)
+        || roster
+            .others()
+            .any(|(_, voter)| !voter.impaired.contains_key(&Part::Copy))
+}
+
+fn watch(cluster: &Cluster, patience: Duration, until: impl Fn(&Roster) -> bool) -> Result<Roster, String> {
+    let seen = cluster.caller().look_until(patience, until)?;
+    seen.and_then(|seen| seen.roster)
+        .ok_or_else(|| "no leader answers".to_owned())
+}
+
+fn why_degraded(roster: &Roster) -> String {
+    let degraded = replicas(roster).filter(|replicas| replicas.count < 2);
+    degraded.map_or(
+        "the hosts have not confirmed that both replicas are in sync".to_owned(),
+        Copies::to_string,
+    )
+}
+
+/// Waits until both replicas are in sync. Gives up after `patience` without resync progress.
+pub(super) fn await_in_sync(cluster: &Cluster, patience: Duration) -> Result<(), String> {
+    let mut progress: Option<u8> = None;
+    loop {
+        let roster = watch(cluster, patience, is_in_sync)?;
+        let percent = replicas(&roster).and_then(|replicas| replicas.swept_percent);
+        if is_in_sync(&roster) {
+            return Ok(());
+        } else if percent <= progress || cluster.was_interrupted() {
+            return Err(why_degraded(&roster));
+        }
+        progress = percent;
+    }
+}
+
+/// Like [`await_in_sync`], but fails early unless a resync is running or about to start.
+pub(super) fn await_running_resync(cluster: &Cluster, patience: Duration) -> Result<(), String> {
+    let is_decided = |roster: &Roster| is_in_sync(roster) || is_resyncing(roster) || !can_resync(roster);
+    let mut roster = watch(cluster, ARRIVAL_TIME, can_resync)?;
+    if !is_decided(&roster) {
+        roster = watch(cluster, patience.min(RESYNC_START_TIME), is_decided)?;
+    }
+    if is_in_sync(&roster) {
+        Ok(())
+    } else if is_resyncing(&roster) {
+        crate::complain::complain("waiting for the running resync to finish");
+        await_in_sync(cluster, patience)
+    } else {
+        Err(why_degraded(&roster))
+    }
+}
