@@ -1,7 +1,7 @@
 //! Identifies this machine and its current boot.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ostrakon_core::format::ids::{BootId, HostId};
 
@@ -12,6 +12,13 @@ use crate::sys::inspect;
 /// This is a hash, because the machine id itself must not be published.
 pub fn host_id() -> HostId {
     host_id_from(Path::new("/etc/machine-id"))
+}
+
+/// The parent of the folders whose content survives a reboot.
+pub(crate) fn state_folder() -> PathBuf {
+    let home = std::env::home_dir().filter(|_| !rustix::process::geteuid().is_root());
+    let usual = home.map_or("/var/lib".into(), |home| home.join(".local/state"));
+    std::env::var_os("OSTRAKON_STATE_DIR").map_or(usual, PathBuf::from)
 }
 
 /// Identity of this boot. All zero if the kernel has none, or if a container hides it.

@@ -49,6 +49,9 @@ enum Part {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
+    if let Err(error) = crate::offline::witness::probe_if_known(&args.device) {
+        return Exit::Failed.because(error);
+    }
     let mut device = match DeviceFile::open(&args.device, Access::Read) {
         Ok(device) => device,
         Err(error) => return Exit::Failed.because(error),

@@ -99,6 +99,9 @@ pub(super) fn run(args: &Args) -> Exit {
         size: args.size,
         force: args.force,
     };
+    if let Err(error) = crate::offline::witness::probe_if_known(&args.device) {
+        return Exit::Failed.because(error);
+    }
     if options.size.is_none() && !args.device.exists() {
         return Exit::Usage.because(format_args!(
             "{} does not exist; --size makes a new image file",

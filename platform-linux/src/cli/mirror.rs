@@ -7,71 +7,71 @@ use super::exit::of_store_error;
 use super::format::{self, StoreArgs, describe};
 use super::show::print_line;
 use super::size::parse_size;
-use crate::disk::Access;
-use crate::offline::Volume;
-use crate::offline::mirror::{self, Creation, MirrorError, REVISIONS_SKIPPED};
+use crate::complain::complain;
+use crate::offline::mirror::{self, Creation, Location, MirrorError, REVISIONS_SKIPPED};
+use crate::offline::witness;
 use crate::placement::roster::greets;
 use crate::untrusted::shell_line;
 
-/// Keep the store in two copies, one on each host, with a small witness that both reach.
+/// Replicate the store across two hosts, with a small witness that both can reach.
 ///
-/// The store then outlives the loss of a host, of its disk, or of the witness. Details:
+/// The store then survives the loss of a host, of its disk, or of the witness. Details:
 /// docs/two-copies.md.
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Command {
-    /// Make a new store with its first copy and its witness. Run this once, on one host.
+    /// Create a new store with its first replica and its witness. Run this once, on one host.
     Create {
         #[command(flatten)]
         paths: Paths,
-        /// Make the copy as a new file of this size, such as 2G. Leave it out for a block device
+        /// Create the replica as a new file of this size, such as 2G. Leave it out for a block device
         #[arg(long, value_name = "S", value_parser = parse_size)]
         size: Option<u64>,
-        /// Overwrite the witness and the copy, even if they hold something
+        /// Overwrite the witness and the replica, even if they contain data
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         limits: StoreArgs,
     },
-    /// Give a volume from `format --no-fence` two copies. Stop all its mounts first.
+    /// Convert a `format --no-fence` volume to a replicated one. Stop all its mounts first.
     ///
-    /// If WITNESS is that volume, its store moves to the copy, and is erased on WITNESS. If the copy is
+    /// If WITNESS is that volume, its store moves to the replica, and is erased on WITNESS. If the replica is
     /// that volume, it stays in place. If the command is interrupted, run it again.
     Convert {
         #[command(flatten)]
         paths: Paths,
         #[command(flatten)]
         stopped: Stopped,
-        /// Overwrite a new witness, even if it holds something
+        /// Overwrite a new witness, even if it contains data
         #[arg(long)]
         force: bool,
     },
-    /// Make the copy an ordinary volume again. Stop the other host first, and then this one.
+    /// Convert the replica back to an ordinary volume. Stop the other host first, and then this one.
     Undo {
         #[command(flatten)]
         paths: Paths,
         #[command(flatten)]
         stopped: Stopped,
-        /// Move the volume to the device of the witness, and erase the copy
+        /// Move the volume to the device of the witness, and erase the replica
         #[arg(long)]
         onto_witness: bool,
     },
-    /// Make a new witness, while the store serves. Run this once, on one host.
+    /// Create a new witness, while the store serves. Run this once, on one host.
     Witness {
         #[command(flatten)]
         paths: Paths,
-        /// Overwrite the witness, even if it holds something
+        /// Overwrite the witness, even if it contains data
         #[arg(long)]
         force: bool,
     },
-    /// Go on with an older copy, because the current one is lost for good. Stop both voters first.
+    /// Promote a stale replica when the up-to-date one is permanently lost. Stop both voters first.
     ///
-    /// The writes that only the lost copy has are gone. The revision grows by a billion, so that no
-    /// fencing token is given twice, and each watch begins anew. If the lost copy returns, it is
+    /// The writes that only the lost replica has are gone. The revision grows by a billion, so that no
+    /// fencing token is issued twice, and all watches restart. If the lost replica returns, it is
     /// overwritten.
     Promote {
         #[command(flatten)]
         paths: Paths,
-        /// Confirm that answered writes may be lost, and that the host of the lost copy is off
+        /// Confirm that acknowledged writes may be lost, and that the host of the lost replica is off
         #[arg(long)]
         accept_loss: bool,
     },
@@ -81,14 +81,14 @@ pub(super) enum Command {
 pub(super) struct Paths {
     /// A block device or a file on NFS that both hosts reach, with 4 MiB. A new witness may be a missing file
     witness: PathBuf,
-    /// The file or block device for the copy of this host
+    /// The file or block device for this host's replica
     #[arg(long, value_name = "FILE")]
     copy: PathBuf,
 }
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Stopped {
-    /// Confirm that the voters of both hosts have ended. A pause is not enough
+    /// Confirm that the voters of both hosts have stopped. A pause is not enough
     #[arg(long)]
     voters_are_stopped: bool,
 }
@@ -97,7 +97,7 @@ impl Paths {
     /// Refuses while either device names a leader that answers.
     fn refuse_leader(&self) -> Result<(), MirrorError> {
         let leader = |path: &Path| {
-            let volume = Volume::open(path, Access::Read).ok()?;
+            let volume = witness::open(path, witness::TIMEOUT).ok()?;
             volume
                 .view()
                 .live_server()
@@ -113,7 +113,7 @@ impl Paths {
     }
 
     fn demand_stop(&self, stopped: &Stopped) -> Result<(), MirrorError> {
-        let why = "a paused voter could write over the change. End the voters of both hosts, and give --voters-are-stopped";
+        let why = "a paused voter could overwrite the change. Stop the voters of both hosts, and give --voters-are-stopped";
         self.refuse_leader()?;
         stopped
             .voters_are_stopped
@@ -128,9 +128,19 @@ impl Paths {
             + " --server-addr IP:PORT ..."
     }
 
+    fn warn_if_volatile(&self) {
+        if let Some(medium) = Location::of(&self.copy).volatile_medium() {
+            complain(format_args!(
+                "warning: the replica {} is in memory ({medium}), so a reboot erases it. Unless this is a trial, move it \
+                 to a persistent disk",
+                self.copy.display()
+            ));
+        }
+    }
+
     fn next_steps(&self) -> String {
         format!(
-            "Start this host with\n  {}\nand the other one, which makes its copy by itself, with\n  {}",
+            "Start this host with\n  {}\nand the other one, which creates its replica automatically, with\n  {}",
             self.start("1"),
             self.start("2")
         )
@@ -158,6 +168,7 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
                 force: *force,
             };
             let (state, layout) = mirror::create(&paths.witness, &paths.copy, creation)?;
+            paths.warn_if_volatile();
             Ok(format!(
                 "volume {}: {}\n{}",
                 state.volume,
@@ -172,6 +183,7 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
         } => {
             paths.demand_stop(stopped)?;
             let state = mirror::convert(&paths.witness, &paths.copy, *force)?;
+            paths.warn_if_volatile();
             let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
             Ok(format!(
                 "volume {}: {copy} has the store, and {witness} is the witness\n{}",
@@ -189,20 +201,20 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
             let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
             Ok(match (onto_witness, had_witness) {
                 (true, _) => format!(
-                    "{witness} is an ordinary volume with free seats. Delete the copies of both hosts"
+                    "{witness} is an ordinary volume with free seats. Delete the replicas on both hosts"
                 ),
                 (false, true) => format!(
-                    "{copy} is an ordinary volume with free seats, and {witness} is erased. Delete the other host's copy"
+                    "{copy} is an ordinary volume with free seats, and {witness} is erased. Delete the other host's replica"
                 ),
                 (false, false) => format!(
-                    "{copy} is an ordinary volume with free seats. Delete the witness, and the other host's copy"
+                    "{copy} is an ordinary volume with free seats. Delete the witness, and the other host's replica"
                 ),
             })
         }
         Command::Witness { paths, force } => {
             mirror::renew_witness(&paths.witness, &paths.copy, *force)?;
             Ok(format!(
-                "{} is the new witness. It counts when both voters have found it at this path, and have swept. `ostrakon \
+                "{} is the new witness. It takes effect once both voters have found it and resynced. `ostrakon \
                  status` shows that",
                 paths.witness.display()
             ))
@@ -216,7 +228,7 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
                 paths.witness.display()
             );
             Ok(format!(
-                "{} is the only current copy now. It has the changes up to revision {old}, and goes on at {new}, at least \
+                "{} is the only up-to-date replica now. It has the changes up to revision {old}, and continues at {new}, at least \
                  {REVISIONS_SKIPPED} later. Start its voter{}",
                 paths.copy.display(),
                 if had_witness { "" } else { &warning }

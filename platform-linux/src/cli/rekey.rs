@@ -17,7 +17,7 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args) -> Exit {
     match Volume::open(&args.device, Access::Read) {
         Ok(volume) if volume.mirror().is_some() => Exit::Refused.because(
-            "the link between two copies keeps its key. For a new one, run `ostrakon mirror create`, and move the keys \
+            "the link key of a replicated volume cannot be changed. For a new one, run `ostrakon mirror create`, and move the keys \
              with `ostrakon kv export` and `import`",
         ),
         Ok(_) => print_line(&format!(

@@ -56,7 +56,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let mut volume = Volume::open(&args.device, Access::ReadWrite).map_err(|error| failed(error.into()))?;
     if volume.mirror().is_some() {
         return Err(Exit::Usage.because(format_args!(
-            "{device} belongs to a volume with two copies, where the copy stands for the seat. Start the new host with \
+            "{device} belongs to a replicated volume, where the seat follows the replica. Start the new host with \
              --seat {seat} and --copy"
         )));
     }

@@ -1,7 +1,8 @@
 //! A block device or image file, opened without a cache.
 
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
@@ -12,9 +13,11 @@ use ostrakon_core::platform::time::Instant as Deadline;
 use rustix::fs::{Advice, AtFlags, FileType, FlockOperation, Mode, OFlags, SeekFrom, StatxFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::descriptor::Descriptor;
 use super::{AlignedBuffer, IoError, Stack};
 use crate::clock;
 use crate::sys::block_device::BlockDevice;
+use crate::sys::bounded;
 use crate::sys::devices::numbers;
 
 /// How the device is opened.
@@ -103,7 +106,8 @@ impl OpenError {
 /// A block device or image file.
 #[derive(Debug)]
 pub struct DeviceFile {
-    file: OwnedFd,
+    file: Arc<Descriptor>,
+    read_timeout: Option<Duration>,
     path: PathBuf,
     kind: DeviceKind,
     caching: Caching,
@@ -185,7 +189,12 @@ impl DeviceFile {
             Caching::PageCache => OFlags::SYNC,
         };
         Ok(Self {
-            file: rustix::fs::open(path, flags | cached, Mode::empty())?,
+            file: Arc::new(Descriptor::new(rustix::fs::open(
+                path,
+                flags | cached,
+                Mode::empty(),
+            )?)),
+            read_timeout: None,
             path: path.to_owned(),
             kind,
             caching,
@@ -215,6 +224,17 @@ impl DeviceFile {
     /// "slow", each operation takes 1.5 s.
     pub fn set_stall(&mut self, path: Option<PathBuf>) {
         self.stall = path;
+    }
+
+    /// Limits the wait for each read and for the size. Dropping the device no longer waits at all.
+    pub(crate) fn set_read_timeout(&mut self, limit: Duration) {
+        self.read_timeout = Some(limit);
+        self.close_in_background();
+    }
+
+    /// Keeps a hung filesystem from blocking the thread that drops this device.
+    pub(crate) fn close_in_background(&self) {
+        self.file.close_in_background();
     }
 
     /// Lets the numbers of the super blocks mean those of a copy or a witness of this volume.
@@ -291,13 +311,21 @@ impl DeviceFile {
 
     /// Size in bytes.
     pub fn size(&self) -> Result<u64, IoError> {
-        Ok(rustix::fs::seek(&self.file, SeekFrom::End(0))?)
+        self.within_timeout(|file| Ok(rustix::fs::seek(file, SeekFrom::End(0))?))
     }
 
     /// Takes a hold that lasts while this file is open. `false` if another process on this host has
     /// a conflicting one. A file system without locks grants every hold. Holds prevent mistakes,
     /// and safety does not depend on them.
     pub fn hold(&self, hold: Hold) -> Result<bool, IoError> {
+        match self.lock(hold) {
+            Err(IoError::Os(Errno::NOLCK | Errno::NOTSUP | Errno::NOSYS | Errno::INVAL)) => Ok(true),
+            locked => locked,
+        }
+    }
+
+    /// Like [`hold`](Self::hold), but fails unless the kernel grants a real lock.
+    pub(crate) fn lock(&self, hold: Hold) -> Result<bool, IoError> {
         let operation = match hold {
             // A voter holds its copy alone, and a witness may be made anew at any time.
             Hold::Shared if self.mirrored.is_some() => return Ok(true),
@@ -307,7 +335,7 @@ impl DeviceFile {
         let begun = Instant::now();
         loop {
             match rustix::fs::flock(&self.file, operation) {
-                Ok(()) | Err(Errno::NOLCK | Errno::NOTSUP | Errno::NOSYS | Errno::INVAL) => return Ok(true),
+                Ok(()) => return Ok(true),
                 Err(Errno::WOULDBLOCK) if hold == Hold::Alone && begun.elapsed() < HOLD_TIME => {
                     std::thread::sleep(HOLD_INTERVAL);
                 }
@@ -330,13 +358,28 @@ impl DeviceFile {
     fn read_once(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.hold_back(false);
         let offset = self.offset(first)?;
-        if self.caching == Caching::PageCache {
-            let length = std::num::NonZeroU64::new(bytes.len() as u64);
-            rustix::fs::fadvise(&self.file, offset, length, Advice::DontNeed)?;
+        let (caching, length) = (self.caching, bytes.len());
+        if self.read_timeout.is_none() {
+            return read_uncached(self.as_fd(), caching, offset, bytes);
         }
-        transfer(bytes.len(), None, |done| {
-            rustix::io::pread(&self.file, &mut bytes[done..], offset + done as u64)
-        })
+        // An abandoned read must not land in the caller's memory.
+        let buffer = self.within_timeout(move |file| {
+            let mut buffer = AlignedBuffer::blocks(length.div_ceil(BLOCK_BYTES));
+            read_uncached(file, caching, offset, &mut buffer.bytes_mut()[..length]).map(|()| buffer)
+        })?;
+        bytes.copy_from_slice(&buffer.bytes()[..length]);
+        Ok(())
+    }
+
+    fn within_timeout<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(BorrowedFd<'_>) -> Result<T, IoError> + Send + 'static,
+    ) -> Result<T, IoError> {
+        let Some(limit) = self.read_timeout else {
+            return work(self.as_fd());
+        };
+        let file = Arc::clone(&self.file);
+        bounded::call(&self.path, limit, move |_| work(file.as_fd())).map_err(|_| Errno::TIMEDOUT)?
     }
 
     /// Writes whole blocks from `first`. With `durable`, the write is durable when this returns.
@@ -397,6 +440,21 @@ impl DeviceFile {
             .checked_mul(BLOCK_BYTES as u64)
             .ok_or(IoError::Os(Errno::OVERFLOW))
     }
+}
+
+fn read_uncached(
+    file: BorrowedFd<'_>,
+    caching: Caching,
+    offset: u64,
+    bytes: &mut [u8],
+) -> Result<(), IoError> {
+    if caching == Caching::PageCache {
+        let length = std::num::NonZeroU64::new(bytes.len() as u64);
+        rustix::fs::fadvise(file, offset, length, Advice::DontNeed)?;
+    }
+    transfer(bytes.len(), None, |done| {
+        rustix::io::pread(file, &mut bytes[done..], offset + done as u64)
+    })
 }
 
 fn check_sectors(bytes: u32) -> io::Result<()> {

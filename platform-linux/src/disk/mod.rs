@@ -7,6 +7,7 @@
 //! - `ring`: io_uring, for the requests of the store.
 
 mod buffer;
+mod descriptor;
 mod driver;
 mod error;
 mod file;

@@ -211,7 +211,10 @@ impl System {
                     self.fencer
                         .iter()
                         .for_each(|fencer| fencer.note_disk_error(error));
-                    self.device_is_gone |= self.device.device.size().is_ok_and(|size| size == 0);
+                    // A witness may hang, and is reopened for each read anyway.
+                    let device = &self.device.device;
+                    self.device_is_gone |=
+                        device.mirrored().is_none() && device.size().is_ok_and(|size| size == 0);
                     Some(error.to_string())
                 }
                 Outcome::TimedOut { begun: true } => Some("the device does not answer".to_owned()),

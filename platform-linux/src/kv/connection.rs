@@ -141,7 +141,7 @@ impl Connection {
             ),
             awaited,
             alone_since: None,
-            device: device.to_owned(),
+            device: volume.mirror().is_none().then(|| device.to_owned()),
             room_check: None,
         };
         let mut options = HostOptions::client(volume, link.orders.clone()).map_err(Error::system)?;

@@ -165,7 +165,8 @@ pub(super) struct Dispatcher {
     pub(super) awaited: Awaited,
     /// Since when the mount has had no server.
     pub(super) alone_since: Option<Instant>,
-    pub(super) device: PathBuf,
+    /// `None` for a replicated volume, whose witness holds no store and may hang.
+    pub(super) device: Option<PathBuf>,
     pub(super) room_check: Option<JoinHandle<()>>,
 }
 
@@ -175,7 +176,7 @@ impl Dispatcher {
         if self.room_check.as_ref().is_none_or(JoinHandle::is_finished) {
             let (device, link) = (self.device.clone(), Arc::clone(&self.link));
             let check = move || {
-                if lacks_room(&device) {
+                if device.as_deref().is_some_and(lacks_room) {
                     link.end(Error::NoRoom);
                 }
             };
@@ -230,10 +231,11 @@ impl Dispatcher {
     fn lose_patience(&self, now: Instant, since: Instant) -> Option<Instant> {
         let until = since + self.patience;
         if now >= until && self.link.orders.standing() == Order::Stay {
-            self.link.end(match lacks_room(&self.device) {
-                true => Error::NoRoom,
-                false => Error::NoServer(clock::std_duration(self.patience)),
-            });
+            self.link
+                .end(match self.device.as_deref().is_some_and(lacks_room) {
+                    true => Error::NoRoom,
+                    false => Error::NoServer(clock::std_duration(self.patience)),
+                });
         }
         Some(until).filter(|&until| now < until)
     }

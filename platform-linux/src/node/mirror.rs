@@ -23,7 +23,7 @@ pub(super) fn note_paths(options: &Options) -> Result<(), Failure> {
     let noted = RuntimeDir::default_dir().note_mirror(&options.device, copy, seat);
     noted.map_err(|error| {
         Cause::Host.because(format_args!(
-            "cannot note the paths of the copy and the witness: {error}"
+            "cannot record the paths of the replica and the witness: {error}"
         ))
     })
 }

@@ -92,7 +92,7 @@ impl Lasting {
 /// Examines this host for a start. Returns the set-up and its warnings.
 pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure> {
     // The examination refuses a missing disk.
-    restore_link(&options.device);
+    options.inspect_device(restore_link);
     options.disks().restore_links();
     let (setup, findings) = Setup::examine_for_start(options);
     let warnings = findings.accept()?;

@@ -2,21 +2,50 @@
 
 use std::fs::{self, OpenOptions};
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use rustix::fs::FallocateFlags;
+use rustix::fs::{FallocateFlags, FsWord, IFlags};
 use rustix::io::Errno;
 
 use super::{StoreHead, Volume};
 use crate::disk::Access;
 
 /// A filesystem with less room cannot take the largest write.
-const FREE_BYTES_MIN: u64 = 1 << 20;
+pub(super) const FREE_BYTES_MIN: u64 = 1 << 20;
 
 /// The unit of `st_blocks`.
-const STAT_BLOCK_BYTES: u64 = 512;
+pub(super) const STAT_BLOCK_BYTES: u64 = 512;
+
+/// The C library's constant has another type on some targets.
+const BTRFS_MAGIC: FsWord = libc::BTRFS_SUPER_MAGIC as _;
+
+/// The attributes of a file, if it is on btrfs.
+fn btrfs_flags(file: impl AsFd) -> Option<IFlags> {
+    rustix::fs::fstatfs(&file)
+        .ok()
+        .filter(|found| found.f_type == BTRFS_MAGIC)?;
+    rustix::fs::ioctl_getflags(file).ok()
+}
+
+/// With copy-on-write, `fallocate` reserves space only for the first write of each block. btrfs can
+/// turn it off only while the file is empty.
+pub(super) fn disable_copy_on_write(file: impl AsFd) {
+    if let Some(flags) = btrfs_flags(&file) {
+        // The file works without the attribute, until the filesystem is full.
+        let _ = rustix::fs::ioctl_setflags(file, flags.difference(IFlags::COMPRESSED) | IFlags::NOCOW);
+    }
+}
+
+/// Whether this is a btrfs file that needs free space for each overwrite.
+pub(crate) fn is_copy_on_write(path: &Path) -> bool {
+    fs::File::open(path)
+        .ok()
+        .and_then(btrfs_flags)
+        .is_some_and(|flags| !flags.contains(IFlags::NOCOW))
+}
 
 /// Reserves room for the first blocks of an image, if its filesystem can do that.
 pub(super) fn allocate(path: &Path, blocks: u64) -> io::Result<()> {

@@ -104,6 +104,7 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
 
 /// Opens the device for writing, and keeps the mounts of this host away from it.
 pub(super) fn hold(path: &Path) -> Result<DeviceFile, ChangeError> {
+    super::witness::probe_if_known(path)?;
     let device = DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?;
     super::mirror::refuse(&device)?;
     match device.hold(Hold::Alone) {

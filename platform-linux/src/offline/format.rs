@@ -13,7 +13,7 @@ use ostrakon_core::format::{
 };
 use ostrakon_core::store::{Layout, NewStore};
 
-use super::allocation::allocate;
+use super::allocation::{allocate, disable_copy_on_write};
 use super::error::is_foreign;
 use super::volume::size_blocks;
 use super::{OfflineError, Table, Volume, checksum, content};
@@ -247,6 +247,7 @@ pub(crate) fn format_for(
     // Only the owner may read the file, because it will hold the volume's key.
     let file = new.write(true).create_new(true).mode(0o600).open(path);
     let file = file.map_err(failed)?;
+    disable_copy_on_write(&file);
     let sized = file
         .set_len(size)
         .and_then(|()| durable::sync_with_name(&file, path));

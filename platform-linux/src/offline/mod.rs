@@ -26,6 +26,7 @@ pub(crate) mod store;
 mod table;
 pub(crate) mod upgrade;
 mod volume;
+pub(crate) mod witness;
 
 pub use damage::Damage;
 pub use error::{OfflineError, super_error_text};

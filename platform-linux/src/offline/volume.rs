@@ -1,7 +1,6 @@
 //! A device with a volume.
 
 use std::path::Path;
-use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
@@ -13,9 +12,9 @@ use ostrakon_core::superblock::{SuperError, SuperReader, SuperView};
 use ostrakon_mirror::blocks::{self, Identity, Label};
 
 use super::error::is_foreign;
-use super::{Damage, OfflineError, checksum, mirror};
+use super::{Damage, OfflineError, checksum, mirror, witness};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, OpenError};
-use crate::runtime::{MirrorPaths, RuntimeDir};
+use crate::runtime::RuntimeDir;
 
 /// Pause between two reads of a block that may be written at the moment.
 const SETTLE_TIME: Duration = Duration::from_millis(5);
@@ -45,43 +44,28 @@ impl Volume {
     /// Opens a device and reads its super block. Waits as long as the device takes. If the witness of a
     /// voter of this host cannot be read, its copy stands in for it.
     pub fn open(path: &Path, access: Access) -> Result<Self, OfflineError> {
-        let noted = (access == Access::Read).then(|| RuntimeDir::default_dir().mirror_of(path));
-        let is_witness =
-            |noted: &MirrorPaths| std::path::absolute(path).is_ok_and(|path| path == noted.witness);
-        let Some(noted) = noted.flatten().filter(is_witness) else {
+        let Some(replicas) = RuntimeDir::default_dir().replicas_of(path) else {
             return Self::open_path(path, access);
         };
-        let ((send, opened), own) = (mpsc::channel(), path.to_owned());
-        // The receiver is gone once the copy has stood in.
-        if thread::Builder::new()
-            .spawn(move || send.send(Self::open_path(&own, access)).is_ok())
-            .is_err()
-        {
-            return Self::open_path(path, access);
+        if access != Access::Read {
+            return witness::probe(path).and_then(|()| Self::open_path(path, access));
         }
-        let copy = || {
-            let mut copies = noted
-                .copies
+        witness::open(path, WITNESS_TIME).or_else(|_| {
+            let mut opened = replicas
                 .iter()
-                .filter_map(|copy| Self::open_path(copy, access).ok());
-            let copy = copies.find(|copy| copy.copy_label().is_some());
-            copy.map(|copy| Self {
-                stands_in: true,
-                ..copy
-            })
-        };
-        match opened.recv_timeout(WITNESS_TIME) {
-            Ok(opened) => opened.or_else(|error| copy().ok_or(error)),
-            Err(_) => copy()
-                .map(Ok)
-                .or_else(|| opened.recv().ok())
-                .unwrap_or_else(|| Self::open_path(path, access)),
-        }
+                .filter_map(|replica| witness::open(replica, witness::TIMEOUT).ok());
+            match opened.find(|replica| replica.copy_label().is_some()) {
+                Some(replica) => Ok(Self {
+                    stands_in: true,
+                    ..replica
+                }),
+                None => witness::open(path, witness::TIMEOUT),
+            }
+        })
     }
 
-    fn open_path(path: &Path, access: Access) -> Result<Self, OfflineError> {
-        let device = DeviceFile::open(path, access).map_err(OfflineError::Open)?;
-        Self::on(device)
+    pub(super) fn open_path(path: &Path, access: Access) -> Result<Self, OfflineError> {
+        Self::on(DeviceFile::open(path, access).map_err(OfflineError::Open)?)
     }
 
     /// Reads the super block of an open device.
@@ -110,7 +94,10 @@ impl Volume {
             view => (view?, None),
         };
         let expected = match mirror {
-            Some((_, Label::Witness(_))) => blocks::witness_blocks(&view.state.geometry),
+            Some((_, Label::Witness(_))) => {
+                device.set_read_timeout(witness::TIMEOUT);
+                blocks::witness_blocks(&view.state.geometry)
+            }
             _ => view.state.geometry.total_blocks(),
         };
         if expected > found {

@@ -20,10 +20,11 @@ impl StateDir {
     /// The folder is below `$OSTRAKON_STATE_DIR`. The default is `/var/lib` for root, and
     /// `~/.local/state` for other users.
     pub fn of(volume: VolumeId, node: &str) -> Self {
-        let home = std::env::home_dir().filter(|_| !rustix::process::geteuid().is_root());
-        let usual = home.map_or("/var/lib".into(), |home| home.join(".local/state"));
-        let base = std::env::var_os("OSTRAKON_STATE_DIR").map_or(usual, PathBuf::from);
-        Self(base.join("ostrakon").join(format!("{volume}.{node}")))
+        Self(
+            crate::machine::state_folder()
+                .join("ostrakon")
+                .join(format!("{volume}.{node}")),
+        )
     }
 
     /// A broken filesystem counts as standby, because another host may be repairing the data.

@@ -35,6 +35,12 @@ impl RuntimeDir {
         })
     }
 
+    /// The replicas on this host. `None` unless one of its voters has used this path as the witness.
+    pub(crate) fn replicas_of(&self, witness: &Path) -> Option<Vec<PathBuf>> {
+        let noted = self.mirror_of(witness)?;
+        (std::path::absolute(witness).ok()? == noted.witness).then_some(noted.copies)
+    }
+
     /// `None` unless a voter of this host has used this path as a witness or a copy.
     pub(crate) fn mirror_of(&self, path: &Path) -> Option<MirrorPaths> {
         let notes = SeatNumber::ALL.into_iter().filter_map(|seat| {

@@ -37,7 +37,6 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags};
 
-pub(crate) use mirror::MirrorPaths;
 pub(crate) use note::{Note, write_note};
 pub(crate) use seat::{LastMount, SeatLock};
 

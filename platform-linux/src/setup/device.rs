@@ -38,6 +38,12 @@ impl Options {
         if let Some(copy) = &self.copy {
             return super::mirror::open_either(self, copy).map(|volume| Some((volume, Stack::default())));
         }
+        if self.has_witness()
+            && let Ok(volume) = Volume::open(&self.device, Access::Read)
+            && volume.mirror().is_some()
+        {
+            return Ok(Some((volume, Stack::default())));
+        }
         let (send, opened) = mpsc::channel();
         let (path, pretence) = (self.device.clone(), self.pretence.clone());
         let started = std::thread::Builder::new().spawn(move || {

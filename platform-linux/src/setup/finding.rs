@@ -184,6 +184,10 @@ impl About<'_> {
         self.add_error(Level::Refusal(cause), &error.to_string(), &remedy.to_string());
     }
 
+    pub(super) fn no_fail_over_error(&mut self, error: impl Display, remedy: &str) {
+        self.add_error(Level::NoFailOver, &error.to_string(), remedy);
+    }
+
     pub(super) fn warn_error(&mut self, error: impl Display, remedy: &str) {
         self.add_error(Level::Warning, &error.to_string(), remedy);
     }

@@ -1,9 +1,7 @@
 //! Reads the first blocks of a disk, past the kernel's cache and with a time limit.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
@@ -11,13 +9,10 @@ use ostrakon_core::format::ids::BlockNo;
 use super::{Findings, Options, Topic};
 use crate::clock;
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
+use crate::sys::bounded;
 
 /// Enough for the super block of a btrfs, which begins at 64 KiB.
 const HEAD_BLOCKS: u64 = 17;
-
-/// The reads under way, and their starts. A disk that hangs must not get a thread each time that a
-/// standby asks.
-static UNDER_WAY: Mutex<BTreeSet<(PathBuf, Instant)>> = Mutex::new(BTreeSet::new());
 
 type Head = Result<Vec<u8>, Box<dyn std::error::Error>>;
 
@@ -39,28 +34,10 @@ pub(super) fn within<T: Send + 'static>(
     limit: Duration,
     read_now: impl FnOnce(&Path) -> Result<T, Box<dyn std::error::Error>> + Send + 'static,
 ) -> Result<T, String> {
-    let under_way = || UNDER_WAY.lock().unwrap_or_else(PoisonError::into_inner);
-    let late = || format!("no answer within {} ms", limit.as_millis());
-    if under_way()
-        .iter()
-        .any(|(path, begun)| *path == disk && begun.elapsed() >= limit)
-    {
-        return Err(late());
-    }
-    let read = (disk, Instant::now());
-    under_way().insert(read.clone());
-    let ((send, head), own) = (mpsc::channel(), read.clone());
-    let started = std::thread::Builder::new().spawn(move || {
-        let head = read_now(&own.0).map_err(|error| error.to_string());
-        under_way().remove(&own);
-        // The receiver is gone once the limit has passed.
-        let _ = send.send(head);
-    });
-    if let Err(error) = started {
-        under_way().remove(&read);
-        return Err(format!("no thread: {error}"));
-    }
-    head.recv_timeout(limit).map_err(|_| late())?
+    bounded::call(&disk, limit, |disk| {
+        read_now(disk).map_err(|error| error.to_string())
+    })
+    .map_err(|error| error.to_string())?
 }
 
 fn read_now(disk: &Path) -> Head {
@@ -73,6 +50,8 @@ fn read_now(disk: &Path) -> Head {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
     use super::*;
 
     #[test]

@@ -1,19 +1,23 @@
-//! Opens and examines the devices of a voter with a copy.
+//! Opens and examines the devices of a voter with a replica.
 
+use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
-use ostrakon_mirror::blocks::{Identity, other};
+use ostrakon_mirror::blocks::other;
 
+use super::rehearsal::may_write;
+use super::replica::{self, Expected};
 use super::{Cause, Failure, Findings, Options, Topic, head, hold_port_of};
 use crate::clock;
-use crate::disk::{Access, DeviceFile};
 use crate::offline::Volume;
-use crate::offline::mirror::Content;
+use crate::offline::mirror::Location;
+use crate::offline::witness::open;
 use crate::placement::roster::{Caller, Roster};
+use crate::sys::bounded;
 
 /// A voter that can read its copy waits this long for the witness.
 const WITNESS_TIME: Duration = Duration::from_secs(1);
@@ -26,10 +30,22 @@ const CONNECT_TIME: Duration = Duration::from_millis(300);
 /// How long `check` gives a host that has just started.
 const SETTLING_TIME: ostrakon_core::Duration = ostrakon_core::Duration::from_secs(3);
 
-fn open(path: &Path, limit: Duration) -> Result<Volume, String> {
-    head::within(path.to_owned(), limit, |path| {
-        Ok(Volume::on(DeviceFile::open(path, Access::Read)?)?)
-    })
+impl Options {
+    /// Whether the device is known to be a witness, without touching it.
+    pub(super) fn has_witness(&self) -> bool {
+        self.copy.is_some() || !self.is_voter() && self.runtime().replicas_of(&self.device).is_some()
+    }
+
+    /// Calls `inspect` with the device's path. `None` if that is a witness, and hangs.
+    pub(crate) fn inspect_device<T: Send + 'static>(
+        &self,
+        inspect: impl FnOnce(&Path) -> T + Send + 'static,
+    ) -> Option<T> {
+        match self.has_witness() {
+            true => bounded::call(&self.device, WITNESS_TIME, inspect).ok(),
+            false => Some(inspect(&self.device)),
+        }
+    }
 }
 
 /// The witness, or else the copy. Either has the volume's key.
@@ -41,19 +57,20 @@ pub(super) fn open_either(options: &Options, copy: &Path) -> Result<Volume, Fail
     match (open(witness, if own.is_some() { WITNESS_TIME } else { limit }), own) {
         (Ok(volume), _) if volume.is_witness() => Ok(volume),
         (Ok(volume), _) if volume.copy_label().is_some() => Err(Cause::Options.because(format_args!(
-            "{} is a copy; expected the witness. Name the witness first, and give the copy to --copy",
+            "{} is a replica; expected the witness. Name the witness first, and pass the replica to --copy",
             witness.display()
         ))),
         (Ok(_), _) => Err(Cause::Options.because(format_args!(
-            "--copy is for a volume with two copies, but {} is an ordinary volume. Leave out --copy, or run `ostrakon \
+            "--copy is for a replicated volume, but {} is an ordinary volume. Leave out --copy, or run `ostrakon \
              mirror convert`",
             witness.display()
         ))),
         (Err(_), Some(own)) => Ok(own),
         (Err(why), None) => Err(Cause::NoVolume.because(format_args!(
-            "this host has no copy yet, and the witness cannot be read: {}. `ostrakon mirror create` makes a new store, \
-             and `ostrakon mirror witness` on the other host a new witness",
-            why.split(". ").next().unwrap_or_default()
+            "this host has no readable replica, and the witness cannot be read: {}. Check that both filesystems are \
+             mounted. To replace a lost witness, run `ostrakon mirror witness` on the other host. For a new store, run \
+             `ostrakon mirror create`",
+            why.to_string().split(". ").next().unwrap_or_default()
         ))),
     }
 }
@@ -70,16 +87,27 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 cards[seat.index() as usize],
                 cards.iter().flatten().map(|card| card.newest).max(),
             );
-            let is_needed = own
+            let is_only_current = own
                 .and_then(|card| card.own)
                 .is_some_and(|rank| rank.is_alone && Some(rank) == newest);
-            examine_copy(options, copy, (identity, seat), is_needed, findings);
+            let blocks = volume.state().geometry.total_blocks();
+            examine_replica(
+                options,
+                copy,
+                Expected {
+                    identity,
+                    seat,
+                    blocks,
+                    is_only_current,
+                },
+                findings,
+            );
             examine_witness(options, volume, seat, findings);
         }
         _ => findings.about(Topic::Volume).refuse(
             Cause::Options,
             format!(
-                "{} belongs to a volume with two copies, and each voter there keeps one",
+                "{} belongs to a replicated volume, where each voter keeps a replica",
                 options.device.display()
             ),
             "Name the witness, and give --copy FILE and --seat. Leave out --server-addr for a plain client",
@@ -88,46 +116,36 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     true
 }
 
-/// `is_needed` if the witness says that this seat has the only current copy.
-fn examine_copy(
-    options: &Options,
-    copy: &Path,
-    (identity, seat): (Identity, SeatNumber),
-    is_needed: bool,
-    findings: &mut Findings,
-) {
-    let (mut about, path) = (findings.about(Topic::Copy), copy.display());
-    let look =
-        move |path: &Path| Ok(Content::of(path, Some(identity.volume)).map_err(|error| error.to_string())?);
-    let folder = std::path::absolute(copy)
-        .ok()
-        .and_then(|copy| copy.parent().map(Path::to_owned))
-        .unwrap_or_default();
-    match head::within(copy.to_owned(), clock::std_duration(options.io_timeout), look) {
-        // The voter goes on trying, and its front serves meanwhile.
-        Err(why) => about.no_fail_over(
-            format!("{path} cannot be read: {why}"),
+fn examine_replica(options: &Options, path: &Path, expected: Expected, findings: &mut Findings) {
+    let examine = move |path: &Path| Ok(replica::examine(path, expected)?);
+    match head::within(path.to_owned(), clock::std_duration(options.io_timeout), examine) {
+        Ok(found) => findings.append(found),
+        Err(why) => findings.about(Topic::Copy).no_fail_over(
+            format!("{} cannot be read: {why}", path.display()),
             "Repair or replace its disk",
         ),
-        Ok(Content::Missing)
-            if !folder.is_dir() || folder.starts_with("/dev") && !folder.starts_with("/dev/shm") =>
-        {
-            about.refuse(
-                Cause::Host,
-                format!("--copy {path}: there is no such device, and no folder for such a file"),
-                "Make the folder, or mount its disk",
-            )
-        }
-        Ok(content @ (Content::Missing | Content::Blank)) if is_needed => about.refuse(
-            Cause::Unusable,
-            format!("seat {seat} has the only current copy, but {path} is {}", content.words()),
-            "Correct --copy, or mount its disk. If that copy is lost for good, see `ostrakon mirror promote --help`",
-        ),
-        Ok(content) => match (content.refusal(copy, identity, seat), content) {
-            (Some(why), _) => about.refuse_error(Cause::Unusable, why, ""),
-            (None, Content::Copy(..)) => about.good(format!("{path} is the copy of seat {seat}")),
-            (None, _) => about.good(format!("{path} is {}, and a sweep will fill it", content.words())),
-        },
+    }
+}
+
+/// The address of another running voter with this seat.
+fn rival(volume: &Volume, seat: SeatNumber, own: Option<SocketAddr>) -> Option<SocketAddr> {
+    let cards = volume.cards();
+    let [last, peer] = [seat, other(seat)].map(|seat| cards[seat.index() as usize].map(|card| card.addr));
+    let addr = last.filter(|_| last != own)?;
+    let stream = TcpStream::connect_timeout(&addr, CONNECT_TIME).ok()?;
+    // After a disk swap, the last holder of this seat runs with the other one.
+    let has_swapped = [last, own].contains(&peer) && seat_of_unlinked(stream) == Some(other(seat));
+    (!has_swapped).then_some(addr)
+}
+
+/// While a voter has no replication link, seat 1 starts a handshake and seat 2 closes the connection.
+fn seat_of_unlinked(mut stream: TcpStream) -> Option<SeatNumber> {
+    stream
+        .set_read_timeout(Some(clock::std_duration(SETTLING_TIME)))
+        .ok()?;
+    match stream.read(&mut [0]).ok()? {
+        0 => Some(SeatNumber::Two),
+        _ => Some(SeatNumber::One),
     }
 }
 
@@ -136,20 +154,35 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
     if !volume.is_witness() {
         return about.no_fail_over(
             format!("the witness {path} cannot be read, so the store needs both hosts"),
-            "Bring it back, or run `ostrakon mirror witness`",
+            "Restore access to it, or run `ostrakon mirror witness`",
         );
     }
-    let cards = volume.cards();
-    let rival = cards[seat.index() as usize]
-        .map(|card| card.addr)
-        .filter(|&addr| Some(addr) != options.copy_addr());
-    match rival.filter(|addr| TcpStream::connect_timeout(addr, CONNECT_TIME).is_ok()) {
+    if let Some(Err(error)) = options.inspect_device(may_write) {
+        about.no_fail_over(
+            format!("this user cannot write to the witness {path}: {error}"),
+            "Check its owner and mode, and that it is mounted read-write. On NFS, root_squash maps root to the anonymous user",
+        );
+    }
+    if let Some(medium) = options
+        .inspect_device(|path| Location::of(path).volatile_medium())
+        .flatten()
+    {
+        about.warn(
+            format!("the witness {path} is in memory ({medium}), so a reboot erases it"),
+            "Create one on a third machine with `ostrakon mirror witness`",
+        );
+    }
+    match rival(volume, seat, options.copy_addr()) {
         Some(addr) => about.refuse(
             Cause::Unusable,
-            format!("--seat {seat}: the host at {addr} has this seat, and runs"),
-            format!("Give --seat {}, or end the voter of that host", other(seat)),
+            format!("--seat {seat}: the running voter at {addr} already has this seat"),
+            format!(
+                "Use --seat {}, and delete this host's replica if it is a clone of that voter's. To replace that host \
+                 instead, stop its voter",
+                other(seat)
+            ),
         ),
-        None => about.good(format!("{path} is a witness")),
+        None => about.otherwise(format!("{path} is a witness")),
     }
 }
 
@@ -159,11 +192,11 @@ pub(super) fn examine_more(options: &Options, volume: &Volume, runs_here: bool, 
         examine_places(options, volume, (copy, addr), runs_here, findings);
     }
     let has_settled = |roster: &Roster| roster.leading().is_some_and(|leader| leader.copies.is_some());
-    let seen = Caller::of(&options.device).look_until(SETTLING_TIME, has_settled);
+    let seen = Caller::of(volume.device().path()).look_until(SETTLING_TIME, has_settled);
     match seen.ok().flatten().and_then(|seen| seen.roster) {
         Some(roster) => of_roster(&roster, options.server_addr, findings),
         None => findings.about(Topic::Copy).warn(
-            "no leader answers, so this host cannot tell whether there are two copies",
+            "no leader answers, so this host cannot tell whether the replicas are in sync",
             "Start both voters, and check again",
         ),
     }
@@ -185,7 +218,7 @@ fn examine_places(
             );
         }
         _ => findings.about(Topic::Port).good(format!(
-            "the other copy can reach this one at {addr}, unless a firewall is between"
+            "the other replica can reach this one at {addr}, unless a firewall blocks it"
         )),
     }
     let filesystem = |path: &Path| {
@@ -194,9 +227,11 @@ fn examine_places(
             .filter(std::fs::Metadata::is_file)
             .map(|found| found.dev())
     };
-    if volume.is_witness() && filesystem(copy).is_some_and(|own| Some(own) == filesystem(&options.device)) {
+    if volume.is_witness()
+        && filesystem(copy).is_some_and(|own| Some(own) == options.inspect_device(filesystem).flatten())
+    {
         findings.about(Topic::Witness).warn(
-            "the copy and the witness are in one filesystem, so one fault takes both",
+            "the replica and the witness share a filesystem, which is a single point of failure",
             "Unless this is a trial, put the witness on a third machine",
         );
     }
@@ -206,9 +241,12 @@ fn of_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findings) 
     let mut about = findings.about(Topic::Copy);
     match roster.leading().and_then(|leader| leader.copies.as_ref()) {
         Some(copies) if copies.count == 2 => about.good(copies),
-        Some(copies) => about.no_fail_over(copies, "Check again when `ostrakon status` shows two copies"),
+        Some(copies) => about.no_fail_over(
+            copies,
+            "Check again when `ostrakon status` shows both replicas in sync",
+        ),
         None => about.warn(
-            "the leader does not say yet whether there are two copies",
+            "the leader has not reported yet whether the replicas are in sync",
             "Check again",
         ),
     }

@@ -9,7 +9,7 @@
 //! - `fence`: agents, their map, and reservations.
 //! - `device`: the volume, which is examined again for each mount.
 //! - `seat`: a volume without a fence.
-//! - `mirror`: a volume with two copies.
+//! - `mirror`, `replica`: a replicated volume.
 //! - `front`: the ports and files of `ostrakon etcd`.
 //! - `power`, `head`, `trial_write`: questions to the fence agents, and to the disks.
 //! - `network`: the link, the addresses that a leader must reach, and a visit to the leader.
@@ -32,6 +32,7 @@ mod options;
 mod port;
 mod power;
 mod rehearsal;
+mod replica;
 mod rules;
 mod seat;
 mod service;

@@ -118,7 +118,10 @@ impl Options {
 
     /// Whether the volume is no block device, as in a trial.
     pub(crate) fn is_on_image(&self) -> bool {
-        self.root.disk(&self.device).is_none()
+        let root = self.root.clone();
+        self.inspect_device(move |device| root.disk(device))
+            .flatten()
+            .is_none()
     }
 
     /// The folder of locks and notes, for the examination.

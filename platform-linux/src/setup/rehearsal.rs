@@ -73,11 +73,11 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
 pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, findings: &mut Findings) {
     let (options, runtime) = (&setup.options, setup.options.runtime());
     // A witness may be away, or hang.
-    let written = options
-        .copy
-        .as_ref()
-        .map_or(Some(&options.device), |copy| copy.exists().then_some(copy));
-    if let Some((path, Err(error))) = written.map(|path| (path, may_write(path))) {
+    let written = match &options.copy {
+        Some(replica) => replica.exists().then(|| (replica, may_write(replica))),
+        None => (!options.has_witness()).then(|| (&options.device, may_write(&options.device))),
+    };
+    if let Some((path, Err(error))) = written {
         let text = format!("{}: this user cannot write to it: {error}", path.display());
         findings
             .about(Topic::Volume)
@@ -188,7 +188,7 @@ fn folder_of(file: &Path) -> &Path {
         .unwrap_or(Path::new("."))
 }
 
-fn may_write(path: &Path) -> rustix::io::Result<()> {
+pub(super) fn may_write(path: &Path) -> rustix::io::Result<()> {
     rustix::fs::accessat(
         rustix::fs::CWD,
         path,

@@ -141,7 +141,7 @@ impl Rules<'_> {
         };
         self.refuse_if(
             options.copy.is_some() && !options.copy_addr().is_some_and(is_usable),
-            "the other copy needs an address and a port of its own to reach this one",
+            "the other replica needs an address and a port of its own to reach this one",
             "Give --copy-addr with an address of this host, and another port than that of --server-addr",
         );
         // The other host would need the number of its own interface.
@@ -149,7 +149,7 @@ impl Rules<'_> {
             |addr: SocketAddr| matches!(addr.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
         self.refuse_if(
             options.copy_addr().is_some_and(is_link_local),
-            "the other copy cannot reach this one at a link-local address",
+            "the other replica cannot reach this one at a link-local address",
             "Give --copy-addr with another address of this host, such as one from fd00::/8",
         );
     }

@@ -6,11 +6,13 @@
 //! - Network: `address` and `tcp`, on top of `netlink`. `echo` pings.
 //! - Processes: `processes` lists them, and `child` runs one with a time limit.
 //! - `durable` syncs a new file, and `memory_lock` keeps this process in memory.
+//! - `bounded` limits the wait for a path that hangs.
 //! - `inspect` reads files despite a shortage of descriptors. `kernel` has the unsafe system calls.
 
 pub(crate) mod address;
 pub(crate) mod block_device;
 pub(crate) mod boot_mounts;
+pub(crate) mod bounded;
 pub(crate) mod cached_path;
 pub(crate) mod child;
 pub(crate) mod device_tag;

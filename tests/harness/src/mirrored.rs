@@ -50,6 +50,10 @@ pub struct Mirrored {
     /// Whether a voter that starts from now on obeys [`stall`](Self::stall). Its requests then take
     /// another way to the kernel.
     pub can_stall: bool,
+    /// The seat of each voter.
+    pub seats: [usize; VOTERS],
+    /// The replica of each host, relative to the cluster's folder.
+    pub replicas: Vec<PathBuf>,
     hosts: Vec<Host>,
 }
 
@@ -80,6 +84,8 @@ impl Mirrored {
             lan: lan.map(Arc::new),
             options: String::new(),
             can_stall: false,
+            seats: [1, 2],
+            replicas: (0..=VOTERS).map(|host| format!("copy{host}").into()).collect(),
             cluster,
         })
     }
@@ -94,7 +100,7 @@ impl Mirrored {
     /// The file of a device.
     pub fn path(&self, host: usize, device: Device) -> PathBuf {
         match device {
-            Device::Copy => self.cluster.folder().join(format!("copy{host}")),
+            Device::Copy => self.cluster.folder().join(&self.replicas[host]),
             Device::Witness => self.cluster.image().to_owned(),
         }
     }
@@ -122,7 +128,7 @@ impl Mirrored {
     pub fn command(&self, host: usize, line: &str) -> Command {
         let voter = format!(
             "--copy COPY --seat {} --server-addr {} {}",
-            host + 1,
+            self.seats.get(host).unwrap_or(&0),
             self.hosts[host].voter,
             self.options
         );

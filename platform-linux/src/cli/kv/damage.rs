@@ -80,8 +80,8 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
         _ if volume.mirror().is_some() => (
             Exit::Failed,
             format!(
-                "damaged blocks: {damaged}. Let both hosts run, and then `ostrakon drill`, whose sweeps heal them from the \
-                 other copy. If they stay, run `ostrakon mirror undo`, and then `ostrakon kv repair`"
+                "damaged blocks: {damaged}. Let both hosts run, and then `ostrakon drill`, whose resyncs repair them from the \
+                 other replica. If they stay, run `ostrakon mirror undo`, and then `ostrakon kv repair`"
             ),
         ),
         _ if survey

@@ -5,12 +5,18 @@ use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tempfile::NamedTempFile;
 
 use crate::offline::mirror::Content;
-
+use crate::sys::bounded;
 use crate::sys::durable::sync_with_name;
+
+/// The device may be a witness that hangs. A volume is still recognized by its content then.
+fn resolve(device: &Path) -> io::Result<PathBuf> {
+    bounded::call(device, Duration::from_secs(1), Path::canonicalize)?
+}
 
 pub(super) enum Destination {
     Stdout(File),
@@ -28,11 +34,11 @@ impl Destination {
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
         if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
             return Err(io::Error::other("expected a regular file, or a new name"));
-        } else if fs::canonicalize(device).is_ok_and(|device| device == path) {
+        } else if path.exists() && resolve(device).is_ok_and(|device| device == path) {
             return Err(io::Error::other("this is the volume itself: choose another file"));
         } else if Content::of(&path, None).is_ok_and(|content| content.is_of_volume()) {
             return Err(io::Error::other(
-                "this is a volume, a copy or a witness: choose another file",
+                "this is a volume, a replica or a witness: choose another file",
             ));
         }
         let mut builder = tempfile::Builder::new();

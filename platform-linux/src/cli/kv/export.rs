@@ -53,7 +53,7 @@ pub(super) fn export(args: &Export) -> Result<Exit, Stop> {
     let is_old = salvaged.is_some() && args.volume.open()?.is_behind();
     if is_old {
         eprintln!(
-            "ostrakon: this copy is not current, so the export may lack changes. The other host's copy has them"
+            "ostrakon: this replica is stale, so the export may lack changes. The other host's replica has them"
         );
     }
     Ok(if lost_blocks == 0 && !is_old {

@@ -97,9 +97,9 @@ impl Mirrored {
                 let mut file = match device {
                     Device::Copy => open_copy(&own, settings.codec.identity, &settings.state, settings.seat)
                         .map_err(|error| error.to_string())?,
-                    Device::Witness => {
-                        DeviceFile::open(&own, Access::ReadWrite).map_err(|error| error.to_string())?
-                    }
+                    Device::Witness => DeviceFile::open(&own, Access::ReadWrite)
+                        .inspect(DeviceFile::close_in_background)
+                        .map_err(|error| error.to_string())?,
                 };
                 file.set_stall(stall.clone());
                 Ok(file)

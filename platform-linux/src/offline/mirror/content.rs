@@ -1,4 +1,4 @@
-//! What a path holds, and whether a voter may use it as its copy.
+//! What a path holds, and whether a voter may use it as its replica.
 
 use std::fs::{self, OpenOptions};
 use std::io::ErrorKind;
@@ -12,9 +12,10 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{CopyLabel, Identity, Label, place};
 use ostrakon_mirror::rules::WitnessId;
 
-use super::{MirrorError, Result, cannot_make, failed, identify, read};
-use crate::disk::{Access, DeviceFile, DeviceKind, Hold, OpenError};
-use crate::offline::allocation::allocate;
+use super::{Location, MirrorError, Result, cannot_make, failed, identify, read};
+use crate::complain::complain;
+use crate::disk::{Access, DeviceFile, DeviceKind, Hold, IoError, OpenError};
+use crate::offline::allocation::{allocate, disable_copy_on_write};
 use crate::offline::volume::size_blocks;
 use crate::offline::{OfflineError, checksum, content};
 use crate::sys::durable;
@@ -73,6 +74,11 @@ impl Content {
         Ok(Self::Blank)
     }
 
+    /// Whether a new replica may be created here.
+    pub(crate) const fn is_vacant(&self) -> bool {
+        matches!(self, Self::Missing | Self::Blank)
+    }
+
     pub(crate) const fn is_of_volume(&self) -> bool {
         matches!(self, Self::Volume(_) | Self::Copy(..) | Self::Witness(..))
     }
@@ -83,27 +89,31 @@ impl Content {
             Self::Missing => "missing".to_owned(),
             Self::Blank => "blank".to_owned(),
             Self::Volume(id) => format!("the ordinary volume {id}"),
-            Self::Copy(identity, _) => format!("a copy of the volume {}", identity.volume),
+            Self::Copy(identity, _) => format!("a replica of the volume {}", identity.volume),
             Self::Witness(identity, _) => format!("a witness of the volume {}", identity.volume),
-            Self::Other => "not empty, and no part of an ostrakon volume".to_owned(),
+            Self::Other => "not empty, and not part of an ostrakon volume".to_owned(),
         }
     }
 
-    /// Why the voter of this seat cannot use a path with this content as its copy.
+    /// Why the voter of this seat cannot use a path with this content as its replica.
     pub(crate) fn refusal(&self, path: &Path, identity: Identity, seat: SeatNumber) -> Option<String> {
-        const REPLACE: &str = "If nothing needs its data, delete the file, or fill the device with zeros. The voter \
-                               then makes a new copy there";
+        const REPLACE: &str = "If its data is not needed, delete the file or zero the device. The voter then \
+                               creates a new replica there";
         let path = path.display();
         match *self {
             Self::Missing | Self::Blank => None,
             Self::Copy(found, label) if found == identity => label.seat.filter(|&own| own != seat).map(|own| {
-                format!("{path} is the copy of seat {own}, but this voter has --seat {seat}. Give --seat {own}, and the other seat to the other host")
+                format!(
+                    "{path} is the replica of seat {own}, but this voter has --seat {seat}. If the disks were swapped, use \
+                     --seat {own} here and --seat {seat} on the other host. If this is a clone of the other host's \
+                     replica, delete the file or zero the device"
+                )
             }),
             Self::Copy(found, _) if found.volume == identity.volume => Some(format!(
-                "{path} is a copy from another `ostrakon mirror convert` than the witness. {REPLACE}"
+                "{path} is a replica from another `ostrakon mirror convert` than the witness. {REPLACE}"
             )),
             _ => Some(format!(
-                "{path} is {}; expected a copy of the volume {}, a blank device or no file. {REPLACE}",
+                "{path} is {}; expected a replica of the volume {}, a blank device or no file. {REPLACE}",
                 self.words(),
                 identity.volume
             )),
@@ -113,7 +123,7 @@ impl Content {
 
 fn in_use(path: &Path) -> MirrorError {
     MirrorError::Refused(format!(
-        "{} is in use on this host, or a request of its last user still hangs. End that voter or tool first",
+        "{} is in use on this host, or a request of its last user still hangs. Stop that voter or tool first",
         path.display()
     ))
 }
@@ -129,10 +139,30 @@ pub(super) fn open_exclusive(path: &Path) -> Result<DeviceFile> {
 /// Opens a device for this process alone.
 pub(super) fn take(path: &Path) -> Result<DeviceFile> {
     let device = open_exclusive(path)?;
-    match device.hold(Hold::Alone) {
+    // Rule C1 needs a real lock on a replica. A witness may be on a share without locks.
+    let locked = match identify(&device) {
+        Some((_, Label::Witness(_))) => device.hold(Hold::Alone),
+        _ => device.lock(Hold::Alone),
+    };
+    match locked {
         Ok(true) => Ok(device),
         Ok(false) => Err(in_use(path)),
-        Err(error) => Err(failed(&device, BlockNo(0), error)),
+        Err(error) => Err(cannot_lock(path, error)),
+    }
+}
+
+fn cannot_lock(path: &Path, error: IoError) -> MirrorError {
+    MirrorError::Refused(format!(
+        "{} cannot be locked against a second writer: {error}. Use a filesystem that supports flock, or a block device",
+        path.display()
+    ))
+}
+
+/// Refuses an existing replica whose filesystem grants no locks.
+pub(crate) fn require_locks(path: &Path) -> Result<()> {
+    match DeviceFile::open(path, Access::Read).map(|device| device.lock(Hold::Shared)) {
+        Ok(Err(error)) => Err(cannot_lock(path, error)),
+        _ => Ok(()),
     }
 }
 
@@ -146,6 +176,7 @@ pub(super) fn create_if_missing(path: &Path) -> Result<()> {
             path.display()
         )));
     }
+    Location::of(path).require_configured_mount()?;
     let file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -155,27 +186,79 @@ pub(super) fn create_if_missing(path: &Path) -> Result<()> {
         .map_err(cannot_make(path))
 }
 
-/// Gives a file room for so many blocks, and refuses a device that is smaller.
-pub(super) fn make_room(device: &DeviceFile, blocks: u64) -> Result<()> {
-    let (path, found) = (device.path(), size_blocks(device)?);
-    if device.kind() == DeviceKind::Block && found < blocks {
-        let [found, needed] = [found, blocks].map(|blocks| blocks * BLOCK_BYTES as u64 / 1024);
-        return Err(MirrorError::Refused(format!(
-            "{} has {found} KiB; expected at least {needed}. Use a larger device",
-            path.display()
-        )));
-    } else if device.kind() == DeviceKind::Image {
-        // It will hold the volume's key.
-        device.close_to_others();
-        if found < blocks {
-            rustix::fs::ftruncate(device, blocks * BLOCK_BYTES as u64)
-                .map_err(|errno| cannot_make(path)(errno.into()))?;
-        }
+/// Refuses a block device or a filesystem that is too small for so many blocks.
+fn require_capacity(device: &DeviceFile, blocks: u64) -> Result<()> {
+    let [found, needed] = [size_blocks(device)?, blocks].map(|blocks| blocks * BLOCK_BYTES as u64);
+    match device.kind() {
+        DeviceKind::Image => Location::of(device.path()).require_space(needed),
+        DeviceKind::Block if found >= needed => Ok(()),
+        DeviceKind::Block => Err(MirrorError::Refused(format!(
+            "{} is too small: it has {} KiB; expected at least {} KiB. Use a larger device",
+            device.path().display(),
+            found >> 10,
+            needed >> 10
+        ))),
     }
-    allocate(path, blocks).map_err(cannot_make(path))
 }
 
-/// Opens the copy of a voter, and makes it if it is missing or blank. The hold lasts until the last
+/// Allocates so many blocks for a file, and refuses a device that is smaller.
+pub(super) fn make_room(device: &DeviceFile, blocks: u64) -> Result<()> {
+    require_capacity(device, blocks)?;
+    if device.kind() == DeviceKind::Block {
+        return Ok(());
+    }
+    let (path, found) = (
+        device.path(),
+        device.size().map_err(|error| failed(device, BlockNo(0), error))?,
+    );
+    // It will hold the volume's key.
+    device.close_to_others();
+    if found == 0 {
+        disable_copy_on_write(device);
+    }
+    let resize = |bytes: u64| rustix::fs::ftruncate(device, bytes).map_err(std::io::Error::from);
+    let grown = resize(found.max(blocks * BLOCK_BYTES as u64)).and_then(|()| allocate(path, blocks));
+    // A failed allocation keeps the blocks that it got, for example up to a quota.
+    grown
+        .inspect_err(|_| drop(resize(found)))
+        .map_err(cannot_make(path))
+}
+
+/// Refuses storage that cannot hold a replica of so many blocks. Changes nothing.
+pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, blocks: u64) -> Result<()> {
+    let location = Location::of(path);
+    if content.is_vacant() {
+        location.require_configured_mount()?;
+    }
+    location.require_recorded_mount(volume)?;
+    if content == Content::Missing {
+        return location.require_space(blocks * BLOCK_BYTES as u64);
+    }
+    let device = DeviceFile::open(path, Access::Read).map_err(OfflineError::Open)?;
+    match size_blocks(&device)? {
+        _ if content == Content::Blank || device.kind() == DeviceKind::Block => {
+            require_capacity(&device, blocks)
+        }
+        found if found < blocks => Err(MirrorError::Refused(format!(
+            "{} was truncated to {found} of its {blocks} blocks. If the other replica is up to date, delete this one",
+            path.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// A host without a writable state folder still runs, and relies on `/etc/fstab` alone.
+pub(super) fn record_mount(path: &Path, volume: VolumeId) {
+    if let Err(error) = Location::of(path).record_mount(volume) {
+        complain(format_args!(
+            "cannot record the mount point of {}, so a missing mount may go unnoticed: {error}. Set OSTRAKON_STATE_DIR \
+             to a writable directory",
+            path.display()
+        ));
+    }
+}
+
+/// Opens the replica of a voter, and creates it if it is missing or blank. The hold lasts until the last
 /// request has ended, even if the process dies. So no write of an earlier user lands later (C1).
 pub(crate) fn open_copy(
     path: &Path,
@@ -183,18 +266,20 @@ pub(crate) fn open_copy(
     state: &SuperBlock,
     seat: SeatNumber,
 ) -> Result<DeviceFile> {
-    create_if_missing(path)?;
-    let (device, blocks) = (take(path)?, state.geometry.total_blocks());
+    let blocks = state.geometry.total_blocks();
+    if !fs::exists(path).map_err(cannot_make(path))? {
+        require_storage(path, Content::Missing, identity.volume, blocks)?;
+        create_if_missing(path)?;
+    }
+    let device = take(path)?;
     let content = Content::of(path, Some(identity.volume))?;
     if let Some(why) = content.refusal(path, identity, seat) {
         return Err(MirrorError::Refused(why));
     }
-    match size_blocks(&device)? {
-        _ if content == Content::Blank => make_room(&device, blocks).map(|()| device),
-        found if found < blocks => Err(MirrorError::Refused(format!(
-            "{} was cut to {found} of its {blocks} blocks. If the other copy is current, delete this one",
-            path.display()
-        ))),
-        _ => Ok(device),
+    require_storage(path, content, identity.volume, blocks)?;
+    if content == Content::Blank {
+        make_room(&device, blocks)?;
     }
+    record_mount(path, identity.volume);
+    Ok(device)
 }

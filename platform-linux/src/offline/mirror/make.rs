@@ -13,15 +13,17 @@ use ostrakon_core::store::tools::Codec;
 use ostrakon_mirror::blocks::{self, CLIENTS_MAX, CopyLabel, Identity, Label, place, witness_blocks};
 use ostrakon_mirror::rules::WitnessId;
 
-use super::content::{create_if_missing, make_room, open_exclusive, take};
-use super::{Content, MirrorError, Result, cannot_make, codec, failed, flush, read, write, write_labels};
+use super::content::{create_if_missing, make_room, open_exclusive, record_mount, take};
+use super::{
+    Content, Location, MirrorError, Result, cannot_make, codec, failed, flush, read, write, write_labels,
+};
 use crate::disk::{Access, DeviceFile, DeviceKind};
 use crate::entropy;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::{FormatOptions, Leaders, StoreOptions, format_for};
 use crate::offline::seats::Seats;
 use crate::offline::store::{Source, StoreError};
-use crate::offline::{OfflineError, Volume, checksum, content};
+use crate::offline::{OfflineError, Volume, checksum, content, witness};
 
 /// The blocks of one transfer.
 const CHUNK_BLOCKS: u64 = 1024;
@@ -123,6 +125,7 @@ fn label_first_copy(device: DeviceFile, state: SuperBlock) -> Result<(Volume, Wi
         Identity { volume, mirror },
         Label::Copy(CopyLabel::first(witness)),
     )?;
+    record_mount(device.path(), volume);
     Ok((Volume::on(device)?, witness))
 }
 
@@ -140,7 +143,7 @@ fn open_witness(path: &Path, copy: &Path, volume: Option<VolumeId>, force: bool)
     };
     let name = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     if name(path) == name(copy) {
-        let why = "the witness and the copy are the same file. The witness belongs on a third machine";
+        let why = "the witness and the replica are the same file. The witness belongs on a third machine";
         return Err(MirrorError::Refused(why.to_owned()));
     } else if !is_free {
         let hint =
@@ -201,6 +204,15 @@ fn write_witness(device: &DeviceFile, copy: &Volume, id: WitnessId) -> Result<()
 
 /// Creates a new store as the first copy, and its witness.
 pub(crate) fn create(witness: &Path, copy: &Path, creation: Creation) -> Result<(SuperBlock, Layout)> {
+    witness::probe(witness)?;
+    let location = Location::of(copy);
+    location.require_configured_mount()?;
+    location.require_space(
+        creation
+            .size
+            .or_else(|| Some(copy.metadata().ok()?.len()))
+            .unwrap_or(0),
+    )?;
     let was_missing = Content::of(witness, None)? == Content::Missing;
     let device = open_witness(witness, copy, None, creation.force)?;
     let options = FormatOptions {
@@ -227,6 +239,7 @@ pub(crate) fn create(witness: &Path, copy: &Path, creation: Creation) -> Result<
 
 /// Gives an ordinary volume two copies. It is either on `witness`, and moves to `copy`, or is there already.
 pub(crate) fn convert(witness: &Path, copy: &Path, force: bool) -> Result<SuperBlock> {
+    witness::probe(witness)?;
     let on_witness = Content::of(witness, None)?;
     let own = match on_witness {
         Content::Volume(id) => Some(id),
@@ -262,7 +275,7 @@ pub(crate) fn convert(witness: &Path, copy: &Path, force: bool) -> Result<SuperB
         (one, other) => {
             return Err(MirrorError::Refused(format!(
                 "{} is {}, and {} is {}; expected an ordinary volume in one place, and room in the other. \
-                 `ostrakon mirror witness` makes a witness for a copy",
+                 `ostrakon mirror witness` creates a witness for a replica",
                 witness.display(),
                 one.words(),
                 copy.display(),
@@ -310,12 +323,13 @@ pub(crate) fn renew_witness(witness: &Path, copy: &Path, force: bool) -> Result<
         return Err(not_a_copy(copy)?);
     };
     let volume = Volume::on(DeviceFile::open(copy, Access::Read).map_err(OfflineError::Open)?)?;
+    witness::probe(witness)?;
     let why = match Content::of(witness, None)? {
         Content::Witness(found, Some(_)) if found == identity => Some(
-            "is a witness of this copy already. If `ostrakon status` says that it is damaged, give --force",
+            "is a witness of this replica already. If `ostrakon status` says that it is damaged, give --force",
         ),
         Content::Witness(found, Some(_)) if found.volume == identity.volume => Some(
-            "is the witness of another `ostrakon mirror convert` than this copy. If this copy is the older one, delete \
+            "is the witness of another `ostrakon mirror convert` than this replica. If this replica is the older one, delete \
              it. Otherwise give --force",
         ),
         _ => None,
@@ -332,7 +346,7 @@ pub(crate) fn renew_witness(witness: &Path, copy: &Path, force: bool) -> Result<
 
 pub(super) fn not_a_copy(path: &Path) -> Result<MirrorError> {
     Ok(MirrorError::Refused(format!(
-        "{} is {}; expected the copy of this host. Give its path to --copy",
+        "{} is {}; expected this host's replica. Pass its path to --copy",
         path.display(),
         Content::of(path, None)?.words()
     )))

@@ -1,10 +1,12 @@
-//! The devices of a volume with two copies, without a mount.
+//! The devices of a replicated volume, without a mount.
 //!
 //! - `content`: what a path holds.
+//! - `location`: the filesystem below it.
 //! - `make`: creates a mirror, converts a volume, and makes a new witness.
 //! - `undo`: converts back, and goes on with an older copy.
 
 mod content;
+mod location;
 mod make;
 mod undo;
 
@@ -18,7 +20,8 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{Card, Codec, CopyLabel, Identity, LABELS, Label, card_block};
 use ostrakon_mirror::rules::Standing;
 
-pub(crate) use content::{Content, open_copy};
+pub(crate) use content::{Content, open_copy, require_locks, require_storage};
+pub(crate) use location::Location;
 pub(crate) use make::{Creation, convert, create, renew_witness};
 pub(crate) use undo::{REVISIONS_SKIPPED, promote, undo};
 
@@ -62,9 +65,9 @@ struct IsOfMirror;
 impl fmt::Display for IsOfMirror {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            "it belongs to a volume with two copies, and this command needs an ordinary volume. Run `ostrakon mirror \
+            "it belongs to a replicated volume, and this command needs an ordinary volume. Run `ostrakon mirror \
              undo` first, and `ostrakon mirror convert` afterwards. Before a repair, let both hosts run, \
-             because the other copy may heal the damage",
+             because the other replica may repair the damage",
         )
     }
 }

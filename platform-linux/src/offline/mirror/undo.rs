@@ -10,11 +10,11 @@ use ostrakon_mirror::rules::{Head, Rank, Standing};
 use super::content::{make_room, open_exclusive, take};
 use super::make::{copy_store, idle, not_a_copy, write_election, write_supers};
 use super::{Content, MirrorError, Result, codec, failed, flush, write, write_labels};
-use crate::disk::{Access, DeviceFile};
+use crate::disk::DeviceFile;
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::Seats;
 use crate::offline::store::{Source, rewrite};
-use crate::offline::{Volume, content};
+use crate::offline::{Volume, content, witness};
 use crate::untrusted::shell_word;
 
 /// The lost copy may have given out revisions that this one has never seen. At 10,000 changes a second,
@@ -47,9 +47,7 @@ impl Held {
         let (Some((identity, _)), Some(label)) = (volume.mirror(), volume.copy_label()) else {
             return Err(not_a_copy(copy)?);
         };
-        let witness = DeviceFile::open(witness, Access::Read)
-            .ok()
-            .and_then(|device| Volume::on(device).ok());
+        let witness = witness::open(witness, witness::TIMEOUT).ok();
         let witness = witness.filter(|witness| witness.mirror().is_some_and(|(found, _)| found == identity));
         let cards = witness.map(|witness| witness.cards());
         Ok(Self {
@@ -108,7 +106,9 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
             copy.display()
         )));
     }
-    let found = Content::of(witness, None).ok();
+    let found = witness::probe(witness)
+        .ok()
+        .and_then(|()| Content::of(witness, None).ok());
     let is_own = matches!(found, Some(Content::Witness(found, _)) if found == held.identity);
     if found == Some(Content::Volume(held.identity.volume)) {
         return Err(MirrorError::Refused(format!(

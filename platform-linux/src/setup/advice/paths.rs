@@ -24,7 +24,7 @@ fn devices(options: &Options) -> BTreeSet<PathBuf> {
     options
         .data_disks()
         .into_iter()
-        .chain([options.device.clone()])
+        .chain((!options.is_on_image()).then(|| options.device.clone()))
         .collect()
 }
 

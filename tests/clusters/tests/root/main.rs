@@ -13,6 +13,7 @@ mod leftovers;
 mod mounts;
 mod network;
 mod recipes;
+mod replica_storage;
 mod service;
 mod slow_disk;
 mod systemd_unit;

@@ -58,7 +58,7 @@ impl ServiceFile {
             .to_str()
             .filter(|name| !name.contains('/') && !name.starts_with('-'))?;
         let is_lost_witness = || RuntimeDir::default_dir().mirror_of(name.as_ref()).is_some();
-        (path_of(argument).is_none() && !is_there(name.as_ref()) && !is_lost_witness())
+        (path_of(argument).is_none() && !is_lost_witness() && !is_there(name.as_ref()))
             .then(|| format!("{FOLDER}/{name}.toml: no such service file. There is no {name}.conf either, and {name} is no device"))
     }
 

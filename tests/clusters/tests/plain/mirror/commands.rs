@@ -105,7 +105,7 @@ fn a_volume_becomes_a_copy_and_back_and_grows_meanwhile() -> Result<()> {
         1,
         3,
         "mirror witness WITNESS --copy COPY",
-        "If this copy is the older one",
+        "If this replica is the older one",
     )?;
     hosts.delete(1, Device::Copy)?;
     (0..2).try_for_each(|host| hosts.boot(host))?;
@@ -173,7 +173,7 @@ fn no_command_changes_one_device_alone() -> Result<()> {
             "rekey DEVICE",
             "set-quorum-count DEVICE 2 --voters-are-stopped",
         ] {
-            says(&hosts, 0, 3, &line.replace("DEVICE", device), "two copies")?;
+            says(&hosts, 0, 3, &line.replace("DEVICE", device), "replicated volume")?;
         }
     }
     for (code, line, expected) in [
@@ -188,12 +188,12 @@ fn no_command_changes_one_device_alone() -> Result<()> {
         (
             3,
             "mirror witness WITNESS --copy COPY",
-            "a witness of this copy already",
+            "a witness of this replica already",
         ),
         (
             3,
             "mirror witness COPY --copy WITNESS",
-            "expected the copy of this host",
+            "expected this host's replica",
         ),
         (
             3,
@@ -204,7 +204,7 @@ fn no_command_changes_one_device_alone() -> Result<()> {
         (
             2,
             "seat WITNESS 1 --server-addr 127.0.0.1:1 --old-host-is-off",
-            "the copy stands for the seat",
+            "the seat follows the replica",
         ),
         (3, "format WITNESS --quorum-count 1", "would destroy it"),
         (3, "format COPY --quorum-count 1", "would destroy it"),
@@ -231,5 +231,5 @@ fn a_voter_refuses_a_foreign_file_and_the_copy_of_the_other_seat() -> Result<()>
     says(&hosts, 1, 3, "mount WITNESS VOTER", "not empty")?;
     assert_eq!(fs::read(&second).unwrap(), b"a letter");
     fs::copy(first, second).unwrap();
-    says(&hosts, 1, 3, "mount WITNESS VOTER", "is the copy of seat 1")
+    says(&hosts, 1, 3, "mount WITNESS VOTER", "is the replica of seat 1")
 }

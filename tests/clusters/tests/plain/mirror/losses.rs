@@ -60,7 +60,7 @@ fn an_older_copy_serves_only_after_its_promotion_and_with_higher_revisions() -> 
         current,
         3,
         &mistyped,
-        "has the only current copy, but typo is missing",
+        "has the only up-to-date replica, but typo is missing",
     )?;
     start_in_vain(&mut hosts, old)?;
     says(
@@ -127,7 +127,7 @@ fn a_restored_copy_waits_for_the_current_one() -> Result<()> {
         restored,
         10,
         "kv export COPY --salvage",
-        "this copy is not current",
+        "this replica is stale",
     )?;
     hosts.boot(current)?;
     hosts.wait_for_two_copies()?;

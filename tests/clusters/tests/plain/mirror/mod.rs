@@ -2,10 +2,12 @@
 //!
 //! - `commands`: set-up, conversion, and what is refused.
 //! - `losses`: lost, old and damaged parts.
+//! - `paths`: a hung witness, swapped disks, locks, and planned moves.
 //! - `signals`: what `status`, `check`, `drill` and the metrics say.
 
 mod commands;
 mod losses;
+mod paths;
 mod signals;
 
 use std::process::Stdio;

@@ -1,0 +1,187 @@
+//! The filesystem that holds a replica or a witness: whether it is mounted, persistent and large enough.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use ostrakon_core::format::ids::VolumeId;
+use serde::{Deserialize, Serialize};
+
+use super::{MirrorError, Result};
+use crate::machine::{self, fnv1a};
+use crate::offline::allocation::{FREE_BYTES_MIN, STAT_BLOCK_BYTES};
+use crate::sys::boot_mounts::{self, Origin};
+use crate::sys::durable;
+use crate::sys::mount_table::Mount;
+use crate::sys::root::Root;
+
+/// Where a voter last opened its replica. It names no disk, so a replacement disk is accepted.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct MountRecord {
+    mount_point: PathBuf,
+    /// Recognizes the replica's directory outside a sandbox that has bind-mounted it onto itself.
+    directory_inode: u64,
+}
+
+/// The place of a file or device, which need not exist yet.
+pub(crate) struct Location {
+    /// Absolute, and without symbolic links.
+    path: PathBuf,
+    /// The mounts above the path, outermost first. Empty without `/proc`.
+    mounts: Vec<Mount>,
+}
+
+impl Location {
+    pub(crate) fn of(path: &Path) -> Self {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let resolved = path.ancestors().find_map(|ancestor| {
+            let mut resolved = ancestor.canonicalize().ok()?;
+            resolved.extend(path.strip_prefix(ancestor).ok()?);
+            Some(resolved)
+        });
+        let (path, table) = (resolved.unwrap_or(path), Root::default().mounts());
+        let above = table
+            .iter()
+            .filter(|mount| path.starts_with(&mount.path) && mount.kind != "autofs");
+        let mut mounts = Vec::from_iter(above.cloned());
+        mounts.sort_by_key(|mount| mount.path.as_os_str().len());
+        Self { path, mounts }
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
+    }
+
+    fn is_device(&self) -> bool {
+        crate::disk::is_block_device(&self.path)
+    }
+
+    /// The filesystem type or the RAM disk, if a reboot erases this location.
+    pub(crate) fn volatile_medium(&self) -> Option<String> {
+        let device = match self.mounts.last() {
+            _ if self.is_device() => &self.path,
+            Some(mount) if ["tmpfs", "ramfs", "devtmpfs"].contains(&&*mount.kind) => {
+                return Some(mount.kind.clone());
+            }
+            mount => &mount?.source,
+        };
+        let name = device.to_str()?;
+        let driver = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
+        ["/dev/ram", "/dev/zram"]
+            .contains(&driver)
+            .then(|| name.to_owned())
+    }
+
+    /// Whether a later mount at this directory would hide the path.
+    fn is_below_unmounted(&self, mount_point: &Path) -> bool {
+        self.path.starts_with(mount_point)
+            && self
+                .mounts
+                .last()
+                .is_some_and(|innermost| !innermost.path.starts_with(mount_point))
+    }
+
+    /// Refuses a path whose filesystem is in `/etc/fstab` or an enabled mount unit, and is not mounted.
+    pub(crate) fn require_configured_mount(&self) -> Result<()> {
+        let configured = boot_mounts::all(&Root::default());
+        let Some(mount) = configured
+            .iter()
+            .find(|mount| self.is_below_unmounted(&mount.directory))
+        else {
+            return Ok(());
+        };
+        let remove = match &mount.origin {
+            Origin::Line(number) => format!("remove line {number} of /etc/fstab"),
+            Origin::Unit(name) => format!("disable {name}"),
+        };
+        Err(self.not_mounted(&mount.directory, &remove))
+    }
+
+    /// Refuses a path whose filesystem has been unmounted since [`record_mount`](Self::record_mount).
+    pub(super) fn require_recorded_mount(&self, volume: VolumeId) -> Result<()> {
+        match self.recorded(volume) {
+            Some(record)
+                if self.is_below_unmounted(&record.mount_point)
+                    && self.directory_inode() != Some(record.directory_inode) =>
+            {
+                let remove = format!("delete {}", self.record_path(volume).display());
+                Err(self.not_mounted(&record.mount_point, &remove))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn not_mounted(&self, mount_point: &Path, remove: &str) -> MirrorError {
+        MirrorError::Refused(format!(
+            "{} belongs on the filesystem at {}, which is not mounted. Mount it, or a replacement disk, there. To use \
+             the underlying filesystem instead, {remove}",
+            self.path.display(),
+            mount_point.display()
+        ))
+    }
+
+    fn directory_inode(&self) -> Option<u64> {
+        self.directory().metadata().ok().map(|found| found.ino())
+    }
+
+    /// Outside `/var/lib/ostrakon`, which is often the very mount point to remember.
+    fn record_path(&self, volume: VolumeId) -> PathBuf {
+        let hash = fnv1a(self.path.as_os_str().as_encoded_bytes());
+        machine::state_folder().join(format!("ostrakon-mounts/{volume}.{hash:016x}"))
+    }
+
+    fn recorded(&self, volume: VolumeId) -> Option<MountRecord> {
+        serde_json::from_slice(&fs::read(self.record_path(volume)).ok()?).ok()
+    }
+
+    /// Remembers the mount point of a replica file across reboots.
+    pub(super) fn record_mount(&self, volume: VolumeId) -> io::Result<()> {
+        let mount = self
+            .mounts
+            .last()
+            .filter(|mount| mount.path.parent().is_some() && !self.is_device());
+        let Some((mount, directory_inode)) = mount.zip(self.directory_inode()) else {
+            return Ok(());
+        };
+        let record = MountRecord {
+            mount_point: mount.path.clone(),
+            directory_inode,
+        };
+        if self.recorded(volume).as_ref() == Some(&record) {
+            return Ok(());
+        }
+        let path = self.record_path(volume);
+        let folder = path.parent().unwrap_or(&path);
+        fs::create_dir_all(folder)?;
+        let mut draft = tempfile::NamedTempFile::new_in(folder)?;
+        draft.write_all(&serde_json::to_vec(&record)?)?;
+        draft.as_file().sync_all()?;
+        durable::sync_with_name(&draft.persist(&path)?, &path)
+    }
+
+    /// Refuses a file that cannot grow to `bytes`. A failed `fallocate` would leave the filesystem full.
+    pub(crate) fn require_space(&self, bytes: u64) -> Result<()> {
+        let allocated = self
+            .path
+            .metadata()
+            .map_or(0, |found| found.blocks() * STAT_BLOCK_BYTES);
+        if allocated >= bytes || self.is_device() {
+            return Ok(());
+        }
+        let needed = (bytes - allocated).saturating_add(FREE_BYTES_MIN);
+        let usage = rustix::fs::statvfs(&self.path).or_else(|_| rustix::fs::statvfs(self.directory()));
+        // Some filesystems report no size at all.
+        let usage = usage.ok().filter(|usage| usage.f_blocks > 0);
+        match usage.map(|usage| usage.f_bavail.saturating_mul(usage.f_frsize)) {
+            Some(free) if free < needed => Err(MirrorError::Refused(format!(
+                "{} does not fit: its filesystem has {} KiB free; expected at least {} KiB. Free some space, or use a \
+                 larger disk",
+                self.path.display(),
+                free >> 10,
+                needed >> 10
+            ))),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Examines the replica of a voter, and the storage below it.
+
+use std::path::Path;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::store::SeatNumber;
+use ostrakon_mirror::blocks::{Identity, other};
+
+use super::rehearsal::may_write;
+use super::{Cause, Findings, Topic};
+use crate::offline::allocation::is_copy_on_write;
+use crate::offline::mirror::{Content, Location, require_locks, require_storage};
+
+/// What the volume expects of this host's replica.
+#[derive(Clone, Copy)]
+pub(super) struct Expected {
+    pub(super) identity: Identity,
+    pub(super) seat: SeatNumber,
+    pub(super) blocks: u64,
+    /// The witness says that no other replica is up to date.
+    pub(super) is_only_current: bool,
+}
+
+/// Blocks as long as the disk does. A storage fault is no refusal: the voter keeps retrying, and
+/// serves its clients from the other host meanwhile.
+pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, String> {
+    let Expected {
+        identity,
+        seat,
+        blocks,
+        is_only_current,
+    } = expected;
+    let content = Content::of(replica, Some(identity.volume)).map_err(|error| error.to_string())?;
+    let (mut findings, location) = (Findings::default(), Location::of(replica));
+    let (mut about, path, folder) = (
+        findings.about(Topic::Copy),
+        replica.display(),
+        location.directory(),
+    );
+    let (is_missing, is_new) = (content == Content::Missing, content.is_vacant());
+    if is_missing && (!folder.is_dir() || folder.starts_with("/dev") && !folder.starts_with("/dev/shm")) {
+        about.refuse(
+            Cause::Host,
+            format!("--copy {path}: there is no such device, and no directory for such a file"),
+            "Mount its filesystem, or create the directory",
+        );
+    } else if is_new && is_only_current {
+        about.refuse(
+            Cause::Unusable,
+            format!("seat {seat} has the only up-to-date replica, but {path} is {}", content.words()),
+            format!(
+                "Correct --copy, or mount its filesystem. If its disk is now in the other host, use --seat {seat} there \
+                 and --seat {} here. If it is permanently lost, see `ostrakon mirror promote --help`",
+                other(seat)
+            ),
+        );
+    } else if let Some(why) = content.refusal(replica, identity, seat) {
+        about.refuse_error(Cause::Unusable, why, "");
+    } else if let Err(error) = require_storage(replica, content, identity.volume, blocks)
+        .and_then(|()| location.require_space(blocks * BLOCK_BYTES as u64))
+        .and_then(|()| require_locks(replica))
+    {
+        about.no_fail_over_error(error, "Repair or replace its disk");
+    } else if location.require_configured_mount().is_err() {
+        about.no_fail_over(
+            format!("the replica {path} is below a mount point that is not mounted, so the next mount will hide it"),
+            "Stop this voter, and move the replica onto that filesystem. Or remove its fstab entry or mount unit",
+        );
+    } else if is_missing && let Err(error) = may_write(folder) {
+        about.no_fail_over(
+            format!("the replica {path} cannot be created: {error}"),
+            "Make its directory writable for this user",
+        );
+    }
+    if let Some(medium) = location.volatile_medium().filter(|_| folder.is_dir()) {
+        about.no_fail_over(
+            format!("the replica {path} is in memory ({medium}), so a reboot or power failure erases it"),
+            "Stop this voter, move the replica to a persistent disk, and update --copy",
+        );
+    }
+    if is_copy_on_write(replica) {
+        about.warn(
+            format!("the replica {path} is a copy-on-write file, so its writes fail when btrfs is full"),
+            "While both replicas are in sync, stop this voter. Once the other host serves, delete the file and start \
+             the voter, which recreates it without copy-on-write",
+        );
+    }
+    about.otherwise(match is_new {
+        true => format!("{path} is {}, and a resync will fill it", content.words()),
+        false => format!("{path} is the replica of seat {seat}"),
+    });
+    Ok(findings)
+}

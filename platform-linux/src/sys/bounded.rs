@@ -1,0 +1,46 @@
+//! Time limits for system calls that can block forever, as on a hard NFS mount whose server is down.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError, mpsc};
+use std::time::{Duration, Instant};
+
+/// The path and start time of each call in progress.
+static PENDING: Mutex<BTreeSet<(PathBuf, Instant)>> = Mutex::new(BTreeSet::new());
+
+/// Runs `work` in a thread, and waits for at most `limit`. Fails at once while an earlier call on this
+/// path is older than `limit`, so that a hung path accumulates neither threads nor delays.
+pub(crate) fn call<T: Send + 'static>(
+    path: &Path,
+    limit: Duration,
+    work: impl FnOnce(&Path) -> T + Send + 'static,
+) -> io::Result<T> {
+    let pending = || PENDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let late = || {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("no answer within {} ms", limit.as_millis()),
+        )
+    };
+    if pending()
+        .iter()
+        .any(|(other, begun)| other == path && begun.elapsed() >= limit)
+    {
+        return Err(late());
+    }
+    let entry = (path.to_owned(), Instant::now());
+    pending().insert(entry.clone());
+    // Without a buffer, the thread drops a late result itself. Closing a file can block too.
+    let ((send, receive), own) = (mpsc::sync_channel(0), entry.clone());
+    let started = std::thread::Builder::new().spawn(move || {
+        let result = work(&own.0);
+        pending().remove(&own);
+        let _ = send.send(result);
+    });
+    if let Err(error) = started {
+        pending().remove(&entry);
+        return Err(io::Error::other(format!("no thread: {error}")));
+    }
+    receive.recv_timeout(limit).map_err(|_| late())
+}

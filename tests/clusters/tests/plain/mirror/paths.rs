@@ -1,0 +1,130 @@
+//! A hung witness, swapped disks, locks, and planned moves.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use ostrakon_harness::bench::namespace::within;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::mirrored::{Device, Mirrored};
+use ostrakon_harness::processes::is_there;
+use ostrakon_harness::skipped;
+
+use super::{bare, has_town, paired, says};
+
+/// A command under strace, which logs to the file `trace`.
+fn traced(hosts: &Mirrored, options: &[&str], line: &str) -> Option<Command> {
+    if !is_there("strace") {
+        skipped::note("system calls", "strace is missing");
+        return None;
+    }
+    let mut command = within(
+        &[&["strace", "-o", "trace"], options].concat(),
+        &hosts.command(0, line),
+    );
+    command.current_dir(hosts.cluster.folder()).stdout(Stdio::piped());
+    Some(command)
+}
+
+/// So the witness may start to hang at any moment of a command.
+#[test]
+fn the_main_thread_of_a_command_never_touches_the_witness() -> Result<()> {
+    let (hosts, _) = paired()?;
+    let witness = hosts.path(0, Device::Witness);
+    fs::write(hosts.cluster.folder().join("backup"), "").unwrap();
+    for line in [
+        "status WITNESS",
+        "check WITNESS",
+        "check WITNESS VOTER",
+        "kv get WITNESS town",
+        "kv export WITNESS --output backup",
+        "move WITNESS",
+    ] {
+        let Some(mut command) = traced(
+            &hosts,
+            &["-e", "signal=none", "-P", witness.to_str().unwrap()],
+            line,
+        ) else {
+            return Ok(());
+        };
+        command.output().unwrap();
+        let trace = fs::read_to_string(hosts.cluster.folder().join("trace")).unwrap();
+        assert!(trace.starts_with("+++ exited"), "{line}: {trace}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_replica_that_cannot_be_locked_is_refused() -> Result<()> {
+    let hosts = bare()?;
+    hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
+    for line in [
+        "check WITNESS VOTER",
+        "mirror undo WITNESS --copy COPY --voters-are-stopped",
+    ] {
+        let Some(mut command) = traced(
+            &hosts,
+            &["-f", "-e", "trace=flock", "-e", "inject=flock:error=ENOLCK"],
+            line,
+        ) else {
+            return Ok(());
+        };
+        let output = command.output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && said.contains("cannot be locked"),
+            "{line}: {said}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn swapped_disks_serve_with_swapped_seats_whichever_host_starts_first() -> Result<()> {
+    for first in 0..2 {
+        let (mut hosts, _) = paired()?;
+        (0..2).try_for_each(|host| hosts.kill(host))?;
+        let [one, two] = [0, 1].map(|host| hosts.path(host, Device::Copy));
+        let spare = one.with_extension("spare");
+        for (from, to) in [(&one, &spare), (&two, &one), (&spare, &two)] {
+            fs::rename(from, to).unwrap();
+        }
+        says(
+            &hosts,
+            0,
+            3,
+            "mount WITNESS VOTER",
+            "use --seat 2 here and --seat 1 on the other",
+        )?;
+        hosts.seats.reverse();
+        hosts.start(first)?;
+        hosts.wait_for(first, Mark::START, "copies", |_| true)?;
+        // Both cards now name the running host, which still excludes a second voter from its seat.
+        let duplicate = format!(
+            "check WITNESS --copy new --seat {} --server-addr {}",
+            hosts.seats[first],
+            hosts.cluster.free_addr()?
+        );
+        says(&hosts, 1 - first, 3, &duplicate, "already has this seat")?;
+        hosts.boot(1 - first)?;
+        hosts.wait_for_two_copies()?;
+        has_town(&hosts, first, "Athens")?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_move_waits_for_the_resync_and_the_new_leader_may_then_be_lost() -> Result<()> {
+    let mut hosts = bare()?;
+    hosts.run(0, "mirror create WITNESS --copy COPY --size 128M")?;
+    hosts.boot(0)?;
+    hosts.run(0, "kv put WITNESS town Athens")?;
+    says(&hosts, 0, 3, "move WITNESS", "no other host")?;
+    hosts.start(1)?;
+    hosts.wait_for(0, Mark::START, "copies", |copies| {
+        copies["swept_percent"].is_u64() || copies["count"] == 2
+    })?;
+    says(&hosts, 0, 0, "move WITNESS", "replicas in sync")?;
+    hosts.kill(1)?;
+    has_town(&hosts, 0, "Athens")
+}

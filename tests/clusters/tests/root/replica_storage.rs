@@ -1,0 +1,227 @@
+//! Replicas and witnesses on storage that is unmounted, too small, volatile or hung.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use ostrakon_harness::bench::namespace::{Namespace, within};
+use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::cluster::event::Record;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::cluster::{MountId, Options, PATIENCE};
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::loop_device::LoopDevice;
+use ostrakon_harness::mirrored::{Device, Mirrored};
+use ostrakon_harness::processes::output;
+use ostrakon_harness::skipped;
+
+/// Host 0 serves. Host 1 has its own mount namespace, and keeps its replica in `data`.
+struct Pair {
+    hosts: Mirrored,
+    namespace: Namespace,
+}
+
+impl Pair {
+    fn new() -> Result<Option<Self>> {
+        if output(Command::new("unshare").args([
+            "--mount",
+            "test",
+            "-w",
+            "/dev/loop-control",
+            "-a",
+            "-w",
+            "/dev/fuse",
+        ]))
+        .is_err()
+        {
+            skipped::note("replica storage", "needs root, loop devices and FUSE");
+            return Ok(None);
+        }
+        let mut hosts = Mirrored::new(binary_under_test(), None)?;
+        hosts.replicas[1] = "data/replica".into();
+        hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
+        hosts.boot(0)?;
+        let pair = Self {
+            hosts,
+            namespace: Namespace::new(),
+        };
+        pair.sh("mkdir data").map(|_| Some(pair))
+    }
+
+    fn enter(&self, command: &Command) -> Command {
+        let folder = self.hosts.cluster.folder().to_str().unwrap();
+        let mut command = self.namespace.enter(&within(&["env", "-C", folder], command));
+        command.stdout(Stdio::piped());
+        command
+    }
+
+    fn sh(&self, script: &str) -> Result<String> {
+        output(&mut self.enter(Command::new("sh").args(["-ec", script])))
+    }
+
+    #[track_caller]
+    fn says(&self, code: i32, line: &str, expected: &str) {
+        let command = within(&["timeout", "--signal=KILL", "120"], &self.hosts.command(1, line));
+        let output = self.enter(&command).output().unwrap();
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(
+            output.status.code() == Some(code) && said.contains(expected),
+            "{line}: {}: {said}",
+            output.status
+        );
+    }
+
+    fn start(&mut self) -> Result<MountId> {
+        let command = self.enter(&self.hosts.command(1, "mount WITNESS VOTER --json"));
+        self.hosts.cluster.start("host1", Options::default(), command)
+    }
+
+    /// Waits for an event that contains all these texts.
+    fn will_log(&self, voter: MountId, texts: &[&str]) -> Result<()> {
+        self.hosts
+            .cluster
+            .wait(Mark::START, PATIENCE, &texts.join(" "), |record: &Record| {
+                let event = record.event.object.to_string();
+                (record.mount == voter && texts.iter().all(|text| event.contains(text))).then_some(())
+            })
+    }
+
+    fn will_sync(&self, voter: MountId) -> Result<()> {
+        self.will_log(voter, &["\"count\":2"])
+    }
+}
+
+#[test]
+fn no_replica_is_created_below_a_mount_point_and_a_new_disk_is_adopted() -> Result<()> {
+    let Some(mut pair) = Pair::new()? else {
+        return Ok(());
+    };
+    pair.sh("mount -t tmpfs old data")?;
+    let voter = pair.start()?;
+    pair.will_sync(voter)?;
+    pair.sh("umount --lazy data")?;
+    pair.will_log(voter, &["impaired", "is not mounted"])?;
+    pair.hosts.cluster.kill(voter)?;
+    // A reboot clears the runtime folder.
+    pair.sh("rm -r run1")?;
+    pair.says(1, "check WITNESS VOTER", "is not mounted");
+    let voter = pair.start()?;
+    pair.will_log(voter, &["impaired", "is not mounted"])?;
+    assert_eq!(pair.sh("ls data; mount -t tmpfs new data")?, "");
+    pair.will_sync(voter)?;
+    // The other remedy gives up the separate filesystem.
+    pair.hosts.cluster.kill(voter)?;
+    pair.sh("umount --lazy data; rm state1/ostrakon-mounts/*")?;
+    pair.start().and_then(|voter| pair.will_sync(voter))
+}
+
+#[test]
+fn fstab_protects_a_mount_point_that_was_never_used() -> Result<()> {
+    let Some(pair) = Pair::new()? else { return Ok(()) };
+    pair.sh("echo \"LABEL=data $(pwd -P)/data ext4 nofail\" >fstab; mount --bind fstab /etc/fstab")?;
+    for (code, line) in [
+        (1, "check WITNESS VOTER"),
+        (3, "mirror create other --copy COPY --size 16M"),
+        (3, "mirror witness data/witness --copy copy0"),
+    ] {
+        pair.says(code, line, "line 1 of /etc/fstab");
+    }
+    assert_eq!(pair.sh("ls data")?, "");
+    Ok(())
+}
+
+#[test]
+fn small_and_volatile_storage_is_reported_and_never_filled() -> Result<()> {
+    let Some(mut pair) = Pair::new()? else {
+        return Ok(());
+    };
+    pair.sh("mount -t tmpfs -o size=8M small data; truncate -s 8M disk")?;
+    let disk = LoopDevice::attach(&pair.hosts.cluster.folder().join("disk"), &[])?;
+    pair.sh(&format!("ln -s {} data/replica", disk.path))?;
+    pair.says(1, "check WITNESS VOTER", "is too small");
+    pair.sh("rm data/replica")?;
+    pair.says(1, "check WITNESS VOTER", "does not fit");
+    pair.says(3, "mirror create other --copy COPY --size 16M", "does not fit");
+    let voter = pair.start()?;
+    pair.will_log(voter, &["impaired", "does not fit"])?;
+    assert_eq!(pair.sh("ls data; mount -o remount,size=64M data")?, "");
+    pair.will_sync(voter)?;
+    pair.says(1, "check WITNESS VOTER", "replica is in memory (tmpfs)");
+    Ok(())
+}
+
+#[test]
+fn new_replicas_on_btrfs_are_overwritten_in_place() -> Result<()> {
+    let Some(mut pair) = Pair::new()? else {
+        return Ok(());
+    };
+    if let Err(why) = pair.sh("truncate -s 256M disk; mkfs.btrfs -q disk; mount -o loop disk data") {
+        skipped::note("btrfs", &why.to_string());
+        return Ok(());
+    }
+    pair.says(0, "mirror create other --copy data/first --size 16M", "volume");
+    pair.sh("truncate -s 16M data/replica")?;
+    pair.says(1, "check WITNESS VOTER", "copy-on-write");
+    pair.sh("rm data/replica")?;
+    pair.start().and_then(|voter| pair.will_sync(voter))?;
+    assert_eq!(
+        pair.sh("lsattr -l data/first data/replica | grep -c No_COW")?,
+        "2"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
+    let Some(mut pair) = Pair::new()? else {
+        return Ok(());
+    };
+    let voter = pair.start()?;
+    pair.will_sync(voter)?;
+    pair.hosts.cluster.kill(voter)?;
+    // Nobody answers this filesystem, so every call blocks until the descriptor is closed.
+    let server = fs::File::options()
+        .read(true)
+        .write(true)
+        .open("/dev/fuse")
+        .unwrap();
+    let mut mount = Command::new("mount");
+    mount.args("-i -t fuse -o fd=0,rootmode=40000,user_id=0,group_id=0 hung nas".split(' '));
+    pair.sh("mkdir nas; rm -r run1; touch backup")?;
+    let witness = pair.hosts.path(1, Device::Witness);
+    let target = pair.hosts.cluster.folder().join("nas/witness");
+    fs::rename(&witness, &target).unwrap();
+    std::os::unix::fs::symlink(target, witness).unwrap();
+    assert!(
+        pair.enter(&mount)
+            .stdin(server.try_clone().unwrap())
+            .status()
+            .unwrap()
+            .success()
+    );
+
+    pair.says(1, "check WITNESS VOTER", "the store needs both hosts");
+    let voter = pair.start()?;
+    pair.will_log(voter, &["the store needs both hosts"])?;
+    pair.will_sync(voter)?;
+    pair.will_log(voter, &["impaired", "witness"])?;
+    for (code, line, expected) in [
+        (0, "kv put WITNESS town Athens", ""),
+        (0, "kv export WITNESS --output backup", ""),
+        (0, "status WITNESS", "leads in term"),
+        (1, "check WITNESS", "the witness"),
+        (1, "dump WITNESS", "no answer within"),
+        (1, "grow WITNESS --voters-are-stopped", "no answer within"),
+        (1, "mirror witness WITNESS --copy COPY", "no answer within"),
+    ] {
+        pair.says(code, line, expected);
+    }
+    pair.sh("grep Athens backup")?;
+    pair.hosts.cluster.kill(voter)?;
+    pair.hosts.kill(0)?;
+    pair.says(
+        0,
+        "mirror promote WITNESS --copy COPY --accept-loss",
+        "Start its voter",
+    );
+    Ok(())
+}
