@@ -1,17 +1,62 @@
 //! Opens a witness with a time limit. Its server may be down while the store keeps serving, and then
 //! every call on its path can block, including `stat` and `close`.
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::fs::FlockOperation;
+
 use super::{OfflineError, Volume};
 use crate::disk::{Access, OpenError};
+use crate::machine::fnv1a;
 use crate::runtime::RuntimeDir;
-use crate::sys::bounded;
+use crate::sys::root::Root;
+use crate::sys::{bounded, cached_path};
 
 /// How long to wait for the witness if nothing can stand in for it.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Brings `path` into the kernel's name cache, one process at a time. Blocks while the path hangs.
+///
+/// A second lookup of an uncached name waits for the first in uninterruptible sleep, and its process
+/// cannot even exit meanwhile. A wait for a file lock ends with the process.
+pub(crate) fn look_up(path: &Path) {
+    if !cached_path::is_cached(path)
+        && let Ok(_lock) = lock_lookups(path)
+    {
+        // The caller's next call reports an error.
+        let _ = path.metadata();
+    }
+}
+
+fn lock_lookups(path: &Path) -> io::Result<File> {
+    let (path, mounts) = (std::path::absolute(path)?, Root::default().mounts());
+    // A share that replaces a hung one at the same path gets its own lock.
+    let above = mounts.iter().filter(|mount| path.starts_with(&mount.path));
+    let device = above
+        .max_by_key(|mount| mount.path.as_os_str().len())
+        .map(|mount| mount.device);
+    let name =
+        RuntimeDir::default_dir().disk_note("lookup", fnv1a(format!("{path:?} {device:?}").as_bytes()))?;
+    let file = File::options().append(true).create(true).mode(0o600).open(name)?;
+    rustix::io::retry_on_intr(|| rustix::fs::flock(&file, FlockOperation::LockExclusive))?;
+    Ok(file)
+}
+
+/// Runs `work` on a path that may be a witness, and waits for at most `limit`.
+pub(crate) fn call<T: Send + 'static>(
+    path: &Path,
+    limit: Duration,
+    work: impl FnOnce(&Path) -> T + Send + 'static,
+) -> io::Result<T> {
+    bounded::call(path, limit, |path| {
+        look_up(path);
+        work(path)
+    })
+}
 
 fn unresponsive(path: &Path, error: &io::Error) -> OfflineError {
     let why = format!(
@@ -25,14 +70,14 @@ fn unresponsive(path: &Path, error: &io::Error) -> OfflineError {
 
 /// Opens the volume at `path` for reading. If it is a witness, each later read has [`TIMEOUT`].
 pub(crate) fn open(path: &Path, limit: Duration) -> Result<Volume, OfflineError> {
-    bounded::call(path, limit, |path| Volume::open_path(path, Access::Read))
+    call(path, limit, |path| Volume::open_path(path, Access::Read))
         .map_err(|error| unresponsive(path, &error))?
 }
 
 /// Fails if `path` hangs, whatever it holds. A write cannot be abandoned safely, so commands that
 /// write to a witness call this first.
 pub(crate) fn probe(path: &Path) -> Result<(), OfflineError> {
-    bounded::call(path, TIMEOUT, |path| drop(Volume::open_path(path, Access::Read)))
+    call(path, TIMEOUT, |path| drop(Volume::open_path(path, Access::Read)))
         .map_err(|error| unresponsive(path, &error))
 }
 

@@ -15,9 +15,8 @@ use super::{Cause, Failure, Findings, Options, Topic, head, hold_port_of};
 use crate::clock;
 use crate::offline::Volume;
 use crate::offline::mirror::Location;
-use crate::offline::witness::open;
+use crate::offline::witness::{self, open};
 use crate::placement::roster::{Caller, Roster};
-use crate::sys::bounded;
 
 /// A voter that can read its copy waits this long for the witness.
 const WITNESS_TIME: Duration = Duration::from_secs(1);
@@ -42,7 +41,7 @@ impl Options {
         inspect: impl FnOnce(&Path) -> T + Send + 'static,
     ) -> Option<T> {
         match self.has_witness() {
-            true => bounded::call(&self.device, WITNESS_TIME, inspect).ok(),
+            true => witness::call(&self.device, WITNESS_TIME, inspect).ok(),
             false => Some(inspect(&self.device)),
         }
     }

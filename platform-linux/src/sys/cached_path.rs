@@ -1,5 +1,6 @@
 //! Looks at a path without a request to its filesystem, which may be a share that hangs.
 
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxFlags, openat2, statx};
@@ -9,18 +10,24 @@ use super::inspect;
 /// A mount or a rename at the same time makes a look-up fail.
 const TRIES: usize = 8;
 
+fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
+    openat2(
+        CWD,
+        path,
+        OFlags::PATH | OFlags::CLOEXEC,
+        Mode::empty(),
+        ResolveFlags::CACHED,
+    )
+}
+
+/// Whether the kernel knows, without asking the filesystem, if this path exists. Never before Linux 5.12.
+pub(crate) fn is_cached(path: &Path) -> bool {
+    matches!(open(path), Ok(_) | Err(rustix::io::Errno::NOENT))
+}
+
 /// The numbers of the block device at `path`, if the kernel has the path in its cache. It has while
 /// the file is open. Always `None` before Linux 5.12.
 pub(crate) fn block_device(path: &Path) -> Option<(u32, u32)> {
-    let open = |path| {
-        openat2(
-            CWD,
-            path,
-            OFlags::PATH | OFlags::CLOEXEC,
-            Mode::empty(),
-            ResolveFlags::CACHED,
-        )
-    };
     let file = (0..TRIES).find_map(|_| inspect::outwait_shortage(path, open).ok())?;
     let found = statx(
         file,

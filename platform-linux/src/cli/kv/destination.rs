@@ -10,12 +10,12 @@ use std::time::Duration;
 use tempfile::NamedTempFile;
 
 use crate::offline::mirror::Content;
-use crate::sys::bounded;
+use crate::offline::witness;
 use crate::sys::durable::sync_with_name;
 
 /// The device may be a witness that hangs. A volume is still recognized by its content then.
 fn resolve(device: &Path) -> io::Result<PathBuf> {
-    bounded::call(device, Duration::from_secs(1), Path::canonicalize)?
+    witness::call(device, Duration::from_secs(1), Path::canonicalize)?
 }
 
 pub(super) enum Destination {

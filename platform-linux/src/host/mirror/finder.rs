@@ -13,7 +13,7 @@ use ostrakon_mirror::blocks::place;
 use rustix::io::Errno;
 
 use crate::disk::{Access, BlockIo, DeviceFile, IoError};
-use crate::offline::{checksum, mirror};
+use crate::offline::{checksum, mirror, witness};
 use crate::runtime::RuntimeDir;
 
 /// When one device has answered, the others get this long. Their later answers count in the next read.
@@ -49,6 +49,7 @@ pub(in crate::host) struct Finder {
 }
 
 fn read_both(path: &Path, volume: VolumeId) -> [Option<(SuperBlock, Vec<u8>)>; 2] {
+    witness::look_up(path);
     let device = DeviceFile::open(path, Access::Read).ok();
     SUPER_COPIES.map(|at| {
         let bytes = mirror::read(device.as_ref()?, place(at), 1).ok()?;

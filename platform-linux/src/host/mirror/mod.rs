@@ -94,6 +94,7 @@ impl Mirrored {
         let drive = |device: Device, path: PathBuf| {
             let (own, stall) = (path.clone(), stall_files[device as usize].clone());
             let open = move || {
+                crate::offline::witness::look_up(&own);
                 let mut file = match device {
                     Device::Copy => open_copy(&own, settings.codec.identity, &settings.state, settings.seat)
                         .map_err(|error| error.to_string())?,

@@ -61,12 +61,19 @@ impl Pair {
     #[track_caller]
     fn says(&self, code: i32, line: &str, expected: &str) {
         let command = within(&["timeout", "--signal=KILL", "120"], &self.hosts.command(1, line));
-        let output = self.enter(&command).output().unwrap();
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        // Not a pipe, which a process that is stuck in the kernel would keep open.
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let [stdout, stderr] = [(); 2].map(|()| log.as_file().try_clone().unwrap());
+        let status = self
+            .enter(&command)
+            .stdout(stdout)
+            .stderr(stderr)
+            .status()
+            .unwrap();
+        let said = fs::read_to_string(&log).unwrap();
         assert!(
-            output.status.code() == Some(code) && said.contains(expected),
-            "{line}: {}: {said}",
-            output.status
+            status.code() == Some(code) && said.contains(expected),
+            "{line}: {status}: {said}"
         );
     }
 
