@@ -120,6 +120,9 @@ fn a_move_waits_for_the_resync_and_the_new_leader_may_then_be_lost() -> Result<(
     hosts.boot(0)?;
     hosts.run(0, "kv put WITNESS town Athens")?;
     says(&hosts, 0, 3, "move WITNESS", "no other host")?;
+    let status = hosts.status(0)?;
+    let stay = format!("move WITNESS {}", status["server_addr"].as_str().unwrap());
+    says(&hosts, 0, 1, &stay, "already leads, but")?;
     hosts.start(1)?;
     hosts.wait_for(0, Mark::START, "copies", |copies| {
         copies["swept_percent"].is_u64() || copies["count"] == 2
