@@ -89,12 +89,12 @@ pub(super) struct Args {
     /// keeps it, with its --server-addr. `ostrakon seat` reassigns it.
     #[arg(long, help_heading = help::FENCING, value_name = "N", requires = "server_addr", value_parser = parse_seat)]
     seat: Option<SeatNumber>,
-    /// The file or block device with this host's copy of the store, after `ostrakon mirror`.
+    /// The file or block device with this host's replica of the store, after `ostrakon mirror`.
     ///
-    /// DEVICE is then the witness. A missing file is made, and the other host fills it.
+    /// DEVICE is then the witness. A missing file is created, and resynced from the other host.
     #[arg(long, value_name = "FILE", requires = "seat")]
     copy: Option<PathBuf>,
-    /// Where the other copy reaches this one [default: the port above --server-addr]
+    /// This host's address for the replication link [default: the port above --server-addr]
     #[arg(long, value_name = "IP:PORT", requires = "copy", value_parser = parse_server_addr)]
     copy_addr: Option<SocketAddr>,
     /// Plug of this host at its power switch or hypervisor.
