@@ -201,6 +201,13 @@ pub(super) fn volume_of(block: VerifiedBytes<'_>) -> VolumeId {
     VolumeId(header.volume)
 }
 
+/// Whether the header names this kind, in the version of this release. Nothing is verified.
+#[cfg(feature = "store")]
+pub(crate) fn has_kind(block: &[u8; BLOCK_BYTES], kind: Kind) -> bool {
+    let AnyBlock { header, .. } = transmute_ref!(block);
+    (header.version.get(), header.kind.get()) == (VERSION, kind as u16)
+}
+
 /// Whether these bytes are a block of any kind that was written to this place of this volume.
 #[doc(hidden)]
 pub fn is_whole(bytes: &[u8], at: BlockNo, volume: &VolumeId, checksum: Checksum) -> bool {

@@ -251,7 +251,7 @@ fn write_name<'a, 'b>(out: &'a mut Output<'b>, name: RootName) -> &'a mut Output
         .u64(name.seq)
 }
 
-fn read_name(input: &mut Input<'_>) -> Option<RootName> {
+pub(super) fn read_name(input: &mut Input<'_>) -> Option<RootName> {
     Some(RootName {
         generation: Generation {
             number: counter(input)?,

@@ -7,7 +7,7 @@
 //! - `looks`: how a generation learns of its successor.
 //! - `seat`, `seat_steps`: the blocks and the further steps of a store without a fence.
 //! - `reader`: reads for the recovery.
-//! - `head`, `tools`: single blocks, for programs that work without a leader.
+//! - `head`, `origin`, `tools`: single blocks, for programs that work without a leader.
 //! - `patrol`: checks all pages, slowly.
 
 mod blocks;
@@ -19,6 +19,7 @@ mod log_scan;
 mod looks;
 mod new_store;
 mod opening;
+mod origin;
 mod patrol;
 mod reader;
 mod recovery;

@@ -10,6 +10,7 @@ use super::layout::{
 };
 use super::log::RecordHead;
 use super::log_scan::{LogScan, LogStep};
+pub use super::origin::Origin;
 pub use super::root_scan::LostRoot;
 use super::root_scan::{LossScan, RootScan};
 use super::seat::{SeatHolder, SeatNumber, marker_block};
