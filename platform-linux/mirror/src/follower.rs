@@ -1,15 +1,16 @@
-//! The peer's end of a session. It does what the leader orders, on the own copy.
+//! The peer's end of a session. It does what the leader orders, on the own replica.
 
-use std::collections::BTreeMap;
+use alloc::collections::BTreeMap;
 
 use ostrakon_core::Instant;
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 
 use crate::blocks::{blocks_in, store};
-use crate::copy::{Finished, OwnCopy};
 use crate::io::Io;
 use crate::message::{Blocks, Body, Found, Opening, Reply, Ticket, Work};
-use crate::rules::{Invitation, Occasion, Standing, WitnessId};
+use crate::regions::Regions;
+use crate::replica::{Effort, Finished, Replica};
+use crate::rules::{Invitation, Occasion, Rule, Standing, WitnessId};
 use crate::witness::Witness;
 
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +27,7 @@ enum Stage {
 enum Wanted {
     Nothing,
     Hashes { count: u32, seed: u64 },
+    Digests { count: u32, seed: u64 },
     Blocks { count: u32 },
 }
 
@@ -39,7 +41,7 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// The copy has begun to write its new head.
+    /// The replica has begun to write its new head.
     pub(crate) const fn new(session: Ticket, opening: Opening) -> Self {
         Self {
             session,
@@ -55,7 +57,9 @@ impl Follower {
 
     /// `None` if the leader breaks the protocol.
     pub(crate) fn pair(&mut self, witness: Option<WitnessId>) -> Option<()> {
-        let (Opening::Invite(invitation), Stage::Behind) = (self.opening, self.stage) else {
+        let (Opening::Invite(invitation) | Opening::InviteIncremental(invitation), Stage::Behind) =
+            (self.opening, self.stage)
+        else {
             return None;
         };
         self.stage = Stage::Paired(invitation, witness);
@@ -67,7 +71,7 @@ impl Follower {
         &mut self,
         now: Instant,
         io: &mut Io,
-        copy: &mut OwnCopy,
+        replica: &mut Replica,
         theirs: Ticket,
         work: Work,
     ) -> Option<()> {
@@ -84,7 +88,7 @@ impl Follower {
                 return Some(());
             }
             (.., Work::Flush) => {
-                copy.flush(now, io, own);
+                replica.flush(now, io, own);
                 Wanted::Nothing
             }
             (
@@ -95,7 +99,7 @@ impl Follower {
                     durable,
                 },
             ) if fits(first, blocks_in(&bytes)) && bytes.len().is_multiple_of(BLOCK_BYTES) => {
-                copy.write(
+                replica.write(
                     now,
                     io,
                     own,
@@ -105,15 +109,45 @@ impl Follower {
                 Wanted::Nothing
             }
             (.., Work::Hash { first, count, seed }) if fits(first, count) => {
-                copy.read(now, io, own, first, count);
+                replica.read(
+                    now,
+                    io,
+                    own,
+                    first..first + u64::from(count),
+                    Effort::SkipKnownBad,
+                );
                 Wanted::Hashes { count, seed }
             }
+            (.., Work::Digest { first, count, seed }) if fits(first, count) => {
+                replica.read(
+                    now,
+                    io,
+                    own,
+                    first..first + u64::from(count),
+                    Effort::SkipKnownBad,
+                );
+                Wanted::Digests { count, seed }
+            }
+            (.., Work::SyncPoint(point)) => {
+                replica.set_sync_point(now, io, own, point, Regions::new());
+                Wanted::Nothing
+            }
             (.., Work::Fetch { first, count }) if fits(first, count) => {
-                copy.read(now, io, own, first, count);
+                replica.read(
+                    now,
+                    io,
+                    own,
+                    first..first + u64::from(count),
+                    Effort::SkipKnownBad,
+                );
                 Wanted::Blocks { count }
             }
             _ => return None,
         };
+        assert!(
+            !replica.is_alone() || !io.rules().hold(Rule::AloneRefuses),
+            "C1: a standalone replica follows no leader"
+        );
         self.transfers.insert(own, (theirs, wanted));
         Some(())
     }
@@ -126,17 +160,28 @@ impl Follower {
         let found = match wanted {
             Wanted::Nothing => Found::Nothing,
             Wanted::Hashes { count, seed } => Found::Hashes(blocks(count).hashes(seed)),
+            Wanted::Digests { count, seed } => {
+                let blocks: Blocks = blocks(count);
+                Found::Digests(
+                    blocks.hashes(seed),
+                    (0..blocks.count()).map(|index| blocks.version(index)).collect(),
+                )
+            }
             Wanted::Blocks { count } => Found::Blocks(blocks(count)),
         };
         self.reply(io, Reply::Done(theirs, found));
     }
 
-    pub(crate) fn poll(&mut self, io: &mut Io, copy: &mut OwnCopy, witness: &Witness) {
-        let Some(head) = copy.settled() else { return };
+    pub(crate) fn poll(&mut self, io: &mut Io, replica: &mut Replica, witness: &Witness) {
+        let Some(head) = replica.settled() else { return };
         match self.stage {
             Stage::Opening => {
                 self.stage = Stage::Behind;
-                self.reply(io, Reply::IsBehind);
+                let reply: Reply = match self.opening {
+                    Opening::InviteIncremental(_) => Reply::Accepted(replica.intent.changes()),
+                    Opening::Invite(_) | Opening::AskConsent { .. } => Reply::IsBehind,
+                };
+                self.reply(io, reply);
             }
             Stage::Behind => {}
             Stage::Paired(invitation, named) => {
@@ -147,7 +192,7 @@ impl Follower {
                 };
                 let paired = invitation.paired(io.rules().witness_of_peer(named, is_proven));
                 if paired != head {
-                    copy.change(
+                    replica.change(
                         io,
                         paired,
                         if is_paired {

@@ -1,14 +1,18 @@
 //! What a mirror is given at its start, and what it asks of its platform.
 
-use std::collections::VecDeque;
-use std::net::SocketAddr;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+use core::num::NonZeroU64;
 
 use ostrakon_core::format::is_whole;
+use ostrakon_core::session::handshake::Entropy;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{BlockNo, DiskError, DiskRequest, Duration, IoId, SuperBlock};
 
-use crate::blocks::{Codec, blocks_in};
+use crate::blocks::{Codec, blocks_in, store};
 use crate::message::{Body, Message, Ticket};
+use crate::regions::Grid;
 use crate::rules::Rules;
 
 /// The set-up of one host.
@@ -26,23 +30,28 @@ pub struct Settings {
     pub write_time_max: Duration,
     /// How much later than its peer's silence the platform may find that this host is cut off.
     pub cut_off_delay: Duration,
+    /// In-sync replicas are compared in full once in this time.
+    pub scrub_period: Duration,
     /// [`Rules::ALL`], except in tests.
     pub rules: Rules,
 }
 
 impl Settings {
-    pub(crate) fn is_whole(&self, at: u64, block: &[u8]) -> bool {
+    pub(crate) fn is_intact(&self, at: u64, block: &[u8]) -> bool {
         is_whole(block, BlockNo(at), &self.state.volume, self.codec.checksum)
     }
 }
 
-/// One of the two disks of a host.
+/// A disk or file that a host uses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Device {
     /// Its own.
     Copy,
     /// The shared one.
     Witness,
+    /// The replica's sparse undo file, which needs no opening. Unwritten blocks read as zeros. A write to
+    /// [`UNDO_HEADER`](crate::blocks::UNDO_HEADER) discards all other blocks, and zeros there remove the file.
+    Undo,
 }
 
 /// A request to the platform.
@@ -50,7 +59,7 @@ pub enum Device {
 pub enum Output {
     /// A request for a device, with the bytes of a write.
     Transfer(Device, DiskRequest, Vec<u8>),
-    /// Close the copy. Open it again when no earlier write can land.
+    /// Close the replica. Open it again when no earlier write can land.
     Reopen,
     /// Connect to the peer, unless a try is under way.
     Connect(SocketAddr),
@@ -62,7 +71,7 @@ pub enum Output {
     Answer(IoId, Result<Option<Vec<u8>>, DiskError>),
 }
 
-/// The ids of the copy's transfers say that they are the store's. So the platform gives them its fast way.
+/// The ids of the replica's transfers say that they are the store's. So the platform gives them its fast way.
 const OF_BACKEND: u32 = 4 << 24;
 const ID_MASK: u32 = (1 << 24) - 1;
 
@@ -72,13 +81,17 @@ const _: () = assert!(IoId(OF_BACKEND | ID_MASK).is_of_backend());
 #[derive(Debug)]
 pub(crate) struct Io {
     pub(crate) settings: Settings,
+    pub(crate) grid: Grid,
+    pub(crate) entropy: Entropy,
     pub(crate) outputs: VecDeque<Output>,
     tickets: Ticket,
 }
 
 impl Io {
-    pub(crate) const fn new(settings: Settings) -> Self {
+    pub(crate) fn new(settings: Settings, entropy: Entropy) -> Self {
         Self {
+            grid: Grid::of(store(&settings.state.geometry)),
+            entropy,
             settings,
             outputs: VecDeque::new(),
             tickets: 0,
@@ -87,6 +100,10 @@ impl Io {
 
     pub(crate) const fn rules(&self) -> Rules {
         self.settings.rules
+    }
+
+    pub(crate) fn random_id(&mut self) -> NonZeroU64 {
+        NonZeroU64::new(u64::from_le_bytes(self.entropy.draw().as_chunks().0[0])).unwrap_or(NonZeroU64::MIN)
     }
 
     pub(crate) const fn ticket(&mut self) -> Ticket {
@@ -100,7 +117,7 @@ impl Io {
         bytes: Vec<u8>,
         request: impl Fn(IoId, Duration) -> DiskRequest,
     ) -> IoId {
-        let owner = if device == Device::Copy { OF_BACKEND } else { 0 };
+        let owner = if device == Device::Witness { 0 } else { OF_BACKEND };
         let id = IoId(owner | self.ticket() as u32 & ID_MASK);
         let request = request(id, self.settings.write_time_max);
         self.outputs.push_back(Output::Transfer(device, request, bytes));

@@ -1,6 +1,6 @@
 //! The one connection between the two hosts, and what is known of the other host.
 
-use std::net::SocketAddr;
+use core::net::SocketAddr;
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, Instant};
@@ -9,14 +9,14 @@ use crate::io::{Io, Output};
 use crate::message::{Body, Status};
 use crate::rules::PairId;
 
-const BEAT_INTERVAL: Duration = Duration::from_millis(100);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A peer that is silent for this long has lost the link.
 const SILENCE_MAX: Duration = Duration::from_millis(800);
 
 /// After this silence, a leader claims and does not wait for a consent.
-const DOUBT_TIME: Duration = Duration::from_millis(300);
+const UNRESPONSIVE_TIME: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 struct Connection {
@@ -61,8 +61,9 @@ impl Link {
     }
 
     /// Whether the peer is likely to answer at once.
-    pub(crate) fn is_lively(&self, now: Instant) -> bool {
-        self.silence(now).is_some_and(|silence| silence < DOUBT_TIME)
+    pub(crate) fn is_responsive(&self, now: Instant) -> bool {
+        self.silence(now)
+            .is_some_and(|silence| silence < UNRESPONSIVE_TIME)
     }
 
     pub(crate) fn is_dead(&self, now: Instant) -> bool {
@@ -97,7 +98,7 @@ impl Link {
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, own: Status, to: Option<SocketAddr>) {
         match (&mut self.connection, to) {
             (Some(Connection { told, .. }), _) => {
-                if told.is_none_or(|(status, at)| status != own || now.since(at) >= BEAT_INTERVAL) {
+                if told.is_none_or(|(status, at)| status != own || now.since(at) >= HEARTBEAT_INTERVAL) {
                     *told = Some((own, now));
                     io.send(Body::Status(own));
                 }

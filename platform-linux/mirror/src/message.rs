@@ -1,14 +1,20 @@
 //! What the two hosts tell each other. Their bytes are those of `postcard`, so variants and fields
-//! may only be added at the end.
+//! may only be added at the end. A peer whose status has no [`Extension`] runs release 0.5.0, and gets no
+//! variant that was added since.
 
-use std::net::SocketAddr;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{blocks_in, counter, nth};
-use crate::rules::{Head, Invitation, PairId, Rank, WitnessId};
+use crate::regions::Regions;
+use crate::report::Fallback;
+use crate::rules::{Head, Invitation, PairId, Rank, SyncPointId, WitnessId};
+use crate::version::Version;
 
 /// Names a piece of work within one mirror. No ticket is given twice.
 pub(crate) type Ticket = u64;
@@ -16,6 +22,16 @@ pub(crate) type Ticket = u64;
 /// A message between the two mirrors.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Message(pub(crate) Body);
+
+impl Message {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        postcard::from_bytes(bytes).ok().or_else(|| {
+            // A status of release 0.5.0 ends before its extension. A zero stands for `None`.
+            let padded: Self = postcard::from_bytes(&[bytes, &[0]].concat()).ok()?;
+            matches!(padded.0, Body::Status(Status { extension: None, .. })).then_some(padded)
+        })
+    }
+}
 
 /// No message is longer than one transfer and its fields.
 pub(crate) const MESSAGE_BYTES_MAX: usize = (TRANSFER_BLOCKS_MAX as usize + 1) * BLOCK_BYTES;
@@ -26,7 +42,7 @@ pub(crate) enum Body {
     Note(Note),
     Noted(Ticket),
     /// These two begin with the session, which the leader has named.
-    Order(Ticket, Order),
+    Command(Ticket, Command),
     Reply(Ticket, Reply),
 }
 
@@ -38,10 +54,14 @@ impl Body {
                 newest: Rank { epoch, .. },
                 ..
             })
-            | Self::Order(_, Order::Open(Opening::Invite(Invitation { epoch, .. }))) => {
-                counter(*epoch).is_some()
-            }
-            Self::Note(_) | Self::Noted(_) | Self::Order(..) | Self::Reply(..) => true,
+            | Self::Command(
+                _,
+                Command::Open(
+                    Opening::Invite(Invitation { epoch, .. })
+                    | Opening::InviteIncremental(Invitation { epoch, .. }),
+                ),
+            ) => counter(*epoch).is_some(),
+            Self::Note(_) | Self::Noted(_) | Self::Command(..) | Self::Reply(..) => true,
         }
     }
 }
@@ -50,17 +70,44 @@ impl Body {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Status {
     pub(crate) addr: SocketAddr,
-    /// `None` while its copy cannot be used.
+    /// `None` while its replica cannot be used.
     pub(crate) head: Option<Head>,
     pub(crate) is_slow: bool,
     pub(crate) newest: Rank,
     /// The witness, and the stamp of the sender's card there.
     pub(crate) card: Option<(WitnessId, u64)>,
     /// Whether the sender could keep the election on the witness.
-    pub(crate) likes_witness: bool,
+    pub(crate) can_use_witness: bool,
     /// Whether it leads, and has sent its shadow on this link.
     pub(crate) serves: bool,
-    pub(crate) swept_percent: Option<u8>,
+    pub(crate) resync_percent: Option<u8>,
+    pub(crate) extension: Option<Extension>,
+}
+
+/// The part of a status that release 0.5.0 ignores.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Extension {
+    pub(crate) fallback: Fallback,
+    /// The sender shuts down, and waits for its peer to go standalone.
+    pub(crate) is_leaving: bool,
+}
+
+/// A position in the order of a session's writes (C11).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct SyncPoint {
+    pub(crate) id: SyncPointId,
+    /// The newest point that both replicas know already.
+    pub(crate) previous: Option<SyncPointId>,
+}
+
+/// The content of a write-intent bitmap.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    /// The older and the newer sync point, and the marks since each.
+    pub(crate) points: [Option<SyncPointId>; 2],
+    pub(crate) since: [Regions; 2],
+    /// Whether these points descend from a time when the replicas were in sync.
+    pub(crate) was_in_sync: bool,
 }
 
 /// A write of the election.
@@ -83,10 +130,12 @@ pub(crate) enum Opening {
         ballot: (u64, u64),
     },
     Invite(Invitation),
+    /// The peer accepts this with its [`Changes`].
+    InviteIncremental(Invitation),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Order {
+pub(crate) enum Command {
     Open(Opening),
     Work(Ticket, Work),
     Pair(Option<WitnessId>),
@@ -112,6 +161,13 @@ pub(crate) enum Work {
         first: u64,
         count: u32,
     },
+    /// Like `Hash`, with the version of each block.
+    Digest {
+        first: u64,
+        count: u32,
+        seed: u64,
+    },
+    SyncPoint(SyncPoint),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -120,6 +176,7 @@ pub(crate) enum Reply {
     Done(Ticket, Found),
     /// The peer refuses the session, or leaves it.
     End,
+    Accepted(Changes),
 }
 
 /// The result of some work.
@@ -128,6 +185,7 @@ pub(crate) enum Found {
     Nothing,
     Hashes(Vec<Option<u64>>),
     Blocks(Blocks),
+    Digests(Vec<Option<u64>>, Vec<Option<Version>>),
 }
 
 /// A set of the blocks of one transfer, by their indices.
@@ -160,9 +218,31 @@ impl Blocks {
         (self.unreadable >> index & 1 == 0).then(|| nth(&self.bytes, index))
     }
 
+    pub(crate) fn version(&self, index: usize) -> Option<Version> {
+        Version::of(self.get(index)?)
+    }
+
     /// The seed is secret, so no client can choose a value whose block has a given hash.
     pub(crate) fn hashes(&self, seed: u64) -> Vec<Option<u64>> {
         let hash = |index| Some(xxh3_64_with_seed(self.get(index)?, seed));
         (0..self.count()).map(hash).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_of_release_0_5_0_has_no_extension() {
+        let bytes: [u8; 15] = [0, 0, 10, 0, 0, 1, 99, 0, 0, 5, 1, 0, 1, 1, 0];
+        let Some(Message(Body::Status(status))) = Message::decode(&bytes) else {
+            panic!("no status");
+        };
+        assert_eq!(
+            (status.newest.epoch, status.serves, status.extension),
+            (5, true, None)
+        );
+        assert!(Message::decode(&bytes[..14]).is_none());
     }
 }

@@ -1,6 +1,6 @@
-//! The decisions that the safety of two copies rests on. The model and the mirror both call them.
+//! The decisions that the safety of two replicas rests on. The model and the mirror both call them.
 
-use std::num::NonZeroU64;
+use core::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,43 +10,46 @@ pub type WitnessId = NonZeroU64;
 /// Names one invitation.
 pub type PairId = NonZeroU64;
 
-/// Whether a copy counts.
+/// Names one sync point (C11).
+pub type SyncPointId = NonZeroU64;
+
+/// Whether a replica counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
     /// It does not count.
     #[default]
     Behind,
-    /// It was current in its epoch. The other copy may have gone alone since.
+    /// It was current in its epoch. The other replica may have gone alone since.
     Paired,
-    /// It is the only current copy.
+    /// It is the only current replica.
     Alone,
 }
 
-/// The durable state of a copy. The default is that of a blank one.
+/// The durable state of a replica. The default is that of a blank one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Head {
-    /// Whether the copy counts.
+    /// Whether the replica counts.
     pub standing: Standing,
     /// Grows with each pairing.
     pub epoch: u64,
     /// The last invitation.
     pub pair: Option<PairId>,
-    /// The witness at which this copy may claim.
+    /// The witness at which this replica may claim.
     pub witness: Option<WitnessId>,
 }
 
-/// Orders the heads of all copies that have ever counted.
+/// Orders the heads of all replicas that have ever counted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Rank {
     /// That of the head.
     pub epoch: u64,
-    /// Within an epoch, a copy goes from paired to alone.
+    /// Within an epoch, a replica goes from paired to alone.
     pub is_alone: bool,
 }
 
 impl Head {
-    /// `None` for a copy that is behind.
+    /// `None` for a replica that is behind.
     pub fn rank(&self) -> Option<Rank> {
         (self.standing != Standing::Behind).then_some(Rank {
             epoch: self.epoch,
@@ -61,7 +64,7 @@ impl Head {
     }
 }
 
-/// What a leader offers before a sweep.
+/// What a leader offers before a resync.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Invitation {
     /// The epoch of the new pair.
@@ -71,7 +74,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// The head of a copy in the new pair (C8).
+    /// The head of a replica in the new pair (C8).
     pub const fn paired(self, witness: Option<WitnessId>) -> Head {
         Head {
             standing: Standing::Paired,
@@ -126,32 +129,44 @@ pub enum Confirmation {
 pub enum Occasion {
     /// The host begins to lead or to follow.
     Role,
-    /// The sweep has ended.
+    /// The resync has ended.
     Pair,
     /// No block depends on the new head.
     Other,
 }
 
-/// One block of one copy.
+/// One block of one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Condition {
     /// Its checksum and its place are right.
-    Whole,
-    /// It is damaged, or was never written.
+    Intact,
+    /// It is corrupt, or was never written.
     Invalid,
     /// The disk cannot read it.
     Unreadable,
 }
 
-/// What happens to a block that differs between the copies.
+/// What happens to a block that differs between the replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Mend {
+pub enum Repair {
     /// The peer gets the leader's block.
     Give,
     /// The leader gets the peer's.
     Take,
     /// Both stay.
     Leave,
+}
+
+/// Which of two intact blocks was written later.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Newer {
+    /// The leader's.
+    Ours,
+    /// The peer's.
+    Theirs {
+        /// The leader's disk has acknowledged that write too, while the replicas were in sync.
+        was_acknowledged: bool,
+    },
 }
 
 macro_rules! rules {
@@ -176,7 +191,7 @@ rules! {
     FlushFirst,
     /// C1: a claim ends with its role.
     ForgetClaim,
-    /// C2: a copy that is behind never leads.
+    /// C2: a replica that is behind never leads.
     BehindNeverLeads,
     /// C3: a write waits for the peer.
     WaitForPeer,
@@ -204,40 +219,68 @@ rules! {
     SamePair,
     /// C5: each invitation has another id.
     RandomPair,
-    /// C5, C6: a copy that is alone refuses each session.
+    /// C5, C6: a replica that is alone refuses each session.
     AloneRefuses,
-    /// C6: the peer takes the id of the new pair before the sweep.
+    /// C6: the peer takes the id of the new pair before the resync.
     BehindFirst,
-    /// C6: no pairing skips the sweep.
-    AlwaysSweep,
-    /// C6: requests go to the peer during the sweep.
-    ForwardInSweep,
+    /// C6: no pairing skips the resync.
+    AlwaysResync,
+    /// C6: requests go to the peer during the resync.
+    ForwardInResync,
     /// C7: work on the same blocks waits.
     RangeLock,
     /// C8: the leader is paired before its peer.
     LeaderFirst,
     /// C8: the peer flushes before it is paired.
-    FlushSweep,
+    FlushResync,
     /// C8: the peer names the witness only if it has seen a write of the leader there.
     ProveWitness,
-    /// C9: a read heals a damaged block.
+    /// C9: a read heals a corrupt block.
     HealReads,
-    /// C9: a damaged block never replaces a whole one.
-    KeepWhole,
-    /// C9: a block is read again before that of an older copy replaces it.
+    /// C9: a corrupt block never replaces a whole one.
+    KeepIntact,
+    /// C9: a block is read again before that of an older replica replaces it.
     ReadAgain,
-    /// C10: a copy is behind once it hears of a higher rank.
+    /// C10: a replica is behind once it hears of a higher rank.
     HeedRank,
+    /// C11: a write waits until its region is durably marked.
+    MarkFirst,
+    /// C11: a resync also compares what only the peer has marked.
+    BothBitmaps,
+    /// C11: without a shared sync point, a resync compares everything.
+    SharedPoint,
+    /// C11: a bitmap counts only if the label names it.
+    NamedBitmap,
+    /// C11: a sync point is recorded after a flush.
+    FlushSyncPoint,
+    /// C11: writes under way stay marked across a sync point.
+    KeepOpenWrites,
+    /// C11: so do the regions that the resync has not compared.
+    KeepUncompared,
+    /// C12: a write waits until the undo file has the old block.
+    SaveFirst,
+    /// C12: an entry of the undo file is never replaced.
+    SaveOnce,
+    /// C12: a resumed resync keeps the undo file of the first attempt.
+    KeepUndo,
+    /// C13: after a lost write, the newer block wins.
+    NewerWins,
+    /// C13: in a resync, the peer's block wins only if both disks had acknowledged it.
+    OnlyAcknowledged,
+    /// C13: and only if both replicas have the same history.
+    SameHistory,
+    /// C14: after split brain, no host begins to lead.
+    HaltOnSplit,
 }
 
 /// The rules that hold.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Rules {
     /// One bit for each rule that is left out.
-    missing: u32,
+    missing: u64,
 }
 
-const _: () = assert!(Rule::ALL.len() <= u32::BITS as usize);
+const _: () = assert!(Rule::ALL.len() <= u64::BITS as usize);
 
 impl Rules {
     /// All rules.
@@ -260,11 +303,11 @@ impl Rules {
         !has_open_writes || !self.hold(Rule::OwnWritesEnd)
     }
 
-    /// C1, C8: whether the copy is flushed before its head is written.
+    /// C1, C8: whether the replica is flushed before its head is written.
     pub const fn flushes_for(self, occasion: Occasion) -> bool {
         match occasion {
             Occasion::Role => self.hold(Rule::FlushFirst),
-            Occasion::Pair => self.hold(Rule::FlushSweep),
+            Occasion::Pair => self.hold(Rule::FlushResync),
             Occasion::Other => false,
         }
     }
@@ -358,8 +401,8 @@ impl Rules {
     }
 
     /// C6: whether a request goes to a peer that has accepted.
-    pub const fn forwards(self, is_swept: bool) -> bool {
-        is_swept || self.hold(Rule::ForwardInSweep)
+    pub const fn forwards(self, is_in_sync: bool) -> bool {
+        is_in_sync || self.hold(Rule::ForwardInResync)
     }
 
     /// C7: whether work waits for earlier work.
@@ -374,34 +417,95 @@ impl Rules {
 
     /// C9: whether a read asks the peer for this block.
     pub fn heals_read(self, ours: Condition) -> bool {
-        ours != Condition::Whole && self.hold(Rule::HealReads)
+        ours != Condition::Intact && self.hold(Rule::HealReads)
     }
 
-    /// C9. Until the sweep has ended, the peer's block may be old.
-    pub const fn mend(self, ours: Condition, theirs: Condition, is_swept: bool) -> Mend {
-        use Condition::{Invalid, Unreadable, Whole};
+    /// C9. Until the resync has ended, the peer's block may be old.
+    pub const fn repair(self, ours: Condition, theirs: Condition, is_in_sync: bool) -> Repair {
+        use Condition::{Intact, Invalid, Unreadable};
         match (ours, theirs) {
-            // One disk has lost a write, and nothing says which.
-            (Whole, Whole) if is_swept => Mend::Leave,
-            (Whole, _) | (Invalid, Invalid) => Mend::Give,
-            (Invalid, Whole) if !self.hold(Rule::KeepWhole) => Mend::Give,
-            (_, Whole) => Mend::Take,
-            (Unreadable, _) | (_, Unreadable) => Mend::Leave,
+            (Intact, Intact) => self.arbitrate(None, is_in_sync),
+            (Intact, _) | (Invalid, Invalid) => Repair::Give,
+            (Invalid, Intact) if !self.hold(Rule::KeepIntact) => Repair::Give,
+            (_, Intact) => Repair::Take,
+            (Unreadable, _) | (_, Unreadable) => Repair::Leave,
         }
     }
 
     /// C9: whether the leader reads its block again before it takes the peer's.
-    pub const fn reads_again(self, is_swept: bool) -> bool {
-        !is_swept && self.hold(Rule::ReadAgain)
+    pub const fn reads_again(self, is_in_sync: bool) -> bool {
+        !is_in_sync && self.hold(Rule::ReadAgain)
     }
 
-    /// C10: the head of a copy that has heard of this rank. `None` if its head stays.
+    /// C10: the head of a replica that has heard of this rank. `None` if its head stays.
     pub fn outranked(self, own: &Head, newest: Rank) -> Option<Head> {
-        // Without its pair, the copy cannot consent to another old one.
+        // Without its pair, the replica cannot consent to another old one.
         let behind = Head {
             pair: None,
             ..own.with(Standing::Behind)
         };
         (own.rank()? < newest && self.hold(Rule::HeedRank)).then_some(behind)
+    }
+
+    /// C11, C12: whether a write may go to the disk.
+    pub const fn may_write(self, is_marked: bool, is_saved: bool) -> bool {
+        (is_marked || !self.hold(Rule::MarkFirst)) && (is_saved || !self.hold(Rule::SaveFirst))
+    }
+
+    /// C11. Release 0.5.0 and the offline tools keep no bitmap, and their labels name none.
+    pub const fn trusts_bitmap(self, is_named: bool) -> bool {
+        is_named || !self.hold(Rule::NamedBitmap)
+    }
+
+    /// C11: the newest sync point that both replicas know, by its index in each list.
+    pub fn shared_point<P: PartialEq>(
+        self,
+        ours: [Option<P>; 2],
+        theirs: [Option<P>; 2],
+    ) -> Option<[usize; 2]> {
+        [[1, 1], [1, 0], [0, 1], [0, 0]]
+            .into_iter()
+            .find(|&[own, other]| {
+                ours[own].is_some() && (ours[own] == theirs[other] || !self.hold(Rule::SharedPoint))
+            })
+    }
+
+    /// C11: whether a resync compares a region, by the marks since the shared point.
+    pub const fn must_compare(self, we_marked: bool, they_marked: bool) -> bool {
+        we_marked || they_marked && self.hold(Rule::BothBitmaps)
+    }
+
+    /// C12: whether an invitation begins a new undo file.
+    pub const fn starts_undo(self, is_consistent: bool) -> bool {
+        is_consistent || !self.hold(Rule::KeepUndo)
+    }
+
+    /// C12.
+    pub const fn keeps_undo_entry(self, exists: bool) -> bool {
+        exists && self.hold(Rule::SaveOnce)
+    }
+
+    /// C13: whether the numbers in the peer's blocks can be compared with the leader's in a resync.
+    pub const fn shares_history(self, descends_from_same_state: bool) -> bool {
+        descends_from_same_state || !self.hold(Rule::SameHistory)
+    }
+
+    /// C13: decides between two intact blocks that differ.
+    pub const fn arbitrate(self, newer: Option<Newer>, is_in_sync: bool) -> Repair {
+        match newer {
+            None if is_in_sync => Repair::Leave,
+            Some(Newer::Theirs { was_acknowledged })
+                if self.hold(Rule::NewerWins)
+                    && (is_in_sync || was_acknowledged || !self.hold(Rule::OnlyAcknowledged)) =>
+            {
+                Repair::Take
+            }
+            _ => Repair::Give,
+        }
+    }
+
+    /// C14: whether the rank of the other seat proves split brain.
+    pub fn is_split(self, own: &Head, theirs: Option<Rank>) -> bool {
+        own.standing == Standing::Alone && own.rank() == theirs && self.hold(Rule::HaltOnSplit)
     }
 }

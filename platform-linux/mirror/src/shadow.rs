@@ -1,23 +1,30 @@
 //! The blocks of the election. Their home is the witness, and each host keeps a *shadow* of them in
-//! memory and in its copy.
+//! memory and in its replica.
 //!
 //! Each write also goes to the peer's shadow. While either host lacks a quick witness, both read their
 //! shadows. A switch looks like late writes, which an election with seats bears. No safety rests on this.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Instant, IoId, NewVolume};
+use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId, NewVolume};
 
 use crate::blocks::{blocks_in, election, nth, place};
-use crate::copy::OwnCopy;
 use crate::io::{Device, Io, Settings};
 use crate::link::Link;
 use crate::message::{Body, Note, Ticket};
+use crate::replica::Replica;
 use crate::rules::WitnessId;
 use crate::witness::{SLOW_AFTER, Witness};
+
+/// A leader that hears its peer gets each of its writes. So it polls the witness only to find late
+/// writes: this often for a single block such as the superblock, and this often for the voting area.
+const BLOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const AREA_REFRESH_INTERVAL: Duration = Duration::from_secs(120);
 
 /// A request of the mount that waits for the witness.
 #[derive(Debug)]
@@ -34,11 +41,13 @@ pub(crate) struct Shadow {
     /// Counts the writes. Each block has the number of its last one.
     changes: u64,
     changed_at: Vec<u64>,
+    /// When each read last went to the witness, by its first block. Any write empties this.
+    read_at: BTreeMap<u64, Instant>,
     is_on_witness: bool,
     at_witness: BTreeMap<IoId, Waiting>,
     /// Writes that wait for the peer's shadow.
     at_peer: BTreeMap<Ticket, IoId>,
-    for_copy: BTreeSet<u64>,
+    for_replica: BTreeSet<u64>,
     for_witness: BTreeSet<u64>,
     /// The write that brings the witness up to date.
     catching_up: Option<IoId>,
@@ -72,7 +81,7 @@ fn take_run(set: &mut BTreeSet<u64>) -> Option<Range<u64>> {
 }
 
 impl Shadow {
-    /// `front` has the first blocks of the witness or of the copy, as far as they could be read.
+    /// `front` has the first blocks of the witness or of the replica, as far as they could be read.
     pub(crate) fn new(settings: &Settings, front: &[u8]) -> Self {
         let (state, blocks) = (settings.state, settings.state.geometry.reserved.0 as usize);
         let mut bytes = vec![0; blocks * BLOCK_BYTES];
@@ -80,19 +89,20 @@ impl Shadow {
             NewVolume { state }.lay_out(settings.codec.checksum, &mut [0; BLOCK_BYTES], |at, new| {
                 let found = front.chunks(BLOCK_BYTES).nth(place(at).0 as usize);
                 let block = found
-                    .filter(|found| settings.is_whole(at.0, found))
+                    .filter(|found| settings.is_intact(at.0, found))
                     .unwrap_or(new);
                 bytes[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(block);
-                Ok::<(), std::convert::Infallible>(())
+                Ok::<(), core::convert::Infallible>(())
             });
         Self {
             bytes,
             changes: 0,
             changed_at: vec![0; blocks],
+            read_at: BTreeMap::new(),
             is_on_witness: false,
             at_witness: BTreeMap::new(),
             at_peer: BTreeMap::new(),
-            for_copy: BTreeSet::new(),
+            for_replica: BTreeSet::new(),
             for_witness: BTreeSet::new(),
             catching_up: None,
             is_witness_stale: false,
@@ -121,9 +131,10 @@ impl Shadow {
     fn set(&mut self, first: u64, bytes: &[u8]) {
         self.bytes[first as usize * BLOCK_BYTES..][..bytes.len()].copy_from_slice(bytes);
         self.changes += 1;
+        self.read_at.clear();
         for at in first..first + u64::from(blocks_in(bytes)) {
             self.changed_at[at as usize] = self.changes;
-            self.for_copy.insert(at);
+            self.for_replica.insert(at);
         }
     }
 
@@ -140,7 +151,20 @@ impl Shadow {
             DiskRequest::Flush { .. } => is_on_witness.then(|| io.flush(Device::Witness)),
             _ if !Self::has(io, &blocks) => return io.answer(request.id(), Err(DiskError::Failed)),
             DiskRequest::Read { first, count, .. } => {
-                is_on_witness.then(|| io.read(Device::Witness, place(first), count))
+                let interval: Duration = if count == 1 {
+                    BLOCK_REFRESH_INTERVAL
+                } else {
+                    AREA_REFRESH_INTERVAL
+                };
+                let is_fresh: bool = self
+                    .read_at
+                    .get(&first.0)
+                    .is_some_and(|&at| now.since(at) < interval);
+                let needs_witness: bool = !(is_fresh && self.is_shared && link.is_responsive(now));
+                (is_on_witness && needs_witness).then(|| {
+                    self.read_at.insert(first.0, now);
+                    io.read(Device::Witness, place(first), count)
+                })
             }
             DiskRequest::Write {
                 id, first, durable, ..
@@ -184,7 +208,7 @@ impl Shadow {
 
     /// Answers from the shadow, because the witness has not.
     fn give_up(&mut self, now: Instant, io: &mut Io, witness: &mut Witness, waiting: &Waiting) {
-        witness.doubt(now);
+        witness.mark_slow(now);
         if matches!(waiting.request, DiskRequest::Write { .. }) {
             self.for_witness.extend(blocks_of(&waiting.request));
         }
@@ -203,7 +227,7 @@ impl Shadow {
         let has_failed = matches!(outcome, DiskOutcome::Failed(_));
         if self.catching_up.take_if(|transfer| *transfer == id).is_some() && has_failed {
             self.is_witness_stale = true;
-            witness.doubt(now);
+            witness.mark_slow(now);
         }
         let Some(waiting) = self.at_witness.remove(&id) else {
             return;
@@ -214,10 +238,10 @@ impl Shadow {
         witness.note_time(now.since(waiting.since));
         if let DiskOutcome::Read(bytes) = outcome {
             for (at, block) in blocks_of(&waiting.request).zip(bytes.chunks(BLOCK_BYTES)) {
-                // The shadow stands in for a damaged block, and for one that was written meanwhile.
+                // The shadow stands in for a corrupt block, and for one that was written meanwhile.
                 let is_new =
                     self.changed_at[at as usize] <= waiting.changes && nth(&self.bytes, at as usize) != block;
-                if is_new && !self.for_witness.contains(&at) && io.settings.is_whole(at, block) {
+                if is_new && !self.for_witness.contains(&at) && io.settings.is_intact(at, block) {
                     self.set(at, block);
                 }
             }
@@ -245,18 +269,18 @@ impl Shadow {
 
     pub(crate) fn link_ended(&mut self, io: &mut Io) {
         self.is_shared = false;
-        for id in std::mem::take(&mut self.at_peer).into_values() {
+        for id in core::mem::take(&mut self.at_peer).into_values() {
             io.answer(id, Ok(None));
         }
     }
 
-    pub(crate) fn copy_opened(&mut self, io: &Io) {
-        self.for_copy = Self::all(io);
+    pub(crate) fn replica_opened(&mut self, io: &Io) {
+        self.for_replica = Self::all(io);
     }
 
     /// No transfer to the old device is answered any more.
     pub(crate) fn witness_changed(&mut self, io: &mut Io) {
-        for waiting in std::mem::take(&mut self.at_witness).into_values() {
+        for waiting in core::mem::take(&mut self.at_witness).into_values() {
             self.answer(io, &waiting.request);
         }
         (self.is_on_witness, self.catching_up) = (false, None);
@@ -267,12 +291,12 @@ impl Shadow {
         &mut self,
         now: Instant,
         io: &mut Io,
-        (copy, witness, link): (&mut OwnCopy, &mut Witness, &Link),
+        (replica, witness, link): (&mut Replica, &mut Witness, &Link),
         serves: bool,
     ) {
         let is_overdue = |(_, waiting): &(IoId, Waiting)| now.since(waiting.since) > SLOW_AFTER;
         let overdue: BTreeMap<_, _>;
-        (overdue, self.at_witness) = std::mem::take(&mut self.at_witness)
+        (overdue, self.at_witness) = core::mem::take(&mut self.at_witness)
             .into_iter()
             .partition(is_overdue);
         for waiting in overdue.into_values() {
@@ -284,15 +308,15 @@ impl Shadow {
         self.is_shared = serves && link.is_up();
         self.is_on_witness &= self.witness == witness.id();
         self.catch_up(io, witness, link, serves);
-        let is_liked = witness.is_liked(now) && link.peer().is_none_or(|peer| peer.likes_witness);
+        let is_usable = witness.is_usable(now) && link.peer().is_none_or(|peer| peer.can_use_witness);
         let has_caught_up = self.for_witness.is_empty() && self.catching_up.is_none();
         self.is_on_witness =
-            is_liked && (self.is_on_witness || has_caught_up && !(serves && self.is_witness_stale));
+            is_usable && (self.is_on_witness || has_caught_up && !(serves && self.is_witness_stale));
         self.is_witness_stale &= !self.is_on_witness;
-        if copy.has_leisure()
-            && let Some(blocks) = take_run(&mut self.for_copy)
+        if replica.can_write_in_background()
+            && let Some(blocks) = take_run(&mut self.for_replica)
         {
-            copy.write_in_background(now, io, place(BlockNo(blocks.start)), self.get(&blocks));
+            replica.write_in_background(now, io, place(BlockNo(blocks.start)), self.get(&blocks));
         }
     }
 
@@ -314,7 +338,7 @@ impl Shadow {
         // What a host has written all alone would undo the election of the other one.
         let is_isolated = !serves && !link.is_up() && !self.for_witness.is_empty();
         let is_new =
-            std::mem::replace(&mut self.witness, witness.id()).is_some_and(|old| Some(old) != witness.id());
+            core::mem::replace(&mut self.witness, witness.id()).is_some_and(|old| Some(old) != witness.id());
         if witness.id().is_none() || is_new || is_isolated {
             self.is_witness_stale = true;
             return self.for_witness.clear();

@@ -3,6 +3,8 @@
 //! Both hosts derive the listener's key pair from the volume's key. So the handshake proves only that
 //! the peer knows this key and the mirror.
 
+use alloc::vec::Vec;
+
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX as FRAME_BYTES_MAX;
 use ostrakon_core::format::hello::Offer;
 use ostrakon_core::format::wire::{FRAME_BYTES, LENGTH_BYTES, TAG_BYTES};
@@ -78,7 +80,7 @@ impl Tunnel {
     /// # Errors
     /// The peer does not know the key, or breaks the protocol.
     pub fn receive(&mut self, bytes: &mut [u8]) -> Result<usize, Broken> {
-        self.incoming.drain(..std::mem::take(&mut self.taken));
+        self.incoming.drain(..core::mem::take(&mut self.taken));
         let secret = Secret {
             volume: self.mirror,
             key: &self.key,
@@ -125,14 +127,15 @@ impl Tunnel {
             return Ok(None);
         };
         self.taken += PREFIX_BYTES + length;
-        postcard::from_bytes(bytes).map(Some).map_err(|_| Broken)
+        Message::decode(bytes).map(Some).ok_or(Broken)
     }
 
     /// Queues a message for the next [`transmit`](Self::transmit).
     pub fn send(&mut self, message: &Message) {
         let begin = self.outgoing.len();
         self.outgoing.extend([0; PREFIX_BYTES]);
-        postcard::to_io(message, &mut self.outgoing).expect("a vector takes each message");
+        self.outgoing = postcard::to_extend(message, core::mem::take(&mut self.outgoing))
+            .expect("a vector takes each message");
         let length = (self.outgoing.len() - begin - PREFIX_BYTES) as u32;
         self.outgoing[begin..][..PREFIX_BYTES].copy_from_slice(&length.to_le_bytes());
     }
@@ -182,6 +185,8 @@ impl Tunnel {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use ostrakon_core::platform::checksum::portable;
     use ostrakon_core::store::SeatNumber;
     use ostrakon_core::{Duration, Geometry, SuperBlock};
@@ -204,6 +209,7 @@ mod tests {
             addr: ([10, 0, 0, 1], 341).into(),
             write_time_max: Duration::from_secs(4),
             cut_off_delay: Duration::ZERO,
+            scrub_period: Duration::from_secs(60),
             rules: Rules::ALL,
         }
     }

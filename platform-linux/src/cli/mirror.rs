@@ -13,7 +13,7 @@ use crate::offline::witness;
 use crate::placement::roster::greets;
 use crate::untrusted::shell_line;
 
-/// Replicate the store across two hosts, with a small witness that both can reach.
+/// Replicate the store across two hosts, with a witness.
 ///
 /// The store then survives the loss of a host, of its disk, or of the witness. Details:
 /// docs/two-copies.md.
@@ -63,7 +63,7 @@ pub(super) enum Command {
         #[arg(long)]
         force: bool,
     },
-    /// Promote a stale replica when the up-to-date one is permanently lost. Stop both voters first.
+    /// Continue with this replica, after the loss of the up-to-date one or split brain. Stop both voters first.
     ///
     /// The writes that only the lost replica has are gone. The revision grows by a billion, so that no
     /// fencing token is issued twice, and all watches restart. If the lost replica returns, it is

@@ -14,7 +14,7 @@ use rustix::fs::{Advice, AtFlags, FileType, FlockOperation, Mode, OFlags, SeekFr
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::descriptor::Descriptor;
-use super::{AlignedBuffer, IoError, Stack};
+use super::{AlignedBuffer, IoError, SavedBlocks, Stack};
 use crate::clock;
 use crate::sys::block_device::BlockDevice;
 use crate::sys::bounded;
@@ -116,6 +116,8 @@ pub struct DeviceFile {
     has_stalled_one: AtomicBool,
     /// The volume of a copy or a witness, whose super blocks lie behind its labels.
     mirrored: Option<VolumeId>,
+    /// For a replica in a resync: reads give the blocks from before it.
+    saved: Option<SavedBlocks>,
 }
 
 impl AsFd for DeviceFile {
@@ -202,6 +204,7 @@ impl DeviceFile {
             stall: None,
             has_stalled_one: AtomicBool::new(false),
             mirrored: None,
+            saved: None,
         })
     }
 
@@ -240,6 +243,10 @@ impl DeviceFile {
     /// Lets the numbers of the super blocks mean those of a copy or a witness of this volume.
     pub(crate) const fn set_mirrored(&mut self, volume: Option<VolumeId>) {
         self.mirrored = volume;
+    }
+
+    pub(crate) fn set_saved_blocks(&mut self, saved: Option<SavedBlocks>) {
+        self.saved = saved;
     }
 
     pub(crate) const fn mirrored(&self) -> Option<VolumeId> {
@@ -347,7 +354,10 @@ impl DeviceFile {
 
     /// Reads whole blocks from `first`. Waits as long as the device takes.
     pub fn read_at(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
-        self.read_unmoved(self.place(first), bytes)
+        self.read_unmoved(self.place(first), bytes)?;
+        self.saved
+            .as_ref()
+            .map_or(Ok(()), |saved| saved.overlay(self.place(first), bytes))
     }
 
     /// Like [`read_at`](Self::read_at), and finds the labels of a copy or a witness.

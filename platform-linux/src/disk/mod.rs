@@ -25,6 +25,7 @@ mod pool;
 )]
 mod ring;
 pub(crate) mod stack;
+mod undo;
 mod worker;
 
 pub use buffer::AlignedBuffer;
@@ -32,6 +33,7 @@ pub use error::IoError;
 pub use file::{Access, Caching, DeviceFile, DeviceKind, Hold, OpenError, is_block_device};
 pub use pool::{Completed, Outcome, Pool};
 pub use stack::{Disk, Stack};
+pub(crate) use undo::{SavedBlocks, UndoFile};
 pub(crate) use worker::keep_threads_ordinary;
 
 use std::os::fd::BorrowedFd;

@@ -534,9 +534,7 @@ impl<'a> Driver<'a> {
             connected: system.ended.is_some() || mount.connected_to().is_some(),
             hook: system.duties.hook(),
             voter: system.fencer.is_some(),
-            leaving: system.orders.standing() != Order::Stay
-                && system.ended.is_none()
-                && !system.duties.acts(),
+            leaving: system.obeyed != Order::Stay && system.ended.is_none() && !system.duties.acts(),
             disk_error: system.last_disk_error.as_deref(),
             view: mount.super_view(),
         };

@@ -98,9 +98,16 @@ pub struct Copies {
     pub message: String,
     /// Why this host cannot lead now.
     pub obstacle: Option<String>,
+    /// Why a replica cannot be promoted while it is being resynced, and the remedy.
+    pub resync_risk: Option<String>,
 }
 
 impl Copies {
+    /// Cause and remedy after both replicas have been standalone.
+    pub(crate) const SPLIT_BRAIN: &str = "split brain: both replicas have served on their own, so failover and resync \
+        are stopped. Stop both voters, and run `ostrakon mirror promote` on the replica to keep: see \
+        docs/two-copies.md#split-brain";
+
     /// The same without the steps that are too small for a line in the log.
     pub(crate) fn coarse(&self) -> Self {
         Self {
@@ -115,12 +122,8 @@ impl std::fmt::Display for Copies {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (self.count, self.swept_percent) {
             (2, _) => f.write_str(&self.message),
-            (_, Some(percent)) => write!(
-                f,
-                "the store has one copy: {}, and is at {percent}%",
-                self.message
-            ),
-            (_, None) => write!(f, "the store has one copy: {}", self.message),
+            (_, Some(percent)) => write!(f, "the store is degraded: {} ({percent}%)", self.message),
+            (_, None) => write!(f, "the store is degraded: {}", self.message),
         }
     }
 }

@@ -183,6 +183,14 @@ impl System {
         }
         match order {
             Order::Stay => {}
+            Order::Unmount
+                if self
+                    .mirror
+                    .as_mut()
+                    .is_some_and(|mirror| !mirror.request_shutdown()) =>
+            {
+                return;
+            }
             Order::Unmount => mount.unmount(now),
             Order::Force => {
                 mount.force();
@@ -290,6 +298,9 @@ impl System {
         // A mount that is forced out does not wait for a device that hangs. Its lock is released
         // after its last I/O.
         if !self.duties.is_program_gone() && clock::now() < self.killed_by {
+            return None;
+        }
+        if self.obeyed == Order::Unmount && self.mirror.as_ref().is_some_and(Mirrored::is_needed_by_peer) {
             return None;
         }
         let over = how == Unmounted::Forced || mount_has_ended;

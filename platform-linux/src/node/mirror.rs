@@ -15,6 +15,8 @@ use crate::setup::{Cause, Failure, Options};
 /// The pings of --must-reach show a cut this much later than the peer's silence does.
 const PING_DELAY: Duration = Duration::from_millis(800);
 
+const SCRUB_PERIOD: Duration = Duration::from_secs(24 * 3600);
+
 /// Lets the front and the commands of this host find the copy if the witness is lost.
 pub(super) fn note_paths(options: &Options) -> Result<(), Failure> {
     let Some((copy, seat)) = options.copy.as_ref().zip(options.seat) else {
@@ -47,6 +49,7 @@ pub(super) fn mirror_options(
             } else {
                 PING_DELAY
             },
+            scrub_period: SCRUB_PERIOD,
             rules: Rules::ALL,
         },
         copy: options.copy.clone()?,

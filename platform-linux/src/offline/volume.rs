@@ -83,6 +83,7 @@ impl Volume {
             return Err(OfflineError::NotAVolume(device.path().to_owned()));
         }
         device.set_mirrored(None);
+        device.set_saved_blocks(None);
         let (view, mirror) = match read_super(&device, translate_super) {
             Err(error) if error.is_of_mirror() => {
                 let mirror = mirror::identify(&device).filter(|(_, label)| *label != Label::Witness(None));
@@ -93,6 +94,10 @@ impl Volume {
             }
             view => (view?, None),
         };
+        if let Some((identity, Label::Copy(label))) = &mirror {
+            // Without its undo file, the replica is still worth a salvage.
+            device.set_saved_blocks(mirror::saved_blocks(&device, *identity, label).and_then(Result::ok));
+        }
         let expected = match mirror {
             Some((_, Label::Witness(_))) => {
                 device.set_read_timeout(witness::TIMEOUT);

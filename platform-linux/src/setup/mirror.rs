@@ -249,6 +249,13 @@ fn of_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findings) 
             "Check again",
         ),
     }
+    if let Some(risk) = roster
+        .leading()
+        .and_then(|leader| leader.copies.as_ref()?.resync_risk.as_ref())
+    {
+        let (text, remedy) = risk.split_once(". ").unwrap_or((risk, "Take a backup"));
+        about.warn(text, remedy);
+    }
     for voter in roster.voters.values() {
         let host = if Some(voter.addr) == own {
             "this host".to_owned()

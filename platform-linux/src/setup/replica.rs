@@ -8,8 +8,9 @@ use ostrakon_mirror::blocks::{Identity, other};
 
 use super::rehearsal::may_write;
 use super::{Cause, Findings, Topic};
+use crate::disk::UndoFile;
 use crate::offline::allocation::is_copy_on_write;
-use crate::offline::mirror::{Content, Location, require_locks, require_storage};
+use crate::offline::mirror::{Content, Location, codec, require_locks, require_storage};
 
 /// What the volume expects of this host's replica.
 #[derive(Clone, Copy)]
@@ -83,6 +84,24 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
             format!("the replica {path} is a copy-on-write file, so its writes fail when btrfs is full"),
             "While both replicas are in sync, stop this voter. Once the other host serves, delete the file and start \
              the voter, which recreates it without copy-on-write",
+        );
+    }
+    let undo = UndoFile::of(replica, codec(identity), seat);
+    let shortage: Option<String> = match undo.capacity_bytes() {
+        Ok(free) if free >= blocks * BLOCK_BYTES as u64 => None,
+        Ok(free) => Some(format!("has only {} MiB of free space", free >> 20)),
+        Err(error) => Some(format!("cannot be created ({error})")),
+    };
+    if let Some(shortage) = shortage.filter(|_| folder.is_dir()) {
+        about.warn(
+            format!(
+                "the undo file {} {shortage}, so this replica may not be promotable during a resync",
+                undo.path().display()
+            ),
+            format!(
+                "Keep that path writable and unused, with {} MiB free",
+                (blocks * BLOCK_BYTES as u64 + UndoFile::RESERVE_BYTES).div_ceil(1 << 20)
+            ),
         );
     }
     about.otherwise(match is_new {

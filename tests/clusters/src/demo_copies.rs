@@ -59,7 +59,7 @@ fn narrate(hosts: &Mirrored, client: &Client, from: Mark) -> Result<()> {
                 record.seen,
                 &format!("host{leader} fills the other copy: {percent}%"),
             ),
-            (_, Some(2)) => client.say_at(record.seen, "the store has two copies"),
+            (_, Some(2)) => client.say_at(record.seen, "both replicas are in sync"),
             _ => {}
         }
     }

@@ -13,7 +13,9 @@ use ostrakon_core::{
     BlockNo, Config, DiskOutcome, DiskRequest, Duration, FixedMemory, Geometry, Instant, IoId, Mount,
     NoService, SuperBlock,
 };
-use ostrakon_mirror::blocks::{Card, Codec, CopyLabel, Identity, LABELS, Label, identify, witness_blocks};
+use ostrakon_mirror::blocks::{
+    Card, Codec, CopyLabel, Identity, LABELS, Label, UNDO_HEADER, UndoId, identify, witness_blocks,
+};
 use ostrakon_mirror::rules::{Head, PairId, Rank, Rules, Slot, Standing, WitnessId};
 use ostrakon_mirror::{Device, Message, Mirror, Output, Settings, Tunnel};
 
@@ -54,6 +56,7 @@ fn settings() -> Settings {
         addr: ([10, 0, 0, 1], 341).into(),
         write_time_max: Duration::from_secs(4),
         cut_off_delay: Duration::ZERO,
+        scrub_period: Duration::from_secs(60),
         rules: Rules::ALL,
     }
 }
@@ -123,6 +126,13 @@ fn judge(bytes: &[u8]) {
         slot,
         slot.and_then(|slot| codec.read_slot(at, &codec.slot(at, slot)))
     );
+    if let Ok(block) = Block::try_from(bytes) {
+        let entry: Block = codec.undo_entry(UndoId::MIN, at, block);
+        let saved: Option<Block> = codec.read_undo_entry(UndoId::MIN, at, &entry);
+        assert!(saved == Some(block) || label.is_none() && saved == Some([0; BLOCK_BYTES]));
+        assert!(label.is_none() || !Codec::is_undo_header(&block));
+    }
+    assert!(label.is_none() || codec.read_undo_entry(UndoId::MIN, at, bytes).is_none());
     let own = identify([bytes, &[]], checksum).filter(|(identity, _)| *identity == IDENTITY);
     assert_eq!(own.map(|(_, label)| label), label);
 }
@@ -177,7 +187,7 @@ fn any_message(u: &mut Unstructured<'_>) -> Result<Option<Message>> {
 
 /// The blocks that were written, by device.
 #[derive(Default)]
-struct Devices([BTreeMap<u64, Block>; 2]);
+struct Devices([BTreeMap<u64, Block>; 3]);
 
 impl Devices {
     /// Returns the bytes of a read.
@@ -188,11 +198,13 @@ impl Devices {
         };
         let (geometry, blocks) = (settings().state.geometry, first.0..first.0 + u64::from(count));
         let end = match device {
-            Device::Copy => geometry.total_blocks(),
+            Device::Copy | Device::Undo => geometry.total_blocks(),
             Device::Witness => witness_blocks(&geometry),
         };
         assert!(
-            first >= LABELS[0] && blocks.end <= end && (1..=TRANSFER_BLOCKS_MAX).contains(&count),
+            (first >= LABELS[0] || (device, first) == (Device::Undo, UNDO_HEADER))
+                && blocks.end <= end
+                && (1..=TRANSFER_BLOCKS_MAX).contains(&count),
             "{request:?} for the {device:?}"
         );
         let written = &mut self.0[device as usize];
@@ -240,7 +252,7 @@ fn hear_a_peer(u: &mut Unstructured<'_>) -> Result<()> {
         settings.state.geometry,
         Label::Copy(any_label(u)?),
     );
-    let [copy, witness] = &mut devices.0;
+    let [copy, witness, _] = &mut devices.0;
     copy.extend(LABELS.map(|at| (at.0, codec.label(at, &label))));
     witness.extend(
         codec

@@ -5,12 +5,14 @@ use std::rc::Rc;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::store::Block;
+use ostrakon_core::store::tools::Origin;
 use ostrakon_core::{DiskError, DiskRequest};
 use ostrakon_mirror::Device;
+use ostrakon_mirror::blocks::UNDO_HEADER;
 use ostrakon_tests::sim::dice::Dice;
 
 use crate::process::Input;
-use crate::world::{Happening, MS, Time, World};
+use crate::world::{Happening, MS, Time, World, note};
 
 #[derive(Clone)]
 pub(crate) struct Disk {
@@ -45,6 +47,9 @@ impl Disk {
     }
 
     pub(crate) fn write(&mut self, first: u64, bytes: &[u8], is_durable: bool) {
+        if first == UNDO_HEADER.0 {
+            *self = Self::new(self.blocks.len() as u64);
+        }
         for (at, block) in (first..).zip(bytes.as_chunks().0) {
             let old = std::mem::replace(&mut self.blocks[at as usize], Rc::new(*block));
             self.bad.remove(&at);
@@ -104,6 +109,7 @@ impl World {
     pub(crate) fn disk_of(&mut self, host: usize, device: Device) -> &mut Disk {
         match device {
             Device::Copy => &mut self.hosts[host].copy,
+            Device::Undo => &mut self.hosts[host].undo,
             Device::Witness => &mut self.witness,
         }
     }
@@ -141,6 +147,27 @@ impl World {
         }
     }
 
+    /// Whether the disk acknowledges this write of the store without carrying it out.
+    fn drops(&mut self, flight: &Flight) -> bool {
+        let origin: Option<Origin> = flight.bytes.first_chunk().and_then(Origin::of);
+        let is_due = |spares_log: &mut bool| {
+            flight.device == Device::Copy
+                && origin.is_some_and(|origin| !(*spares_log && matches!(origin, Origin::Log(_))))
+                && self.dice.one_in(3)
+        };
+        let drops: bool = self.hosts[flight.host].drops_write.take_if(is_due).is_some();
+        if drops {
+            note!(
+                self,
+                "FAULT: host {} drops {:?} of {origin:?}",
+                flight.host,
+                flight.request
+            );
+            self.tally.lost_writes += 1;
+        }
+        drops
+    }
+
     pub(crate) fn land(&mut self, id: u64) {
         let Some(mut flight) = self.flights.remove(&id) else {
             return;
@@ -156,7 +183,9 @@ impl World {
             return;
         }
         let mut outcome = Err(DiskError::Failed);
-        if path != Path::Fails || self.dice.one_in(4) {
+        if self.drops(&flight) {
+            outcome = Ok(None);
+        } else if path != Path::Fails || self.dice.one_in(4) {
             let done = self
                 .disk_of(flight.host, flight.device)
                 .carry_out(flight.request, &flight.bytes);

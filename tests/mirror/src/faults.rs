@@ -41,7 +41,7 @@ impl World {
 
     pub(crate) fn draw_fault(&mut self) -> Fault {
         let (host, loses_power) = (self.dice.below(2) as usize, self.dice.one_in(2));
-        match self.dice.below(20) {
+        match self.dice.below(21) {
             0..=1 => Fault::Crash { host, loses_power },
             2..=5 => Fault::CrashSoon { host, loses_power },
             6..=8 => Fault::Freeze(host),
@@ -53,6 +53,7 @@ impl World {
             15 => Fault::Witness(self.draw_path()),
             16 => Fault::Reopen(host),
             17 => Fault::Garble(host),
+            18 => Fault::Path(host, Device::Undo, self.draw_path()),
             _ => Fault::Move,
         }
     }
@@ -73,7 +74,8 @@ impl World {
                 self.hosts[host].has_power &= !loses_power;
                 self.kill(host);
                 if loses_power {
-                    self.cut_flights(|flight| flight.host == host && flight.device == Device::Copy);
+                    self.cut_flights(|flight| flight.host == host && flight.device != Device::Witness);
+                    self.hosts[host].undo.lose_cache(&mut self.dice);
                     self.hosts[host].copy.lose_cache(&mut self.dice);
                 }
             }

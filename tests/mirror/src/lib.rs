@@ -14,6 +14,7 @@ mod disk;
 mod faults;
 mod net;
 mod process;
+mod resync;
 mod run;
 mod volume;
 mod world;

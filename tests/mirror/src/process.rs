@@ -34,6 +34,7 @@ pub(crate) enum Input {
     Vanished(Device),
     Packets(EndId, Vec<Packet>),
     Resign,
+    Shutdown,
 }
 
 pub(crate) struct WithStore(pub(crate) Box<Ends>);
@@ -60,6 +61,8 @@ pub(crate) struct Process {
     pub(crate) mirror: Option<Mirror>,
     pub(crate) inputs: Vec<Input>,
     pub(crate) wake_at: Time,
+    is_told_to_stop: bool,
+    has_unmounted: bool,
     /// When the request of each lane began.
     pub(crate) asked_at: [Time; 4],
 }
@@ -114,6 +117,7 @@ impl Process {
             addr: addr(host, 341),
             write_time_max: config.write_time_max,
             cut_off_delay: Duration::ZERO,
+            scrub_period: Duration::from_secs(9),
             rules: world.rules,
         });
         let ends = Ends::new(StoreProfile::STEADY, seat.map(|seat| (seat, holder(seat))));
@@ -129,6 +133,8 @@ impl Process {
             mirror: settings.map(|settings| Mirror::new(now, settings, front, seeds[1])),
             inputs: Vec::new(),
             wake_at: Time::MAX,
+            is_told_to_stop: false,
+            has_unmounted: false,
             asked_at: [0; _],
         }
     }
@@ -157,6 +163,7 @@ impl Process {
                 .into_iter()
                 .for_each(|packet| self.receive(world, end, packet)),
             (Input::Resign, _) => self.mount.resign(now),
+            (Input::Shutdown, _) => self.is_told_to_stop = true,
         }
     }
 
@@ -228,9 +235,18 @@ impl Process {
                 unread.drain(..consumed);
             }
         }
+        if self.is_told_to_stop
+            && self
+                .mirror
+                .as_mut()
+                .is_none_or(|mirror| mirror.request_shutdown(now))
+        {
+            self.is_told_to_stop = false;
+            self.mount.unmount(now);
+        }
         self.turn_mirror(world, host);
         let (sockets, mirror) = (&mut self.sockets, self.mirror.as_mut());
-        let has_ended = self
+        self.has_unmounted |= self
             .mount
             .turn(&mut Turn {
                 world,
@@ -256,7 +272,11 @@ impl Process {
             self,
             due.map_or(Time::MAX, |due| due.0.max(now.0 + TURN_TIME)),
         );
-        has_ended
+        self.has_unmounted
+            && !self
+                .mirror
+                .as_ref()
+                .is_some_and(|mirror| mirror.is_needed_by_peer(now))
     }
 
     fn turn_mirror(&mut self, world: &mut World, host: usize) {

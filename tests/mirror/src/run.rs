@@ -7,7 +7,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::is_whole;
 use ostrakon_mirror::blocks::{LABELS, store};
 use ostrakon_mirror::rules::{Rules, WitnessId};
-use ostrakon_mirror::{Copies, Device, Report};
+use ostrakon_mirror::{Device, Redundancy, Report};
 use ostrakon_tests::sim::store::Ask;
 use ostrakon_tests::sim::store::ledger::KEYS;
 
@@ -40,6 +40,14 @@ pub enum Episode {
     Damage,
     /// Parts are lost for good in a storm. The store may stop, but gives no wrong answer. The run ends.
     Ruin,
+    /// A resync is interrupted at any step, and its target must be promotable without the leader's disk.
+    InterruptedResync,
+    /// The disk of either in-sync replica drops a write.
+    LostWrite,
+    /// Both hosts restart in turn, with or without the witness.
+    RollingRestart,
+    /// The witness is restored while a host is standalone. The run ends.
+    SplitBrain,
 }
 
 /// Decides a run.
@@ -68,6 +76,10 @@ pub struct Tally {
     pub answers: u64,
     /// Blocks that the other copy has healed.
     pub healed: u64,
+    /// Writes that a disk has dropped.
+    pub lost_writes: u64,
+    /// Replicas that were checked for a promotion in the middle of a resync.
+    pub interrupted_resyncs: u64,
 }
 
 impl AddAssign for Tally {
@@ -77,6 +89,8 @@ impl AddAssign for Tally {
         self.leaders += other.leaders;
         self.answers += other.answers;
         self.healed += other.healed;
+        self.lost_writes += other.lost_writes;
+        self.interrupted_resyncs += other.interrupted_resyncs;
     }
 }
 
@@ -85,7 +99,10 @@ impl AddAssign for Tally {
 /// # Errors
 /// The first wrong answer, or the first promise that was not kept.
 pub fn run(plan: &Plan) -> Result<Tally, String> {
-    use Episode::{Cut, Damage, LostCopy, LostHost, LostWitness, Ruin, Storm};
+    use Episode::{
+        Cut, Damage, InterruptedResync, LostCopy, LostHost, LostWitness, LostWrite, RollingRestart, Ruin,
+        SplitBrain, Storm,
+    };
     let mut world = World::new(plan);
     world.expect_calm();
     let old = (
@@ -104,6 +121,10 @@ pub fn run(plan: &Plan) -> Result<Tally, String> {
             LostWitness,
             Cut,
             Damage,
+            InterruptedResync,
+            LostWrite,
+            RollingRestart,
+            SplitBrain,
         ]);
         let (episode, host) = (
             plan.episode.or(drawn).unwrap_or(Storm),
@@ -117,6 +138,13 @@ pub fn run(plan: &Plan) -> Result<Tally, String> {
             LostWitness => world.lose_witness(&old.1),
             Cut => world.cut(host),
             Damage => world.damage(host),
+            InterruptedResync => world.interrupt_resync(host),
+            LostWrite => world.lose_write(host),
+            RollingRestart => world.restart_in_turn(host),
+            SplitBrain => {
+                world.split_brain(host);
+                return world.wrong.map_or(Ok(world.tally), Err);
+            }
             Ruin => {
                 world.storm(true);
                 world.pass(3 * SECOND);
@@ -129,12 +157,12 @@ pub fn run(plan: &Plan) -> Result<Tally, String> {
     world.wrong.map_or(Ok(world.tally), Err)
 }
 
-fn is_calm(report: Report) -> bool {
-    (report.copies, report.copy, report.witness, report.obstacle) == (Copies::Two, None, None, None)
+pub(crate) fn is_calm(report: Report) -> bool {
+    (report.replicas, report.replica, report.witness, report.obstacle) == (Redundancy::Two, None, None, None)
 }
 
 impl World {
-    fn expect(&mut self, what: &str, time: Time, holds: impl Fn(&Self) -> bool) {
+    pub(crate) fn expect(&mut self, what: &str, time: Time, holds: impl Fn(&Self) -> bool) {
         if !self.run_until(time, holds) {
             self.violate(format!("expected {what} within {} s", time / SECOND));
         }
@@ -155,11 +183,11 @@ impl World {
         self.expect("an answer", time, |world| world.answered_from > from);
     }
 
-    fn expect_fail_over(&mut self) {
+    pub(crate) fn expect_fail_over(&mut self) {
         self.expect_service(FAIL_OVER_TIME + self.write_time);
     }
 
-    fn expect_calm(&mut self) {
+    pub(crate) fn expect_calm(&mut self) {
         let from = self.now;
         self.expect("two copies and an answer", RECOVERY_TIME, |world| {
             let is_connected = |host: usize| {
@@ -172,6 +200,7 @@ impl World {
             world.answered_from > from && (0..2).all(is_ready) && world.head(0) == world.head(1)
         });
         self.has_old_copy = false;
+        self.check_equal();
     }
 
     fn expect_warning(&mut self, host: usize) {
@@ -293,7 +322,7 @@ impl World {
         }
         self.mend(fault);
         // The next probe finds the new witness.
-        self.pass(1_500 * MS);
+        self.pass(2_500 * MS);
     }
 
     fn cut(&mut self, host: usize) {

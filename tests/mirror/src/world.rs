@@ -57,9 +57,14 @@ pub(crate) struct Host {
     /// Counts the processes.
     pub(crate) life: u64,
     pub(crate) copy: Disk,
+    pub(crate) undo: Disk,
+    /// The disk drops one of its next writes. If `true`, that is none of the log.
+    pub(crate) drops_write: Option<bool>,
+    /// Nothing restarts its process.
+    pub(crate) stays_down: bool,
     /// By device: the way there, and how often it was opened or closed.
-    pub(crate) paths: [Path; 2],
-    pub(crate) openings: [u64; 2],
+    pub(crate) paths: [Path; 3],
+    pub(crate) openings: [u64; 3],
     pub(crate) has_power: bool,
     pub(crate) is_frozen: bool,
     pub(crate) is_cut_off: bool,
@@ -91,6 +96,8 @@ pub(crate) struct World {
     pub(crate) has_damage: bool,
     /// A copy was restored, and has not paired again.
     pub(crate) has_old_copy: bool,
+    /// Split brain has two histories, and the ledger only one.
+    pub(crate) checks_answers: bool,
     /// The longest usual time of a transfer, W, and the longest pause of the clients.
     pub(crate) latency: Time,
     pub(crate) write_time: Time,
@@ -116,7 +123,10 @@ impl World {
                 volume::blank()
             },
             paths: Default::default(),
-            openings: [0; 2],
+            openings: [0; 3],
+            undo: volume::blank(),
+            drops_write: None,
+            stays_down: false,
             has_power: true,
             is_frozen: false,
             is_cut_off: false,
@@ -140,6 +150,7 @@ impl World {
             has_work: true,
             has_damage: false,
             has_old_copy: false,
+            checks_answers: true,
             latency: dice.scattered(500, 8 * MS),
             write_time: dice.pick(&[SECOND, 4 * SECOND]).unwrap_or(SECOND),
             work_pause: dice.scattered(50 * MS, 500 * MS),
@@ -297,7 +308,7 @@ impl World {
     /// A voter starts if it can read its copy or the witness.
     fn start(&mut self, host: usize) {
         let machine = &self.hosts[host];
-        if machine.process.is_some() {
+        if machine.process.is_some() || machine.stays_down {
             return;
         }
         let works = |device: Device| matches!(machine.paths[device as usize], Path::Works | Path::Slow(_));
@@ -390,6 +401,7 @@ impl World {
         let rid = process.mount.rid();
         for (lane, heard) in std::mem::take(&mut process.mount.service().0.client.application.heard) {
             match heard {
+                _ if !self.checks_answers => {}
                 // A late write of the election may make a leader forget a mount.
                 Heard::Ended(Err(Failure::NoStore)) => self.ledger.forget((rid, lane)),
                 Heard::Ended(Err(Failure::Damaged(_) | Failure::Stuck { .. })) if self.has_damage => {

@@ -7,15 +7,20 @@ use ostrakon_mirror::rules::{Rule, Rules};
 use ostrakon_mirror_tests::{Episode, Plan, Tally, run};
 
 /// Rules that a run of this episode soon misses.
-const RULES: [(Rule, Episode); 8] = [
+const RULES: [(Rule, Episode); 13] = [
     (Rule::NamedWitness, Episode::Ruin),
     (Rule::Consent, Episode::LostWitness),
     (Rule::ConsentDurable, Episode::Storm),
-    (Rule::ForwardInSweep, Episode::LostHost),
+    (Rule::ForwardInResync, Episode::LostHost),
     (Rule::RangeLock, Episode::LostHost),
-    (Rule::FlushSweep, Episode::Storm),
+    (Rule::FlushResync, Episode::Storm),
     (Rule::HealReads, Episode::Damage),
-    (Rule::KeepWhole, Episode::Damage),
+    (Rule::KeepIntact, Episode::Damage),
+    (Rule::BothBitmaps, Episode::Storm),
+    (Rule::SharedPoint, Episode::LostHost),
+    (Rule::SaveFirst, Episode::InterruptedResync),
+    (Rule::NewerWins, Episode::LostWrite),
+    (Rule::HaltOnSplit, Episode::SplitBrain),
 ];
 
 const SEEDS_MAX: u64 = 400;
@@ -42,7 +47,11 @@ fn each_kind_of_episode_keeps_its_promises() {
         }
     }
     assert!(
-        tally.leaders > 80 && tally.answers > 5_000 && tally.healed > 0,
+        tally.leaders > 80
+            && tally.answers > 5_000
+            && tally.healed > 0
+            && tally.lost_writes > 0
+            && tally.interrupted_resyncs > 0,
         "{tally:?}"
     );
 }

@@ -1,36 +1,31 @@
-//! The role of a host whose store runs: it goes alone (C2, C4, C5), sweeps its peer (C6), pairs (C8),
+//! The role of a host whose store runs: it goes alone (C2, C4, C5), resyncs its peer (C6), pairs (C8),
 //! and carries out the store's requests (C3).
 //!
+//! - `sync`: what is compared, and when (C11).
 //! - `task`: one request or comparison, with its healing (C9).
 //! - `tasks`: their order (C7).
 
+mod sync;
 mod task;
 mod tasks;
 
-use std::ops::Range;
+use alloc::vec::Vec;
 
 use ostrakon_core::{Ballot, BlockNo, DiskRequest, Duration, Instant};
 
-use self::task::{Kind, Means, Peer};
+use self::sync::Synchronizer;
+use self::task::{Context, Kind, Peer};
 use self::tasks::Tasks;
-use crate::blocks::store;
-use crate::copy::Finished;
 use crate::io::Io;
-use crate::message::{Body, Opening, Order, Reply, Ticket};
-use crate::outlook::Parts;
+use crate::message::{Body, Command, Opening, Reply, Ticket};
+use crate::node::Node;
+use crate::replica::Finished;
+use crate::report::Stall;
 use crate::rules::{Head, Invitation, Occasion, PairId, Standing};
 use crate::witness::{Claim, Verdict};
 
-/// The blocks of one comparison.
-const PART_BLOCKS: u64 = 64;
-
-/// Comparisons at once in a sweep. While the store has requests, the sweep takes fewer.
-const PARTS_MAX: usize = 4;
-const PARTS_BESIDE_STORE: usize = 1;
+/// The store counts as busy for this long after a request.
 const STORE_IDLE_TIME: Duration = Duration::from_millis(20);
-
-/// The *scrub* compares one part this often, while the copies are paired.
-const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A leader gives a consent or a claim this long, and then tries the other one.
 const TRY_TIME: Duration = Duration::from_millis(500);
@@ -48,7 +43,7 @@ const INVITATION_WRITES: u64 = 3;
 const INVITATION_PAUSE_MIN: Duration = Duration::from_millis(500);
 const INVITATION_PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// A store that has not written after this time cannot open. The other copy may have what it lacks.
+/// A store that has not written after this time cannot open. The other replica may have what it lacks.
 const OPENING_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,7 +51,7 @@ enum Stage {
     Asking,
     Consented,
     Inviting(Invitation),
-    Sweeping(Invitation),
+    Resyncing(Invitation),
     /// The own head is being written.
     Pairing(Invitation),
     Paired(Invitation),
@@ -67,9 +62,8 @@ struct Session {
     id: Ticket,
     stage: Stage,
     since: Instant,
-    /// The next block to compare, and when the scrub does so.
-    next: u64,
-    scrub_at: Instant,
+    /// `None` until the peer has accepted an invitation.
+    sync: Option<Synchronizer>,
 }
 
 /// The leader cannot get the store's requests answered, and must resign.
@@ -80,13 +74,15 @@ pub(crate) struct Stranded;
 pub(crate) struct Leader {
     pub(crate) ballot: Ballot,
     since: Instant,
-    /// Whether the copy has begun the flush of C1, and whether it has been alone since.
+    /// Whether the replica has begun the flush of C1, and whether it has been alone since.
     has_taken_role: bool,
     pub(crate) serves: bool,
     session: Option<Session>,
     pub(crate) claim: Option<Claim>,
     tasks: Tasks,
-    /// Since when the copy is paired without a session.
+    /// The most regions that were left to resync since the replicas were last in sync.
+    resync_regions: usize,
+    /// Since when the replica is paired without a session.
     stranded_at: Option<Instant>,
     ask_at: Instant,
     claim_at: Instant,
@@ -96,7 +92,7 @@ pub(crate) struct Leader {
     requested_at: Instant,
     has_written: bool,
     /// Until its first root is durable, the store cannot bear a late root of its own host. The peer may
-    /// have one, and a sweep would take it.
+    /// have one, and a resync would take it.
     pub(crate) has_recovered: bool,
 }
 
@@ -110,6 +106,7 @@ impl Leader {
             session: None,
             claim: None,
             tasks: Tasks::default(),
+            resync_regions: 0,
             stranded_at: None,
             ask_at: now,
             claim_at: now,
@@ -140,14 +137,19 @@ impl Leader {
             } => (blocks(first, count), Kind::Write(id, bytes, durable)),
             DiskRequest::Flush { id, .. } => (0..0, Kind::Flush(id)),
         };
-        self.has_written |= matches!(kind, Kind::Write(..));
+        if matches!(kind, Kind::Write(..)) {
+            self.has_written = true;
+            if let Some(Session { sync: Some(sync), .. }) = &mut self.session {
+                sync.note_write(now, io.grid.covering(&blocks));
+            }
+        }
         self.requested_at = now;
         self.tasks.add(now, io, blocks, kind);
     }
 
     /// The store has found this block wrong.
     pub(crate) fn suspect(&mut self, now: Instant, io: &mut Io, block: BlockNo) {
-        if self.peer().is_some_and(|peer| peer.is_swept) {
+        if self.peer().is_some() {
             self.tasks.add(now, io, block.0..block.0 + 1, Kind::Suspect);
         }
     }
@@ -156,12 +158,16 @@ impl Leader {
         self.tasks.own_finished(now, finished);
     }
 
-    pub(crate) fn swept_percent(&self, blocks: &Range<u64>) -> Option<u8> {
+    pub(crate) fn resync_percent(&self) -> Option<u8> {
         let session = self.session.as_ref()?;
         match session.stage {
             Stage::Asking | Stage::Consented => None,
-            Stage::Inviting(_) | Stage::Sweeping(_) => {
-                Some(((session.next - blocks.start) * 99 / (blocks.end - blocks.start)) as u8)
+            Stage::Inviting(_) | Stage::Resyncing(_) => {
+                let done: usize = session
+                    .sync
+                    .as_ref()
+                    .map_or(0, |sync| self.resync_regions - sync.regions_left());
+                Some((done * 99 / self.resync_regions.max(1)) as u8)
             }
             Stage::Pairing(_) | Stage::Paired(_) => Some(99),
         }
@@ -169,38 +175,42 @@ impl Leader {
 
     fn peer(&self) -> Option<Peer> {
         let session = self.session.as_ref()?;
-        let (invitation, is_swept) = match session.stage {
+        let (invitation, is_in_sync) = match session.stage {
             Stage::Asking | Stage::Consented | Stage::Inviting(_) => return None,
-            Stage::Sweeping(invitation) => (invitation, false),
+            Stage::Resyncing(invitation) => (invitation, false),
             Stage::Pairing(invitation) | Stage::Paired(invitation) => (invitation, true),
         };
+        let sync: &Synchronizer = session.sync.as_ref()?;
         Some(Peer {
+            has_bitmap: sync.peer_has_bitmap,
+            shares_history: sync.shares_history,
             session: session.id,
             seed: invitation.pair.get(),
-            is_swept,
+            is_in_sync,
         })
     }
 
     fn open(&mut self, now: Instant, io: &mut Io, opening: Opening) {
         let stage = match opening {
             Opening::AskConsent { .. } => Stage::Asking,
-            Opening::Invite(invitation) => Stage::Inviting(invitation),
+            Opening::Invite(invitation) | Opening::InviteIncremental(invitation) => {
+                Stage::Inviting(invitation)
+            }
         };
-        let (id, next) = (io.ticket(), store(&io.settings.state.geometry).start);
-        io.send(Body::Order(id, Order::Open(opening)));
+        let id: Ticket = io.ticket();
+        io.send(Body::Command(id, Command::Open(opening)));
         self.session = Some(Session {
             id,
             stage,
             since: now,
-            next,
-            scrub_at: now,
+            sync: None,
         });
     }
 
     fn close(&mut self, now: Instant, io: &mut Io) {
         self.session
             .as_ref()
-            .inspect(|session| io.send(Body::Order(session.id, Order::End)));
+            .inspect(|session| io.send(Body::Command(session.id, Command::End)));
         self.lose_session(now, CLAIM_PAUSE);
     }
 
@@ -221,10 +231,24 @@ impl Leader {
         }
     }
 
+    /// The link has gone silent. A link that flaps does not lengthen the pause while resyncs make progress.
+    pub(crate) fn lose_link(&mut self, now: Instant, node: &mut Node) {
+        if node.setbacks.recent(now).is_none() {
+            self.invitation_pause = Duration::ZERO;
+        }
+        let pause: Duration = node.io.settings.cut_off_delay;
+        self.drop_peer(now, &mut node.io, pause);
+    }
+
+    fn abort_session(&mut self, now: Instant, node: &mut Node, cause: Stall) {
+        node.setbacks.add(now, cause);
+        self.drop_peer(now, &mut node.io, CLAIM_PAUSE);
+    }
+
     /// Ends a session that has held the store up, or has failed.
-    pub(crate) fn drop_peer(&mut self, now: Instant, io: &mut Io, pause: Duration) {
+    fn drop_peer(&mut self, now: Instant, io: &mut Io, pause: Duration) {
         let Some(session) = &self.session else { return };
-        io.send(Body::Order(session.id, Order::End));
+        io.send(Body::Command(session.id, Command::End));
         let was_asking = matches!(session.stage, Stage::Asking | Stage::Consented);
         self.lose_session(now, pause);
         if !was_asking {
@@ -237,109 +261,128 @@ impl Leader {
     }
 
     /// `None` if the peer breaks the protocol.
-    pub(crate) fn take_reply(&mut self, now: Instant, id: Ticket, reply: Reply) -> Option<()> {
+    pub(crate) fn take_reply(
+        &mut self,
+        now: Instant,
+        node: &mut Node,
+        id: Ticket,
+        reply: Reply,
+    ) -> Option<()> {
         let Some(session) = self.session.as_mut().filter(|session| session.id == id) else {
             return Some(());
         };
         match (reply, session.stage) {
             (Reply::End, _) => self.lose_session(now, CLAIM_PAUSE),
             (Reply::IsBehind, Stage::Asking) => session.stage = Stage::Consented,
-            (Reply::IsBehind, Stage::Inviting(invitation)) => session.stage = Stage::Sweeping(invitation),
+            (reply @ (Reply::IsBehind | Reply::Accepted(_)), Stage::Inviting(invitation)) => {
+                let changes = match &reply {
+                    Reply::Accepted(changes) => Some(changes),
+                    _ => None,
+                };
+                let sync = Synchronizer::begin(now, &mut node.io, &node.replica, changes);
+                self.resync_regions = self.resync_regions.max(sync.regions_left());
+                (session.stage, session.sync) = (Stage::Resyncing(invitation), Some(sync));
+            }
             (Reply::Done(ticket, found), _) => self.tasks.peer_finished(ticket, found)?,
-            (Reply::IsBehind, _) => return None,
+            (Reply::IsBehind | Reply::Accepted(_), _) => return None,
         }
         Some(())
     }
 
-    pub(crate) fn poll(&mut self, now: Instant, parts: &mut Parts) -> Result<(), Stranded> {
-        if self.tasks.is_peer_late(now, &parts.io) {
-            self.drop_peer(now, &mut parts.io, CLAIM_PAUSE);
+    pub(crate) fn poll(&mut self, now: Instant, node: &mut Node) -> Result<(), Stranded> {
+        if self.tasks.is_peer_late(now, &node.io) {
+            self.abort_session(now, node, Stall::Peer);
         }
         if !self.has_taken_role {
-            let Some(head) = parts.copy.settled() else {
+            let Some(head) = node.replica.settled() else {
                 return Ok(());
             };
-            parts.copy.change(&parts.io, head, Occasion::Role);
+            // The replica may have consented to its peer while this leadership began (C2).
+            if !node.io.rules().may_lead(&head) {
+                return Err(Stranded);
+            }
+            node.replica.change(&mut node.io, head, Occasion::Role);
             self.has_taken_role = true;
         }
-        self.serves |= parts.copy.settled().is_some() && parts.copy.is_alone();
+        self.serves |= node.replica.settled().is_some() && node.replica.is_alone();
         // A comparison that ends makes room for the next one at once.
-        self.poll_tasks(now, parts);
-        if let Some(head) = parts.copy.settled() {
+        self.poll_tasks(now, node);
+        if let Some(head) = node.replica.settled() {
             match self.session {
-                Some(_) => self.poll_session(now, parts, head),
-                None if head.standing == Standing::Alone => self.invite(now, parts, head),
-                None => self.seek_to_be_alone(now, parts, head)?,
+                Some(_) => self.poll_session(now, node, head),
+                None if head.standing == Standing::Alone => self.invite(now, node, head),
+                None => self.try_standalone(now, node, head)?,
             }
         }
-        self.compare_on(now, &mut parts.io);
-        self.poll_tasks(now, parts);
+        self.poll_sync(now, node);
+        self.poll_tasks(now, node);
         Ok(())
     }
 
-    fn poll_tasks(&mut self, now: Instant, parts: &mut Parts) {
-        let mut means = Means {
+    fn poll_tasks(&mut self, now: Instant, node: &mut Node) {
+        let mut context = Context {
             now,
             peer: self.peer(),
-            io: &mut parts.io,
-            copy: &mut parts.copy,
-            healed: &mut parts.healed,
+            io: &mut node.io,
+            replica: &mut node.replica,
+            healed: &mut node.healed,
+            setbacks: &mut node.setbacks,
         };
-        if self.serves && self.tasks.poll(&mut means).is_err() {
-            self.drop_peer(now, &mut parts.io, CLAIM_PAUSE);
+        if self.serves && self.tasks.poll(&mut context).is_err() {
+            self.abort_session(now, node, Stall::OwnDisk);
         }
     }
 
-    /// Begins the next comparisons of the sweep, or of the scrub.
-    fn compare_on(&mut self, now: Instant, io: &mut Io) {
-        let (Some(session), blocks) = (&mut self.session, store(&io.settings.state.geometry)) else {
+    fn poll_sync(&mut self, now: Instant, node: &mut Node) {
+        let Some(Session {
+            stage,
+            sync: Some(sync),
+            ..
+        }) = &mut self.session
+        else {
             return;
         };
-        let most = match session.stage {
-            Stage::Sweeping(_) if now.since(self.requested_at) < STORE_IDLE_TIME => PARTS_BESIDE_STORE,
-            Stage::Sweeping(_) => PARTS_MAX,
-            Stage::Paired(_) if now >= session.scrub_at => {
-                session.next = if session.next < blocks.end {
-                    session.next
-                } else {
-                    blocks.start
-                };
-                1
-            }
-            _ => 0,
-        };
-        while session.next < blocks.end && self.tasks.comparisons() < most {
-            let part = session.next..blocks.end.min(session.next + PART_BLOCKS);
-            (session.next, session.scrub_at) = (part.end, now + SCRUB_INTERVAL);
-            self.tasks.add(now, io, part, Kind::Compare);
+        let is_store_busy: bool = now.since(self.requested_at) < STORE_IDLE_TIME;
+        match stage {
+            Stage::Resyncing(_) => sync.poll_resync(now, &mut node.io, &mut self.tasks, is_store_busy),
+            _ => sync.poll_in_sync(
+                now,
+                &mut node.io,
+                &mut self.tasks,
+                node.replica.intent.mark_count(),
+            ),
         }
     }
 
-    fn poll_session(&mut self, now: Instant, parts: &mut Parts, head: Head) {
+    fn poll_session(&mut self, now: Instant, node: &mut Node, head: Head) {
         let Some(session) = &mut self.session else { return };
-        let (age, witness) = (now.since(session.since), parts.witness.id());
+        let (age, witness) = (now.since(session.since), node.witness.id());
         match session.stage {
             Stage::Consented => {
-                parts
-                    .copy
-                    .change(&parts.io, head.with(Standing::Alone), Occasion::Other);
-                self.close(now, &mut parts.io);
+                node.replica
+                    .change(&mut node.io, head.with(Standing::Alone), Occasion::Other);
+                self.close(now, &mut node.io);
             }
-            Stage::Asking if age > TRY_TIME && parts.could_claim(&head) => {
-                self.drop_peer(now, &mut parts.io, Duration::ZERO)
+            Stage::Asking if age > TRY_TIME && node.could_claim(&head) => {
+                self.drop_peer(now, &mut node.io, Duration::ZERO)
             }
             Stage::Asking | Stage::Inviting(_)
-                if age > parts.io.settings.write_time_max.times(INVITATION_WRITES) =>
+                if age > node.io.settings.write_time_max.times(INVITATION_WRITES) =>
             {
-                self.drop_peer(now, &mut parts.io, CLAIM_PAUSE);
+                self.abort_session(now, node, Stall::Peer);
             }
-            Stage::Sweeping(invitation) => {
-                let is_swept = session.next == store(&parts.io.settings.state.geometry).end
-                    && self.tasks.comparisons() == 0;
-                if is_swept && self.tasks.are_all_forwarded() {
+            // Asks for consent while the peer can still give it.
+            Stage::Paired(_) if node.is_peer_leaving() && !node.is_leaving => self.close(now, &mut node.io),
+            Stage::Resyncing(_) if node.is_peer_leaving() => self.close(now, &mut node.io),
+            Stage::Resyncing(invitation) => {
+                let has_resynced: bool = session
+                    .sync
+                    .as_ref()
+                    .is_some_and(|sync| sync.has_resynced(&self.tasks));
+                if has_resynced && self.tasks.are_all_forwarded() {
                     // A witness that is away now may well return.
-                    parts.copy.change(
-                        &parts.io,
+                    node.replica.change(
+                        &mut node.io,
                         invitation.paired(witness.or(head.witness)),
                         Occasion::Other,
                     );
@@ -347,69 +390,77 @@ impl Leader {
                 }
             }
             Stage::Pairing(invitation) => {
-                parts.io.send(Body::Order(session.id, Order::Pair(head.witness)));
-                session.stage = Stage::Paired(invitation);
+                node.io
+                    .send(Body::Command(session.id, Command::Pair(head.witness)));
+                (session.stage, self.resync_regions) = (Stage::Paired(invitation), 0);
+                for &block in &node.replica.corrupt {
+                    self.suspect(now, &mut node.io, BlockNo(block));
+                }
             }
             // Only a new pair can name a new witness.
             Stage::Paired(_)
-                if witness != head.witness && parts.witness.is_shared == Some(true) && witness.is_some() =>
+                if witness != head.witness && node.witness.is_shared == Some(true) && witness.is_some() =>
             {
-                self.close(now, &mut parts.io);
+                self.close(now, &mut node.io);
             }
             Stage::Asking | Stage::Inviting(_) | Stage::Paired(_) => {}
         }
     }
 
-    fn invite(&mut self, now: Instant, parts: &mut Parts, head: Head) {
+    fn invite(&mut self, now: Instant, node: &mut Node, head: Head) {
         self.stranded_at = None;
-        let is_fit = parts.link.peer().is_some_and(|peer| {
+        let is_fit = node.link.peer().is_some_and(|peer| {
             peer.head.is_some_and(|head| head.standing != Standing::Alone)
-                && (!peer.is_slow || parts.copy.is_slow())
+                && (!peer.is_slow || node.replica.is_slow())
         });
         let cannot_open = !self.has_written && now.since(self.since) > OPENING_TIME;
-        if is_fit && now >= self.invite_at && (self.has_recovered || cannot_open) {
-            let random = PairId::new(parts.random()).unwrap_or(PairId::MIN);
-            let invitation = parts.io.rules().invitation(&head, random);
-            self.open(now, &mut parts.io, Opening::Invite(invitation));
+        let may_pair: bool = is_fit && !node.is_split() && !node.is_peer_leaving();
+        if may_pair && now >= self.invite_at && (self.has_recovered || cannot_open) {
+            let random: PairId = node.io.random_id();
+            let invitation = node.io.rules().invitation(&head, random);
+            let opening: Opening = match node.link.peer().and_then(|peer| peer.extension) {
+                Some(_) => Opening::InviteIncremental(invitation),
+                None => Opening::Invite(invitation),
+            };
+            self.open(now, &mut node.io, opening);
         }
     }
 
     /// Asks the peer if that could consent, and else claims at the witness.
-    fn seek_to_be_alone(&mut self, now: Instant, parts: &mut Parts, head: Head) -> Result<(), Stranded> {
+    fn try_standalone(&mut self, now: Instant, node: &mut Node, head: Head) -> Result<(), Stranded> {
         let stranded_at = *self.stranded_at.get_or_insert(now);
         let pair = head
             .pair
-            .filter(|_| now >= self.ask_at && parts.link.is_lively(now) && parts.could_consent(&head));
+            .filter(|_| now >= self.ask_at && node.link.is_responsive(now) && node.could_consent(&head));
         match (
             self.claim.as_ref().map(|claim| (claim.verdict, claim.since)),
             pair,
         ) {
             (Some((Some(Verdict::Won), _)), _) => {
                 self.claim = None;
-                parts
-                    .copy
-                    .change(&parts.io, head.with(Standing::Alone), Occasion::Other);
+                node.replica
+                    .change(&mut node.io, head.with(Standing::Alone), Occasion::Other);
             }
             (Some((Some(verdict), _)), _) => {
-                parts.witness.outclaimed = (verdict == Verdict::Lost).then_some(head.epoch);
+                node.witness.outclaimed = (verdict == Verdict::Lost).then_some(head.epoch);
                 (self.claim, self.claim_at) = (None, now + TRY_TIME);
             }
             (Some((None, since)), pair) if pair.is_none() || now.since(since) < TRY_TIME => {}
-            (None, _) if now.since(stranded_at) > STRANDED_TIME + parts.io.settings.cut_off_delay => {
+            (None, _) if now.since(stranded_at) > STRANDED_TIME + node.io.settings.cut_off_delay => {
                 return Err(Stranded);
             }
             (_, Some(pair)) => {
                 let ballot = (self.ballot.term.0, self.ballot.rid.value());
-                (self.claim, parts.link.asked) = (None, Some((pair, ballot)));
-                self.open(now, &mut parts.io, Opening::AskConsent { pair, ballot });
+                (self.claim, node.link.asked) = (None, Some((pair, ballot)));
+                self.open(now, &mut node.io, Opening::AskConsent { pair, ballot });
             }
-            (_, None) if parts.yields(now) => return Err(Stranded),
+            (_, None) if node.yields(now) => return Err(Stranded),
             (_, None) => {
-                let witness = parts
+                let witness = node
                     .witness
                     .id()
-                    .filter(|_| now >= self.claim_at && parts.could_claim(&head));
-                self.claim = witness.map(|witness| Claim::begin(now, &mut parts.io, head, witness));
+                    .filter(|_| now >= self.claim_at && node.could_claim(&head));
+                self.claim = witness.map(|witness| Claim::begin(now, &mut node.io, head, witness));
             }
         }
         Ok(())

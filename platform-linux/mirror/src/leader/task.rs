@@ -1,15 +1,23 @@
-//! One piece of a leader's work on some blocks: a request of the store, or a comparison of the copies.
+//! One piece of a leader's work on some blocks: a request of the store, or a comparison of the replicas.
 
-use std::ops::Range;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskError, Instant, IoId};
 
 use crate::blocks::nth;
-use crate::copy::OwnCopy;
 use crate::io::Io;
-use crate::message::{Blocks, Body, Found, Mask, Order, Ticket, Work};
-use crate::rules::{Access, Condition, Confirmation, Mend};
+use crate::message::{Blocks, Body, Command, Found, Mask, SyncPoint, Ticket, Work};
+use crate::regions::Regions;
+use crate::replica::{Effort, Replica};
+use crate::rules::{Access, Condition, Confirmation, Repair, Rules, Standing};
+use crate::stall::Setbacks;
+use crate::version::{Roots, Version};
+
+/// So many undecided differences are remembered for the report.
+const MISMATCHED_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) enum Kind {
@@ -17,10 +25,12 @@ pub(super) enum Kind {
     Write(IoId, Vec<u8>, bool),
     Flush(IoId),
     Read(IoId),
-    /// Compares the copies, and mends what differs.
+    /// Compares the replicas, and repairs what differs.
     Compare,
     /// The same for a block that the store has found wrong, although it may be whole.
     Suspect,
+    /// Both replicas record this point. The leader keeps these regions marked.
+    SyncPoint(SyncPoint, Regions),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,19 +50,22 @@ pub(super) struct Peer {
     pub(super) session: Ticket,
     /// Of the hashes.
     pub(super) seed: u64,
-    pub(super) is_swept: bool,
+    pub(super) is_in_sync: bool,
+    pub(super) has_bitmap: bool,
+    pub(super) shares_history: bool,
 }
 
 /// All that a task acts on.
-pub(super) struct Means<'a> {
+pub(super) struct Context<'a> {
     pub(super) now: Instant,
     pub(super) io: &'a mut Io,
-    pub(super) copy: &'a mut OwnCopy,
+    pub(super) replica: &'a mut Replica,
     pub(super) peer: Option<Peer>,
     pub(super) healed: &'a mut u64,
+    pub(super) setbacks: &'a mut Setbacks,
 }
 
-/// The sweep cannot go on.
+/// The resync cannot go on.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Failed;
 
@@ -81,7 +94,7 @@ fn mask_of(indices: impl Iterator<Item = usize>) -> Mask {
 
 /// The runs of neighbours in a mask.
 fn runs(mut mask: Mask) -> impl Iterator<Item = Range<usize>> {
-    std::iter::from_fn(move || {
+    core::iter::from_fn(move || {
         let first = (mask != 0).then(|| mask.trailing_zeros())?;
         let end = first + (mask >> first).trailing_ones();
         mask &= Mask::MAX.checked_shl(end).unwrap_or(0);
@@ -106,11 +119,19 @@ impl Task {
     }
 
     /// The request of the store, if this is one.
-    pub(super) const fn asker(&self) -> Option<IoId> {
+    pub(super) const fn request_id(&self) -> Option<IoId> {
         match self.kind {
             Kind::Write(id, ..) | Kind::Flush(id) | Kind::Read(id) => Some(id),
-            Kind::Compare | Kind::Suspect => None,
+            Kind::Compare | Kind::Suspect | Kind::SyncPoint(..) => None,
         }
+    }
+
+    pub(super) const fn is_comparison(&self) -> bool {
+        matches!(self.kind, Kind::Compare | Kind::Suspect)
+    }
+
+    pub(super) const fn is_sync_point(&self) -> bool {
+        matches!(self.kind, Kind::SyncPoint(..))
     }
 
     pub(super) const fn only_reads(&self) -> bool {
@@ -127,47 +148,59 @@ impl Task {
 
     /// Whether this is a request that has begun without the peer.
     pub(super) fn is_unconfirmed(&self) -> bool {
-        self.asker().is_some() && !self.is_waiting() && self.confirmation == Confirmation::Unasked
+        self.request_id().is_some() && !self.is_waiting() && self.confirmation == Confirmation::Unasked
     }
 
     const fn count(&self) -> u32 {
         (self.blocks.end - self.blocks.start) as u32
     }
 
-    fn order(&mut self, means: &mut Means<'_>, work: Work) {
-        if let Some(peer) = means.peer {
+    fn command(&mut self, context: &mut Context<'_>, work: Work) {
+        if let Some(peer) = context.peer {
             self.peer_open += 1;
-            means
+            context
                 .io
-                .send(Body::Order(peer.session, Order::Work(self.ticket, work)));
+                .send(Body::Command(peer.session, Command::Work(self.ticket, work)));
         }
     }
 
-    fn read(&mut self, means: &mut Means<'_>) {
+    fn read(&mut self, context: &mut Context<'_>) {
         self.own_open += 1;
-        means
-            .copy
-            .read(means.now, means.io, self.ticket, self.blocks.start, self.count());
+        let effort: Effort = match self.stage {
+            _ if !self.is_comparison() => Effort::FailFast,
+            Stage::Rereading(_) => Effort::Isolate,
+            _ => Effort::SkipKnownBad,
+        };
+        context
+            .replica
+            .read(context.now, context.io, self.ticket, self.blocks.clone(), effort);
     }
 
-    fn write(&mut self, means: &mut Means<'_>, first: u64, bytes: Vec<u8>, durable: bool) {
+    fn write(&mut self, context: &mut Context<'_>, first: u64, bytes: Vec<u8>, durable: bool) {
         self.own_open += 1;
-        means
-            .copy
-            .write(means.now, means.io, self.ticket, (first, bytes), durable);
+        context
+            .replica
+            .write(context.now, context.io, self.ticket, (first, bytes), durable);
     }
 
-    pub(super) fn begin(&mut self, means: &mut Means<'_>) {
+    pub(super) fn begin(&mut self, context: &mut Context<'_>) {
         let (first, count) = (self.blocks.start, self.count());
-        let is_forwarded = means
+        let is_current: bool = context.replica.is_alone()
+            || context.peer.is_some_and(|peer| peer.is_in_sync)
+                && context.replica.standing() > Some(Standing::Behind);
+        assert!(
+            is_current || context.io.rules() != Rules::ALL,
+            "C2: a leader works only on a standalone replica, or on both"
+        );
+        let is_forwarded = context
             .peer
-            .is_some_and(|peer| means.io.rules().forwards(peer.is_swept));
-        (self.stage, self.since) = (Stage::Ending, means.now);
+            .is_some_and(|peer| context.io.rules().forwards(peer.is_in_sync));
+        (self.stage, self.since) = (Stage::Ending, context.now);
         let work = match &mut self.kind {
             &mut Kind::Write(_, ref mut bytes, durable) => {
-                let bytes = std::mem::take(bytes);
+                let bytes = core::mem::take(bytes);
                 let theirs = if is_forwarded { bytes.clone() } else { Vec::new() };
-                self.write(means, first, bytes, durable);
+                self.write(context, first, bytes, durable);
                 Work::Write {
                     first,
                     bytes: theirs,
@@ -176,24 +209,39 @@ impl Task {
             }
             Kind::Flush(_) => {
                 self.own_open += 1;
-                means.copy.flush(means.now, means.io, self.ticket);
+                context.replica.flush(context.now, context.io, self.ticket);
                 Work::Flush
             }
             Kind::Read(_) => {
                 self.stage = Stage::Reading;
-                self.read(means);
+                self.read(context);
                 Work::Confirm
             }
             Kind::Compare | Kind::Suspect => {
-                let seed = means.peer.map_or(0, |peer| peer.seed);
+                let seed = context.peer.map_or(0, |peer| peer.seed);
                 self.stage = Stage::Reading;
-                self.read(means);
-                return self.order(means, Work::Hash { first, count, seed });
+                self.read(context);
+                let work: Work = match context.peer.is_some_and(|peer| peer.has_bitmap) {
+                    true => Work::Digest { first, count, seed },
+                    false => Work::Hash { first, count, seed },
+                };
+                return self.command(context, work);
+            }
+            &mut Kind::SyncPoint(point, ref mut marks) => {
+                self.own_open += 1;
+                context.replica.set_sync_point(
+                    context.now,
+                    context.io,
+                    self.ticket,
+                    point,
+                    core::mem::take(marks),
+                );
+                return self.command(context, Work::SyncPoint(point));
             }
         };
         if is_forwarded {
             self.confirmation = Confirmation::Awaited;
-            self.order(means, work);
+            self.command(context, work);
         }
     }
 
@@ -208,9 +256,12 @@ impl Task {
     pub(super) fn peer_finished(&mut self, found: Found) -> Option<()> {
         let count = self.count() as usize;
         let fits = match (&found, self.stage) {
-            (Found::Hashes(hashes), Stage::Reading) => self.asker().is_none() && hashes.len() == count,
+            (Found::Hashes(hashes), Stage::Reading) => self.request_id().is_none() && hashes.len() == count,
+            (Found::Digests(hashes, versions), Stage::Reading) => {
+                self.is_comparison() && [hashes.len(), versions.len()] == [count; 2]
+            }
             (Found::Blocks(blocks), Stage::Fetching(_)) => blocks.bytes.len() == count * BLOCK_BYTES,
-            (Found::Nothing, Stage::Reading) => self.asker().is_some(),
+            (Found::Nothing, Stage::Reading) => self.request_id().is_some(),
             (found, stage) => matches!((found, stage), (Found::Nothing, Stage::Ending)),
         };
         self.peer_open = self.peer_open.checked_sub(1).filter(|_| fits)?;
@@ -223,7 +274,7 @@ impl Task {
 
     /// Returns whether the task stays. A comparison keeps its blocks only for its own writes.
     pub(super) fn lose_peer(&mut self) -> bool {
-        let stays = self.asker().is_some() || self.stage == Stage::Ending && self.own_open > 0;
+        let stays = self.request_id().is_some() || self.stage == Stage::Ending && self.own_open > 0;
         self.peer_open = 0;
         if self.confirmation == Confirmation::Awaited {
             self.confirmation = Confirmation::Unasked;
@@ -235,23 +286,23 @@ impl Task {
     }
 
     /// Goes on as far as it can. Returns whether the task has ended.
-    pub(super) fn advance(&mut self, means: &mut Means<'_>) -> Result<bool, Failed> {
+    pub(super) fn advance(&mut self, context: &mut Context<'_>) -> Result<bool, Failed> {
         while self.own_open == 0 && self.peer_open == 0 {
-            match (self.stage, means.peer) {
+            match (self.stage, context.peer) {
                 (Stage::Waiting, _) => break,
-                (Stage::Ending, _) => return Ok(self.end(means)),
+                (Stage::Ending, _) => return Ok(self.end(context)),
                 (_, None) => self.stage = Stage::Ending,
-                // A passing error must not make the blocks of an older copy count.
-                (_, Some(peer)) if self.ours.is_err() && !peer.is_swept => {
-                    self.asker().ok_or(Failed)?;
+                // A passing error must not make the blocks of an older replica count.
+                (_, Some(peer)) if self.ours.is_err() && !peer.is_in_sync => {
+                    self.request_id().ok_or(Failed)?;
                     self.stage = Stage::Ending;
                 }
-                (Stage::Reading, Some(peer)) => self.compare(means, peer),
+                (Stage::Reading, Some(peer)) => self.compare(context, peer),
                 (Stage::Fetching(wanted) | Stage::Rereading(wanted), Some(peer)) => {
-                    self.mend(means, peer, wanted)
+                    self.repair(context, peer, wanted)
                 }
             }
-            self.since = means.now;
+            self.since = context.now;
         }
         Ok(false)
     }
@@ -259,7 +310,9 @@ impl Task {
     fn condition(&self, io: &Io, blocks: Option<&Blocks>, index: usize) -> Condition {
         match blocks.and_then(|blocks| blocks.get(index)) {
             None => Condition::Unreadable,
-            Some(block) if io.settings.is_whole(self.blocks.start + index as u64, block) => Condition::Whole,
+            Some(block) if io.settings.is_intact(self.blocks.start + index as u64, block) => {
+                Condition::Intact
+            }
             Some(_) => Condition::Invalid,
         }
     }
@@ -268,10 +321,27 @@ impl Task {
         self.condition(io, self.ours.as_ref().ok(), index)
     }
 
-    fn compare(&mut self, means: &mut Means<'_>, peer: Peer) {
-        let (all, io) = (0..self.count() as usize, &*means.io);
+    /// C13, for an own block that is intact.
+    fn arbitrate(&self, context: &Context<'_>, peer: Peer, index: usize, theirs: Option<Version>) -> Repair {
+        let roots = Roots {
+            newest: context.replica.newest_root,
+            shared: context
+                .replica
+                .intent
+                .shared_root()
+                .filter(|_| peer.shares_history),
+        };
+        let ours: Option<Version> = self.ours.as_ref().ok().and_then(|ours| ours.version(index));
+        context
+            .io
+            .rules()
+            .arbitrate(roots.newer(ours, theirs), peer.is_in_sync)
+    }
+
+    fn compare(&mut self, context: &mut Context<'_>, peer: Peer) {
+        let (all, io) = (0..self.count() as usize, &*context.io);
         let wanted = match &self.theirs {
-            Found::Hashes(theirs) => {
+            Found::Hashes(theirs) | Found::Digests(theirs, _) => {
                 let ours = self
                     .ours
                     .as_ref()
@@ -280,62 +350,80 @@ impl Task {
             }
             _ => mask_of(all.filter(|&index| io.rules().heals_read(self.own_condition(io, index)))),
         };
-        let is_whole = |index| self.own_condition(io, index) == Condition::Whole;
-        // In a sweep, the peer gets a whole block whatever it has.
-        if wanted == 0 || !peer.is_swept && indices(wanted).all(is_whole) {
+        let is_ours_right = |index: usize| {
+            let theirs: Option<Version> = match &self.theirs {
+                Found::Digests(_, versions) => versions[index],
+                _ => None,
+            };
+            self.own_condition(io, index) == Condition::Intact
+                && self.arbitrate(context, peer, index, theirs) == Repair::Give
+        };
+        // Most comparisons of a resync need none of the peer's bytes.
+        if wanted == 0 || !peer.is_in_sync && indices(wanted).all(is_ours_right) {
             self.stage = Stage::Ending;
-            return self.give(means, wanted, false);
+            return self.give(context, wanted, false);
         }
         let (first, count) = (self.blocks.start, self.count());
         self.stage = Stage::Fetching(wanted);
-        self.order(means, Work::Fetch { first, count });
+        self.command(context, Work::Fetch { first, count });
     }
 
-    fn mend(&mut self, means: &mut Means<'_>, peer: Peer, wanted: Mask) {
-        let Found::Blocks(theirs) = std::mem::replace(&mut self.theirs, Found::Nothing) else {
+    fn repair(&mut self, context: &mut Context<'_>, peer: Peer, wanted: Mask) {
+        let Found::Blocks(theirs) = core::mem::replace(&mut self.theirs, Found::Nothing) else {
             return self.stage = Stage::Ending;
         };
-        let (io, rules) = (&*means.io, means.io.rules());
-        let (mut takes, mut gives, mut heals) = (0, 0, 0);
+        let (io, rules) = (&*context.io, context.io.rules());
+        let (mut takes, mut gives, mut undecided, mut heals): (Mask, Mask, Mask, u64) = (0, 0, 0, 0);
         for index in indices(wanted) {
             let (ours, other) = (
                 self.own_condition(io, index),
                 self.condition(io, Some(&theirs), index),
             );
-            match rules.mend(ours, other, peer.is_swept) {
-                Mend::Leave if matches!(self.kind, Kind::Suspect) && other == Condition::Whole => {
+            let own: Option<&[u8]> = self.ours.as_ref().ok().and_then(|blocks| blocks.get(index));
+            let are_both_intact: bool = [ours, other] == [Condition::Intact; 2];
+            let repair: Repair = match are_both_intact {
+                // One of the first reads was garbled.
+                true if own == theirs.get(index) => continue,
+                true => self.arbitrate(context, peer, index, theirs.version(index)),
+                false => rules.repair(ours, other, peer.is_in_sync),
+            };
+            match repair {
+                Repair::Leave if matches!(self.kind, Kind::Suspect) && other == Condition::Intact => {
                     (takes, heals) = (takes | 1 << index, heals + 1);
                 }
-                Mend::Take => {
+                Repair::Take => {
                     takes |= 1 << index;
-                    // An unanswered write of the last leader may stand where this copy has never had any.
-                    let own = self.ours.as_ref().ok().and_then(|blocks| blocks.get(index));
-                    heals += u64::from(peer.is_swept || own != Some(&[0; BLOCK_BYTES]));
+                    // An unanswered write of the last leader may stand where this replica has never had any.
+                    heals += u64::from(peer.is_in_sync || own != Some(&[0; BLOCK_BYTES]));
                 }
-                Mend::Give if self.asker().is_none() => {
+                Repair::Give if self.request_id().is_none() => {
                     gives |= 1 << index;
-                    heals += u64::from(peer.is_swept && ours == Condition::Whole);
+                    heals += u64::from(peer.is_in_sync && ours == Condition::Intact);
                 }
-                Mend::Give | Mend::Leave => {}
+                Repair::Leave if are_both_intact => undecided |= 1 << index,
+                Repair::Give | Repair::Leave => {}
             }
         }
-        if takes != 0 && rules.reads_again(peer.is_swept) && self.stage == Stage::Fetching(wanted) {
+        if takes != 0 && rules.reads_again(peer.is_in_sync) && self.stage == Stage::Fetching(wanted) {
             (self.stage, self.theirs) = (Stage::Rereading(wanted), Found::Blocks(theirs));
-            return self.read(means);
+            return self.read(context);
         }
-        *means.healed += heals;
+        let free: usize = MISMATCHED_MAX - context.replica.mismatched.len();
+        let undecided = indices(undecided).map(|index| self.blocks.start + index as u64);
+        context.replica.mismatched.extend(undecided.take(free));
+        *context.healed += heals;
         self.stage = Stage::Ending;
-        self.give(means, gives, peer.is_swept);
-        self.take(means, takes, &theirs);
+        self.give(context, gives, peer.is_in_sync);
+        self.take(context, takes, &theirs);
     }
 
-    fn give(&mut self, means: &mut Means<'_>, mask: Mask, durable: bool) {
+    fn give(&mut self, context: &mut Context<'_>, mask: Mask, durable: bool) {
         for run in runs(mask) {
             let Ok(ours) = &self.ours else { return };
             let bytes = ours.bytes[run.start * BLOCK_BYTES..run.end * BLOCK_BYTES].to_vec();
             let first = self.blocks.start + run.start as u64;
-            self.order(
-                means,
+            self.command(
+                context,
                 Work::Write {
                     first,
                     bytes,
@@ -345,7 +433,7 @@ impl Task {
         }
     }
 
-    fn take(&mut self, means: &mut Means<'_>, mask: Mask, theirs: &Blocks) {
+    fn take(&mut self, context: &mut Context<'_>, mask: Mask, theirs: &Blocks) {
         if mask != 0 && self.ours.is_err() {
             self.ours = Ok(Blocks::unreadable(self.count()));
         }
@@ -357,32 +445,41 @@ impl Task {
         }
         for run in runs(mask) {
             let bytes = theirs.bytes[run.start * BLOCK_BYTES..run.end * BLOCK_BYTES].to_vec();
-            self.write(means, self.blocks.start + run.start as u64, bytes, true);
+            self.write(context, self.blocks.start + run.start as u64, bytes, true);
         }
     }
 
     /// Answers the store if C3 allows that. Returns whether the task has ended.
-    fn end(&mut self, means: &mut Means<'_>) -> bool {
-        let Some(id) = self.asker() else { return true };
+    fn end(&mut self, context: &mut Context<'_>) -> bool {
+        if self.is_comparison() && context.peer.is_some() {
+            context.setbacks.clear();
+        }
+        let Some(id) = self.request_id() else { return true };
         let access = if self.only_reads() {
             Access::Read
         } else {
             Access::Write
         };
-        if !means
+        if !context
             .io
             .rules()
-            .may_complete(access, self.confirmation, means.copy.is_alone())
+            .may_complete(access, self.confirmation, context.replica.is_alone())
         {
             return false;
         }
+        assert!(
+            self.confirmation == Confirmation::Given
+                || context.replica.is_alone()
+                || context.io.rules() != Rules::ALL,
+            "C3: a request is acknowledged by both replicas, or by a standalone one"
+        );
         let outcome = match &mut self.ours {
             _ if access == Access::Write => Ok(None),
             Ok(blocks) if blocks.unreadable != 0 => Err(DiskError::Medium),
-            Ok(blocks) => Ok(Some(std::mem::take(&mut blocks.bytes))),
+            Ok(blocks) => Ok(Some(core::mem::take(&mut blocks.bytes))),
             Err(error) => Err(*error),
         };
-        means.io.answer(id, outcome);
+        context.io.answer(id, outcome);
         true
     }
 }

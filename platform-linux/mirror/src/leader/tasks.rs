@@ -1,17 +1,18 @@
 //! The tasks of a leader, in the order in which they came (C7).
 
-use std::collections::BTreeMap;
-use std::ops::Range;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Range;
 
 use ostrakon_core::{DiskError, Duration, Instant};
 
-use super::task::{Failed, Kind, Means, Task};
-use crate::copy::Finished;
+use super::task::{Context, Failed, Kind, Task};
 use crate::io::Io;
 use crate::message::{Found, Ticket};
+use crate::replica::Finished;
 
 /// A request of the store waits this long for the peer, after the own disk has done its part.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Tasks(BTreeMap<Ticket, Task>);
@@ -22,8 +23,16 @@ impl Tasks {
         self.0.insert(ticket, Task::new(now, ticket, blocks, kind));
     }
 
-    pub(super) fn comparisons(&self) -> usize {
-        self.0.values().filter(|task| task.asker().is_none()).count()
+    /// The blocks of each comparison that has not ended.
+    pub(super) fn comparisons(&self) -> impl Iterator<Item = &Range<u64>> {
+        self.0
+            .values()
+            .filter(|task| task.is_comparison())
+            .map(|task| &task.blocks)
+    }
+
+    pub(super) fn has_sync_point(&self) -> bool {
+        self.0.values().any(Task::is_sync_point)
     }
 
     /// Whether the peer has a part in each request that has begun.
@@ -47,43 +56,44 @@ impl Tasks {
     }
 
     pub(super) fn fail_all(self, io: &mut Io) {
-        for id in self.0.values().filter_map(Task::asker) {
+        for id in self.0.values().filter_map(Task::request_id) {
             io.answer(id, Err(DiskError::Failed));
         }
     }
 
     /// Whether the session holds the store up. A comparison may meet a slow block, which its next write
-    /// could mend. So it gets as long as the peer's disk does, unless a request waits behind it.
+    /// could repair. So it gets as long as the peer's disk does, unless a request waits behind it.
     pub(super) fn is_peer_late(&self, now: Instant, io: &Io) -> bool {
-        let is_blocked =
-            |task: &Task| task.asker().is_some() && task.is_waiting() && now.since(task.since) > PATIENCE;
+        let is_blocked = |task: &Task| {
+            task.request_id().is_some() && task.is_waiting() && now.since(task.since) > PEER_TIMEOUT
+        };
         let is_urgent = self.0.values().any(is_blocked);
         self.0
             .values()
             .filter(|task| task.waits_only_for_peer())
             .any(|task| {
-                let patience = match task.asker() {
-                    None if !is_urgent => io.settings.write_time_max + PATIENCE,
-                    _ => PATIENCE,
+                let timeout = match task.request_id() {
+                    None if !is_urgent => io.settings.write_time_max + PEER_TIMEOUT,
+                    _ => PEER_TIMEOUT,
                 };
-                now.since(task.since) > patience
+                now.since(task.since) > timeout
             })
     }
 
-    /// Ends and begins tasks. Without a peer, they begin only on a copy that is alone (C2).
-    pub(super) fn poll(&mut self, means: &mut Means<'_>) -> Result<(), Failed> {
+    /// Ends and begins tasks. Without a peer, they begin only on a replica that is alone (C2).
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Result<(), Failed> {
         let mut outcome = Ok(());
         self.0.retain(|_, task| {
-            !task.advance(means).unwrap_or_else(|failed| {
+            !task.advance(context).unwrap_or_else(|failed| {
                 outcome = Err(failed);
                 false
             })
         });
-        if means.peer.is_none() && !means.copy.is_alone() {
+        if outcome.is_err() || context.peer.is_none() && !context.replica.is_alone() {
             return outcome;
         }
         let (rules, waiting) = (
-            means.io.rules(),
+            context.io.rules(),
             self.0.iter().filter(|(_, task)| task.is_waiting()),
         );
         let may_begin = |(&ticket, task): (&Ticket, &Task)| {
@@ -95,7 +105,7 @@ impl Tasks {
             (!self.0.range(..ticket).any(blocks)).then_some(ticket)
         };
         for ticket in Vec::from_iter(waiting.filter_map(may_begin)) {
-            self.0.entry(ticket).and_modify(|task| task.begin(means));
+            self.0.entry(ticket).and_modify(|task| task.begin(context));
         }
         outcome
     }

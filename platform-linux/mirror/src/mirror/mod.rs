@@ -1,7 +1,11 @@
 //! The mirror of one host: takes all input, and keeps this host in one role (C1).
 
+mod shutdown;
 #[cfg(test)]
 mod tests;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 use ostrakon_core::session::handshake::Entropy;
 use ostrakon_core::store::Notice;
@@ -10,24 +14,25 @@ use ostrakon_core::{
     SEED_BYTES, Service,
 };
 
-use crate::blocks::store;
-use crate::copy::OwnCopy;
+use self::shutdown::Shutdown;
 use crate::follower::Follower;
 use crate::io::{Device, Io, Output, Settings};
 use crate::leader::Leader;
 use crate::link::Link;
-use crate::message::{Body, Message, Opening, Order, Reply, Status, Ticket};
-use crate::outlook::{Parts, random};
-use crate::report::{CopyTrouble, Report};
+use crate::message::{Body, Command, Extension, Message, Opening, Reply, Status, Ticket, Work};
+use crate::node::Node;
+use crate::replica::Replica;
+use crate::report::{ReplicaTrouble, Report, Stall};
 use crate::rules::{Occasion, Rank, Standing};
 use crate::shadow::Shadow;
+use crate::stall::Setbacks;
 use crate::witness::{Facts, Witness};
 
 /// The longest time between two polls. No time limit of the mirror needs to be more exact.
 const TICK: Duration = Duration::from_millis(50);
 
-/// So many damaged blocks are remembered for the report.
-const DAMAGED_MAX: usize = 256;
+/// So many corrupt blocks are remembered for the report.
+const CORRUPT_MAX: usize = 256;
 
 #[derive(Debug)]
 enum Role {
@@ -43,7 +48,7 @@ enum Role {
 /// [`turn`](Self::turn), and carries out each [`next_output`](Self::next_output).
 #[derive(Debug)]
 pub struct Mirror {
-    parts: Parts,
+    node: Node,
     shadow: Shadow,
     role: Role,
     /// The requests of the store since the last turn.
@@ -54,22 +59,24 @@ pub struct Mirror {
     spent: Option<Ballot>,
     resigned: Option<Ballot>,
     was_willing: bool,
+    shutdown: Shutdown,
     due_at: Instant,
 }
 
 impl Mirror {
-    /// `front` has the first blocks of the witness or of the copy. `seed` must be new and random. Both
+    /// `front` has the first blocks of the witness or of the replica. `seed` must be new and random. Both
     /// devices count as closed.
     pub fn new(now: Instant, settings: Settings, front: &[u8], seed: [u8; SEED_BYTES]) -> Self {
-        let mut entropy = Entropy::new(seed);
+        let mut io = Io::new(settings, Entropy::new(seed));
         Self {
             shadow: Shadow::new(&settings, front),
-            parts: Parts {
-                io: Io::new(settings),
-                copy: OwnCopy::new(),
-                witness: Witness::new(now, random(&mut entropy)),
+            node: Node {
+                replica: Replica::closed(ReplicaTrouble::Fails),
+                witness: Witness::new(now, io.random_id().get()),
+                io,
                 link: Link::new(now),
-                entropy,
+                setbacks: Setbacks::default(),
+                is_leaving: false,
                 newest: Rank::default(),
                 is_cut_off: false,
                 healed: 0,
@@ -80,6 +87,7 @@ impl Mirror {
             spent: None,
             resigned: None,
             was_willing: true,
+            shutdown: Shutdown::NotRequested,
             due_at: now,
         }
     }
@@ -90,17 +98,17 @@ impl Mirror {
             true => self.arrivals.push((request, bytes.to_vec())),
             false => self
                 .shadow
-                .submit(now, &mut self.parts.io, &self.parts.link, request, bytes),
+                .submit(now, &mut self.node.io, &self.node.link, request, bytes),
         }
     }
 
     /// A transfer has ended.
     pub fn handle_transfer(&mut self, now: Instant, device: Device, id: IoId, outcome: DiskOutcome<'_>) {
-        let Parts {
-            io, copy, witness, ..
-        } = &mut self.parts;
+        let Node {
+            io, replica, witness, ..
+        } = &mut self.node;
         match device {
-            Device::Copy => copy.handle(now, io, id, outcome),
+            Device::Copy | Device::Undo => replica.handle(now, io, id, outcome),
             Device::Witness => {
                 witness.handle(now, io, id, outcome);
                 self.shadow.handle(now, io, witness, id, outcome);
@@ -112,33 +120,35 @@ impl Mirror {
                 }
             }
         }
-        self.follow_copy(now);
+        self.take_completions(now);
     }
 
-    /// A device is open. The platform answers no earlier transfer for it. A copy is opened at the start,
+    /// A device is open. The platform answers no earlier transfer for it. A replica is opened at the start,
     /// and after [`Output::Reopen`], when no other process has it and no earlier write can land.
     pub fn handle_opened(&mut self, now: Instant, device: Device) {
         match device {
             Device::Copy => {
-                self.parts.copy.opened();
-                self.shadow.copy_opened(&self.parts.io);
+                self.node.replica.opened();
+                self.shadow.replica_opened(&self.node.io);
             }
             Device::Witness => self.witness_changed(now, true),
+            Device::Undo => {}
         }
     }
 
     /// The path of a device no longer names the open file. The platform closes a witness, and answers no
-    /// transfer for it. A copy stays open.
+    /// transfer for it. A replica stays open.
     pub fn handle_vanished(&mut self, now: Instant, device: Device) {
         match device {
-            Device::Copy => self.parts.copy.has_vanished = true,
+            Device::Copy => self.node.replica.has_vanished = true,
             Device::Witness => self.witness_changed(now, false),
+            Device::Undo => {}
         }
     }
 
     fn witness_changed(&mut self, now: Instant, is_open: bool) {
-        self.parts.witness.set_open(now, is_open);
-        self.shadow.witness_changed(&mut self.parts.io);
+        self.node.witness.set_open(now, is_open);
+        self.shadow.witness_changed(&mut self.node.io);
         if let Role::Leads(leader) = &mut self.role {
             leader.claim.iter_mut().for_each(|claim| claim.interrupt());
         }
@@ -146,20 +156,23 @@ impl Mirror {
 
     /// There is a connection to the peer. There is never more than one.
     pub fn handle_linked(&mut self, now: Instant) {
-        self.parts.link.begin(now);
+        self.node.link.begin(now);
     }
 
     /// That connection has ended.
     pub fn handle_unlinked(&mut self, now: Instant) {
+        if self.node.link.is_up() && !self.node.is_peer_leaving() {
+            self.node.setbacks.add(now, Stall::Link);
+        }
         match &mut self.role {
             Role::Leads(leader) => leader.lose_session(now, Duration::ZERO),
             Role::Follows(_) | Role::Idle => self.role = Role::Idle,
         }
         self.opening = None;
-        self.parts.link.end(now);
-        self.shadow.link_ended(&mut self.parts.io);
+        self.node.link.end(now);
+        self.shadow.link_ended(&mut self.node.io);
         // They must not go out on the next connection.
-        self.parts
+        self.node
             .io
             .outputs
             .retain(|output| !matches!(output, Output::Send(_)));
@@ -167,35 +180,50 @@ impl Mirror {
 
     fn disconnect(&mut self, now: Instant) {
         self.handle_unlinked(now);
-        self.parts.io.outputs.push_back(Output::Disconnect);
+        self.node.io.outputs.push_back(Output::Disconnect);
     }
 
     /// A message has arrived.
     pub fn handle_message(&mut self, now: Instant, Message(body): Message) {
-        if self.parts.link.is_up() && self.take(now, body).is_none() {
+        if self.node.link.is_up() && self.take(now, body).is_none() {
             self.disconnect(now);
         }
     }
 
     /// `None` if the peer breaks the protocol.
     fn take(&mut self, now: Instant, body: Body) -> Option<()> {
-        let Parts { io, copy, link, .. } = &mut self.parts;
+        let Node {
+            io,
+            replica,
+            link,
+            setbacks,
+            ..
+        } = &mut self.node;
         link.hear(now, Some(&body).filter(|body| body.has_valid_epoch())?);
         match (body, &mut self.role) {
             (Body::Note(note), _) => self.shadow.take_note(io, &note)?,
             (Body::Noted(ticket), _) => self.shadow.noted(io, ticket),
-            (Body::Reply(session, reply), Role::Leads(leader)) => leader.take_reply(now, session, reply)?,
-            (Body::Order(session, Order::Open(opening)), _) => self.opening = Some((session, opening)),
-            (Body::Order(session, order), Role::Follows(follower)) if session == follower.session => {
-                match order {
-                    Order::Work(ticket, work) => follower.work(now, io, copy, ticket, work)?,
-                    Order::Pair(witness) => follower.pair(witness)?,
-                    Order::Open(_) | Order::End => self.role = Role::Idle,
+            (Body::Reply(session, reply), Role::Leads(leader)) => {
+                leader.take_reply(now, &mut self.node, session, reply)?
+            }
+            (Body::Command(session, Command::Open(opening)), _) => self.opening = Some((session, opening)),
+            (Body::Command(session, command), Role::Follows(follower)) if session == follower.session => {
+                match command {
+                    Command::Work(ticket, work) => {
+                        if matches!(work, Work::Write { .. }) {
+                            setbacks.clear();
+                        }
+                        follower.work(now, io, replica, ticket, work)?;
+                    }
+                    Command::Pair(witness) => follower.pair(witness)?,
+                    Command::Open(_) | Command::End => self.role = Role::Idle,
                 }
             }
-            (Body::Order(session, Order::End), _) => _ = self.opening.take_if(|(open, _)| *open == session),
+            (Body::Command(session, Command::End), _) => {
+                _ = self.opening.take_if(|(open, _)| *open == session)
+            }
             // The rest belongs to a session that has ended here.
-            (Body::Status(_) | Body::Order(..) | Body::Reply(..), _) => {}
+            (Body::Status(_) | Body::Command(..) | Body::Reply(..), _) => {}
         }
         Some(())
     }
@@ -207,32 +235,33 @@ impl Mirror {
         };
         leader.has_recovered |= matches!(notice, Notice::Recovered { .. } | Notice::Stuck { .. });
         if let Notice::Damaged(block) | Notice::Stuck { block, .. } = *notice {
-            leader.suspect(now, &mut self.parts.io, block);
-            if self.parts.copy.damaged.len() < DAMAGED_MAX {
-                self.parts.copy.damaged.insert(block.0);
+            leader.suspect(now, &mut self.node.io, block);
+            if self.node.replica.corrupt.len() < CORRUPT_MAX {
+                self.node.replica.corrupt.insert(block.0);
             }
         }
     }
 
-    /// Passes on what the copy has done, and ends the role if it has failed.
-    fn follow_copy(&mut self, now: Instant) {
-        if self.parts.copy.head().is_none() {
+    /// Passes on what the replica has done, and ends the role if it has failed.
+    fn take_completions(&mut self, now: Instant) {
+        if self.node.replica.head().is_none() {
             self.end_role(now);
         }
-        while let Some(finished) = self.parts.copy.next_finished() {
+        while let Some(finished) = self.node.replica.next_finished() {
             match &mut self.role {
                 Role::Leads(leader) => leader.finished(now, finished),
-                Role::Follows(follower) => follower.finished(&mut self.parts.io, finished),
+                Role::Follows(follower) => follower.finished(&mut self.node.io, finished),
                 Role::Idle => {}
             }
         }
     }
 
     fn end_role(&mut self, now: Instant) {
-        self.parts.copy.damaged.clear();
-        match std::mem::replace(&mut self.role, Role::Idle) {
-            Role::Leads(leader) => leader.end(now, &mut self.parts.io),
-            Role::Follows(follower) => self.parts.io.send(Body::Reply(follower.session, Reply::End)),
+        self.node.replica.corrupt.clear();
+        self.node.replica.mismatched.clear();
+        match core::mem::replace(&mut self.role, Role::Idle) {
+            Role::Leads(leader) => leader.end(now, &mut self.node.io),
+            Role::Follows(follower) => self.node.io.send(Body::Reply(follower.session, Reply::End)),
             Role::Idle => {}
         }
     }
@@ -241,20 +270,20 @@ impl Mirror {
     /// `is_cut_off` if the platform knows that this host has lost its network.
     pub fn turn<M: Memory, S: Service>(&mut self, now: Instant, mount: &mut Mount<M, S>, is_cut_off: bool) {
         let ballot = mount.acting_ballot(now);
-        self.parts.is_cut_off = is_cut_off;
+        self.node.is_cut_off = is_cut_off;
         self.poll(now, ballot);
-        // The copy stands for the seat, and the cards prove that the witness is shared.
+        // The replica stands for the seat, and the cards prove that the witness is shared.
         mount.skip_seat_wait();
         mount.trust_disk();
-        let is_willing = self.parts.obstacle(now).is_none();
-        if std::mem::replace(&mut self.was_willing, is_willing) != is_willing || !is_willing {
+        let is_willing = self.node.obstacle(now).is_none();
+        if core::mem::replace(&mut self.was_willing, is_willing) != is_willing || !is_willing {
             mount.set_eagerness(if is_willing {
                 Eagerness::Usual
             } else {
                 Eagerness::Unwilling
             });
         }
-        let has_role = matches!(self.role, Role::Leads(_)) && !self.parts.is_outrun();
+        let has_role = matches!(self.role, Role::Leads(_)) && !self.node.is_slower_than_peer();
         if ballot.is_some() && ballot == self.spent && !has_role && self.resigned != ballot {
             self.resigned = ballot;
             mount.resign(now);
@@ -264,47 +293,59 @@ impl Mirror {
 
     fn poll(&mut self, now: Instant, ballot: Option<Ballot>) {
         self.due_at = now + TICK;
-        if self.parts.link.is_dead(now) {
+        if self.node.link.is_dead(now) {
             if let Role::Leads(leader) = &mut self.role {
-                let delay = self.parts.io.settings.cut_off_delay;
-                leader.drop_peer(now, &mut self.parts.io, delay);
+                leader.lose_link(now, &mut self.node);
             }
             self.disconnect(now);
         }
-        self.parts.copy.poll(now, &mut self.parts.io);
-        self.leave_old_copy(now);
-        self.follow_copy(now);
+        self.node.replica.poll(now, &mut self.node.io);
+        self.retire_stale_replica(now);
+        self.record_split();
+        self.take_completions(now);
         self.open_session(now);
         self.take_arrivals(now, ballot);
-        let parts = &mut self.parts;
+        let node = &mut self.node;
         match &mut self.role {
-            Role::Leads(leader) => leader.poll(now, parts).unwrap_or_else(|_| self.end_role(now)),
-            Role::Follows(follower) => follower.poll(&mut parts.io, &mut parts.copy, &parts.witness),
+            Role::Leads(leader) => leader.poll(now, node).unwrap_or_else(|_| self.end_role(now)),
+            Role::Follows(follower) => follower.poll(&mut node.io, &mut node.replica, &node.witness),
             Role::Idle => {}
         }
-        self.poll_parts(now);
+        self.poll_components(now);
     }
 
-    /// Gives up a copy that is outranked (C10), or whose file was deleted.
-    fn leave_old_copy(&mut self, now: Instant) {
-        self.parts.hear_ranks();
-        let Some(head) = self.parts.copy.settled() else {
+    /// Gives up a replica that is outranked (C10), or whose file was deleted.
+    fn retire_stale_replica(&mut self, now: Instant) {
+        self.node.hear_ranks();
+        let Some(head) = self.node.replica.settled() else {
             return;
         };
-        if let Some(behind) = self.parts.io.rules().outranked(&head, self.parts.newest) {
+        if let Some(behind) = self.node.io.rules().outranked(&head, self.node.newest) {
             self.end_role(now);
-            self.parts.copy.change(&self.parts.io, behind, Occasion::Other);
+            self.node
+                .replica
+                .change(&mut self.node.io, behind, Occasion::Other);
         }
         // A deleted file stays in use while it has the only current store.
-        let is_spare = head.standing == Standing::Behind || self.parts.has_two_copies();
-        if self.parts.copy.has_vanished && is_spare {
-            self.parts.copy.fail(&mut self.parts.io, CopyTrouble::Vanished);
+        let is_spare = head.standing == Standing::Behind || self.node.is_in_sync();
+        if self.node.replica.has_vanished && is_spare {
+            self.node
+                .replica
+                .fail(&mut self.node.io, ReplicaTrouble::Vanished);
+        }
+    }
+
+    /// C14. The label remembers split brain, because its evidence may be gone after a restart.
+    fn record_split(&mut self) {
+        let (is_split, replica) = (self.node.is_split(), &mut self.node.replica);
+        if let Some(head) = replica.settled().filter(|_| is_split != replica.has_diverged()) {
+            replica.set_diverged(&mut self.node.io, head, is_split);
         }
     }
 
     fn open_session(&mut self, now: Instant) {
-        let (head, rules) = (self.parts.copy.settled(), self.parts.io.rules());
-        let is_due = head.is_some() || self.parts.copy.head().is_none();
+        let (head, rules) = (self.node.replica.settled(), self.node.io.rules());
+        let is_due = head.is_some() || self.node.replica.head().is_none();
         let Some((session, opening)) = self.opening.take_if(|_| is_due) else {
             return;
         };
@@ -314,17 +355,19 @@ impl Mirror {
         };
         let next = head.and_then(|head| match opening {
             Opening::AskConsent { pair, ballot } => {
-                let asked = self.parts.link.asked.filter(|&(of, _)| of == pair);
+                let asked = self.node.link.asked.filter(|&(of, _)| of == pair);
                 let gives_way = rules.gives_way(own, asked.map(|(_, ballot)| ballot), ballot);
                 rules.consent(&head, pair).filter(|_| gives_way)
             }
-            Opening::Invite(invitation) => rules.accept(&head, invitation),
+            Opening::Invite(invitation) | Opening::InviteIncremental(invitation) => {
+                rules.accept(&head, invitation)
+            }
         });
         let Some(next) = next else {
-            return self.parts.io.send(Body::Reply(session, Reply::End));
+            return self.node.io.send(Body::Reply(session, Reply::End));
         };
         self.end_role(now);
-        self.parts.copy.change(&self.parts.io, next, Occasion::Role);
+        self.node.replica.change(&mut self.node.io, next, Occasion::Role);
         self.role = Role::Follows(Follower::new(session, opening));
     }
 
@@ -335,15 +378,15 @@ impl Mirror {
         }
         if let Some(ballot) = ballot.filter(|_| !self.arrivals.is_empty() && self.spent != ballot) {
             self.spent = Some(ballot);
-            if self.parts.obstacle(now).is_none() {
+            if self.node.obstacle(now).is_none() {
                 self.end_role(now);
                 self.role = Role::Leads(Box::new(Leader::new(now, ballot)));
             }
         }
         for (request, bytes) in self.arrivals.drain(..) {
             match &mut self.role {
-                Role::Leads(leader) => leader.submit(now, &mut self.parts.io, request, bytes),
-                Role::Follows(_) | Role::Idle => self.parts.io.answer(request.id(), Err(DiskError::Failed)),
+                Role::Leads(leader) => leader.submit(now, &mut self.node.io, request, bytes),
+                Role::Follows(_) | Role::Idle => self.node.io.answer(request.id(), Err(DiskError::Failed)),
             }
         }
     }
@@ -355,27 +398,30 @@ impl Mirror {
         }
     }
 
-    fn swept_percent(&self) -> Option<u8> {
-        self.leader()?
-            .swept_percent(&store(&self.parts.io.settings.state.geometry))
+    fn resync_percent(&self) -> Option<u8> {
+        self.leader()?.resync_percent()
     }
 
-    fn poll_parts(&mut self, now: Instant) {
-        let (serves, swept_percent) = (
+    fn poll_components(&mut self, now: Instant) {
+        let (serves, resync_percent) = (
             self.leader().is_some_and(|leader| leader.serves),
-            self.swept_percent(),
+            self.resync_percent(),
         );
-        let (peer, newest) = (self.parts.peer_addr(), self.parts.newest);
-        let Parts {
+        let (peer, newest) = (self.node.peer_addr(), self.node.newest);
+        let (is_in_sync, is_leaving) = (self.node.is_in_sync(), self.node.is_leaving);
+        if is_in_sync {
+            self.node.setbacks.clear();
+        }
+        let Node {
             io,
-            copy,
+            replica,
             witness,
             link,
             ..
-        } = &mut self.parts;
-        copy.peer = peer;
-        copy.poll(now, io);
-        let (head, peer_card) = (copy.head(), link.peer().and_then(|peer| peer.card));
+        } = &mut self.node;
+        replica.peer = peer;
+        replica.poll(now, io);
+        let (head, peer_card) = (replica.head(), link.peer().and_then(|peer| peer.card));
         witness.poll(
             now,
             io,
@@ -383,18 +429,23 @@ impl Mirror {
                 head,
                 newest,
                 peer_card,
+                is_in_sync,
             },
         );
-        self.shadow.poll(now, io, (copy, witness, link), serves);
+        self.shadow.poll(now, io, (replica, witness, link), serves);
         let status = Status {
             addr: io.settings.addr,
             head,
-            is_slow: copy.is_slow(),
+            is_slow: replica.is_slow(),
             newest,
             card: witness.own_card(),
-            likes_witness: witness.is_liked(now),
+            can_use_witness: witness.is_usable(now),
             serves: self.shadow.is_shared,
-            swept_percent,
+            resync_percent,
+            extension: Some(Extension {
+                fallback: replica.fallback(),
+                is_leaving,
+            }),
         };
         link.poll(now, io, status, peer);
     }
@@ -406,11 +457,11 @@ impl Mirror {
 
     /// The next request to the platform.
     pub fn next_output(&mut self) -> Option<Output> {
-        self.parts.io.outputs.pop_front()
+        self.node.io.outputs.pop_front()
     }
 
     /// What the operator should know.
     pub fn report(&self, now: Instant) -> Report {
-        self.parts.report(now, self.swept_percent())
+        self.node.report(now, self.resync_percent())
     }
 }

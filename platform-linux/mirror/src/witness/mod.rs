@@ -1,4 +1,4 @@
-//! Watches the witness. Each second, a *probe* reads its label, both cards and the rival's slot, and
+//! Watches the witness. A periodic *probe* reads its label, both cards and the rival's slot, and
 //! writes the own card if that is due.
 
 mod claim;
@@ -15,6 +15,9 @@ use crate::rules::{Head, Rank, Reading, Standing, WitnessId};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// In-sync hosts hear each other, and need the witness only after a failure.
+const IN_SYNC_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// An unchanged card is written this often, which finds a witness that takes no writes.
 const CARD_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -25,7 +28,7 @@ const CALM_TIME: Duration = Duration::from_secs(3);
 /// An election takes about 50 transfers. If their mean time is longer, it is better off in the shadow.
 const QUICK_TIME: Duration = Duration::from_millis(20);
 
-/// A copy that is alone waits this long for the first probe, which could show that it is old.
+/// A replica that is alone waits this long for the first probe, which could show that it is old.
 const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
 
 /// A card with a stamp that is up to this much higher was written later by the same process.
@@ -36,7 +39,7 @@ type Stamped = (WitnessId, u64);
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    Front,
+    Header,
     Slot(WitnessId, Head),
     Card(WitnessId, Card),
 }
@@ -62,6 +65,7 @@ pub(crate) struct Facts {
     pub(crate) head: Option<Head>,
     pub(crate) newest: Rank,
     pub(crate) peer_card: Option<Stamped>,
+    pub(crate) is_in_sync: bool,
 }
 
 #[derive(Debug)]
@@ -83,7 +87,7 @@ pub(crate) struct Witness {
     pub(crate) outclaimed: Option<u64>,
     calm_at: Instant,
     /// The moving mean of the times of transfers.
-    pace: Duration,
+    mean_latency: Duration,
     probed_by: Instant,
 }
 
@@ -101,7 +105,7 @@ impl Witness {
             is_shared: None,
             outclaimed: None,
             calm_at: now,
-            pace: Duration::ZERO,
+            mean_latency: Duration::ZERO,
             probed_by: now + FIRST_PROBE_TIME,
         }
     }
@@ -138,16 +142,16 @@ impl Witness {
     }
 
     /// Whether the election should use the witness, as far as this host can tell.
-    pub(crate) fn is_liked(&self, now: Instant) -> bool {
-        self.trouble(now).is_none() && self.pace <= QUICK_TIME
+    pub(crate) fn is_usable(&self, now: Instant) -> bool {
+        self.trouble(now).is_none() && self.mean_latency <= QUICK_TIME
     }
 
     pub(crate) fn note_time(&mut self, took: Duration) {
-        self.pace = Duration((3 * self.pace.0 + took.min(SLOW_AFTER).0) / 4);
+        self.mean_latency = Duration((3 * self.mean_latency.0 + took.min(SLOW_AFTER).0) / 4);
     }
 
     /// A request of the election has failed, or takes too long.
-    pub(crate) fn doubt(&mut self, now: Instant) {
+    pub(crate) fn mark_slow(&mut self, now: Instant) {
         (self.calm_at, self.probe_at) = (now + CALM_TIME, now);
     }
 
@@ -157,7 +161,7 @@ impl Witness {
             let count = card_block(SeatNumber::Two).0 + 1 - LABELS[0].0;
             self.facts = facts;
             self.probe = Some(Probe {
-                step: Step::Front,
+                step: Step::Header,
                 transfer: io.read(Device::Witness, LABELS[0], count as u32),
                 since: now,
                 expected: facts.peer_card,
@@ -174,7 +178,7 @@ impl Witness {
             self.calm_at = now + CALM_TIME;
         }
         let next = match (probe.step, outcome) {
-            (Step::Front, DiskOutcome::Read(bytes)) => self.take_front(now, io, bytes, probe.expected),
+            (Step::Header, DiskOutcome::Read(bytes)) => self.read_header(now, io, bytes, probe.expected),
             (Step::Slot(witness, head), DiskOutcome::Read(bytes)) => {
                 self.take_slot(now, io, bytes, witness, &head)
             }
@@ -196,12 +200,16 @@ impl Witness {
             }
             Next::Ends(state) => {
                 self.written.take_if(|_| state.is_err());
-                (self.state, self.probe_at, self.probed_by) = (state, now + PROBE_INTERVAL, Instant(0));
+                let interval: Duration = match state {
+                    Ok(_) if self.facts.is_in_sync && self.is_usable(now) => IN_SYNC_PROBE_INTERVAL,
+                    _ => PROBE_INTERVAL,
+                };
+                (self.state, self.probe_at, self.probed_by) = (state, now + interval, Instant(0));
             }
         }
     }
 
-    fn take_front(&mut self, now: Instant, io: &mut Io, bytes: &[u8], expected: Option<Stamped>) -> Next {
+    fn read_header(&mut self, now: Instant, io: &mut Io, bytes: &[u8], expected: Option<Stamped>) -> Next {
         let codec = io.settings.codec;
         let Some(Label::Witness(Some(witness))) = codec.read_label(LABELS[0], nth(bytes, 0)) else {
             return Next::Ends(Err(WitnessTrouble::Invalid));

@@ -5,6 +5,7 @@ use ostrakon_mirror::blocks::Card;
 use ostrakon_mirror::rules::Standing;
 use serde_json::{Value, json};
 
+use crate::host::Copies;
 use crate::offline::Volume;
 
 /// A card is as old as the last run of its host, so a higher rank of the other host counts.
@@ -23,7 +24,9 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
     if let Some(label) = volume.copy_label() {
         let seat = label.seat.map(|seat| seat.index() + 1);
         let copy = json!({ "seat": seat, "standing": label.head.standing, "epoch": label.head.epoch });
-        return Some(json!({ "device_is": "copy", "copies": [copy] }));
+        return Some(
+            json!({ "device_is": "copy", "split_brain": volume.shows_split_brain(), "copies": [copy] }),
+        );
     }
     let cards = volume.cards();
     let copies = SeatNumber::ALL
@@ -38,24 +41,27 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
                 "addr": card.addr,
             }))
         });
-    Some(json!({ "device_is": "witness", "copies": Vec::from_iter(copies) }))
+    Some(
+        json!({ "device_is": "witness", "split_brain": volume.shows_split_brain(), "copies": Vec::from_iter(copies) }),
+    )
 }
 
 /// The lines for that document.
 pub(super) fn lines(mirror: &Value) -> Vec<String> {
     let line = |copy: &Value| {
         let meaning = match copy["standing"].as_str() {
-            Some("alone") => "the only current copy",
-            Some("paired") => "paired: it was current when its host last wrote here",
-            _ => "not current",
+            Some("alone") if mirror["split_brain"] == true => "diverged from the other replica (split brain)",
+            Some("alone") => "standalone: the only up-to-date replica",
+            Some("paired") => "in sync when its host last wrote here",
+            _ => "out of date",
         };
         let at = copy["addr"]
             .as_str()
             .map(|addr| format!(", at {addr}"))
             .unwrap_or_default();
         match copy["seat"].as_u64() {
-            Some(seat) => format!("copy {seat}        {meaning}{at}"),
-            None => format!("copy          {meaning}, and no voter has used it yet"),
+            Some(seat) => format!("replica {seat}     {meaning}{at}"),
+            None => format!("replica       {meaning}, and no voter has used it yet"),
         }
     };
     mirror["copies"]
@@ -68,9 +74,12 @@ pub(super) fn lines(mirror: &Value) -> Vec<String> {
 
 /// What to wait for while no host leads. `None` for an ordinary volume.
 pub(in crate::cli) fn awaited(volume: &Volume) -> Option<String> {
-    const IF_LOST: &str = "If that copy is lost for good, see `ostrakon mirror promote --help`";
-    const IF_BOTH_LOST: &str = "If both are lost for good, see `ostrakon mirror promote --help`";
+    const IF_LOST: &str = "If that replica is permanently lost, see `ostrakon mirror promote --help`";
+    const IF_BOTH_LOST: &str = "If both are permanently lost, see `ostrakon mirror promote --help`";
     volume.mirror()?;
+    if volume.shows_split_brain() {
+        return Some(format!("Warning: {}", Copies::SPLIT_BRAIN));
+    }
     let cards = volume.cards();
     let with = |wanted| {
         let mut seats = SeatNumber::ALL.into_iter().zip(cards);
@@ -86,17 +95,19 @@ pub(in crate::cli) fn awaited(volume: &Volume) -> Option<String> {
             volume.copy_label().map(|label| label.head.standing),
             with(Standing::Alone),
         ) {
-            (Some(Standing::Alone), _) => "This host has the only current copy. Start its voter".to_owned(),
+            (Some(Standing::Alone), _) => {
+                "This host has the only up-to-date replica. Start its voter".to_owned()
+            }
             (Some(Standing::Paired), _) => {
                 format!(
                     "The voter of this host leads once the witness or the other host answers. {IF_BOTH_LOST}"
                 )
             }
             (Some(Standing::Behind), _) => {
-                format!("Only the other host has the current copy. Start its voter. {IF_LOST}")
+                format!("Only the other host has the up-to-date replica. Start its voter. {IF_LOST}")
             }
             (None, Some((seat, ip))) => {
-                format!("Only seat {seat}, at {ip}, has the current copy. Start its voter. {IF_LOST}")
+                format!("Only seat {seat}, at {ip}, has the up-to-date replica. Start its voter. {IF_LOST}")
             }
             (None, None) if with(Standing::Paired).is_some() => {
                 "Start the voters of both hosts, and read their logs".to_owned()
@@ -107,10 +118,10 @@ pub(in crate::cli) fn awaited(volume: &Volume) -> Option<String> {
                     .flatten()
                     .all(|card| card.newest == Default::default()) =>
             {
-                "Start the voter of the host that has the first copy".to_owned()
+                "Start the voter of the host that has the first replica".to_owned()
             }
             (None, None) => {
-                format!("The host that had the current copy cannot use it: see its log. {IF_LOST}")
+                format!("The host that had the up-to-date replica cannot use it: see its log. {IF_LOST}")
             }
         },
     )

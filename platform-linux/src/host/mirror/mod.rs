@@ -1,6 +1,7 @@
 //! The platform of a [`Mirror`]: its two devices, and its link to the other host.
 //!
 //! - `drive`: one device.
+//! - `undo`: the undo file of the replica.
 //! - `link`: the connection.
 //! - `words`: what the operator is told.
 //! - `finder`: the device of a plain client.
@@ -8,6 +9,7 @@
 mod drive;
 mod finder;
 mod link;
+mod undo;
 mod words;
 
 use std::io;
@@ -29,8 +31,9 @@ pub(super) use finder::Finder;
 
 use self::drive::Drive;
 use self::link::Link;
+use self::undo::UndoDrive;
 use self::words::{Condition, Words};
-use crate::disk::{Access, DeviceFile};
+use crate::disk::{Access, DeviceFile, UndoFile};
 use crate::offline::mirror::open_copy;
 use crate::{clock, entropy};
 
@@ -68,6 +71,7 @@ pub(super) struct Mirrored {
     mirror: Mirror,
     copy: Drive,
     witness: Drive,
+    undo: UndoDrive,
     link: Link,
     words: Words,
     liaison: Arc<Liaison>,
@@ -98,7 +102,7 @@ impl Mirrored {
                 let mut file = match device {
                     Device::Copy => open_copy(&own, settings.codec.identity, &settings.state, settings.seat)
                         .map_err(|error| error.to_string())?,
-                    Device::Witness => DeviceFile::open(&own, Access::ReadWrite)
+                    _ => DeviceFile::open(&own, Access::ReadWrite)
                         .inspect(DeviceFile::close_in_background)
                         .map_err(|error| error.to_string())?,
                 };
@@ -109,6 +113,10 @@ impl Mirrored {
         };
         Ok(Self {
             link: Link::listen(settings, registry, token)?,
+            undo: UndoDrive::start(
+                UndoFile::of(&copy, settings.codec, settings.seat),
+                Arc::clone(wake),
+            )?,
             copy: drive(Device::Copy, copy)?,
             witness: drive(Device::Witness, witness)?,
             mirror: Mirror::new(now, settings, &front, entropy::bytes()),
@@ -142,16 +150,20 @@ impl Mirrored {
         self.link.take_input(now, &mut self.mirror);
         self.copy.take_input(now, &mut self.mirror);
         self.witness.take_input(now, &mut self.mirror);
+        self.undo.take_input(now, &mut self.mirror);
         self.turn(mount);
         self.has_answered = false;
         let (report, drives) = (self.mirror.report(now), [&self.copy, &self.witness]);
-        if let Some(condition) = self.words.of(now, report, drives) {
+        if let Some(condition) = self
+            .words
+            .of(now, report, drives, self.undo.last_error.as_deref())
+        {
             *self
                 .liaison
                 .condition
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner) = condition;
-            self.copy.error.take_if(|_| report.copy.is_none());
+            self.copy.error.take_if(|_| report.replica.is_none());
             self.witness.error.take_if(|_| report.witness.is_none());
         }
     }
@@ -167,6 +179,7 @@ impl Mirrored {
                 Output::Transfer(Device::Witness, request, bytes) => {
                     self.witness.submit(now, request, &bytes)
                 }
+                Output::Transfer(Device::Undo, request, bytes) => self.undo.submit(now, request, &bytes),
                 Output::Reopen => self.copy.close(),
                 Output::Connect(to) => self.link.connect(now, to),
                 Output::Disconnect => self.link.disconnect(),
@@ -189,11 +202,22 @@ impl Mirrored {
         self.mirror.report(clock::now()).obstacle.is_some()
     }
 
+    /// Returns whether the mount may leave now.
+    pub(super) fn request_shutdown(&mut self) -> bool {
+        self.words.is_stopping = true;
+        self.mirror.request_shutdown(clock::now())
+    }
+
+    pub(super) fn is_needed_by_peer(&self) -> bool {
+        self.mirror.is_needed_by_peer(clock::now())
+    }
+
     /// Sends first, so that both disks work at the same time. Returns when the next turn is due.
     pub(super) fn begin_wait(&mut self, registry: &Registry, token: Token) -> Instant {
         let now = clock::now();
         self.link.flush();
         self.copy.begin(now, registry, token);
+        self.undo.begin(now, registry, token);
         match self.has_answered || self.link.has_work() || self.copy.has_work() || self.witness.has_work() {
             true => now,
             false => self.mirror.next_deadline(),

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_mirror::rules::Standing;
-use ostrakon_mirror::{CopyTrouble, Lack, Obstacle, Report, WitnessTrouble};
+use ostrakon_mirror::{
+    Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble,
+};
 
 use super::drive::Drive;
 use crate::host::{Copies, Part};
@@ -27,9 +29,10 @@ pub(crate) struct Condition {
 #[derive(Debug)]
 pub(super) struct Words {
     started_at: Instant,
-    /// Since when the copy and the witness have had trouble.
+    /// Since when the replica and the witness have had trouble.
     troubled_at: [Option<Instant>; 2],
-    last: Option<(Report, [bool; 3])>,
+    last: Option<(Report, [bool; 4])>,
+    pub(super) is_stopping: bool,
 }
 
 impl Words {
@@ -38,6 +41,7 @@ impl Words {
             started_at: now,
             troubled_at: [None; 2],
             last: None,
+            is_stopping: false,
         }
     }
 
@@ -47,6 +51,7 @@ impl Words {
         now: Instant,
         report: Report,
         [copy, witness]: [&Drive; 2],
+        undo_error: Option<&str>,
     ) -> Option<Condition> {
         let mut lasts = |index: usize, is_troubled: bool, time| {
             self.troubled_at[index] = is_troubled.then(|| self.troubled_at[index].unwrap_or(now));
@@ -54,64 +59,81 @@ impl Words {
         };
         let is_slow = report.witness == Some(WitnessTrouble::Slow);
         let told = [
-            lasts(0, report.copy.is_some() || report.damaged.is_some(), LASTING_TIME),
+            lasts(
+                0,
+                report.replica.is_some() || report.corrupt.or(report.mismatched).is_some(),
+                LASTING_TIME,
+            ),
             lasts(
                 1,
                 report.witness.is_some(),
                 if is_slow { LASTING_SLOW_TIME } else { LASTING_TIME },
             ),
-            now.since(self.started_at) >= LASTING_TIME
-                || !matches!(report.copies, ostrakon_mirror::Copies::One(_)),
+            now.since(self.started_at) >= LASTING_TIME || !matches!(report.replicas, Redundancy::One(_)),
+            self.is_stopping,
         ];
         if self.last.replace((report, told)) == Some((report, told)) {
             return None;
         }
         let impaired = [
             report
-                .damaged
+                .mismatched
                 .filter(|_| told[0])
-                .map(|block| (Part::Copy, of_damage(block, copy))),
+                .map(|block| (Part::Copy, of_mismatch(block))),
             report
-                .copy
+                .corrupt
                 .filter(|_| told[0])
-                .map(|trouble| (Part::Copy, of_copy(trouble, copy))),
+                .map(|block| (Part::Copy, of_corruption(block, copy))),
+            report
+                .replica
+                .filter(|_| told[0])
+                .map(|trouble| (Part::Copy, of_replica(trouble, copy))),
             report
                 .witness
                 .filter(|_| told[1])
                 .map(|trouble| (Part::Witness, of_witness(trouble, witness))),
         ];
         Some(Condition {
-            copies: told[2].then(|| of_copies(&report)),
+            copies: told[2].then(|| of_replicas(&report, self.is_stopping, undo_error)),
             impaired: impaired.into_iter().flatten().collect(),
         })
     }
 }
 
-fn of_damage(block: u64, drive: &Drive) -> String {
+fn of_corruption(block: u64, drive: &Drive) -> String {
     format!(
-        "block {block} of the store is damaged, and the other copy has not healed it. If the other host is away, start \
+        "block {block} of the store is corrupt, and was not repaired from the other replica. If the other host is down, start \
          it before any repair. Otherwise run `ostrakon kv verify {}`",
         shell_word(&drive.path)
     )
 }
 
-fn of_copy(trouble: CopyTrouble, drive: &Drive) -> String {
+fn of_mismatch(block: u64) -> String {
+    format!(
+        "block {block} differs between the replicas, and nothing shows which is right, so both are kept. Take a \
+         backup, run `ostrakon kv verify` on each replica, and replace the disk that is wrong"
+    )
+}
+
+fn of_replica(trouble: ReplicaTrouble, drive: &Drive) -> String {
     let path = drive.path.display();
     match (trouble, &drive.error) {
-        (CopyTrouble::Slow, _) => {
-            format!("the copy {path} needs more than a second for a request. Check its disk")
+        (ReplicaTrouble::Slow, _) => {
+            format!("the replica {path} needs more than a second for a request. Check its disk")
         }
-        (CopyTrouble::Vanished, None) => {
+        (ReplicaTrouble::Vanished, None) => {
             format!(
-                "the copy {path} was deleted or replaced. Keep this voter running until there are two copies again"
+                "the replica {path} was deleted or replaced. Keep this voter running until both replicas are in sync again"
             )
         }
-        (_, Some(error)) if error.contains(". ") => format!("the copy cannot be used: {error}"),
-        (CopyTrouble::Foreign, _) => {
-            format!("something has overwritten the copy {path}. Delete it, and this voter makes a new one")
+        (_, Some(error)) if error.contains(". ") => format!("the replica cannot be used: {error}"),
+        (ReplicaTrouble::Foreign, _) => {
+            format!(
+                "something has overwritten the replica {path}. Delete it, and this voter creates a new one"
+            )
         }
         (_, error) => format!(
-            "the copy {path} cannot be used: {}. Repair or replace its disk. This voter goes on trying",
+            "the replica {path} cannot be used: {}. Repair or replace its disk. This voter keeps retrying",
             error.as_deref().unwrap_or("it is not open yet")
         ),
     }
@@ -126,14 +148,18 @@ fn of_witness(trouble: WitnessTrouble, drive: &Drive) -> String {
             drive.error.as_deref().unwrap_or("it does not answer")
         ),
         WitnessTrouble::Invalid => {
-            format!("{path} is damaged, or is no witness of this copy. {RISK}. Run `ostrakon mirror witness`")
+            format!(
+                "{path} is corrupt, or is not the witness of this replica. {RISK}. Run `ostrakon mirror witness`"
+            )
         }
         WitnessTrouble::NotShared => format!(
             "the witness {path} does not show the writes of the other host. {RISK}. Give both hosts the same device or \
              file, without a cache"
         ),
         WitnessTrouble::Slow => {
-            format!("the witness {path} needs more than 0.25 s for a request. Check the way to it")
+            format!(
+                "the witness {path} needs more than 0.25 s for a request. Check its server and the network"
+            )
         }
         WitnessTrouble::Unnamed => {
             format!(
@@ -143,36 +169,87 @@ fn of_witness(trouble: WitnessTrouble, drive: &Drive) -> String {
     }
 }
 
-fn of_copies(report: &Report) -> Copies {
-    let peer = report.peer.map_or("the other host".to_owned(), |addr| {
+fn of_degraded(cause: Degraded, peer: &str) -> String {
+    const STALLED: &str = "the resync makes no progress, because";
+    match cause {
+        Degraded::Peer => format!(
+            "{peer} is not connected. Start its voter, and open the port of --copy-addr between the hosts"
+        ),
+        Degraded::PeerReplica => format!("the replica of {peer} fails or is slow. See its log"),
+        Degraded::OwnReplica => "the replica of this host fails or is slow".to_owned(),
+        Degraded::Split => Copies::SPLIT_BRAIN.to_owned(),
+        Degraded::Current => {
+            "neither replica is up to date. Check --copy on both hosts. If the up-to-date one is \
+                              permanently lost, see `ostrakon mirror promote --help`"
+                .to_owned()
+        }
+        Degraded::Resync => "a resync is about to begin".to_owned(),
+        Degraded::Stalled(Stall::Link) => format!(
+            "{STALLED} the link to {peer} connects and then breaks. Check the MTU and packet loss between \
+             the hosts, and whether that voter keeps restarting"
+        ),
+        Degraded::Stalled(Stall::Peer) => {
+            format!("{STALLED} {peer} responds too slowly. Check its disk and the link's bandwidth")
+        }
+        Degraded::Stalled(Stall::OwnDisk) => {
+            format!("{STALLED} the leader cannot read its replica. Check its disk with `dmesg`")
+        }
+    }
+}
+
+fn of_obstacle(obstacle: Obstacle, replicas: Redundancy, peer: &str) -> String {
+    match (obstacle, replicas) {
+        (Obstacle::Copy, _) => "its replica fails or is slow".to_owned(),
+        (Obstacle::Behind, Redundancy::One(Degraded::Current)) => "its replica is out of date".to_owned(),
+        (
+            Obstacle::Behind | Obstacle::Outclaimed,
+            Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync | Degraded::Stalled(_)),
+        ) => "its replica is out of date until the resync ends".to_owned(),
+        (Obstacle::Behind | Obstacle::Outclaimed, _) => format!(
+            "only {peer} is known to have an up-to-date replica. Wait for that host. If its replica is \
+             permanently lost, see `ostrakon mirror promote --help`"
+        ),
+        (Obstacle::Unconfirmed, _) => format!(
+            "neither the witness nor {peer} confirms that its replica is up to date. Bring one of them back. \
+             If both are permanently lost, see `ostrakon mirror promote --help`"
+        ),
+        (Obstacle::CutOff, _) => "it has lost its network".to_owned(),
+        (Obstacle::Split, _) => "the split brain is not resolved".to_owned(),
+    }
+}
+
+fn of_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -> Option<String> {
+    const RISK: &str = "cannot be promoted until the resync ends";
+    Some(match fallback {
+        Fallback::Promotable => return None,
+        Fallback::Incomplete => {
+            format!("the standby's replica is incomplete, and {RISK}. Keep the leader running")
+        }
+        Fallback::UndoFailed => format!(
+            "the standby's undo file cannot be written{}, so its replica {RISK}. Run `ostrakon check` there",
+            undo_error.map(|error| format!(" ({error})")).unwrap_or_default()
+        ),
+        Fallback::OldRelease => format!(
+            "{peer} runs release 0.5.0, so its replica cannot be promoted during a resync. Upgrade it"
+        ),
+    })
+}
+
+fn of_replicas(report: &Report, is_stopping: bool, undo_error: Option<&str>) -> Copies {
+    let peer: String = report.peer.map_or("the other host".to_owned(), |addr| {
         format!("the other host ({addr})")
     });
-    let (count, swept_percent, why) = match report.copies {
-        ostrakon_mirror::Copies::Two => (2, None, "the store has two copies".to_owned()),
-        ostrakon_mirror::Copies::Sweeping(percent) => (1, Some(percent), "a sweep makes the second copy".to_owned()),
-        ostrakon_mirror::Copies::One(lack) => (1, None, match lack {
-            Lack::Peer => format!("{peer} is not heard. Start its voter, and open the port of --copy-addr between the hosts"),
-            Lack::PeerCopy => format!("the copy of {peer} fails or is slow. Its log says more"),
-            Lack::OwnCopy => "the copy of this host fails or is slow".to_owned(),
-            Lack::Split => "each host has a copy that says that it is the only one, so one was cloned. Stop both voters, \
-                            and delete one copy"
-                .to_owned(),
-            Lack::Current => "neither host has it. Check --copy on both. If it is lost for good, see `ostrakon mirror promote --help`".to_owned(),
-            Lack::Sweep => "the next leader, or this one, will begin a sweep".to_owned(),
-        }),
-    };
-    let awaits_sweep = swept_percent.is_some() || report.copies == ostrakon_mirror::Copies::One(Lack::Sweep);
-    let obstacle = report.obstacle.map(|obstacle| match obstacle {
-        Obstacle::Copy => "its copy fails or is slow".to_owned(),
-        Obstacle::Behind if report.copies == ostrakon_mirror::Copies::One(Lack::Current) => "its copy is not current".to_owned(),
-        Obstacle::Behind | Obstacle::Outclaimed if awaits_sweep => "its copy is not current until a sweep has ended".to_owned(),
-        Obstacle::Behind | Obstacle::Outclaimed => format!(
-            "only {peer} is known to have the current copy. Wait for that host. If its copy is lost for good, see \
-             `ostrakon mirror promote --help`"
+    let is_behind: bool = report.standing == Some(Standing::Behind);
+    let (count, swept_percent, why): (u8, Option<u8>, String) = match report.replicas {
+        Redundancy::Two => (2, None, "both replicas are in sync".to_owned()),
+        Redundancy::Resyncing(percent) if is_stopping && !is_behind => (
+            1,
+            Some(percent),
+            "the leader finishes the resync before it stops".to_owned(),
         ),
-        Obstacle::Unconfirmed => format!("neither the witness nor {peer} confirms that its copy is current. Bring one of them back. If both are lost for good, see `ostrakon mirror promote --help`"),
-        Obstacle::CutOff => "it has lost its network".to_owned(),
-    });
+        Redundancy::Resyncing(percent) => (1, Some(percent), "a resync is running".to_owned()),
+        Redundancy::One(cause) => (1, None, of_degraded(cause, &peer)),
+    };
     let standing = report.standing.map(|standing| match standing {
         Standing::Behind => crate::host::CopyStanding::Behind,
         Standing::Paired => crate::host::CopyStanding::Paired,
@@ -184,6 +261,11 @@ fn of_copies(report: &Report) -> Copies {
         swept_percent,
         healed_blocks: report.healed,
         message: why,
-        obstacle,
+        obstacle: report
+            .obstacle
+            .map(|obstacle| of_obstacle(obstacle, report.replicas, &peer)),
+        resync_risk: report
+            .fallback
+            .and_then(|fallback| of_fallback(fallback, &peer, undo_error.filter(|_| is_behind))),
     }
 }

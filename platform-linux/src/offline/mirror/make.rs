@@ -37,7 +37,7 @@ pub(crate) struct Creation {
     pub(crate) force: bool,
 }
 
-fn chunks(blocks: Range<u64>) -> impl Iterator<Item = (BlockNo, u64)> {
+pub(super) fn chunks(blocks: Range<u64>) -> impl Iterator<Item = (BlockNo, u64)> {
     let firsts = blocks.clone().step_by(CHUNK_BLOCKS as usize);
     firsts.map(move |first| (BlockNo(first), CHUNK_BLOCKS.min(blocks.end - first)))
 }

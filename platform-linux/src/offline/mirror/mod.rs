@@ -3,11 +3,13 @@
 //! - `content`: what a path holds.
 //! - `location`: the filesystem below it.
 //! - `make`: creates a mirror, converts a volume, and makes a new witness.
+//! - `rollback`: the state from before an interrupted resync.
 //! - `undo`: converts back, and goes on with an older copy.
 
 mod content;
 mod location;
 mod make;
+mod rollback;
 mod undo;
 
 use std::fmt;
@@ -23,6 +25,7 @@ use ostrakon_mirror::rules::Standing;
 pub(crate) use content::{Content, open_copy, require_locks, require_storage};
 pub(crate) use location::Location;
 pub(crate) use make::{Creation, convert, create, renew_witness};
+pub(crate) use rollback::saved_blocks;
 pub(crate) use undo::{REVISIONS_SKIPPED, promote, undo};
 
 use super::change::{ChangeError, io_error};
@@ -148,6 +151,12 @@ impl Volume {
     pub(crate) fn is_behind(&self) -> bool {
         self.copy_label()
             .is_some_and(|label| label.head.standing == Standing::Behind)
+    }
+
+    /// Whether this device shows that both replicas have been standalone (C14).
+    pub(crate) fn shows_split_brain(&self) -> bool {
+        let [one, two] = self.cards().map(|card| card?.own.filter(|rank| rank.is_alone));
+        one.is_some() && one == two || self.copy_label().is_some_and(|label| label.has_diverged)
     }
 
     pub(crate) const fn is_witness(&self) -> bool {

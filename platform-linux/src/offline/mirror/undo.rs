@@ -4,13 +4,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_mirror::blocks::{Card, CopyLabel, Identity, Label, card_block};
-use ostrakon_mirror::rules::{Head, Rank, Standing};
+use ostrakon_mirror::blocks::{Card, CopyLabel, Identity, Label, card_block, other};
+use ostrakon_mirror::rules::{Head, Rank, Rules, Standing};
 
 use super::content::{make_room, open_exclusive, take};
 use super::make::{copy_store, idle, not_a_copy, write_election, write_supers};
+use super::rollback::{roll_back, saved_blocks};
 use super::{Content, MirrorError, Result, codec, failed, flush, write, write_labels};
-use crate::disk::DeviceFile;
+use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::Seats;
 use crate::offline::store::{Source, rewrite};
@@ -60,11 +61,37 @@ impl Held {
     }
 
     fn is_alone(&self) -> bool {
-        self.label.head.standing == Standing::Alone && self.label.head.rank() >= self.newest
+        self.label.head.standing == Standing::Alone
+            && self.label.head.rank() >= self.newest
+            && !self.has_diverged()
     }
 
+    /// The voter may have stopped before its label recorded the split brain.
+    fn has_diverged(&self) -> bool {
+        let theirs: Option<Card> = self
+            .cards
+            .zip(self.label.seat)
+            .and_then(|(cards, seat)| cards[other(seat).index() as usize]);
+        self.label.has_diverged || Rules::ALL.is_split(&self.label.head, theirs.and_then(|card| card.own))
+    }
+
+    /// Restores the state from before an interrupted resync.
+    fn roll_back(mut self, saved: &SavedBlocks) -> Result<Self> {
+        roll_back(&self.volume, saved)?;
+        (self.label.is_consistent, self.label.undo) = (true, None);
+        self.write_head(self.label.head)?;
+        if let Some(seat) = self.label.seat {
+            // The voter tries again when it starts.
+            let _ = UndoFile::of(self.volume.device().path(), codec(self.identity), seat).remove();
+        }
+        self.volume = Volume::on(self.volume.into_device())?;
+        Ok(self)
+    }
+
+    /// The tools mark no writes, so the next resync must compare everything (C11).
     fn write_head(&mut self, head: Head) -> Result<()> {
         (self.label.seq, self.label.head) = (self.label.seq + 1, head);
+        (self.label.bitmap, self.label.has_diverged) = (None, false);
         write_labels(self.volume.device(), self.identity, Label::Copy(self.label))
     }
 
@@ -94,15 +121,16 @@ fn erase(mut device: DeviceFile) -> Result<()> {
 /// Makes the copy an ordinary volume with free seats, and erases the witness. With `onto_witness`, the
 /// volume goes to the device of the witness, and the copy is erased. Returns whether the witness was there.
 pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bool> {
-    let held = Held::take(witness, copy)?;
+    let mut held = Held::take(witness, copy)?;
     if !held.is_alone() {
         let remedy =
             match held.label.head.standing == Standing::Paired && held.label.head.rank() >= held.newest {
+                _ if held.has_diverged() => "Resolve the split brain with `ostrakon mirror promote` first",
                 true => "Start the voter of this host alone, and stop it when it leads",
                 false => "Run this command on the other host",
             };
         return Err(MirrorError::Refused(format!(
-            "{} is not known to be the only current copy. {remedy}",
+            "{} is not known to be the only up-to-date replica. {remedy}",
             copy.display()
         )));
     }
@@ -113,15 +141,16 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
     if found == Some(Content::Volume(held.identity.volume)) {
         return Err(MirrorError::Refused(format!(
             "{} is this volume already, as an ordinary one. If an interrupted `ostrakon mirror undo` has made it, only \
-             delete the copies of both hosts",
+             delete the replicas on both hosts",
             witness.display()
         )));
     } else if onto_witness && !is_own {
         return Err(MirrorError::Refused(format!(
-            "{} is not the witness of this copy. Leave out --onto-witness, or run `ostrakon mirror witness` first",
+            "{} is not the witness of this replica. Leave out --onto-witness, or run `ostrakon mirror witness` first",
             witness.display()
         )));
     }
+    held.write_head(held.label.head)?;
     let source = Source::open(&held.volume)?;
     let state = idle(held.volume.state(), &source.open_layout()?);
     let witness = is_own.then(|| take(witness)).transpose()?;
@@ -153,19 +182,25 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
 /// witness was there.
 pub(crate) fn promote(witness: &Path, copy: &Path, accepts_loss: bool) -> Result<([u64; 2], bool)> {
     let (mut held, path) = (Held::take(witness, copy)?, copy.display());
+    let saved = saved_blocks(held.volume.device(), held.identity, &held.label);
     let refusal = if held.is_alone() {
         Some(format!(
-            "{path} is the only current copy already. Start its voter"
+            "{path} is the only up-to-date replica already. Start its voter"
         ))
-    } else if !held.label.is_consistent {
+    } else if let Some(Err(error)) = &saved {
         Some(format!(
-            "{path} is blank, or a sweep has left it with a mix of old and new blocks. Restore a backup, or try \
+            "{path} is in the middle of a resync, and its undo file cannot be used: {error}. Put that file back, or \
+             restore a backup"
+        ))
+    } else if !held.label.is_consistent && saved.is_none() {
+        Some(format!(
+            "{path} is blank, or a resync without an undo file has left it inconsistent. Restore a backup, or try \
              `ostrakon kv export {} --salvage`",
             shell_word(copy)
         ))
     } else if !accepts_loss {
         Some(format!(
-            "{path} may lack writes that the other copy has answered. If that copy is lost for good, and its host is \
+            "{path} may lack writes that the other replica has acknowledged. If you give that replica up, and its host is \
              off, give --accept-loss"
         ))
     } else {
@@ -178,6 +213,9 @@ pub(crate) fn promote(witness: &Path, copy: &Path, accepts_loss: bool) -> Result
         pair,
         ..old.with(Standing::Behind)
     })?;
+    if let Some(Ok(saved)) = &saved {
+        held = held.roll_back(saved)?;
+    }
     let epoch = old.epoch.max(held.newest.unwrap_or_default().epoch) + EPOCHS_SKIPPED;
     // The other copy may have been promoted before, with a leap of its own.
     let skipped = REVISIONS_SKIPPED.saturating_mul((epoch - old.epoch) / EPOCHS_SKIPPED);

@@ -36,10 +36,15 @@ pub(super) fn copies(copies: &Copies) -> Description {
         .obstacle
         .iter()
         .map(|why| format!(". This host cannot lead: {why}"));
-    let healed = (copies.healed_blocks > 0)
-        .then(|| format!(". Damaged blocks that have healed: {}", copies.healed_blocks));
+    let healed = (copies.healed_blocks > 0).then(|| {
+        format!(
+            ". Blocks repaired from the other replica: {}",
+            copies.healed_blocks
+        )
+    });
     let text = format!(
-        "{copies}{}{}",
+        "{copies}{}{}{}",
+        String::from_iter(copies.resync_risk.iter().map(|risk| format!(". Warning: {risk}"))),
         String::from_iter(obstacle),
         healed.unwrap_or_default()
     );

@@ -9,7 +9,7 @@ use super::lab::Lab;
 use super::target::NFS_SERVER;
 
 const WITNESS: &str = "/nas/witness";
-const TWO_COPIES: &str = "the store has two copies";
+const TWO_COPIES: &str = "both replicas are in sync";
 
 /// Each guest has one of the iSCSI disks for itself. Emulated guests need longer times.
 fn start(guest: &mut Guest, seat: usize) -> Result<()> {
@@ -34,7 +34,7 @@ fn has_town(guest: &mut Guest, town: &str) -> Result<()> {
 /// The warning of a slow witness may come and go meanwhile.
 fn await_successor(guest: &mut Guest) -> Result<()> {
     guest.must(&format!(
-        "until ostrakon status {WITNESS} | grep -q 'two copies; .* could take over'; do sleep 1; done"
+        "until ostrakon status {WITNESS} | grep -q 'replicas in sync; .* could take over'; do sleep 1; done"
     ))
 }
 

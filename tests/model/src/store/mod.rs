@@ -17,7 +17,7 @@
 //!
 //! These worlds show that the store acts like one durable log, which only its newest leader
 //! extends. `sessions` and `leases` build on that result, and need no blocks. `copies` shows
-//! that two copies can stand for the disk.
+//! that two replicas can stand for the disk, and `resync` that they become equal without risk.
 
 mod config;
 mod copies;
@@ -25,6 +25,7 @@ mod device;
 mod hosts;
 mod leader;
 mod leases;
+mod resync;
 mod search;
 mod seat;
 mod seat_worlds;
@@ -37,6 +38,7 @@ pub use config::{Config, Host, Predecessor, Seats, Spare};
 pub use copies::Copies;
 pub use device::Kind;
 pub use leases::Leases;
+pub use resync::Resync;
 pub use search::Report;
 pub use sessions::Sessions;
 
@@ -71,4 +73,10 @@ pub enum Violation {
     EndsLate,
     /// Each of two copies counts as the only current one.
     TwoAlone,
+    /// Replicas that count as in sync have different blocks.
+    ReplicasDiffer,
+    /// A resync has destroyed the last consistent state of its target.
+    NotPromotable,
+    /// A host begins to lead after it has heard of split brain.
+    LeadsAfterSplit,
 }

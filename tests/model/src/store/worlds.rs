@@ -4,7 +4,9 @@ use ostrakon_core::store::rules::{Rule, Rules, TURNS};
 
 use super::config::world;
 use super::search::search;
-use super::{Config, Copies, Kind, Leases, Predecessor, Report, Sessions, Violation, copies, seat_worlds};
+use super::{
+    Config, Copies, Kind, Leases, Predecessor, Report, Resync, Sessions, Violation, copies, seat_worlds,
+};
 
 /// A world of any kind.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +19,8 @@ pub enum World {
     Leases(Leases),
     /// Two copies and a witness, below the store.
     Copies(Copies),
+    /// The bitmaps and undo files of two replicas.
+    Resync(Resync),
 }
 
 impl World {
@@ -28,6 +32,7 @@ impl World {
             Self::Sessions(config) => search(config, states_max),
             Self::Leases(config) => search(config, states_max),
             Self::Copies(config) => search(config, states_max),
+            Self::Resync(config) => search(config, states_max),
         }
     }
 

@@ -1,13 +1,16 @@
 //! Shows that the mirror obeys each rule. The model shows why each rule is needed.
 
+mod resync;
 mod rig;
+
+use alloc::vec::Vec;
 
 use ostrakon_core::session::handshake::Entropy;
 use ostrakon_core::{DiskRequest, IoId};
 
 use self::rig::{Rig, WITNESS, place, version};
 use crate::blocks::{LABELS, SLOTS};
-use crate::message::{Body, Opening, Order};
+use crate::message::{Body, Command, Opening};
 use crate::rules::Standing::{Alone, Behind, Paired};
 use crate::rules::{Head, Invitation, PairId, Rule, Rules, Standing, WitnessId};
 use crate::{Device, Message, Output};
@@ -33,10 +36,10 @@ fn apart(rules: Rules, heads: [Head; 2]) -> Rig {
 }
 
 /// Host 0 leads alone, and has not invited its peer yet. That has an older block.
-fn before_sweep(rules: Rules) -> Rig {
+fn before_resync(rules: Rules) -> Rig {
     let mut rig = Rig::new(rules, [head(Alone), head(Behind)]);
     for (host, seq) in rig.hosts.iter_mut().zip([2, 1]) {
-        host.copy.durable.insert(place(), version(seq));
+        host.replica.durable.insert(place(), version(seq));
     }
     rig.link();
     let read = rig.elect(0, 1);
@@ -44,16 +47,16 @@ fn before_sweep(rules: Rules) -> Rig {
     rig
 }
 
-fn sweep(mut rig: Rig) -> Rig {
+fn resync(mut rig: Rig) -> Rig {
     rig.tell_recovered(0);
     rig.settle();
     assert_eq!(rig.standings(), [Paired; 2]);
     rig
 }
 
-/// Host 0 leads both copies.
+/// Host 0 leads both replicas.
 fn paired(rules: Rules) -> Rig {
-    sweep(before_sweep(rules))
+    resync(before_resync(rules))
 }
 
 fn leads(mut rig: Rig, host: usize) -> bool {
@@ -84,10 +87,10 @@ fn invited(rules: Rules, own: Head) -> Head {
     let mut rig = Rig::new(rules, [Head::default(), own]);
     rig.link();
     let (epoch, pair) = (EPOCH + 1, OTHER_PAIR);
-    let order = Order::Open(Opening::Invite(Invitation { epoch, pair }));
+    let command = Command::Open(Opening::Invite(Invitation { epoch, pair }));
     rig.hosts[1]
         .mirror
-        .handle_message(rig.now, Message(Body::Order(1, order)));
+        .handle_message(rig.now, Message(Body::Command(1, command)));
     rig.settle();
     rig.head(1)
 }
@@ -98,7 +101,7 @@ type Scene = fn(Rules) -> bool;
 /// `None` for a rule that the mirror cannot leave out. Each of those has a test below.
 fn scene(rule: Rule) -> Option<Scene> {
     Some(match rule {
-        Rule::OneRole | Rule::ForgetClaim | Rule::AlwaysSweep | Rule::LeaderFirst => return None,
+        Rule::OneRole | Rule::ForgetClaim | Rule::AlwaysResync | Rule::LeaderFirst => return None,
         Rule::OwnWritesEnd => |rules| {
             let mut rig = paired(rules);
             rig.hosts[1].holds = writes_store;
@@ -111,14 +114,14 @@ fn scene(rule: Rule) -> Option<Scene> {
             rig.write(0, 3, false);
             rig.settle();
             let read = rig.elect(1, 2);
-            rig.succeeds(1, read) && rig.hosts[1].copy.durable[&place()] == version(3)
+            rig.succeeds(1, read) && rig.hosts[1].replica.durable[&place()] == version(3)
         },
         Rule::BehindNeverLeads => |rules| !leads(apart(rules, [head(Behind); 2]), 0),
         Rule::WaitForPeer => |rules| waits_for_peer(rules, |rig| rig.write(0, 3, true)),
         Rule::PeerDurable => |rules| {
             let mut rig = paired(rules);
             let write = rig.write(0, 3, true);
-            rig.succeeds(0, write) && rig.hosts[1].copy.durable[&place()] == version(3)
+            rig.succeeds(0, write) && rig.hosts[1].replica.durable[&place()] == version(3)
         },
         Rule::ConfirmReads => |rules| waits_for_peer(rules, |rig| rig.read(0)),
         Rule::ReadBefore => |rules| {
@@ -203,17 +206,17 @@ fn scene(rule: Rule) -> Option<Scene> {
             !leads(rig, 0)
         },
         Rule::RandomPair => |rules| {
-            let mut other = before_sweep(rules);
-            other.hosts[0].mirror.parts.entropy = Entropy::new([9; 32]);
-            sweep(other).head(0).pair != paired(rules).head(0).pair
+            let mut other = before_resync(rules);
+            other.hosts[0].mirror.node.io.entropy = Entropy::new([9; 32]);
+            resync(other).head(0).pair != paired(rules).head(0).pair
         },
         Rule::AloneRefuses => |rules| invited(rules, head(Alone)) == head(Alone),
         Rule::BehindFirst => |rules| {
             let found = invited(rules, head(Paired));
             (found.standing, found.pair) == (Behind, Some(OTHER_PAIR))
         },
-        Rule::ForwardInSweep => |rules| {
-            let mut rig = before_sweep(rules);
+        Rule::ForwardInResync => |rules| {
+            let mut rig = before_resync(rules);
             rig.hosts[1].holds = writes_store;
             rig.tell_recovered(0);
             rig.settle();
@@ -222,40 +225,46 @@ fn scene(rule: Rule) -> Option<Scene> {
             !rig.succeeds(0, flush)
         },
         Rule::RangeLock => |rules| {
-            let mut rig = before_sweep(rules);
+            let mut rig = before_resync(rules);
             rig.hosts[1].holds = reads_store;
             rig.tell_recovered(0);
             rig.settle();
             rig.write(0, 3, true);
             rig.settle();
             rig.hosts[1].holds = |_, _| false;
-            sweep(rig).hosts[1].copy.block(place()) == version(3)
+            resync(rig).hosts[1].replica.block(place()) == version(3)
         },
-        Rule::FlushSweep => |rules| paired(rules).hosts[1].copy.durable[&place()] == version(2),
+        // A sync point would flush a moment later.
+        Rule::FlushResync => |rules| {
+            paired(rules.without(Rule::FlushSyncPoint)).hosts[1]
+                .replica
+                .durable[&place()]
+                == version(2)
+        },
         Rule::ProveWitness => |rules| {
-            let mut rig = before_sweep(rules);
+            let mut rig = before_resync(rules);
             rig.hosts[1].own_witness = Some(rig.witness.clone());
-            let rig = sweep(rig);
+            let rig = resync(rig);
             [rig.head(0).witness, rig.head(1).witness] == [Some(WITNESS), None]
         },
         Rule::HealReads => |rules| {
             let mut rig = paired(rules);
-            rig.hosts[0].copy.durable.remove(&place());
+            rig.hosts[0].replica.durable.remove(&place());
             let read = rig.read(0);
-            rig.succeeds(0, read) && rig.hosts[0].copy.block(place()) == version(2)
+            rig.succeeds(0, read) && rig.hosts[0].replica.block(place()) == version(2)
         },
-        Rule::KeepWhole => |rules| {
-            let mut rig = before_sweep(rules);
-            rig.hosts[0].copy.durable.remove(&place());
-            sweep(rig).hosts[1].copy.block(place()) == version(1)
+        Rule::KeepIntact => |rules| {
+            let mut rig = before_resync(rules);
+            rig.hosts[0].replica.durable.remove(&place());
+            resync(rig).hosts[1].replica.block(place()) == version(1)
         },
         Rule::ReadAgain => |rules| {
-            let mut rig = before_sweep(rules);
-            rig.hosts[0].copy.garbles = true;
-            sweep(rig)
+            let mut rig = before_resync(rules);
+            rig.hosts[0].replica.garbles = true;
+            resync(rig)
                 .hosts
                 .iter()
-                .all(|host| host.copy.block(place()) == version(2))
+                .all(|host| host.replica.block(place()) == version(2))
         },
         Rule::HeedRank => |rules| {
             let epoch = EPOCH + 1;
@@ -272,6 +281,19 @@ fn scene(rule: Rule) -> Option<Scene> {
             rig.link();
             rig.standings() == [Behind, Paired]
         },
+        Rule::MarkFirst => resync::a_write_waits_for_its_mark,
+        Rule::BothBitmaps => resync::an_unacknowledged_write_of_the_peer_is_reverted,
+        Rule::SharedPoint => resync::a_restored_replica_is_compared_in_full,
+        Rule::NamedBitmap => resync::a_write_of_an_older_release_is_found,
+        Rule::FlushSyncPoint => resync::a_cached_write_outlives_its_mark,
+        Rule::KeepOpenWrites => resync::a_hanging_write_stays_marked,
+        Rule::KeepUncompared => resync::a_resumed_resync_skips_nothing,
+        Rule::SaveFirst => resync::a_write_waits_for_the_undo_file,
+        Rule::SaveOnce | Rule::KeepUndo => resync::a_restart_keeps_the_state_from_before_the_resync,
+        Rule::NewerWins => resync::a_new_leader_takes_the_write_that_it_has_lost,
+        Rule::OnlyAcknowledged => resync::an_unfinished_checkpoint_is_no_lost_write,
+        Rule::SameHistory => resync::a_block_of_another_history_never_wins,
+        Rule::HaltOnSplit => resync::split_brain_outlives_its_evidence,
     })
 }
 
@@ -303,7 +325,7 @@ fn a_leader_that_consents_fails_its_requests() {
     assert!(
         rig.hosts
             .iter()
-            .all(|host| host.copy.block(place()) == version(2))
+            .all(|host| host.replica.block(place()) == version(2))
     );
 }
 
@@ -322,37 +344,43 @@ fn a_claim_ends_with_its_role() {
 }
 
 #[test]
-fn a_peer_that_was_paired_is_swept_too() {
+fn a_peer_that_was_paired_is_resynced_too() {
     let mut rig = paired(Rules::ALL);
-    rig.hosts[0].copy.durable.insert(place(), version(3));
+    rig.hosts[1].holds = writes_store;
+    rig.write(0, 3, true);
+    rig.settle();
+    rig.hosts[1].holds = |_, _| false;
+    rig.hosts[0].ballot = None;
+    rig.power_cycle(1);
+    assert_eq!(rig.standings(), [Paired; 2]);
     rig.elect(0, 2);
     rig.settle();
-    assert!(sweep(rig).hosts[1].copy.block(place()) == version(3));
+    assert!(resync(rig).hosts[1].replica.block(place()) == version(3));
 }
 
 #[test]
 fn the_leader_is_paired_before_its_peer() {
-    let mut rig = before_sweep(Rules::ALL);
+    let mut rig = before_resync(Rules::ALL);
     rig.hosts[0].holds = |device, request| {
         device == Device::Copy
             && matches!(request, DiskRequest::Write { first, .. } if LABELS.contains(first))
     };
     rig.tell_recovered(0);
     rig.settle();
-    assert!(rig.hosts[1].copy.block(place()) == version(2));
+    assert!(rig.hosts[1].replica.block(place()) == version(2));
     assert_eq!(rig.standings(), [Alone, Behind]);
     rig.hosts[0].holds = |_, _| false;
-    sweep(rig);
+    resync(rig);
 }
 
 #[test]
 fn a_leader_invites_only_when_its_store_has_recovered() {
-    let mut rig = before_sweep(Rules::ALL);
+    let mut rig = before_resync(Rules::ALL);
     rig.write(0, 3, true);
     // Longer than a store that has not written may take to open.
     (0..50).for_each(|_| rig.settle());
     assert_eq!(rig.head(1), head(Behind));
-    sweep(rig);
+    resync(rig);
 }
 
 #[test]
@@ -360,8 +388,8 @@ fn an_epoch_that_no_label_can_keep_ends_the_link() {
     let mut rig = Rig::new(Rules::ALL, [head(Paired); 2]);
     rig.link();
     let (epoch, pair, mirror) = (u64::MAX, OTHER_PAIR, &mut rig.hosts[1].mirror);
-    let order = Order::Open(Opening::Invite(Invitation { epoch, pair }));
-    mirror.handle_message(rig.now, Message(Body::Order(1, order)));
+    let command = Command::Open(Opening::Invite(Invitation { epoch, pair }));
+    mirror.handle_message(rig.now, Message(Body::Command(1, command)));
     assert!(matches!(mirror.next_output(), Some(Output::Disconnect)));
     rig.settle();
     assert_eq!(rig.head(1), head(Paired));
@@ -369,9 +397,9 @@ fn an_epoch_that_no_label_can_keep_ends_the_link() {
 
 #[test]
 fn a_copy_works_with_each_spelling_of_its_peers_address() {
-    let mut rig = before_sweep(Rules::ALL);
-    rig.hosts[1].mirror.parts.io.settings.addr = "[::ffff:10.0.0.1]:341".parse().unwrap();
-    let mut rig = sweep(rig);
+    let mut rig = before_resync(Rules::ALL);
+    rig.hosts[1].mirror.node.io.settings.addr = "[::ffff:10.0.0.1]:341".parse().unwrap();
+    let mut rig = resync(rig);
     (0..20).for_each(|_| rig.settle());
-    assert_eq!(rig.hosts[0].mirror.report(rig.now).copy, None);
+    assert_eq!(rig.hosts[0].mirror.report(rig.now).replica, None);
 }

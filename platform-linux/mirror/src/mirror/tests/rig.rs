@@ -1,23 +1,26 @@
 //! Two mirrors on disks in memory. A test decides who leads, and which transfers and messages wait.
 
-use std::collections::BTreeMap;
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::Kind;
 use ostrakon_core::format::ids::Term;
 use ostrakon_core::platform::checksum::portable;
 use ostrakon_core::store::{Block, Notice, SeatNumber};
 use ostrakon_core::{
-    Ballot, BlockNo, DiskOutcome, DiskRequest, Duration, Geometry, Instant, IoId, Rid, SuperBlock, VolumeId,
-    VolumeKey,
+    Ballot, BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, Geometry, Instant, IoId, Rid, SuperBlock,
+    VolumeId, VolumeKey,
 };
 
-use crate::blocks::{Codec, CopyLabel, Identity, LABELS, Label, SLOTS, identify, slot_block};
+use crate::blocks::{Codec, CopyLabel, Identity, LABELS, Label, SLOTS, UNDO_HEADER, identify, slot_block};
 use crate::rules::{Head, Rules, Slot, Standing, WitnessId};
-use crate::{Device, Message, Mirror, Output, Settings};
+use crate::{Device, Message, Mirror, Output, Report, Settings};
 
 pub(super) const WITNESS: WitnessId = WitnessId::MIN;
 
-const CODEC: Codec = Codec {
+pub(super) const CODEC: Codec = Codec {
     identity: Identity {
         volume: VolumeId([1; 16]),
         mirror: [2; 16],
@@ -29,13 +32,13 @@ const STEP: Duration = Duration::from_millis(1);
 
 fn state() -> SuperBlock {
     let geometry = Geometry {
-        reserved_blocks: 8,
+        reserved_blocks: 72,
         ..Geometry::plan(1 << 20, 8).unwrap().with_seats()
     };
     SuperBlock::of_new_volume(CODEC.identity.volume, VolumeKey([3; 32]), 1, geometry)
 }
 
-/// The tests use only this block of the store.
+/// Most tests use only this block of the store.
 pub(super) fn place() -> BlockNo {
     state().geometry.reserved
 }
@@ -47,12 +50,36 @@ pub(super) fn version(seq: u64) -> Block {
     block
 }
 
+/// A block that names checkpoint `seq` of generation 0, as a root and a map do.
+fn of_checkpoint(kind: Kind, at: BlockNo, seq: u64) -> Block {
+    let mut block: Block = [0; BLOCK_BYTES];
+    state().encode(at, portable, &mut block);
+    block[10] = kind as u8;
+    block[64..].fill(0);
+    block[80..88].copy_from_slice(&seq.to_le_bytes());
+    let sum: u32 = portable(&block[4..]);
+    block[..4].copy_from_slice(&sum.to_le_bytes());
+    block
+}
+
+pub(super) fn map(seq: u64) -> Block {
+    of_checkpoint(Kind::StoreMap, place(), seq)
+}
+
+pub(super) fn root(seq: u64) -> (BlockNo, Block) {
+    let at = BlockNo(place().0 + 1);
+    (at, of_checkpoint(Kind::StoreRoot, at, seq))
+}
+
 #[derive(Clone, Default)]
 pub(super) struct Disk {
     pub(super) durable: BTreeMap<BlockNo, Block>,
     cache: BTreeMap<BlockNo, Block>,
     /// The next read of the store gives zeros.
     pub(super) garbles: bool,
+    /// A read of any of these blocks times out.
+    pub(super) timeouts: Vec<BlockNo>,
+    pub(super) blocks_read: BTreeMap<BlockNo, u32>,
 }
 
 impl Disk {
@@ -61,17 +88,35 @@ impl Disk {
         found.copied().unwrap_or([0; BLOCK_BYTES])
     }
 
+    /// Counts a read, and returns whether it times out.
+    fn times_out(&mut self, request: DiskRequest) -> bool {
+        let DiskRequest::Read { first, count, .. } = request else {
+            return false;
+        };
+        let mut blocks = (first.0..).take(count as usize).map(BlockNo);
+        blocks
+            .clone()
+            .for_each(|at| *self.blocks_read.entry(at).or_default() += 1);
+        blocks.any(|at| self.timeouts.contains(&at))
+    }
+
     /// Returns the bytes of a read.
     fn carry_out(&mut self, request: DiskRequest, bytes: &[u8]) -> Option<Vec<u8>> {
         match request {
             DiskRequest::Read { first, count, .. }
-                if first == place() && std::mem::take(&mut self.garbles) =>
+                if first == place() && core::mem::take(&mut self.garbles) =>
             {
                 return Some(vec![0; count as usize * BLOCK_BYTES]);
             }
             DiskRequest::Read { first, count, .. } => {
                 let blocks = (first.0..).take(count as usize).map(|at| self.block(BlockNo(at)));
                 return Some(Vec::from_iter(blocks).concat());
+            }
+            DiskRequest::Write {
+                first: UNDO_HEADER, ..
+            } => {
+                let header = bytes.first_chunk().filter(|&block| *block != [0; BLOCK_BYTES]);
+                self.durable = header.map(|&block| (UNDO_HEADER, block)).into_iter().collect();
             }
             DiskRequest::Write { first, durable, .. } => {
                 for (at, block) in (first.0..).map(BlockNo).zip(bytes.as_chunks().0) {
@@ -92,7 +137,8 @@ impl Disk {
 
 pub(super) struct Host {
     pub(super) mirror: Mirror,
-    pub(super) copy: Disk,
+    pub(super) replica: Disk,
+    pub(super) undo: Disk,
     /// A clone that this host uses in place of the witness.
     pub(super) own_witness: Option<Disk>,
     pub(super) ballot: Option<Ballot>,
@@ -125,6 +171,7 @@ impl Rig {
                 addr: ([10, 0, 0, index as u8], 341).into(),
                 write_time_max: Duration::from_secs(4),
                 cut_off_delay: Duration::ZERO,
+                scrub_period: Duration::from_secs(60),
                 rules,
             };
             let mut mirror = Mirror::new(now, settings, &[], [index as u8; 32]);
@@ -136,10 +183,11 @@ impl Rig {
             });
             Host {
                 mirror,
-                copy: Disk {
+                replica: Disk {
                     durable: LABELS.map(|at| (at, CODEC.label(at, &label))).into(),
                     ..Disk::default()
                 },
+                undo: Disk::default(),
                 own_witness: None,
                 ballot: None,
                 holds: |_, _| false,
@@ -189,15 +237,19 @@ impl Rig {
                 .extract_if(.., |(device, request, _)| !holds(*device, request));
             for (device, request, bytes) in due {
                 let disk = match device {
-                    Device::Copy => &mut host.copy,
+                    Device::Copy => &mut host.replica,
+                    Device::Undo => &mut host.undo,
                     Device::Witness => host.own_witness.as_mut().unwrap_or(&mut self.witness),
                 };
                 let read = disk.carry_out(request, &bytes);
-                let outcome = read.as_deref().map_or(DiskOutcome::Done, DiskOutcome::Read);
+                let outcome = match disk.times_out(request) {
+                    true => DiskOutcome::Failed(DiskError::TimedOut),
+                    false => read.as_deref().map_or(DiskOutcome::Done, DiskOutcome::Read),
+                };
                 host.mirror.handle_transfer(now, device, request.id(), outcome);
             }
             if !host.is_mute {
-                for message in std::mem::take(&mut host.outbox) {
+                for message in core::mem::take(&mut host.outbox) {
                     self.hosts[1 - index].mirror.handle_message(now, message);
                 }
             }
@@ -207,6 +259,33 @@ impl Rig {
     /// Long enough for any exchange, and too short for any time limit of the mirror.
     pub(super) fn settle(&mut self) {
         (0..60).for_each(|_| self.step());
+    }
+
+    pub(super) fn pass(&mut self, time: Duration) {
+        (0..time.0 / STEP.0).for_each(|_| self.step());
+    }
+
+    /// A host loses its cache and its open transfers, restarts, and finds its peer again.
+    pub(super) fn power_cycle(&mut self, index: usize) {
+        let (now, host) = (self.now, &mut self.hosts[index]);
+        let io = &mut host.mirror.node.io;
+        host.mirror = Mirror::new(now, io.settings, &[], io.entropy.draw());
+        host.mirror.handle_opened(now, Device::Copy);
+        host.mirror.handle_opened(now, Device::Witness);
+        (host.replica.cache, host.transfers, host.ballot) = Default::default();
+        self.hosts[1 - index].mirror.handle_unlinked(now);
+        self.link();
+        // A leader pauses before it invites again.
+        self.pass(Duration::from_millis(100));
+    }
+
+    pub(super) fn report(&self, host: usize) -> Report {
+        self.hosts[host].mirror.report(self.now)
+    }
+
+    pub(super) fn put_label(&mut self, host: usize, label: CopyLabel) {
+        let blocks = LABELS.map(|at| (at, CODEC.label(at, &Label::Copy(label))));
+        self.hosts[host].replica.durable.extend(blocks);
     }
 
     /// The election names a leader, whose store begins with a read.
@@ -243,9 +322,13 @@ impl Rig {
     }
 
     pub(super) fn write(&mut self, host: usize, seq: u64, durable: bool) -> IoId {
-        self.submit(host, &version(seq), |id| DiskRequest::Write {
+        self.write_at(host, place(), &version(seq), durable)
+    }
+
+    pub(super) fn write_at(&mut self, host: usize, first: BlockNo, block: &Block, durable: bool) -> IoId {
+        self.submit(host, block, |id| DiskRequest::Write {
             id,
-            first: place(),
+            first,
             count: 1,
             durable,
             limit: STEP,
@@ -264,9 +347,13 @@ impl Rig {
 
     /// The head that a new process would find.
     pub(super) fn head(&self, host: usize) -> Head {
-        let labels = LABELS.map(|at| &self.hosts[host].copy.durable[&at][..]);
+        self.label(host).head
+    }
+
+    pub(super) fn label(&self, host: usize) -> CopyLabel {
+        let labels = LABELS.map(|at| &self.hosts[host].replica.durable[&at][..]);
         match identify(labels, portable) {
-            Some((_, Label::Copy(label))) => label.head,
+            Some((_, Label::Copy(label))) => label,
             other => panic!("{other:?}"),
         }
     }

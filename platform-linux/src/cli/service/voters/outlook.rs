@@ -253,6 +253,7 @@ impl Outlook {
             .copies()
             .filter(|copies| copies.count < 2)
             .map(|copies| printable(format!("Warning: {copies}")));
+        let risk = self.copies().and_then(|copies| copies.resync_risk.as_ref());
         let awaited = self
             .awaited
             .clone()
@@ -260,6 +261,7 @@ impl Outlook {
         rows.chain(too_few)
             .chain(copy)
             .chain(copies)
+            .chain(risk.map(|risk| printable(format!("Warning: {risk}"))))
             .chain(awaited)
             .collect()
     }

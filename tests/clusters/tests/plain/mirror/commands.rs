@@ -38,7 +38,7 @@ fn with_leader(hosts: &mut Mirrored, volume: &str, line: &str) -> Result<String>
     hosts.cluster.wait_clean_exit(mount).map(|()| output)
 }
 
-/// Starts both hosts, changes the key, and leaves host 0 with the only current copy.
+/// Starts both hosts, changes the key, and leaves host 0 with the only up-to-date replica.
 fn use_both_copies(hosts: &mut Mirrored) -> Result<()> {
     (0..2).try_for_each(|host| hosts.boot(host))?;
     hosts.wait_for_two_copies()?;
@@ -52,7 +52,7 @@ fn use_both_copies(hosts: &mut Mirrored) -> Result<()> {
         1,
         3,
         &format!("mirror undo {STOPPED}"),
-        "not known to be the only current copy",
+        "not known to be the only up-to-date replica",
     )
 }
 
@@ -198,7 +198,7 @@ fn no_command_changes_one_device_alone() -> Result<()> {
         (
             3,
             "mirror promote WITNESS --copy COPY --accept-loss",
-            "the only current copy already",
+            "the only up-to-date replica already",
         ),
         (1, "kv export WITNESS --output COPY", "choose another file"),
         (

@@ -48,7 +48,13 @@ fn an_older_copy_serves_only_after_its_promotion_and_with_higher_revisions() -> 
     let old = 1 - current;
     hosts.kill(old)?;
     hosts.run(current, "kv put WITNESS town Delphi")?;
-    will_say(&hosts, current, 0, "status WITNESS", "the only current copy")?;
+    will_say(
+        &hosts,
+        current,
+        0,
+        "status WITNESS",
+        "the only up-to-date replica",
+    )?;
     let lost = revision(&hosts, current)?;
     hosts.kill(current)?;
     let mistyped = format!(
@@ -220,7 +226,7 @@ fn damage_is_told_while_the_other_copy_is_away_and_heals_at_its_return() -> Resu
     damage_long_value(&hosts, leader);
     assert!(hosts.run(leader, "kv get WITNESS long").is_err());
     will_say(&hosts, leader, 0, "status WITNESS", "start it before any repair")?;
-    says(&hosts, leader, 1, "check WITNESS", "of the store is damaged")?;
+    says(&hosts, leader, 1, "check WITNESS", "of the store is corrupt")?;
     says(&hosts, leader, 1, "kv verify COPY", "Let both hosts run")?;
     hosts.start(1 - leader)?;
     hosts.wait_for_two_copies()?;

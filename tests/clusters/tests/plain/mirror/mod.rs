@@ -3,11 +3,13 @@
 //! - `commands`: set-up, conversion, and what is refused.
 //! - `losses`: lost, old and damaged parts.
 //! - `paths`: a hung witness, swapped disks, locks, and planned moves.
+//! - `resync`: the undo file, restarts and split brain.
 //! - `signals`: what `status`, `check`, `drill` and the metrics say.
 
 mod commands;
 mod losses;
 mod paths;
+mod resync;
 mod signals;
 
 use std::process::Stdio;

@@ -32,13 +32,13 @@ fn each_signal_says_whether_there_are_two_copies() -> Result<()> {
     hosts.boot(0)?;
     hosts.options = plain;
     will_say(&hosts, 0, 0, "status WITNESS", "DEGRADED")?;
-    will_say(&hosts, 0, 1, "check WITNESS VOTER", "the store has one copy")?;
+    will_say(&hosts, 0, 1, "check WITNESS VOTER", "the store is degraded")?;
     says(
         &hosts,
         0,
         3,
         "drill WITNESS --wait-ms 1000",
-        "the store has one copy",
+        "the store is degraded",
     )?;
     will_have_gauge(&hosts, "ostrakon_copies", 1)?;
 
@@ -46,7 +46,7 @@ fn each_signal_says_whether_there_are_two_copies() -> Result<()> {
     hosts.boot(1)?;
     hosts.wait_for_two_copies()?;
     says(&hosts, 1, 0, "status WITNESS", "replicas in sync")?;
-    says(&hosts, 1, 0, "check WITNESS VOTER", "the store has two copies")?;
+    says(&hosts, 1, 0, "check WITNESS VOTER", "both replicas are in sync")?;
     says(&hosts, 1, 0, "drill WITNESS", "Both replicas are in sync again")?;
     for (gauge, value) in GAUGES.into_iter().zip([2, 100, 0]) {
         will_have_gauge(&hosts, gauge, value)?;
@@ -54,7 +54,7 @@ fn each_signal_says_whether_there_are_two_copies() -> Result<()> {
 
     hosts.stall(1, Device::Copy)?;
     will_say(&hosts, 0, 0, "status WITNESS", "DEGRADED")?;
-    will_say(&hosts, 0, 1, "check WITNESS VOTER", "the copy")?;
+    will_say(&hosts, 0, 1, "check WITNESS VOTER", "the replica")?;
     will_have_gauge(&hosts, "ostrakon_copies", 1)?;
     hosts.release(1, Device::Copy)?;
     hosts.wait_for_two_copies().map(drop)

@@ -3,13 +3,13 @@
 use ostrakon_mirror::rules::{Occasion, Reading, Rule, Slot, Standing, WitnessId};
 
 use super::state::{Claim, Host, State, Value, WITNESS, seat};
-use super::{Copies, Mishap, Steps, Witness};
+use super::{Copies, Mishap, Steps, Violation, Witness};
 
 impl Copies {
     /// The devices that a host may find as its witness.
     pub(super) fn devices(&self, host: usize) -> std::ops::Range<u8> {
         match self.witness {
-            Witness::Shared | Witness::Forgetful => 0..1,
+            Witness::Shared | Witness::Forgetful | Witness::Restored => 0..1,
             Witness::Replaced => 0..2,
             Witness::Cloned => seat(host) as u8..seat(host) as u8 + 1,
         }
@@ -99,10 +99,16 @@ impl Steps<'_> {
         let (world, state, host) = (self.world, self.state, self.host);
         let (own, follows) = (&state.hosts[host], state.leader_of(host).is_some());
         let is_free = !own.leads && (!follows || !world.rules.hold(Rule::OneRole));
-        if is_free && world.rules.may_lead(&own.head) && state.may_take_role(world, host) {
-            self.add("begins to lead", |state| {
+        let heard = (world.witness == Witness::Restored).then(|| &state.hosts[1 - host]);
+        let is_halted: bool = heard.is_some_and(|other| world.rules.is_split(&own.head, other.head.rank()));
+        if is_free && !is_halted && world.rules.may_lead(&own.head) && state.may_take_role(world, host) {
+            self.add_checked("begins to lead", |state| {
                 state.flush_for(world, host, Occasion::Role);
                 state.hosts[host].leads = true;
+                match own.is_alone() && heard.is_some_and(Host::is_alone) {
+                    true => Err(Violation::LeadsAfterSplit),
+                    false => Ok(()),
+                }
             });
         }
         if own.leads || follows {
@@ -200,7 +206,7 @@ impl Steps<'_> {
             host.head.standing == Standing::Paired && host.tasks == [None; 2] && !has_orders
         };
         let first = State::first(world).hosts[0].head;
-        if world.witness == Witness::Forgetful && host == 0 {
+        if matches!(world.witness, Witness::Forgetful | Witness::Restored) && host == 0 {
             once("has a witness that forgets", &|state| {
                 state.slots = Default::default()
             });

@@ -7,7 +7,7 @@
 //! - `state`: hosts, disks and sessions, and the checks.
 //! - `hosts`: roles, claims and faults.
 //! - `sessions`: consents, invitations and pairing.
-//! - `tasks`: requests, the sweep and healing.
+//! - `tasks`: requests, the resync and healing.
 //! - `worlds`: the worlds to explore, and for each rule a world that needs it.
 
 mod hosts;
@@ -35,6 +35,8 @@ enum Witness {
     Cloned,
     /// Beyond the assumptions: it forgets its claims once.
     Forgetful,
+    /// The same, and a host hears the rank of the other one before it leads again.
+    Restored,
 }
 
 /// What happens to the copies.
@@ -43,7 +45,7 @@ enum Mishap {
     None,
     /// While both copies have the block, one loses it.
     Damage,
-    /// One read of a sweep gives wrong bytes.
+    /// One read of a resync gives wrong bytes.
     Misread,
     /// The first copy is set back to its beginning. Its host then hears the rank of the other one.
     Restore,

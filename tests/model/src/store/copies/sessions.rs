@@ -97,8 +97,12 @@ impl State {
                 self.leave_session(leader);
             }
             Reply::IsBehind => {
-                let sweeps = world.has_requests && (world.rules.hold(Rule::AlwaysSweep) || !has_paired);
-                session.stage = if sweeps { Stage::Sweeping } else { Stage::Swept };
+                let resyncs = world.has_requests && (world.rules.hold(Rule::AlwaysResync) || !has_paired);
+                session.stage = if resyncs {
+                    Stage::Resyncing
+                } else {
+                    Stage::Resynced
+                };
             }
             reply @ (Reply::Done(lane) | Reply::Found(lane, _)) => {
                 let task = self.hosts[leader].tasks[lane as usize]
@@ -148,11 +152,11 @@ impl Steps<'_> {
         }
         for witness in world.devices(host).map(|device| Some(world.id_of(device))) {
             match session.stage {
-                Stage::Swept if world.rules.hold(Rule::LeaderFirst) => self.add("pairs", |state| {
+                Stage::Resynced if world.rules.hold(Rule::LeaderFirst) => self.add("pairs", |state| {
                     state.pair(host, witness);
                     state.order(host, Order::Pair(witness));
                 }),
-                Stage::Swept => self.add("tells its peer to pair", |state| {
+                Stage::Resynced => self.add("tells its peer to pair", |state| {
                     state.session(host).stage = Stage::Told(witness);
                     state.order(host, Order::Pair(witness));
                 }),

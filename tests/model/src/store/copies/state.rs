@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 
 use ostrakon_mirror::rules::{Condition, Confirmation, Head, Invitation, PairId, Rule, Standing, WitnessId};
 
-use super::{Copies, Mishap, Violation};
+use super::{Copies, Mishap, Violation, Witness};
 
 /// The id of the first witness.
 pub(super) const WITNESS: WitnessId = WitnessId::MIN;
@@ -31,7 +31,7 @@ impl Value {
     pub(super) fn condition(self) -> Condition {
         match self {
             Self::Damaged => Condition::Invalid,
-            Self::Wrong | Self::Current | Self::Open | Self::Former => Condition::Whole,
+            Self::Wrong | Self::Current | Self::Open | Self::Former => Condition::Intact,
         }
     }
 }
@@ -73,7 +73,7 @@ pub(super) enum Work {
     /// The peer's block is due, or has come.
     Fetch(Option<Value>),
     /// A comparison has done all but its writes.
-    Mend,
+    Repair,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -106,8 +106,8 @@ pub(super) enum Reply {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Stage {
     Opening,
-    Sweeping,
-    Swept,
+    Resyncing,
+    Resynced,
     /// Only without `LeaderFirst`: the peer was told first.
     Told(Option<WitnessId>),
     Paired,
@@ -270,7 +270,10 @@ impl State {
 
     /// Follows each step.
     pub(super) fn settle(&mut self, world: &Copies) -> Result<(), Violation> {
-        if self.hosts.iter().filter(|host| host.is_alone()).count() > 1 && !world.has_requests {
+        if self.hosts.iter().filter(|host| host.is_alone()).count() > 1
+            && !world.has_requests
+            && world.witness != Witness::Restored
+        {
             return Err(Violation::TwoAlone);
         }
         for index in 0..world.hosts {

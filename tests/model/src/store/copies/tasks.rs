@@ -1,16 +1,16 @@
 //! Requests (C3), comparisons (C6, C7), healing (C9), and the disks that carry them out.
 
-use ostrakon_mirror::rules::{Access, Confirmation, Mend};
+use ostrakon_mirror::rules::{Access, Confirmation, Repair};
 
 use super::state::{Lane, Order, Owner, Reply, Stage, State, Task, Value, Work, Write};
 use super::{Copies, Mishap, Steps, Violation};
 
 impl State {
-    /// Whether the sweep has ended. `None` without a peer that has accepted.
-    fn is_swept(&self, host: usize) -> Option<bool> {
+    /// Whether the resync has ended. `None` without a peer that has accepted.
+    fn is_in_sync(&self, host: usize) -> Option<bool> {
         match self.hosts[host].session.as_ref()?.stage {
             Stage::Opening | Stage::Left => None,
-            Stage::Sweeping | Stage::Swept | Stage::Told(_) => Some(false),
+            Stage::Resyncing | Stage::Resynced | Stage::Told(_) => Some(false),
             Stage::Paired => Some(true),
         }
     }
@@ -34,21 +34,25 @@ impl State {
     }
 
     /// Acts on the peer's block.
-    fn mend(&mut self, world: &Copies, host: usize, lane: Lane, mut task: Task, theirs: Value) {
-        let is_swept = self.is_swept(host) == Some(true);
-        let mend = |ours: Value| world.rules.mend(ours.condition(), theirs.condition(), is_swept);
-        if mend(task.value) == Mend::Take && world.rules.reads_again(is_swept) {
+    fn repair(&mut self, world: &Copies, host: usize, lane: Lane, mut task: Task, theirs: Value) {
+        let is_in_sync = self.is_in_sync(host) == Some(true);
+        let repair = |ours: Value| {
+            world
+                .rules
+                .repair(ours.condition(), theirs.condition(), is_in_sync)
+        };
+        if repair(task.value) == Repair::Take && world.rules.reads_again(is_in_sync) {
             task.value = self.hosts[host].disk.cached;
         }
         task.work = if lane == Lane::Request {
             Work::Read
         } else {
-            Work::Mend
+            Work::Repair
         };
-        match mend(task.value) {
+        match repair(task.value) {
             // Two wrong values may differ.
             _ if task.value == theirs && theirs != Value::Wrong => {}
-            Mend::Take => {
+            Repair::Take => {
                 task.value = theirs;
                 self.write_own(
                     host,
@@ -60,11 +64,11 @@ impl State {
                     },
                 );
             }
-            Mend::Give if lane == Lane::Comparison => {
+            Repair::Give if lane == Lane::Comparison => {
                 task.confirmation = Confirmation::Awaited;
-                self.order(host, Order::Write(lane, task.value, is_swept));
+                self.order(host, Order::Write(lane, task.value, is_in_sync));
             }
-            Mend::Give | Mend::Leave => {}
+            Repair::Give | Repair::Leave => {}
         }
         self.hosts[host].tasks[lane as usize] = Some(task);
     }
@@ -78,7 +82,7 @@ impl State {
             _ if task.is_obsolete => return Err(Violation::Stale),
             (_, Value::Wrong) => return Err(Violation::Stale),
             (_, Value::Damaged)
-                if task.confirmation == Confirmation::Given && self.is_swept(host).is_some() =>
+                if task.confirmation == Confirmation::Given && self.is_in_sync(host).is_some() =>
             {
                 return Err(Violation::FalseDamage);
             }
@@ -141,11 +145,11 @@ impl Steps<'_> {
 
     fn begin_requests(&mut self) {
         let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
-        let (is_swept, found) = (self.state.is_swept(host), own.disk.cached);
-        if is_swept.is_none() && !own.is_alone() {
+        let (is_in_sync, found) = (self.state.is_in_sync(host), own.disk.cached);
+        if is_in_sync.is_none() && !own.is_alone() {
             return;
         }
-        let forwards = is_swept.is_some_and(|is_swept| world.rules.forwards(is_swept));
+        let forwards = is_in_sync.is_some_and(|is_in_sync| world.rules.forwards(is_in_sync));
         let value = if own.is_newest { Value::Open } else { Value::Wrong };
         // A replaced leader could overwrite the last whole block. By then its copy is not current.
         let has_damage = self
@@ -194,7 +198,7 @@ impl Steps<'_> {
         let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
         let stage = own.session.as_ref().map(|session| session.stage);
         let scrubs = stage == Some(Stage::Paired) && world.mishap != Mishap::None;
-        if stage != Some(Stage::Sweeping) && !scrubs {
+        if stage != Some(Stage::Resyncing) && !scrubs {
             return;
         }
         let begin = |state: &mut State, found| {
@@ -224,19 +228,19 @@ impl Steps<'_> {
         match task.work {
             Work::Fetch(Some(theirs)) if own.disk.write.is_none() => {
                 self.add("has its peer's block", |state| {
-                    state.mend(world, host, lane, task, theirs)
+                    state.repair(world, host, lane, task, theirs)
                 });
             }
-            Work::Mend if task.confirmation != Confirmation::Awaited => {
+            Work::Repair if task.confirmation != Confirmation::Awaited => {
                 self.add("ends its comparison", |state| {
                     let own = &mut state.hosts[host];
                     own.tasks[lane as usize] = None;
                     if let Some(session) = own
                         .session
                         .as_mut()
-                        .filter(|session| session.stage == Stage::Sweeping)
+                        .filter(|session| session.stage == Stage::Resyncing)
                     {
-                        session.stage = Stage::Swept;
+                        session.stage = Stage::Resynced;
                     }
                 })
             }

@@ -3,6 +3,7 @@
 use ostrakon_mirror::rules::{Rule, Rules};
 
 use super::{Copies, Mishap, Violation, Witness};
+use crate::store::resync::{self, Resync};
 use crate::store::worlds::{Case, World};
 
 /// Two hosts, and only who may go alone.
@@ -51,10 +52,45 @@ impl Copies {
     }
 }
 
-/// A world that needs a rule, and what happens there without it.
-const fn needing(rule: Rule) -> (Copies, Violation) {
-    use Violation::{FalseDamage, Lost, NoProgress, Stale, TwoAlone};
-    match rule {
+/// Two blocks, so that a resync can be half done.
+const fn resyncs(mishap: resync::Mishap) -> Resync {
+    Resync {
+        rules: Rules::ALL,
+        blocks: 2,
+        writes: 2,
+        sync_points: 2,
+        resyncs: 2,
+        mishap,
+    }
+}
+
+/// A world without a rule that it needs, and what happens there.
+fn without(rule: Rule) -> (World, Violation) {
+    use Violation::{
+        FalseDamage, LeadsAfterSplit, Lost, NoProgress, NotPromotable, ReplicasDiffer, Stale, TwoAlone,
+    };
+    use resync::Mishap::{Fork, LostWrite, OldRelease, Restore};
+    let rules: Rules = Rules::ALL.without(rule);
+    let of_resync = |mishap: resync::Mishap| {
+        World::Resync(Resync {
+            rules,
+            ..resyncs(mishap)
+        })
+    };
+    let (world, violation) = match rule {
+        Rule::MarkFirst
+        | Rule::BothBitmaps
+        | Rule::FlushSyncPoint
+        | Rule::KeepOpenWrites
+        | Rule::KeepUncompared => return (of_resync(resync::Mishap::None), ReplicasDiffer),
+        Rule::SharedPoint => return (of_resync(Restore), ReplicasDiffer),
+        Rule::NamedBitmap => return (of_resync(OldRelease), ReplicasDiffer),
+        Rule::SaveFirst | Rule::SaveOnce | Rule::KeepUndo => {
+            return (of_resync(resync::Mishap::None), NotPromotable);
+        }
+        Rule::NewerWins | Rule::OnlyAcknowledged => return (of_resync(LostWrite), Lost),
+        Rule::SameHistory => return (of_resync(Fork), Lost),
+        Rule::HaltOnSplit => (HEADS.witness(Witness::Restored), LeadsAfterSplit),
         Rule::OneRole | Rule::ForgetClaim | Rule::BehindNeverLeads | Rule::ReadAfter | Rule::OwnSlot => {
             (HEADS, TwoAlone)
         }
@@ -64,13 +100,22 @@ const fn needing(rule: Rule) -> (Copies, Violation) {
         Rule::NamedWitness => (HEADS.witness(Witness::Replaced).epochs(1), TwoAlone),
         Rule::ProveWitness => (HEADS.witness(Witness::Cloned), TwoAlone),
         Rule::HeedRank => (HEADS.mishap(Mishap::Restore), TwoAlone),
-        Rule::OwnWritesEnd | Rule::FlushFirst | Rule::PeerDurable | Rule::FlushSweep => (CACHES, Lost),
-        Rule::WaitForPeer | Rule::AloneRefuses | Rule::ForwardInSweep | Rule::RangeLock => (REQUESTS, Lost),
-        Rule::AlwaysSweep => (REQUESTS.epochs(2), Lost),
+        Rule::OwnWritesEnd | Rule::FlushFirst | Rule::PeerDurable | Rule::FlushResync => (CACHES, Lost),
+        Rule::WaitForPeer | Rule::AloneRefuses | Rule::ForwardInResync | Rule::RangeLock => (REQUESTS, Lost),
+        Rule::AlwaysResync => (REQUESTS.epochs(2), Lost),
         Rule::ConfirmReads => (REQUESTS, Stale),
-        Rule::HealReads | Rule::KeepWhole => (REQUESTS.mishap(Mishap::Damage), FalseDamage),
+        Rule::HealReads | Rule::KeepIntact => (REQUESTS.mishap(Mishap::Damage), FalseDamage),
         Rule::ReadAgain => (REQUESTS.mishap(Mishap::Misread), Lost),
-    }
+    };
+    let checks_progress: bool = violation == NoProgress;
+    (
+        World::Copies(Copies {
+            rules,
+            checks_progress,
+            ..world
+        }),
+        violation,
+    )
 }
 
 /// Worlds that break an assumption. In each, two copies go alone.
@@ -96,6 +141,7 @@ const SAFE: &[(&str, Copies)] = &[
     ),
     ("small, copies: a cloned witness", HEADS.witness(Witness::Cloned)),
     ("small, copies: an old copy", HEADS.mishap(Mishap::Restore)),
+    ("small, copies: split brain", HEADS.witness(Witness::Restored)),
     ("small, copies: caches", CACHES),
     ("small, copies: damage", REQUESTS.mishap(Mishap::Damage)),
     ("small, copies: a misread", REQUESTS.mishap(Mishap::Misread)),
@@ -107,6 +153,14 @@ const SAFE: &[(&str, Copies)] = &[
     ("copies: caches and damage", CACHES.mishap(Mishap::Damage)),
 ];
 
+const SAFE_RESYNCS: [(&str, resync::Mishap); 5] = [
+    ("crashes", resync::Mishap::None),
+    ("a lost write", resync::Mishap::LostWrite),
+    ("a restored replica", resync::Mishap::Restore),
+    ("another history", resync::Mishap::Fork),
+    ("an older release", resync::Mishap::OldRelease),
+];
+
 /// Each rule left out, each assumption broken, and the safe worlds.
 pub(in crate::store) fn cases() -> impl Iterator<Item = Case> {
     let case = |name: String, world: Copies, expected: Option<Violation>| Case {
@@ -115,17 +169,12 @@ pub(in crate::store) fn cases() -> impl Iterator<Item = Case> {
         expected,
     };
     let without = Rule::ALL.iter().map(move |&rule| {
-        let ((world, violation), rules) = (needing(rule), Rules::ALL.without(rule));
-        let checks_progress = violation == Violation::NoProgress;
-        case(
-            format!("copies without {rule:?}"),
-            Copies {
-                rules,
-                checks_progress,
-                ..world
-            },
-            Some(violation),
-        )
+        let (world, violation) = without(rule);
+        Case {
+            name: format!("copies without {rule:?}"),
+            world,
+            expected: Some(violation),
+        }
     });
     let beyond = (BEYOND.iter()).map(move |&(name, world)| {
         case(
@@ -137,5 +186,15 @@ pub(in crate::store) fn cases() -> impl Iterator<Item = Case> {
     let safe = SAFE
         .iter()
         .map(move |&(name, world)| case(format!("safe: {name}"), world, None));
-    without.chain(beyond).chain(safe)
+    let resyncs = SAFE_RESYNCS.into_iter().flat_map(|(name, mishap)| {
+        [("small, ", 1), ("", 2)].map(|(size, blocks)| Case {
+            name: format!("safe: {size}copies: resyncs and {name}"),
+            world: World::Resync(Resync {
+                blocks,
+                ..resyncs(mishap)
+            }),
+            expected: None,
+        })
+    });
+    without.chain(beyond).chain(safe).chain(resyncs)
 }

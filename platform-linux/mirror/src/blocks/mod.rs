@@ -1,7 +1,11 @@
-//! The blocks of a copy and of a witness. `docs/internals/two-copies.md` describes their bytes.
+//! The blocks of a replica and of a witness. `docs/internals/two-copies.md` describes their bytes.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::ops::Range;
+mod bitmap;
+mod undo;
+
+use core::net::{IpAddr, Ipv6Addr, SocketAddr};
+use core::num::NonZeroU64;
+use core::ops::Range;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::SUPER_COPIES;
@@ -10,9 +14,13 @@ use ostrakon_core::platform::checksum::Checksum;
 use ostrakon_core::store::{Block, SeatHolder, SeatNumber};
 use ostrakon_core::{BlockNo, Geometry, VolumeId};
 
+pub use self::bitmap::BITMAP;
+pub(crate) use self::bitmap::Bitmap;
+pub use self::undo::UNDO_HEADER;
+
 use crate::rules::{Head, PairId, Rank, Slot, Standing, WitnessId};
 
-/// The label of a copy or a witness stands twice, where a volume has its super block. So earlier
+/// The label of a replica or a witness stands twice, where a volume has its super block. So earlier
 /// releases refuse both.
 pub const LABELS: [BlockNo; 2] = SUPER_COPIES;
 
@@ -30,6 +38,27 @@ const MAGIC: [u8; 4] = *b"OSTR";
 /// A volume has version 1.
 const VERSION: u16 = 2;
 
+/// The version of the bitmap, the undo file, and the label's last two fields. Release 0.5.0 ignores
+/// those fields and rewrites them as zeros, which invalidates the other two.
+const RESYNC_VERSION: u16 = 3;
+
+/// The first of those fields has the version in its low byte, then flags, then the undo file's id.
+const DIVERGED_FLAG: u64 = 1 << 8;
+const UNDO_ID_SHIFT: u32 = 16;
+
+/// The offset of the volume's id in a header.
+const VOLUME_FROM: usize = 16;
+
+/// Names a write-intent bitmap.
+pub type BitmapId = NonZeroU64;
+
+/// Names an undo file. It has 48 bits.
+pub type UndoId = NonZeroU64;
+
+pub(crate) fn undo_id(random: NonZeroU64) -> UndoId {
+    UndoId::new(random.get() >> UNDO_ID_SHIFT).unwrap_or(UndoId::MIN)
+}
+
 /// The fields of each block are numbers of 8 bytes, and fit into its first sector.
 const FIELDS: usize = 12;
 const HEADER_BYTES: usize = 64;
@@ -43,6 +72,23 @@ enum Kind {
     WitnessLabel = 2,
     Card = 3,
     Slot = 4,
+    Bitmap = 5,
+    UndoHeader = 6,
+    UndoEmpty = 7,
+}
+
+impl Kind {
+    const fn version(self) -> u16 {
+        match self {
+            Self::CopyLabel | Self::WitnessLabel | Self::Card | Self::Slot => VERSION,
+            Self::Bitmap | Self::UndoHeader | Self::UndoEmpty => RESYNC_VERSION,
+        }
+    }
+}
+
+fn fields_of(bytes: &[u8]) -> Option<Fields> {
+    let words = bytes.get(HEADER_BYTES..)?.as_chunks().0.first_chunk::<FIELDS>()?;
+    Some(words.map(u64::from_le_bytes))
 }
 
 pub(crate) const fn blocks_in(bytes: &[u8]) -> u32 {
@@ -54,7 +100,7 @@ pub(crate) fn nth(bytes: &[u8], index: usize) -> &[u8] {
     &bytes[index * BLOCK_BYTES..][..BLOCK_BYTES]
 }
 
-/// Where a block of the volume lies on a copy or a witness.
+/// Where a block of the volume lies on a replica or a witness.
 pub fn place(block: BlockNo) -> BlockNo {
     BlockNo(block.0 + u64::from(SUPER_COPIES.contains(&block)))
 }
@@ -65,7 +111,7 @@ pub fn election(geometry: &Geometry) -> impl Iterator<Item = BlockNo> + use<> {
     SUPER_COPIES.into_iter().chain(rest)
 }
 
-/// The blocks that both copies have alike.
+/// The blocks that both replicas have alike.
 pub fn store(geometry: &Geometry) -> Range<u64> {
     geometry.reserved.0..geometry.total_blocks()
 }
@@ -90,12 +136,12 @@ pub const fn other(seat: SeatNumber) -> SeatNumber {
     SeatNumber::ALL[1 - seat.index() as usize]
 }
 
-/// The name of a seat in the store's markers. It stands for whichever host has that seat's copy.
+/// The name of a seat in the store's markers. It stands for whichever host has that seat's replica.
 pub fn holder(seat: SeatNumber) -> SeatHolder {
     SeatHolder::new(HostId(seat.index() + 1), ([0, 0, 0, 0], 1).into())
 }
 
-/// Names two copies and their witness. A volume gets a new one whenever it is converted.
+/// Names two replicas and their witness. A volume gets a new one whenever it is converted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The volume.
@@ -104,23 +150,29 @@ pub struct Identity {
     pub mirror: [u8; 16],
 }
 
-/// The label of a copy. The default is that of a blank one.
+/// The label of a replica. The default is that of a blank one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CopyLabel {
     /// Of two valid labels, the one with the higher number counts.
     pub seq: u64,
-    /// `None` until a voter has used the copy.
+    /// `None` until a voter has used the replica.
     pub seat: Option<SeatNumber>,
     /// The state by which the rules decide.
     pub head: Head,
-    /// Whether the blocks are those of one moment. A sweep mixes old and new ones.
+    /// Whether the blocks are those of one moment. A resync mixes old and new ones.
     pub is_consistent: bool,
     /// Where the other host listened last.
     pub peer: Option<SocketAddr>,
+    /// The bitmap that has marked all writes. Whoever writes without marking clears this first (C11).
+    pub bitmap: Option<BitmapId>,
+    /// The undo file that makes mixed blocks consistent again (C12).
+    pub undo: Option<UndoId>,
+    /// Split brain was detected, and the operator has not chosen a replica yet (C14).
+    pub has_diverged: bool,
 }
 
 impl CopyLabel {
-    /// The label of the copy that a mirror begins with.
+    /// The label of the replica that a mirror begins with.
     pub fn first(witness: WitnessId) -> Self {
         let head = Head {
             standing: Standing::Alone,
@@ -136,10 +188,10 @@ impl CopyLabel {
     }
 }
 
-/// A label says whether its device is a copy or a witness.
+/// A label says whether its device is a replica or a witness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Label {
-    /// A copy.
+    /// A replica.
     Copy(CopyLabel),
     /// A witness. It has no id while it is being made.
     Witness(Option<WitnessId>),
@@ -152,7 +204,7 @@ pub struct Card {
     pub stamp: u64,
     /// Where the host listens for its peer.
     pub addr: SocketAddr,
-    /// The rank of its copy. `None` if that is behind, or cannot be used.
+    /// The rank of its replica. `None` if that is behind, or cannot be used.
     pub own: Option<Rank>,
     /// The highest rank that the host has heard of.
     pub newest: Rank,
@@ -171,13 +223,13 @@ pub struct Codec {
 pub fn identify(labels: [&[u8]; 2], checksum: Checksum) -> Option<(Identity, Label)> {
     let found = LABELS.into_iter().zip(labels).filter_map(|(at, bytes)| {
         let identity = Identity {
-            volume: VolumeId(*bytes.get(16..)?.first_chunk()?),
+            volume: VolumeId(*bytes.get(VOLUME_FROM..)?.first_chunk()?),
             mirror: *bytes.get(40..)?.first_chunk()?,
         };
         Some((identity, Codec { identity, checksum }.read_label(at, bytes)?))
     });
     found.min_by_key(|(_, label)| match label {
-        Label::Copy(copy) => u64::MAX - copy.seq,
+        Label::Copy(replica) => u64::MAX - replica.seq,
         Label::Witness(_) => 0,
     })
 }
@@ -185,7 +237,7 @@ pub fn identify(labels: [&[u8]; 2], checksum: Checksum) -> Option<(Identity, Lab
 impl Codec {
     fn write(&self, kind: Kind, at: BlockNo, fields: &[u64]) -> Block {
         let mut block = [0; BLOCK_BYTES];
-        let (version, kind) = (VERSION.to_le_bytes(), (kind as u16).to_le_bytes());
+        let (version, kind) = (kind.version().to_le_bytes(), (kind as u16).to_le_bytes());
         let (volume, mirror) = (self.identity.volume.0, self.identity.mirror);
         let header = [
             &MAGIC[..],
@@ -201,14 +253,17 @@ impl Codec {
         for (bytes, field) in block[HEADER_BYTES..].chunks_mut(8).zip(fields) {
             bytes.copy_from_slice(&field.to_le_bytes());
         }
+        self.with_checksum(block)
+    }
+
+    fn with_checksum(&self, mut block: Block) -> Block {
         let sum = (self.checksum)(&block[4..]);
         block[..4].copy_from_slice(&sum.to_le_bytes());
         block
     }
 
     fn read(&self, kind: Kind, at: BlockNo, bytes: &[u8]) -> Option<Fields> {
-        let words = bytes.get(HEADER_BYTES..)?.as_chunks().0.first_chunk::<FIELDS>()?;
-        let fields = words.map(u64::from_le_bytes);
+        let fields: Fields = fields_of(bytes)?;
         (self.write(kind, at, &fields) == bytes).then_some(fields)
     }
 
@@ -222,7 +277,12 @@ impl Codec {
                 head,
                 is_consistent,
                 peer,
+                bitmap,
+                undo,
+                has_diverged,
             }) => {
+                let flags: u64 = if has_diverged { DIVERGED_FLAG } else { 0 };
+                let state: u64 = u64::from(RESYNC_VERSION) | flags | number(undo) << UNDO_ID_SHIFT;
                 let (seat, standing) = (seat.map_or(0, |seat| seat.index() + 1), head.standing as u64);
                 let (pair, witness) = (number(head.pair), number(head.witness));
                 let fields = [
@@ -234,7 +294,11 @@ impl Codec {
                     witness,
                     is_consistent.into(),
                 ];
-                self.write(Kind::CopyLabel, at, &[&fields[..], &of_addr(peer)].concat())
+                self.write(
+                    Kind::CopyLabel,
+                    at,
+                    &[&fields[..], &of_addr(peer), &[state, number(bitmap)]].concat(),
+                )
             }
         }
     }
@@ -255,8 +319,10 @@ impl Codec {
             a,
             b,
             c,
-            ..,
+            state,
+            bitmap,
         ] = self.read(Kind::CopyLabel, at, bytes)?;
+        let is_known: bool = u16::from(state as u8) == RESYNC_VERSION;
         Some(Label::Copy(CopyLabel {
             seq: counter(seq)?,
             seat: choose(seat, [None, Some(SeatNumber::One), Some(SeatNumber::Two)])?,
@@ -268,6 +334,9 @@ impl Codec {
             },
             is_consistent: choose(is_consistent, [false, true])?,
             peer: to_addr([a, b, c]),
+            bitmap: BitmapId::new(bitmap).filter(|_| is_known),
+            undo: UndoId::new(state >> UNDO_ID_SHIFT).filter(|_| is_known),
+            has_diverged: is_known && state & DIVERGED_FLAG != 0,
         }))
     }
 
@@ -392,6 +461,9 @@ mod tests {
             },
             is_consistent: true,
             peer: peer.parse().ok(),
+            bitmap: BitmapId::new(10),
+            undo: Some(undo_id(NonZeroU64::MAX)),
+            has_diverged: true,
         })
     }
 
@@ -413,6 +485,38 @@ mod tests {
             changed[index] ^= 1;
             assert_eq!(identify([&changed, &[]], portable), None, "{index}");
         }
+    }
+
+    #[test]
+    fn version_3_has_the_documented_bytes() {
+        let label: Block = CODEC.label(LABELS[0], &copy_label(1, ""));
+        assert_eq!(label[8..12], [2, 0, 1, 0]);
+        assert_eq!(label[144..153], [3, 1, 255, 255, 255, 255, 255, 255, 10]);
+
+        let id: NonZeroU64 = NonZeroU64::new(10).unwrap();
+        let bitmap = Bitmap {
+            points: [NonZeroU64::new(11), NonZeroU64::new(12)],
+            shared_root: Some(12),
+            marks: [0, 9, 30_719].into(),
+        };
+        let mut block: Block = CODEC.bitmap(id, &bitmap);
+        assert_eq!(
+            [8, 10, 32, 64, 72, 80, 88, 256, 257, 4095].map(|at| block[at]),
+            [3, 5, 20, 10, 11, 12, 13, 1, 2, 128]
+        );
+        assert_eq!(CODEC.read_bitmap(&block), Some((id, bitmap)));
+        block[257] = 0;
+        assert_eq!(CODEC.read_bitmap(&block), None);
+
+        let [saved, empty] = [label, block].map(|old| CODEC.undo_entry(id, LABELS[0], old));
+        assert_eq!((saved[16], &saved[17..]), (label[16] ^ 10, &label[17..]));
+        assert_eq!(
+            [CODEC.undo_header(id), empty].map(|block| [block[8], block[10], block[64]]),
+            [[3, 6, 10], [3, 7, 10]]
+        );
+        let read = |id: UndoId| [saved, empty].map(|entry| CODEC.read_undo_entry(id, LABELS[0], &entry));
+        assert_eq!(read(id), [Some(label), Some([0; BLOCK_BYTES])]);
+        assert_eq!(read(UndoId::MIN), [None; 2]);
     }
 
     #[test]

@@ -1,0 +1,208 @@
+//! What a session compares and when: first the resync, then the scrub, and sync points during both (C11).
+
+use core::ops::Range;
+
+use ostrakon_core::{Duration, Instant};
+
+use super::task::Kind;
+use super::tasks::Tasks;
+use crate::blocks::store;
+use crate::io::Io;
+use crate::message::{Changes, SyncPoint};
+use crate::regions::{Grid, Region, Regions};
+use crate::replica::Replica;
+use crate::rules::{Rule, SyncPointId};
+
+/// The blocks of one comparison.
+const CHUNK_BLOCKS: u64 = 64;
+
+/// Concurrent comparisons in a resync. One that outlasts its burst takes fewer while the store is busy.
+const COMPARISONS_MAX: usize = 4;
+const COMPARISONS_BESIDE_STORE: usize = 1;
+const BURST_TIME: Duration = Duration::from_secs(2);
+
+/// The scrub compares a chunk this often, or more often if a pass would not fit into its period.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Written regions are scrubbed in batches, so that the disks' caches have let most of them go.
+const SCRUB_BATCH_TIME: Duration = Duration::from_secs(30);
+
+/// An interrupted resync repeats the work of at most two such intervals.
+const POINT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// In-sync replicas keep up to this many marks, and up to an eighth of the regions. So a light load never
+/// waits for the bitmap.
+const IDLE_MARKS_MAX: usize = 16;
+
+/// A mark goes with the second sync point after it.
+const POINTS_TO_CLEAR: u8 = 2;
+
+/// Cuts a set of regions into chunks, going round the store.
+#[derive(Debug, Default)]
+struct Scan {
+    due: Regions,
+    cursor: Region,
+    /// The rest of the regions that were taken last.
+    current: Range<u64>,
+}
+
+impl Scan {
+    fn is_empty(&self) -> bool {
+        self.due.is_empty() && self.current.is_empty()
+    }
+
+    fn next_chunk(&mut self, grid: Grid) -> Option<Range<u64>> {
+        if self.current.is_empty() {
+            self.cursor = *self.due.range(self.cursor..).next().or(self.due.first())?;
+            let start: u64 = grid.blocks(self.cursor).start;
+            self.current = start..start;
+            while self.current.end - start < CHUNK_BLOCKS && self.due.remove(&self.cursor) {
+                self.current.end = grid.blocks(self.cursor).end;
+                self.cursor += 1;
+            }
+        }
+        let chunk: Range<u64> = self.current.start..self.current.end.min(self.current.start + CHUNK_BLOCKS);
+        self.current.start = chunk.end;
+        Some(chunk)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Synchronizer {
+    since: Instant,
+    /// `false` for a peer of release 0.5.0, which has no bitmap.
+    pub(super) peer_has_bitmap: bool,
+    /// Whether both replicas descend from one in-sync state.
+    pub(super) shares_history: bool,
+    resync: Scan,
+    scrub: Scan,
+    scrub_at: Instant,
+    pass_at: Instant,
+    /// The regions of the next batch, and when the first was written.
+    written: Option<(Regions, Instant)>,
+    /// The newest sync point. Both replicas know it once its task has ended.
+    point: Option<SyncPointId>,
+    point_at: Instant,
+    points_due: u8,
+}
+
+impl Synchronizer {
+    /// Plans the resync. From now on, the peer must get each request.
+    pub(super) fn begin(now: Instant, io: &mut Io, replica: &Replica, theirs: Option<&Changes>) -> Self {
+        let (ours, rules, all) = (replica.intent.changes(), io.rules(), io.grid.all());
+        let shared =
+            theirs.and_then(|theirs| Some((theirs, rules.shared_point(ours.points, theirs.points)?)));
+        let is_due = |region: &Region| {
+            shared.is_none_or(|(theirs, [own, other])| {
+                rules.must_compare(
+                    ours.since[own].contains(region),
+                    theirs.since[other].contains(region),
+                )
+            })
+        };
+        let corrupt = replica
+            .corrupt
+            .iter()
+            .flat_map(|&at| io.grid.covering(&(at..at + 1)));
+        let due: Regions = all.clone().filter(is_due).chain(corrupt).collect();
+        // With a fixed start, frequent elections would keep the scrub from the end of a large store.
+        let cursor = (io.random_id().get() % u64::from(all.end.max(1))) as Region;
+        Self {
+            since: now,
+            peer_has_bitmap: theirs.is_some(),
+            shares_history: rules.shares_history(shared.is_some_and(|(theirs, _)| theirs.was_in_sync)),
+            resync: Scan {
+                due,
+                ..Scan::default()
+            },
+            scrub: Scan {
+                cursor,
+                ..Scan::default()
+            },
+            scrub_at: now + SCRUB_INTERVAL,
+            pass_at: now,
+            written: None,
+            point: shared.and_then(|(_, [own, _])| ours.points[own]),
+            point_at: now + POINT_INTERVAL,
+            points_due: POINTS_TO_CLEAR,
+        }
+    }
+
+    /// The regions that the resync has not begun.
+    pub(super) fn regions_left(&self) -> usize {
+        self.resync.due.len()
+    }
+
+    pub(super) fn has_resynced(&self, tasks: &Tasks) -> bool {
+        self.resync.is_empty() && tasks.comparisons().next().is_none()
+    }
+
+    pub(super) fn note_write(&mut self, now: Instant, regions: Range<Region>) {
+        self.written
+            .get_or_insert((Regions::new(), now))
+            .0
+            .extend(regions);
+    }
+
+    pub(super) fn poll_resync(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, is_store_busy: bool) {
+        let yields: bool = is_store_busy && now.since(self.since) > BURST_TIME;
+        let limit: usize = if yields {
+            COMPARISONS_BESIDE_STORE
+        } else {
+            COMPARISONS_MAX
+        };
+        while tasks.comparisons().count() < limit
+            && let Some(chunk) = self.resync.next_chunk(io.grid)
+        {
+            tasks.add(now, io, chunk, Kind::Compare);
+        }
+        if now >= self.point_at && self.can_set_point(tasks) {
+            let begun = tasks
+                .comparisons()
+                .chain([&self.resync.current])
+                .flat_map(|blocks| io.grid.covering(blocks));
+            let pending = begun.chain(self.resync.due.iter().copied());
+            let marks: Regions = pending
+                .filter(|_| io.rules().hold(Rule::KeepUncompared))
+                .collect();
+            self.set_point(now, io, tasks, marks);
+        }
+    }
+
+    pub(super) fn poll_in_sync(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, marks: usize) {
+        let has_many_marks: bool = marks > IDLE_MARKS_MAX.min(io.grid.all().len() / 8);
+        if (self.points_due > 0 || has_many_marks && now >= self.point_at) && self.can_set_point(tasks) {
+            self.points_due = self.points_due.saturating_sub(1);
+            self.set_point(now, io, tasks, Regions::new());
+        }
+        if now >= self.scrub_at && tasks.comparisons().next().is_none() {
+            self.continue_scrub(now, io, tasks);
+        }
+    }
+
+    fn continue_scrub(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks) {
+        let (period, blocks) = (io.settings.scrub_period, store(&io.settings.state.geometry));
+        let chunks: u64 = (blocks.end - blocks.start).div_ceil(CHUNK_BLOCKS).max(1);
+        self.scrub_at = now + SCRUB_INTERVAL.min(Duration(period.0 / chunks));
+        if now >= self.pass_at {
+            (self.scrub.due, self.pass_at) = (io.grid.all().collect(), now + period);
+        }
+        if let Some((mut batch, _)) = self.written.take_if(|(_, at)| now.since(*at) >= SCRUB_BATCH_TIME) {
+            self.scrub.due.append(&mut batch);
+        }
+        if let Some(chunk) = self.scrub.next_chunk(io.grid) {
+            tasks.add(now, io, chunk, Kind::Compare);
+        }
+    }
+
+    fn can_set_point(&self, tasks: &Tasks) -> bool {
+        self.peer_has_bitmap && !tasks.has_sync_point()
+    }
+
+    fn set_point(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, marks: Regions) {
+        let id: SyncPointId = io.random_id();
+        let previous: Option<SyncPointId> = self.point.replace(id);
+        self.point_at = now + POINT_INTERVAL;
+        tasks.add(now, io, 0..0, Kind::SyncPoint(SyncPoint { id, previous }, marks));
+    }
+}

@@ -1,0 +1,60 @@
+//! A clean shutdown leaves the other host able to serve, with or without the witness.
+
+use ostrakon_core::{Duration, Instant};
+
+use super::Mirror;
+use crate::report::{Degraded, Redundancy};
+use crate::rules::Standing;
+
+/// The longest wait for a resync. The units' stop timeout is 60 s.
+const RESYNC_TIME_MAX: Duration = Duration::from_secs(45);
+
+/// The wait for a peer that has just started, and for one whose resync was interrupted.
+const LINK_TIME: Duration = Duration::from_millis(500);
+const RELINK_TIME: Duration = Duration::from_secs(3);
+
+/// The longest wait for the peer to go standalone. It may first have to wait out a failed write.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(8);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Shutdown {
+    NotRequested,
+    FinishingResync { since: Instant, until: Instant },
+    Leaving { since: Instant },
+}
+
+impl Mirror {
+    /// The host was told to stop. Returns whether its mount may leave: a leader first finishes a resync.
+    /// The platform asks again in each turn.
+    pub fn request_shutdown(&mut self, now: Instant) -> bool {
+        let (since, until): (Instant, Instant) = match self.shutdown {
+            Shutdown::NotRequested => (now, now + LINK_TIME),
+            Shutdown::FinishingResync { since, until } => (since, until),
+            Shutdown::Leaving { .. } => return true,
+        };
+        let is_source: bool = self.leader().is_some() || self.node.replica.is_alone();
+        let until: Instant = match self.report(now).replicas {
+            _ if !is_source || self.node.is_peer_leaving() => now,
+            Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync) => now + RELINK_TIME,
+            Redundancy::One(Degraded::Peer | Degraded::PeerReplica) => until,
+            Redundancy::One(_) | Redundancy::Two => now,
+        };
+        self.node.is_leaving = now >= until.min(since + RESYNC_TIME_MAX);
+        self.shutdown = match self.node.is_leaving {
+            true => Shutdown::Leaving { since: now },
+            false => Shutdown::FinishingResync { since, until },
+        };
+        self.node.is_leaving
+    }
+
+    /// Whether the process should outlive its mount, because the peer is about to ask for consent (C5).
+    pub fn is_needed_by_peer(&self, now: Instant) -> bool {
+        let (Shutdown::Leaving { since }, Some(peer)) = (self.shutdown, self.node.link.peer()) else {
+            return false;
+        };
+        peer.head.is_some_and(|head| head.standing == Standing::Paired)
+            && peer.extension.is_some_and(|extension| !extension.is_leaving)
+            && self.node.replica.head().is_some()
+            && now.since(since) < RELEASE_TIME_MAX
+    }
+}

@@ -1,0 +1,346 @@
+//! The incremental resync, its undo file, lost writes and split brain (C11 to C14).
+
+use alloc::vec::Vec;
+
+use ostrakon_core::store::Block;
+use ostrakon_core::{BlockNo, DiskRequest, Duration};
+
+use super::rig::{CODEC, Rig, map, place, root, version};
+use super::{apart, before_resync, head, leads, paired, reads_store, resync, writes_store};
+use crate::blocks::{BITMAP, CopyLabel, LABELS, UNDO_HEADER};
+use crate::rules::Rules;
+use crate::rules::Standing::{Alone, Behind, Paired};
+use crate::{Degraded, Device, Fallback, Redundancy, Stall};
+
+/// A block in another region and another comparison than [`place`].
+fn far() -> BlockNo {
+    BlockNo(place().0 + 64)
+}
+
+/// This host goes standalone by consent, and invites nobody yet.
+fn standalone(mut rig: Rig, host: usize) -> Rig {
+    let read = rig.elect(host, 7);
+    assert!(rig.succeeds(host, read));
+    rig
+}
+
+fn both_have(rig: &Rig, block: Block) -> bool {
+    rig.hosts.iter().all(|host| host.replica.block(place()) == block)
+}
+
+/// Marks so many regions that in-sync replicas set sync points.
+fn force_sync_points(rig: &mut Rig) {
+    for _ in 0..2 {
+        for region in 4..12 {
+            rig.write_at(0, BlockNo(place().0 + 4 * region), &version(0), false);
+        }
+        rig.pass(Duration::from_millis(300));
+    }
+}
+
+/// A resync that has overwritten [`place`], and cannot end.
+fn stuck_resync(mut rig: Rig) -> Rig {
+    rig.hosts[1].holds = |device, request| {
+        device == Device::Copy && matches!(*request, DiskRequest::Read { first, .. } if first == far())
+    };
+    rig.tell_recovered(0);
+    rig.settle();
+    assert!(both_have(&rig, version(2)) && rig.standings() == [Alone, Behind]);
+    rig
+}
+
+/// What a promotion of host 1 would find at [`place`].
+fn promoted(rig: &Rig) -> Option<Block> {
+    let host = &rig.hosts[1];
+    let id = rig
+        .label(1)
+        .undo
+        .filter(|&id| host.undo.block(UNDO_HEADER) == CODEC.undo_header(id))?;
+    let saved = host
+        .undo
+        .durable
+        .get(&place())
+        .and_then(|entry| CODEC.read_undo_entry(id, place(), entry));
+    Some(saved.unwrap_or(host.replica.block(place())))
+}
+
+pub(super) fn a_write_waits_for_its_mark(rules: Rules) -> bool {
+    let mut rig = standalone(paired(rules), 0);
+    rig.hosts[0].holds = |_, request| matches!(*request, DiskRequest::Write { first: BITMAP, .. });
+    rig.write(0, 3, true);
+    rig.settle();
+    both_have(&rig, version(2))
+}
+
+pub(super) fn an_unacknowledged_write_of_the_peer_is_reverted(rules: Rules) -> bool {
+    let mut rig = paired(rules);
+    rig.hosts[0].holds = |_, request| matches!(*request, DiskRequest::Write { first: BITMAP, .. });
+    rig.write(0, 3, true);
+    rig.settle();
+    rig.hosts[0].holds = |_, _| false;
+    rig.power_cycle(0);
+    both_have(&resync(standalone(rig, 0)), version(2))
+}
+
+pub(super) fn a_restored_replica_is_compared_in_full(rules: Rules) -> bool {
+    let mut rig = paired(rules);
+    let snapshot = rig.hosts[1].replica.clone();
+    rig.write(0, 3, true);
+    (0..2).for_each(|_| force_sync_points(&mut rig));
+    rig.hosts[1].replica = snapshot;
+    rig.power_cycle(1);
+    both_have(&resync(standalone(rig, 0)), version(3))
+}
+
+pub(super) fn a_write_of_an_older_release_is_found(rules: Rules) -> bool {
+    let mut rig = standalone(paired(rules), 0);
+    rig.hosts[0].replica.durable.insert(place(), version(3));
+    rig.put_label(
+        0,
+        CopyLabel {
+            bitmap: None,
+            ..rig.label(0)
+        },
+    );
+    rig.power_cycle(0);
+    both_have(&resync(standalone(rig, 0)), version(3))
+}
+
+pub(super) fn a_cached_write_outlives_its_mark(rules: Rules) -> bool {
+    let mut rig = paired(rules);
+    rig.write(0, 3, false);
+    (0..2).for_each(|_| force_sync_points(&mut rig));
+    rig.power_cycle(1);
+    both_have(&resync(standalone(rig, 0)), version(3))
+}
+
+pub(super) fn a_hanging_write_stays_marked(rules: Rules) -> bool {
+    let mut rig = paired(rules);
+    rig.hosts[0].holds = writes_store;
+    rig.write(0, 3, true);
+    (0..2).for_each(|_| force_sync_points(&mut rig));
+    rig.hosts[0].holds = |_, _| false;
+    rig.power_cycle(0);
+    both_have(&resync(standalone(rig, 0)), version(2))
+}
+
+pub(super) fn a_resumed_resync_skips_nothing(rules: Rules) -> bool {
+    let mut rig = before_resync(rules);
+    rig.hosts[1].holds = reads_store;
+    rig.tell_recovered(0);
+    rig.pass(Duration::from_millis(600));
+    rig.hosts[1].holds = |_, _| false;
+    rig.power_cycle(1);
+    both_have(&resync(rig), version(2))
+}
+
+pub(super) fn a_write_waits_for_the_undo_file(rules: Rules) -> bool {
+    let mut rig = before_resync(rules);
+    rig.hosts[1].holds = |device, request| match *request {
+        DiskRequest::Write { first, .. } => device == Device::Undo && first == place(),
+        DiskRequest::Read { first, .. } => device == Device::Copy && first == far(),
+        DiskRequest::Flush { .. } => false,
+    };
+    rig.tell_recovered(0);
+    rig.settle();
+    promoted(&rig) == Some(version(1))
+}
+
+pub(super) fn a_restart_keeps_the_state_from_before_the_resync(rules: Rules) -> bool {
+    let mut rig = stuck_resync(before_resync(rules));
+    rig.flush(0);
+    rig.settle();
+    rig.power_cycle(1);
+    let write = rig.write(0, 3, true);
+    assert!(rig.succeeds(0, write) && both_have(&rig, version(3)));
+    promoted(&rig) == Some(version(1))
+}
+
+/// In-sync replicas whose last root is number 5. One of them lacks the write of map `seq`.
+fn after_lost_write(rules: Rules, host: usize, seq: u64) -> Rig {
+    let mut rig = paired(rules);
+    rig.write_at(0, place(), &map(seq), true);
+    let (at, block) = root(5);
+    rig.write_at(0, at, &block, true);
+    rig.settle();
+    rig.hosts[host].replica.durable.insert(place(), map(3));
+    rig
+}
+
+pub(super) fn a_new_leader_takes_the_write_that_it_has_lost(rules: Rules) -> bool {
+    let mut rig = standalone(after_lost_write(rules, 1, 5), 1);
+    rig.tell_recovered(1);
+    rig.settle();
+    both_have(&rig, map(5)) && rig.report(1).healed == 1
+}
+
+pub(super) fn an_unfinished_checkpoint_is_no_lost_write(rules: Rules) -> bool {
+    let rig = resync(standalone(after_lost_write(rules, 0, 6), 0));
+    both_have(&rig, map(3)) && rig.report(0).healed == 0
+}
+
+pub(super) fn a_block_of_another_history_never_wins(rules: Rules) -> bool {
+    let mut rig = standalone(after_lost_write(rules, 0, 5), 0);
+    rig.put_label(
+        1,
+        CopyLabel {
+            bitmap: None,
+            ..rig.label(1)
+        },
+    );
+    rig.power_cycle(1);
+    both_have(&resync(rig), map(3))
+}
+
+pub(super) fn split_brain_outlives_its_evidence(rules: Rules) -> bool {
+    let mut rig = apart(rules, [head(Alone); 2]);
+    rig.link();
+    let mut restarted = Rig::new(rules, [head(Alone), head(Behind)]);
+    restarted.put_label(0, rig.label(0));
+    restarted.settle();
+    !leads(restarted, 0)
+}
+
+#[test]
+fn split_brain_ends_when_one_replica_is_deleted() {
+    let mut rig = Rig::new(Rules::ALL, [head(Alone); 2]);
+    rig.link();
+    assert_eq!(rig.report(0).replicas, Redundancy::One(Degraded::Split));
+    rig.hosts[1].replica = Default::default();
+    rig.power_cycle(1);
+    assert!(!resync(standalone(rig, 0)).label(0).has_diverged);
+}
+
+#[test]
+fn a_resync_reads_only_the_changed_region() {
+    let mut rig = standalone(paired(Rules::ALL), 0);
+    rig.write(0, 3, true);
+    rig.power_cycle(1);
+    rig.hosts[0].replica.blocks_read.clear();
+    let rig = resync(rig);
+    assert!(both_have(&rig, version(3)));
+    assert_eq!(rig.hosts[0].replica.blocks_read.range(place()..).count(), 4);
+    assert!(rig.hosts[1].undo.durable.is_empty());
+}
+
+#[test]
+fn a_full_resync_resumes_after_both_hosts_have_restarted() {
+    let mut rig = stuck_resync(before_resync(Rules::ALL));
+    rig.pass(Duration::from_millis(1_200));
+    (0..2).for_each(|host| rig.power_cycle(host));
+    rig.hosts[1].holds = |_, _| false;
+    let mut rig = standalone(rig, 0);
+    rig.hosts[0].replica.blocks_read.clear();
+    let rig = resync(rig);
+    assert_eq!(
+        rig.hosts[0]
+            .replica
+            .blocks_read
+            .range(BlockNo(place().0 + 4)..)
+            .next()
+            .map(|(&at, _)| at),
+        Some(far())
+    );
+}
+
+#[test]
+fn a_failed_undo_file_is_reported_and_the_resync_continues() {
+    let mut rig = before_resync(Rules::ALL);
+    rig.hosts[1].undo.timeouts = Vec::from([place()]);
+    let rig = stuck_resync(rig);
+    assert_eq!((rig.label(1).undo, rig.label(1).is_consistent), (None, false));
+    assert_eq!(
+        [0, 1].map(|host| rig.report(host).fallback),
+        [Some(Fallback::UndoFailed); 2]
+    );
+}
+
+#[test]
+fn a_resync_gets_past_a_block_whose_reads_time_out() {
+    for host in 0..2 {
+        let mut rig = before_resync(Rules::ALL);
+        rig.hosts[host].replica.timeouts = Vec::from([BlockNo(place().0 + 1)]);
+        rig.tell_recovered(0);
+        rig.pass(Duration::from_millis(300));
+        assert!(rig.standings() == [Paired; 2] && both_have(&rig, version(2)));
+    }
+}
+
+#[test]
+fn a_disk_that_fails_as_a_whole_takes_no_older_block() {
+    let mut rig = before_resync(Rules::ALL);
+    rig.hosts[0].replica.timeouts = Vec::from([place(), LABELS[0]]);
+    rig.tell_recovered(0);
+    rig.pass(Duration::from_millis(300));
+    assert!(rig.standings() == [Alone, Behind] && rig.hosts[0].replica.block(place()) == version(2));
+}
+
+#[test]
+fn a_link_that_keeps_breaking_is_named_until_the_resync_makes_progress() {
+    let mut rig = before_resync(Rules::ALL);
+    (0..3).for_each(|_| rig.power_cycle(1));
+    assert_eq!(
+        rig.report(0).replicas,
+        Redundancy::One(Degraded::Stalled(Stall::Link))
+    );
+    assert!(matches!(
+        stuck_resync(rig).report(0).replicas,
+        Redundancy::Resyncing(1..)
+    ));
+}
+
+#[test]
+fn the_scrub_repairs_a_lost_write_of_either_replica() {
+    for host in 0..2 {
+        let mut rig = after_lost_write(Rules::ALL, host, 6);
+        rig.pass(Duration::from_secs(4));
+        assert!(both_have(&rig, map(6)) && rig.report(0).healed == 1);
+    }
+}
+
+#[test]
+fn the_scrub_reports_a_difference_that_nothing_decides() {
+    let mut rig = paired(Rules::ALL);
+    rig.hosts[1].replica.durable.insert(place(), version(9));
+    rig.pass(Duration::from_secs(4));
+    assert_eq!(rig.report(0).mismatched, Some(place().0));
+    assert!(rig.hosts.each_ref().map(|host| host.replica.block(place())) == [2, 9].map(version));
+}
+
+#[test]
+fn an_idle_store_is_read_once_in_a_scrub_period() {
+    let mut rig = paired(Rules::ALL);
+    rig.hosts[1].replica.blocks_read.clear();
+    rig.pass(Duration::from_secs(10));
+    assert!(
+        rig.hosts[1]
+            .replica
+            .blocks_read
+            .range(place()..)
+            .map(|(_, &reads)| reads)
+            .eq([1; 72])
+    );
+}
+
+#[test]
+fn a_leader_stays_until_its_resync_has_ended() {
+    let mut rig = stuck_resync(before_resync(Rules::ALL));
+    assert!(!rig.hosts[0].mirror.request_shutdown(rig.now));
+    rig.pass(Duration::from_secs(4));
+    assert!(!rig.hosts[0].mirror.request_shutdown(rig.now));
+    rig.hosts[1].holds = |_, _| false;
+    rig.settle();
+    assert!(rig.hosts[0].mirror.request_shutdown(rig.now));
+    rig.settle();
+    assert_eq!(rig.standings(), [Paired; 2]);
+}
+
+#[test]
+fn a_standby_stays_until_the_leader_is_standalone() {
+    let mut rig = paired(Rules::ALL);
+    rig.hosts[0].holds = |device, _| device == Device::Witness;
+    assert!(rig.hosts[1].mirror.request_shutdown(rig.now) && rig.hosts[1].mirror.is_needed_by_peer(rig.now));
+    rig.pass(Duration::from_millis(300));
+    assert_eq!(rig.standings(), [Alone, Behind]);
+    assert!(!rig.hosts[1].mirror.is_needed_by_peer(rig.now));
+}

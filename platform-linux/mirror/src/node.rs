@@ -1,0 +1,172 @@
+//! The components of a host, and what follows from their state: whether it may lead, and what is wrong.
+
+use core::net::SocketAddr;
+
+use ostrakon_core::{Duration, Instant};
+
+use crate::blocks::other;
+use crate::io::Io;
+use crate::link::Link;
+use crate::replica::Replica;
+use crate::report::{Degraded, Fallback, Obstacle, Redundancy, Report, WitnessTrouble};
+use crate::rules::{Head, Rank, Standing};
+use crate::stall::Setbacks;
+use crate::witness::Witness;
+
+/// A host that has lost its network leaves the store to the other one for this long. If it claimed at
+/// once, the only current replica would be where no client reaches it.
+const YIELD_TIME: Duration = Duration::from_secs(4);
+
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) io: Io,
+    pub(crate) replica: Replica,
+    pub(crate) witness: Witness,
+    pub(crate) link: Link,
+    pub(crate) setbacks: Setbacks,
+    /// This host shuts down, and waits for no resync.
+    pub(crate) is_leaving: bool,
+    /// The highest rank that this host has heard of (C10).
+    pub(crate) newest: Rank,
+    pub(crate) is_cut_off: bool,
+    pub(crate) healed: u64,
+}
+
+impl Node {
+    pub(crate) fn is_peer_leaving(&self) -> bool {
+        self.link
+            .peer()
+            .and_then(|peer| peer.extension)
+            .is_some_and(|extension| extension.is_leaving)
+    }
+
+    /// C14. Split brain lasts until one replica is behind, because the operator has chosen the other.
+    pub(crate) fn is_split(&self) -> bool {
+        let Some(head) = self.replica.head() else {
+            return false;
+        };
+        let card = self.witness.cards[other(self.io.settings.seat).index() as usize];
+        let theirs: Option<Rank> = match self.peer_head() {
+            Some(peer) if peer.standing == Standing::Behind => return false,
+            Some(peer) => peer.rank(),
+            None => card.and_then(|card| card.own),
+        };
+        self.replica.has_diverged() || self.io.rules().is_split(&head, theirs)
+    }
+
+    fn fallback(&self) -> Option<Fallback> {
+        let peer = self.link.peer().filter(|peer| peer.head.is_some())?;
+        Some(match self.replica.standing()? {
+            Standing::Behind => self.replica.fallback(),
+            Standing::Paired | Standing::Alone => peer
+                .extension
+                .map_or(Fallback::OldRelease, |extension| extension.fallback),
+        })
+    }
+
+    fn peer_head(&self) -> Option<Head> {
+        self.link.peer()?.head
+    }
+
+    /// A connected peer knows best, and a new host is only on the witness.
+    pub(crate) fn peer_addr(&self) -> Option<SocketAddr> {
+        let card = self.witness.cards[other(self.io.settings.seat).index() as usize];
+        let card = card.filter(|_| !self.link.is_up());
+        card.map(|card| card.addr)
+            .or(self.link.addr)
+            .or(self.replica.peer)
+    }
+
+    pub(crate) fn hear_ranks(&mut self) {
+        let cards = self.witness.cards.iter().flatten().map(|card| card.newest);
+        let (own, peer) = (self.replica.head(), self.link.peer());
+        let ranks = cards
+            .chain(own.and_then(|head| head.rank()))
+            .chain(peer.map(|peer| peer.newest));
+        self.newest = ranks.fold(self.newest, Rank::max);
+    }
+
+    pub(crate) fn could_claim(&self, head: &Head) -> bool {
+        let is_named = self
+            .witness
+            .id()
+            .is_some_and(|id| self.io.rules().may_claim_at(head, id));
+        is_named && self.witness.outclaimed != Some(head.epoch)
+    }
+
+    pub(crate) fn could_consent(&self, head: &Head) -> bool {
+        let consent = self.peer_head().zip(head.pair);
+        consent.is_some_and(|(theirs, pair)| self.io.rules().consent(&theirs, pair).is_some())
+    }
+
+    pub(crate) fn yields(&self, now: Instant) -> bool {
+        self.is_cut_off && !self.link.is_up() && now.since(self.link.lost_at) < YIELD_TIME
+    }
+
+    pub(crate) fn is_in_sync(&self) -> bool {
+        let pair = |head: Option<Head>| head.filter(|head| head.standing == Standing::Paired)?.pair;
+        pair(self.replica.head()).is_some_and(|own| pair(self.peer_head()) == Some(own))
+    }
+
+    /// Whether the other replica is as current as this one, and faster.
+    pub(crate) fn is_slower_than_peer(&self) -> bool {
+        self.replica.is_slow() && self.is_in_sync() && self.link.peer().is_some_and(|peer| !peer.is_slow)
+    }
+
+    pub(crate) fn obstacle(&self, now: Instant) -> Option<Obstacle> {
+        let Some(head) = self.replica.head().filter(|_| !self.is_slower_than_peer()) else {
+            return Some(Obstacle::Copy);
+        };
+        match head.standing {
+            _ if !self.io.rules().may_lead(&head) => Some(Obstacle::Behind),
+            _ if self.is_split() => Some(Obstacle::Split),
+            Standing::Alone => (!self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed),
+            _ if self.could_consent(&head) => None,
+            _ if self.witness.outclaimed == Some(head.epoch) => Some(Obstacle::Outclaimed),
+            _ if !self.could_claim(&head) => Some(Obstacle::Unconfirmed),
+            _ => self.yields(now).then_some(Obstacle::CutOff),
+        }
+    }
+
+    /// `resync_percent` is that of the own leader.
+    pub(crate) fn report(&self, now: Instant, resync_percent: Option<u8>) -> Report {
+        let (head, peer) = (self.replica.head(), self.link.peer());
+        let stall: Option<Degraded> = self.setbacks.stall(now).map(Degraded::Stalled);
+        let replicas = match (peer, resync_percent.or(peer.and_then(|peer| peer.resync_percent))) {
+            _ if self.is_in_sync() => Redundancy::Two,
+            _ if head.is_none() => Redundancy::One(Degraded::OwnReplica),
+            _ if self.is_split() => Redundancy::One(Degraded::Split),
+            (None, _) => Redundancy::One(stall.unwrap_or(Degraded::Peer)),
+            _ if self.is_peer_leaving() => Redundancy::One(Degraded::Peer),
+            (_, Some(percent)) => stall.map_or(Redundancy::Resyncing(percent), Redundancy::One),
+            (Some(peer), _) if peer.head.is_none() || peer.is_slow => Redundancy::One(Degraded::PeerReplica),
+            _ if self.replica.is_slow() => Redundancy::One(Degraded::OwnReplica),
+            (Some(peer), _)
+                if [head, peer.head]
+                    .iter()
+                    .flatten()
+                    .all(|head| head.rank().is_none()) =>
+            {
+                Redundancy::One(Degraded::Current)
+            }
+            _ => Redundancy::One(stall.unwrap_or(Degraded::Resync)),
+        };
+        let is_unnamed =
+            head.is_some_and(|head| head.standing == Standing::Paired && head.witness != self.witness.id());
+        Report {
+            standing: head.map(|head| head.standing),
+            replicas,
+            replica: self.replica.trouble(),
+            witness: self
+                .witness
+                .trouble(now)
+                .or(is_unnamed.then_some(WitnessTrouble::Unnamed)),
+            obstacle: self.obstacle(now),
+            peer: self.peer_addr(),
+            healed: self.healed,
+            corrupt: self.replica.corrupt.first().copied(),
+            mismatched: self.replica.mismatched.first().copied(),
+            fallback: self.fallback(),
+        }
+    }
+}

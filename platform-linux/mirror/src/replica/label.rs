@@ -1,0 +1,223 @@
+//! Reads, checks and rewrites the label of the replica.
+
+use alloc::vec::Vec;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::{BlockNo, Duration, Instant};
+
+use super::intent::Intent;
+use super::{Purpose, Replica};
+use crate::blocks::{self, BITMAP, CopyLabel, LABELS, Label, undo_id};
+use crate::io::{Device, Io, Settings};
+use crate::report::ReplicaTrouble;
+use crate::rules::{Head, Occasion, Rule, Standing};
+
+/// The labels are read this often, which finds a replica that was wiped. Less often, they are written too.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The bitmap is read only when the replica is opened.
+const BLOCKS_READ: [BlockNo; 3] = [LABELS[0], LABELS[1], BITMAP];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    /// Reads the labels, and does no more.
+    Probe,
+    /// The steps of a change.
+    Flush,
+    PrepareUndo,
+    Check,
+    Write,
+}
+
+/// A check of the labels, and perhaps a write of new ones.
+#[derive(Debug)]
+pub(super) struct LabelUpdate {
+    step: Step,
+    open: usize,
+    /// The bytes of [`BLOCKS_READ`]. An unreadable block has none.
+    found: [Vec<u8>; 3],
+}
+
+impl Replica {
+    /// Begins to write a head. The replica must be [settled](Self::settled).
+    pub(crate) fn change(&mut self, io: &mut Io, head: Head, occasion: Occasion) {
+        let Some(label) = self.label else { return };
+        let is_behind: bool = head.standing == Standing::Behind;
+        let is_invited: bool = head.pair.is_some() && head.pair != label.head.pair;
+        if is_behind && label.head.standing == Standing::Alone {
+            // Its history is abandoned, so no sync point relates it to the peer's.
+            self.intent = Intent::empty(io.random_id());
+        }
+        if occasion == Occasion::Role {
+            self.queue.clear();
+        }
+        let starts_undo: bool = is_invited && io.rules().starts_undo(label.is_consistent);
+        let next = CopyLabel {
+            seq: label.seq + 1,
+            head,
+            is_consistent: !is_behind || label.is_consistent && !is_invited,
+            // The next check must find this very label.
+            peer: blocks::stored(self.peer),
+            seat: Some(io.settings.seat),
+            bitmap: self.intent.id,
+            undo: match (is_behind, starts_undo) {
+                (false, _) => None,
+                (true, true) => Some(undo_id(io.random_id())),
+                (true, false) => label.undo.filter(|_| !self.undo.has_failed),
+            },
+            has_diverged: label.has_diverged && head.standing == Standing::Alone,
+        };
+        assert!(
+            self.change.replace((next, occasion)).is_none(),
+            "one head at a time"
+        );
+    }
+
+    /// Records split brain, or its end (C14). The replica must be settled with this head.
+    pub(crate) fn set_diverged(&mut self, io: &mut Io, head: Head, has_diverged: bool) {
+        self.change(io, head, Occasion::Other);
+        if let Some((next, _)) = &mut self.change {
+            next.has_diverged = has_diverged;
+        }
+    }
+
+    pub(super) fn label_read(&mut self, index: usize, bytes: &[u8]) {
+        if let Some(update) = &mut self.update {
+            update.found[index] = bytes.to_vec();
+        }
+        self.label_step_done();
+    }
+
+    pub(super) fn label_step_done(&mut self) {
+        self.update.iter_mut().for_each(|update| update.open -= 1);
+    }
+
+    pub(super) fn poll_label(&mut self, now: Instant, io: &mut Io) {
+        if let Some(update) = self.update.take_if(|update| update.open == 0) {
+            self.end_step(now, io, &update);
+        }
+        if self.update.is_some() || !self.is_open {
+            return;
+        }
+        if let Some(head) = self
+            .settled()
+            .filter(|_| self.undo.has_failed && self.undo_id().is_some())
+        {
+            self.change(io, head, Occasion::Other);
+        }
+        let step: Step = match self.change {
+            Some((_, Occasion::Role)) if !io.rules().may_take_role(self.has_open_writes()) => return,
+            Some((next, _)) if next.undo.is_some() && self.is_removing_undo() => return,
+            Some((_, occasion)) if io.rules().flushes_for(occasion) => Step::Flush,
+            Some(_) => self.step_after_flush(),
+            None if self.probed_at.is_none_or(|at| now.since(at) >= PROBE_INTERVAL) => Step::Probe,
+            None => return,
+        };
+        self.begin_step(now, io, step);
+    }
+
+    fn step_after_flush(&self) -> Step {
+        match self.change.and_then(|(next, _)| next.undo) {
+            Some(next) if Some(next) != self.undo_id() || !self.is_ready => Step::PrepareUndo,
+            _ => Step::Check,
+        }
+    }
+
+    fn begin_step(&mut self, now: Instant, io: &mut Io, step: Step) {
+        let before: usize = self.transfers.len();
+        match (step, self.change) {
+            (Step::Flush, _) => self.track(now, io.flush(Device::Copy), Purpose::LabelStep),
+            (Step::PrepareUndo, Some((CopyLabel { undo: Some(id), .. }, _))) => {
+                self.prepare_undo(now, io, id)
+            }
+            (Step::Write, Some((label, occasion))) => {
+                assert!(
+                    occasion != Occasion::Role
+                        || !self.has_open_writes()
+                        || !io.rules().hold(Rule::OwnWritesEnd),
+                    "C1: a role begins when the writes of the last one have ended"
+                );
+                for at in LABELS {
+                    let block: Vec<u8> = io.settings.codec.label(at, &Label::Copy(label)).to_vec();
+                    self.track(now, io.write(Device::Copy, at, block, true), Purpose::LabelStep);
+                }
+            }
+            _ => {
+                let blocks: &[BlockNo] = if self.label.is_none() {
+                    &BLOCKS_READ
+                } else {
+                    &LABELS
+                };
+                for (index, &at) in blocks.iter().enumerate() {
+                    self.track(now, io.read(Device::Copy, at, 1), Purpose::LabelRead(index));
+                }
+            }
+        }
+        self.update = Some(LabelUpdate {
+            step,
+            open: self.transfers.len() - before,
+            found: Default::default(),
+        });
+    }
+
+    fn end_step(&mut self, now: Instant, io: &mut Io, update: &LabelUpdate) {
+        let [first, second, bitmap] = &update.found;
+        match (
+            update.step,
+            self.label,
+            usable_label(&io.settings, [first, second]),
+        ) {
+            (Step::Flush, ..) => self.begin_step(now, io, self.step_after_flush()),
+            (Step::PrepareUndo, ..) => {
+                if let Some((next, _)) = self.change.as_mut().filter(|_| self.undo.has_failed) {
+                    next.undo = None;
+                }
+                self.begin_step(now, io, Step::Check);
+            }
+            (Step::Write, ..) => {
+                self.label = self.change.take().map(|(label, _)| label);
+                (self.is_ready, self.trouble) = (true, None);
+                (self.probed_at, self.written_at) = (Some(now), Some(now));
+                self.intent.set_standing(self.standing().unwrap_or_default());
+                self.remove_unused_undo(now, io);
+            }
+            (_, None, Some(found)) => {
+                (self.label, self.peer) = (Some(found), self.peer.or(found.peer));
+                self.intent = match io.settings.codec.read_bitmap(bitmap) {
+                    Some((id, bitmap)) if io.rules().trusts_bitmap(found.bitmap == Some(id)) => {
+                        Intent::load(id, bitmap)
+                    }
+                    _ => Intent::empty(io.random_id()),
+                };
+                self.change(io, found.head, Occasion::Role);
+            }
+            (_, None, None) => self.fail(io, ReplicaTrouble::Foreign),
+            // A new label would hide that the replica was wiped or replaced.
+            (_, known, found) if known != found => self.fail(io, ReplicaTrouble::Foreign),
+            (Step::Check, ..) => self.begin_step(now, io, Step::Write),
+            (Step::Probe, Some(label), _) => {
+                self.probed_at = Some(now);
+                if self.change.is_none() && self.written_at.is_none_or(|at| now.since(at) >= REWRITE_INTERVAL)
+                {
+                    self.change(io, label.head, Occasion::Other);
+                }
+            }
+        }
+    }
+}
+
+/// The label in these bytes, if this host may use it. Two blocks of zeros are a blank replica.
+fn usable_label(settings: &Settings, found: [&[u8]; 2]) -> Option<CopyLabel> {
+    match blocks::identify(found, settings.codec.checksum) {
+        Some((identity, Label::Copy(label))) => {
+            let is_own =
+                identity == settings.codec.identity && label.seat.is_none_or(|seat| seat == settings.seat);
+            is_own.then_some(label)
+        }
+        _ => found
+            .iter()
+            .all(|bytes| **bytes == [0; BLOCK_BYTES])
+            .then(CopyLabel::default),
+    }
+}

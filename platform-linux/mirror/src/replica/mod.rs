@@ -1,0 +1,256 @@
+//! This host's replica: its transfers, and whether it works.
+//!
+//! A failed write closes the replica, because nobody knows what it has left. A failed read concerns only
+//! its blocks.
+//!
+//! - `label`: checks and changes of the label.
+//! - `reads`: reads, which isolate unreadable blocks.
+//! - `writes`: writes, which wait for `intent` (C11) and `undo` (C12).
+
+mod intent;
+mod label;
+mod reads;
+mod undo;
+mod writes;
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+use core::ops::Range;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::{BlockNo, DiskError, DiskOutcome, Duration, Instant, IoId};
+
+pub(crate) use self::reads::Effort;
+
+use self::intent::Intent;
+use self::label::LabelUpdate;
+use self::reads::Read;
+use self::undo::{Undo, UndoStep};
+use self::writes::QueuedWrite;
+use crate::blocks::CopyLabel;
+use crate::io::{Device, Io, Output};
+use crate::message::{Blocks, Ticket};
+use crate::report::{Fallback, ReplicaTrouble};
+use crate::rules::{Head, Occasion, Standing};
+use crate::version::Version;
+
+/// A transfer is slow if it takes longer. The replica is slow if that happens again a second later.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+
+/// The replica is no longer slow after this time without a slow transfer.
+const CALM_TIME: Duration = Duration::from_secs(10);
+
+/// The result of a transfer. Only a read has blocks, and only a read fails.
+pub(crate) type Finished = (Ticket, Result<Blocks, DiskError>);
+
+#[derive(Debug)]
+enum Purpose {
+    /// A flush has no blocks.
+    Write(Ticket, Range<u64>),
+    Read(Read),
+    /// These two belong to the label update that is under way.
+    LabelRead(usize),
+    LabelStep,
+    Bitmap,
+    SyncPointFlush(Ticket),
+    Undo(UndoStep),
+    /// Nobody waits for it.
+    Background,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Replica {
+    is_open: bool,
+    /// The label on the device. `None` until it was read.
+    label: Option<CopyLabel>,
+    /// Whether this process has written the label. An earlier one may have left only one of its blocks.
+    is_ready: bool,
+    change: Option<(CopyLabel, Occasion)>,
+    update: Option<LabelUpdate>,
+    /// When the label was last probed, and last written.
+    probed_at: Option<Instant>,
+    written_at: Option<Instant>,
+    transfers: BTreeMap<IoId, (Purpose, Instant)>,
+    queue: BTreeMap<Ticket, QueuedWrite>,
+    finished: VecDeque<Finished>,
+    pub(crate) intent: Intent,
+    undo: Undo,
+    /// Blocks whose reads fail slowly, and when that was found.
+    slow_bad_blocks: BTreeMap<u64, Instant>,
+    /// The highest sequence number of a root that was read or written.
+    pub(crate) newest_root: u64,
+    /// The peer's address, for the next label.
+    pub(crate) peer: Option<SocketAddr>,
+    /// The first and the last slow transfer since the replica was calm.
+    slow: Option<(Instant, Instant)>,
+    trouble: Option<ReplicaTrouble>,
+    /// The path no longer names the open file.
+    pub(crate) has_vanished: bool,
+    /// Blocks that the store of this host has found corrupt, and that nothing has replaced since.
+    pub(crate) corrupt: BTreeSet<u64>,
+    /// Intact blocks that differ from the peer's, with nothing to say which is right (C13).
+    pub(crate) mismatched: BTreeSet<u64>,
+}
+
+/// The highest sequence number of an intact root among these blocks.
+fn newest_root_in(io: &Io, first: u64, bytes: &[u8]) -> Option<u64> {
+    let seq = |(at, block): (u64, &[u8])| match Version::of(block)? {
+        Version::Root { seq, .. } if io.settings.is_intact(at, block) => Some(seq),
+        _ => None,
+    };
+    (first..).zip(bytes.chunks(BLOCK_BYTES)).filter_map(seq).max()
+}
+
+impl Replica {
+    pub(crate) fn closed(trouble: ReplicaTrouble) -> Self {
+        Self {
+            trouble: Some(trouble),
+            ..Self::default()
+        }
+    }
+
+    /// The last head that was written. `None` while the replica cannot be used.
+    pub(crate) fn head(&self) -> Option<Head> {
+        self.label.filter(|_| self.is_ready).map(|label| label.head)
+    }
+
+    /// The head, unless another one is being written. Each decision waits for this.
+    pub(crate) fn settled(&self) -> Option<Head> {
+        self.head().filter(|_| self.change.is_none())
+    }
+
+    pub(crate) fn standing(&self) -> Option<Standing> {
+        self.head().map(|head| head.standing)
+    }
+
+    /// C3 applies from the beginning of the write that pairs the replica.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.standing() == Some(Standing::Alone)
+            && self
+                .change
+                .is_none_or(|(next, _)| next.head.standing == Standing::Alone)
+    }
+
+    /// Whether the label records split brain, or is about to (C14).
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.change
+            .map(|(next, _)| next)
+            .or(self.label)
+            .is_some_and(|label| label.has_diverged)
+    }
+
+    pub(crate) fn fallback(&self) -> Fallback {
+        match self.label {
+            Some(label) if label.is_consistent || label.undo.is_some() => Fallback::Promotable,
+            _ if self.undo.has_failed => Fallback::UndoFailed,
+            _ => Fallback::Incomplete,
+        }
+    }
+
+    pub(crate) fn is_slow(&self) -> bool {
+        self.slow
+            .is_some_and(|(first, last)| last.since(first) >= SLOW_AFTER)
+    }
+
+    pub(crate) fn trouble(&self) -> Option<ReplicaTrouble> {
+        let vanished = self.has_vanished.then_some(ReplicaTrouble::Vanished);
+        self.trouble
+            .or(vanished)
+            .or(self.is_slow().then_some(ReplicaTrouble::Slow))
+    }
+
+    pub(crate) fn opened(&mut self) {
+        *self = Self {
+            is_open: true,
+            peer: self.peer,
+            slow: self.slow,
+            trouble: self.trouble,
+            ..Self::default()
+        };
+    }
+
+    pub(crate) fn fail(&mut self, io: &mut Io, trouble: ReplicaTrouble) {
+        *self = Self {
+            peer: self.peer,
+            slow: self.slow,
+            ..Self::closed(trouble)
+        };
+        io.outputs.push_back(Output::Reopen);
+    }
+
+    fn track(&mut self, now: Instant, id: IoId, purpose: Purpose) {
+        self.transfers.insert(id, (purpose, now));
+    }
+
+    fn purposes(&self) -> impl Iterator<Item = &Purpose> {
+        self.transfers.values().map(|(purpose, _)| purpose)
+    }
+
+    pub(crate) fn can_write_in_background(&self) -> bool {
+        self.is_ready
+            && !self
+                .purposes()
+                .any(|purpose| matches!(purpose, Purpose::Background))
+    }
+
+    /// Only for blocks outside the store.
+    pub(crate) fn write_in_background(&mut self, now: Instant, io: &mut Io, first: BlockNo, bytes: Vec<u8>) {
+        self.track(
+            now,
+            io.write(Device::Copy, first, bytes, false),
+            Purpose::Background,
+        );
+    }
+
+    pub(crate) fn next_finished(&mut self) -> Option<Finished> {
+        self.finished.pop_front()
+    }
+
+    /// Takes the outcome of a transfer to the replica or to its undo file.
+    pub(crate) fn handle(&mut self, now: Instant, io: &mut Io, id: IoId, outcome: DiskOutcome<'_>) {
+        let Some((purpose, begun)) = self.transfers.remove(&id) else {
+            return;
+        };
+        let bytes: Result<&[u8], DiskError> = match outcome {
+            DiskOutcome::Read(bytes) => Ok(bytes),
+            DiskOutcome::Done => Ok(&[]),
+            DiskOutcome::Failed(error) => Err(error),
+        };
+        let is_slow: bool = now.since(begun) > SLOW_AFTER;
+        let shows_disk_speed: bool = match &purpose {
+            Purpose::Read(read) => bytes.is_ok() || !read.tolerates_bad_blocks(),
+            Purpose::Undo(_) => false,
+            _ => true,
+        };
+        if is_slow && shows_disk_speed {
+            self.slow = Some((self.slow.map_or(now, |(first, _)| first), now));
+        }
+        match (purpose, bytes) {
+            (Purpose::Read(read), _) => self.continue_read(now, io, read, bytes, is_slow),
+            (Purpose::Undo(step), _) => self.continue_undo(now, io, step, bytes.ok()),
+            (Purpose::LabelRead(index), Ok(_) | Err(DiskError::Medium)) => {
+                self.label_read(index, bytes.unwrap_or_default())
+            }
+            (_, Err(_)) => self.fail(io, ReplicaTrouble::Fails),
+            (Purpose::Write(ticket, blocks), _) => {
+                self.forget_bad_blocks(&blocks);
+                self.finished.push_back((ticket, Ok(Blocks::default())));
+            }
+            (Purpose::LabelStep, _) => self.label_step_done(),
+            (Purpose::Bitmap, _) => {
+                let point: Option<Ticket> = self.intent.end_write();
+                self.finished
+                    .extend(point.map(|ticket| (ticket, Ok(Blocks::default()))));
+            }
+            (Purpose::SyncPointFlush(ticket), _) => self.intent.commit_point(ticket),
+            (Purpose::Background, _) => {}
+        }
+    }
+
+    pub(crate) fn poll(&mut self, now: Instant, io: &mut Io) {
+        self.slow.take_if(|(_, last)| now.since(*last) >= CALM_TIME);
+        self.poll_label(now, io);
+        self.poll_writes(now, io);
+    }
+}

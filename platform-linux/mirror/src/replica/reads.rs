@@ -1,0 +1,232 @@
+//! Reads of the replica. After a failure the blocks are read one by one, to isolate the unreadable ones.
+
+use core::ops::Range;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::{BlockNo, DiskError, Duration, Instant};
+
+use super::{Purpose, Replica, newest_root_in};
+use crate::blocks::LABELS;
+use crate::io::{Device, Io};
+use crate::message::{Blocks, Ticket};
+
+/// A disk may need longer for its verdict than the platform waits. So a block is also unreadable after
+/// this many failed reads of it alone, if the disk answers a control read after each.
+const FAILURES_MAX: u8 = 2;
+
+/// How many slow bad blocks are remembered, and for how long. A resumed resync does not wait for them again.
+const BAD_BLOCKS_MAX: usize = 4_096;
+const BAD_BLOCK_TIME: Duration = Duration::from_secs(600);
+
+/// What a read does about a timeout, or an error without a verdict on the medium.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Effort {
+    /// It fails. The store retries by itself.
+    FailFast,
+    /// It finds the blocks that cause it.
+    Isolate,
+    /// The same, without reading the blocks that were found before.
+    SkipKnownBad,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Reader {
+    Role(Ticket),
+    Undo { key: Ticket, is_repeated: bool },
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    All,
+    Single { at: u64, failures: u8 },
+    Control { at: u64, failures: u8 },
+}
+
+#[derive(Debug)]
+pub(super) struct Read {
+    reader: Reader,
+    blocks: Range<u64>,
+    effort: Effort,
+    step: Step,
+    /// The result of the single reads.
+    found: Blocks,
+    /// A write may have repaired a block since its read failed.
+    is_overwritten: bool,
+}
+
+impl Read {
+    pub(super) fn tolerates_bad_blocks(&self) -> bool {
+        self.effort != Effort::FailFast
+    }
+
+    const fn count(&self) -> u32 {
+        (self.blocks.end - self.blocks.start) as u32
+    }
+}
+
+impl Replica {
+    pub(crate) fn read(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        ticket: Ticket,
+        blocks: Range<u64>,
+        effort: Effort,
+    ) {
+        self.begin_read(now, io, Reader::Role(ticket), blocks, effort);
+    }
+
+    pub(super) fn begin_read(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        reader: Reader,
+        blocks: Range<u64>,
+        effort: Effort,
+    ) {
+        self.slow_bad_blocks
+            .retain(|_, at| now.since(*at) < BAD_BLOCK_TIME);
+        let has_known_bad: bool = self.slow_bad_blocks.range(blocks.clone()).next().is_some();
+        let step: Step = match effort {
+            Effort::SkipKnownBad if has_known_bad => Step::Control {
+                at: blocks.start,
+                failures: 0,
+            },
+            _ => Step::All,
+        };
+        let read = Read {
+            reader,
+            blocks,
+            effort,
+            step,
+            found: Blocks::default(),
+            is_overwritten: false,
+        };
+        self.issue_read(now, io, read, step);
+    }
+
+    fn issue_read(&mut self, now: Instant, io: &mut Io, read: Read, step: Step) {
+        let (first, count): (BlockNo, u32) = match step {
+            Step::All => (BlockNo(read.blocks.start), read.count()),
+            Step::Single { at, .. } => (BlockNo(at), 1),
+            Step::Control { .. } => (LABELS[0], 1),
+        };
+        self.track(
+            now,
+            io.read(Device::Copy, first, count),
+            Purpose::Read(Read { step, ..read }),
+        );
+    }
+
+    pub(super) fn continue_read(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        mut read: Read,
+        bytes: Result<&[u8], DiskError>,
+        was_slow: bool,
+    ) {
+        let first: u64 = read.blocks.start;
+        match (read.step, bytes) {
+            (Step::All, Ok(bytes)) => {
+                self.slow_bad_blocks
+                    .retain(|block, _| !read.blocks.contains(block));
+                let blocks = Blocks {
+                    bytes: bytes.to_vec(),
+                    unreadable: 0,
+                };
+                self.end_read(now, io, &read, Ok(blocks));
+            }
+            (Step::All, Err(DiskError::Medium)) => self.read_singly(now, io, read, first, 0),
+            (Step::Single { at, .. }, Ok(bytes)) => {
+                let index = (at - first) as usize;
+                read.found.bytes[index * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(bytes);
+                read.found.unreadable &= !(1 << index);
+                self.read_singly(now, io, read, at + 1, 0);
+            }
+            (Step::Single { at, .. }, Err(DiskError::Medium)) if !was_slow => {
+                self.read_singly(now, io, read, at + 1, 0)
+            }
+            (Step::Single { at, .. }, Err(DiskError::Medium))
+            | (
+                Step::Control {
+                    at,
+                    failures: FAILURES_MAX,
+                },
+                Ok(_) | Err(DiskError::Medium),
+            ) => {
+                if !read.is_overwritten && self.slow_bad_blocks.len() < BAD_BLOCKS_MAX {
+                    self.slow_bad_blocks.insert(at, now);
+                }
+                self.read_singly(now, io, read, at + 1, 0);
+            }
+            (Step::Control { at, failures }, Ok(_) | Err(DiskError::Medium)) => {
+                self.read_singly(now, io, read, at, failures)
+            }
+            (Step::All, Err(_)) if read.tolerates_bad_blocks() => {
+                self.issue_read(
+                    now,
+                    io,
+                    read,
+                    Step::Control {
+                        at: first,
+                        failures: 0,
+                    },
+                );
+            }
+            (Step::Single { at, failures }, Err(_)) if read.tolerates_bad_blocks() => {
+                self.issue_read(
+                    now,
+                    io,
+                    read,
+                    Step::Control {
+                        at,
+                        failures: failures + 1,
+                    },
+                );
+            }
+            (_, Err(error)) => self.end_read(now, io, &read, Err(error)),
+        }
+    }
+
+    /// Continues with the block `from`, whose reads have failed so often.
+    fn read_singly(&mut self, now: Instant, io: &mut Io, mut read: Read, from: u64, failures: u8) {
+        if read.found.bytes.is_empty() {
+            read.found = Blocks::unreadable(read.count());
+        }
+        let is_due = |at: &u64| read.effort != Effort::SkipKnownBad || !self.slow_bad_blocks.contains_key(at);
+        match (from..read.blocks.end).find(is_due) {
+            Some(at) => {
+                let failures: u8 = if at == from { failures } else { 0 };
+                self.issue_read(now, io, read, Step::Single { at, failures });
+            }
+            None => {
+                let found: Blocks = core::mem::take(&mut read.found);
+                self.end_read(now, io, &read, Ok(found));
+            }
+        }
+    }
+
+    fn end_read(&mut self, now: Instant, io: &mut Io, read: &Read, result: Result<Blocks, DiskError>) {
+        if let Ok(blocks) = &result
+            && let Some(seq) = newest_root_in(io, read.blocks.start, &blocks.bytes)
+        {
+            self.newest_root = self.newest_root.max(seq);
+            self.intent.root_read(seq);
+        }
+        match read.reader {
+            Reader::Role(ticket) => self.finished.push_back((ticket, result)),
+            Reader::Undo { key, is_repeated } => self.old_blocks_read(now, io, key, is_repeated, result),
+        }
+    }
+
+    /// A disk remaps a bad sector when it is written.
+    pub(super) fn forget_bad_blocks(&mut self, written: &Range<u64>) {
+        self.slow_bad_blocks.retain(|block, _| !written.contains(block));
+        for (purpose, _) in self.transfers.values_mut() {
+            if let Purpose::Read(read) = purpose {
+                read.is_overwritten |= read.blocks.start < written.end && written.start < read.blocks.end;
+            }
+        }
+    }
+}

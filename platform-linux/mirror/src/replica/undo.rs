@@ -1,0 +1,193 @@
+//! Saves each block to the undo file before a resync first overwrites it (C12).
+//!
+//! If the undo file fails, the label drops it, and only then does the resync continue without it.
+
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::{BlockNo, DiskError, Instant};
+
+use super::reads::{Effort, Reader};
+use super::{Purpose, Replica};
+use crate::blocks::{UNDO_HEADER, UndoId};
+use crate::io::{Device, Io};
+use crate::message::{Blocks, Ticket};
+use crate::report::ReplicaTrouble;
+
+const WORD_BITS: u64 = u64::BITS as u64;
+
+/// A transfer to the undo file. A ticket names a queued write.
+#[derive(Debug)]
+pub(super) enum UndoStep {
+    Create,
+    Verify(UndoId),
+    /// Reads the entries that an earlier write or process has left. It carries the replica's blocks.
+    Lookup(Ticket, Blocks),
+    Save(Ticket),
+    Remove,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Undo {
+    /// A sparse bit set of the blocks that this process has saved.
+    saved: BTreeMap<u64, u64>,
+    pub(super) has_failed: bool,
+    is_removed: bool,
+}
+
+impl Undo {
+    fn has_saved(&self, block: u64) -> bool {
+        self.saved
+            .get(&(block / WORD_BITS))
+            .is_some_and(|word| word >> (block % WORD_BITS) & 1 == 1)
+    }
+}
+
+impl Replica {
+    /// The undo file that the label names.
+    pub(super) fn undo_id(&self) -> Option<UndoId> {
+        self.label?.undo
+    }
+
+    /// Creates the file before a label names it, or verifies the one of an earlier process.
+    pub(super) fn prepare_undo(&mut self, now: Instant, io: &mut Io, id: UndoId) {
+        self.undo = Undo::default();
+        if self.undo_id() == Some(id) {
+            return self.track(
+                now,
+                io.read(Device::Undo, UNDO_HEADER, 1),
+                Purpose::Undo(UndoStep::Verify(id)),
+            );
+        }
+        let header: Vec<u8> = io.settings.codec.undo_header(id).to_vec();
+        self.track(
+            now,
+            io.write(Device::Undo, UNDO_HEADER, header, true),
+            Purpose::Undo(UndoStep::Create),
+        );
+    }
+
+    pub(super) fn remove_unused_undo(&mut self, now: Instant, io: &mut Io) {
+        if self.undo_id().is_none() && !core::mem::replace(&mut self.undo.is_removed, true) {
+            self.undo.saved.clear();
+            let id = io.write(Device::Undo, UNDO_HEADER, vec![0; BLOCK_BYTES], false);
+            self.track(now, id, Purpose::Undo(UndoStep::Remove));
+        }
+    }
+
+    pub(super) fn is_removing_undo(&self) -> bool {
+        self.purposes()
+            .any(|purpose| matches!(purpose, Purpose::Undo(UndoStep::Remove)))
+    }
+
+    /// Returns whether there is nothing to save.
+    pub(super) fn begin_saving(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        key: Ticket,
+        blocks: &Range<u64>,
+    ) -> bool {
+        let is_saved: bool =
+            self.undo_id().is_none() || blocks.clone().all(|block| self.undo.has_saved(block));
+        if !is_saved {
+            let reader = Reader::Undo {
+                key,
+                is_repeated: false,
+            };
+            self.begin_read(now, io, reader, blocks.clone(), Effort::SkipKnownBad);
+        }
+        is_saved
+    }
+
+    /// The undo file and the blocks of a write that still waits for them to be saved.
+    fn unsaved(&self, key: Ticket) -> Option<(UndoId, Range<u64>)> {
+        Some((self.undo_id()?, self.queue.get(&key)?.blocks.clone()))
+    }
+
+    pub(super) fn old_blocks_read(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        key: Ticket,
+        is_repeated: bool,
+        old: Result<Blocks, DiskError>,
+    ) {
+        let Some((_, blocks)) = self.unsaved(key) else {
+            return;
+        };
+        let Ok(old) = old else {
+            return self.fail(io, ReplicaTrouble::Fails);
+        };
+        let is_corrupt =
+            |(at, block): (u64, &[u8])| block != [0; BLOCK_BYTES] && !io.settings.is_intact(at, block);
+        // A corrupt block is saved as empty, so one misread would lose it.
+        if !is_repeated && blocks.clone().zip(old.bytes.chunks(BLOCK_BYTES)).any(is_corrupt) {
+            let reader = Reader::Undo {
+                key,
+                is_repeated: true,
+            };
+            return self.begin_read(now, io, reader, blocks, Effort::SkipKnownBad);
+        }
+        let id = io.read(Device::Undo, BlockNo(blocks.start), old.count() as u32);
+        self.track(now, id, Purpose::Undo(UndoStep::Lookup(key, old)));
+    }
+
+    /// `bytes` is `None` if the transfer has failed.
+    pub(super) fn continue_undo(&mut self, now: Instant, io: &mut Io, step: UndoStep, bytes: Option<&[u8]>) {
+        match (step, bytes) {
+            (UndoStep::Create, _) => {
+                self.undo.has_failed = bytes.is_none();
+                self.label_step_done();
+            }
+            // After a read error, the file stays until a write needs it.
+            (UndoStep::Verify(id), _) => {
+                self.undo.has_failed = bytes.is_some_and(|found| found != io.settings.codec.undo_header(id));
+                self.label_step_done();
+            }
+            (UndoStep::Lookup(key, _) | UndoStep::Save(key), None) => {
+                self.undo.has_failed |= self.unsaved(key).is_some()
+            }
+            (UndoStep::Lookup(key, old), Some(entries)) => self.save(now, io, key, old, entries),
+            (UndoStep::Save(key), Some(_)) => {
+                let Some(write) = self.queue.get_mut(&key) else {
+                    return;
+                };
+                write.is_saved = true;
+                for block in write.blocks.clone() {
+                    *self.undo.saved.entry(block / WORD_BITS).or_default() |= 1 << (block % WORD_BITS);
+                }
+            }
+            (UndoStep::Remove, _) => {}
+        }
+    }
+
+    /// Existing entries are written again unchanged, because they may not be durable yet.
+    fn save(&mut self, now: Instant, io: &mut Io, key: Ticket, mut old: Blocks, entries: &[u8]) {
+        let Some((undo, blocks)) = self.unsaved(key) else {
+            return;
+        };
+        let (codec, first) = (io.settings.codec, BlockNo(blocks.start));
+        for ((at, block), entry) in blocks
+            .map(BlockNo)
+            .zip(old.bytes.as_chunks_mut().0)
+            .zip(entries.as_chunks().0)
+        {
+            *block = match io
+                .rules()
+                .keeps_undo_entry(codec.read_undo_entry(undo, at, entry).is_some())
+            {
+                true => *entry,
+                false => codec.undo_entry(undo, at, *block),
+            };
+        }
+        self.track(
+            now,
+            io.write(Device::Undo, first, old.bytes, true),
+            Purpose::Undo(UndoStep::Save(key)),
+        );
+    }
+}

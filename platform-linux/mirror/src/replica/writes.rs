@@ -1,0 +1,117 @@
+//! Writes to the store's blocks. Each waits until its region is marked (C11), and during a resync until
+//! the old blocks are saved (C12).
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use ostrakon_core::{BlockNo, Instant};
+
+use super::undo::UndoStep;
+use super::{Purpose, Replica, newest_root_in};
+use crate::blocks::{BITMAP, blocks_in};
+use crate::io::{Device, Io};
+use crate::message::{SyncPoint, Ticket};
+use crate::regions::Regions;
+use crate::rules::Rule;
+
+#[derive(Debug)]
+pub(super) struct QueuedWrite {
+    ticket: Ticket,
+    pub(super) blocks: Range<u64>,
+    bytes: Vec<u8>,
+    durable: bool,
+    /// Whether the undo file has the old blocks, if it needs them.
+    pub(super) is_saved: bool,
+}
+
+impl Replica {
+    /// The write begins with a later [`poll`](Self::poll).
+    pub(crate) fn write(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        ticket: Ticket,
+        (first, bytes): (u64, Vec<u8>),
+        durable: bool,
+    ) {
+        let blocks: Range<u64> = first..first + u64::from(blocks_in(&bytes));
+        self.corrupt.retain(|block| !blocks.contains(block));
+        self.mismatched.retain(|block| !blocks.contains(block));
+        self.intent.mark(io.grid.covering(&blocks));
+        if let Some(seq) = newest_root_in(io, first, &bytes) {
+            self.newest_root = self.newest_root.max(seq);
+            self.intent.root_written(seq);
+        }
+        let key: Ticket = io.ticket();
+        let is_saved: bool = self.begin_saving(now, io, key, &blocks);
+        self.queue.insert(
+            key,
+            QueuedWrite {
+                ticket,
+                blocks,
+                bytes,
+                durable,
+                is_saved,
+            },
+        );
+    }
+
+    pub(crate) fn flush(&mut self, now: Instant, io: &mut Io, ticket: Ticket) {
+        self.track(now, io.flush(Device::Copy), Purpose::Write(ticket, 0..0));
+    }
+
+    /// Records a sync point behind all writes so far. A resync has yet to compare the regions in `marks`.
+    pub(crate) fn set_sync_point(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        ticket: Ticket,
+        point: SyncPoint,
+        mut marks: Regions,
+    ) {
+        if io.rules().hold(Rule::KeepOpenWrites) {
+            let issued = self.purposes().filter_map(|purpose| match purpose {
+                Purpose::Write(_, blocks) => Some(blocks),
+                _ => None,
+            });
+
+            let open = issued.chain(self.queue.values().map(|write| &write.blocks));
+            marks.extend(open.flat_map(|blocks| io.grid.covering(blocks)));
+        }
+        self.intent.open_point(ticket, point, marks);
+        match io.rules().hold(Rule::FlushSyncPoint) {
+            true => self.track(now, io.flush(Device::Copy), Purpose::SyncPointFlush(ticket)),
+            false => self.intent.commit_point(ticket),
+        }
+    }
+
+    pub(super) fn has_open_writes(&self) -> bool {
+        self.purposes()
+            .any(|purpose| matches!(purpose, Purpose::Write(..) | Purpose::Undo(UndoStep::Save(_))))
+    }
+
+    pub(super) fn poll_writes(&mut self, now: Instant, io: &mut Io) {
+        let is_writing_bitmap: bool = self.purposes().any(|purpose| matches!(purpose, Purpose::Bitmap));
+        if !is_writing_bitmap && let Some((id, bitmap)) = self.intent.begin_write() {
+            let block: Vec<u8> = io.settings.codec.bitmap(id, bitmap).to_vec();
+            self.track(now, io.write(Device::Copy, BITMAP, block, true), Purpose::Bitmap);
+        }
+        for (key, write) in core::mem::take(&mut self.queue) {
+            let is_marked: bool = self.intent.are_durable(io.grid.covering(&write.blocks));
+            if io
+                .rules()
+                .may_write(is_marked, write.is_saved || self.undo_id().is_none())
+            {
+                let id = io.write(
+                    Device::Copy,
+                    BlockNo(write.blocks.start),
+                    write.bytes,
+                    write.durable,
+                );
+                self.track(now, id, Purpose::Write(write.ticket, write.blocks));
+            } else {
+                self.queue.insert(key, write);
+            }
+        }
+    }
+}

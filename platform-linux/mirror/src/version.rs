@@ -1,0 +1,122 @@
+//! Orders two intact versions of one block (C13).
+
+use core::cmp::Ordering;
+
+use ostrakon_core::store::tools::Origin;
+use serde::{Deserialize, Serialize};
+
+use crate::rules::Newer;
+
+/// A page is written at most this many checkpoints ahead of the newest root.
+const CHECKPOINTS_AHEAD_MAX: u64 = 2;
+
+/// When a block was written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Version {
+    Marker { generation: u64 },
+    Root { generation: u64, seq: u64 },
+    Map { generation: u64, seq: u64 },
+    Log { generation: u64, number: u64 },
+    Page { wrapped_seq: u64 },
+}
+
+/// The sequence numbers of two roots of the leader's replica.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Roots {
+    pub(crate) newest: u64,
+    /// Both disks have acknowledged all blocks of this root. `None` if the histories may differ.
+    pub(crate) shared: Option<u64>,
+}
+
+impl Version {
+    /// Means nothing unless the block is intact.
+    pub(crate) fn of(block: &[u8]) -> Option<Self> {
+        Some(match Origin::of(block.try_into().ok()?)? {
+            Origin::Marker(generation) => Self::Marker { generation },
+            Origin::Root(name) => Self::Root {
+                generation: name.generation.number,
+                seq: name.seq,
+            },
+            Origin::Map(name) => Self::Map {
+                generation: name.generation.number,
+                seq: name.seq,
+            },
+            Origin::Log(name) => Self::Log {
+                generation: name.generation.number,
+                number: name.number,
+            },
+            Origin::Page(wrapped_seq) => Self::Page { wrapped_seq },
+            _ => return None,
+        })
+    }
+}
+
+impl Roots {
+    /// The checkpoint that has written a block. A page gets the latest one that its low bits allow.
+    fn checkpoint(self, version: Version) -> Option<u64> {
+        match version {
+            Version::Root { seq, .. } | Version::Map { seq, .. } => Some(seq),
+            Version::Page { wrapped_seq } => {
+                let latest: u64 = self.newest + CHECKPOINTS_AHEAD_MAX;
+                latest.checked_sub(latest.wrapping_sub(wrapped_seq) % Origin::PAGE_SEQ_MODULUS)
+            }
+            Version::Marker { .. } | Version::Log { .. } => None,
+        }
+    }
+
+    fn sort_key(self, version: Version) -> Option<(u64, u64)> {
+        Some(match version {
+            Version::Marker { generation } => (generation, 0),
+            Version::Root { generation, seq } | Version::Map { generation, seq } => (generation, seq),
+            Version::Log { generation, number } => (generation, number),
+            Version::Page { .. } => (0, self.checkpoint(version)?),
+        })
+    }
+
+    /// `None` if the versions do not say which is newer.
+    pub(crate) fn newer(self, ours: Option<Version>, theirs: Option<Version>) -> Option<Newer> {
+        let (ours, theirs) = (ours?, theirs?);
+        if core::mem::discriminant(&ours) != core::mem::discriminant(&theirs) {
+            return None;
+        }
+        match self.sort_key(ours)?.cmp(&self.sort_key(theirs)?) {
+            Ordering::Greater => Some(Newer::Ours),
+            Ordering::Equal => None,
+            Ordering::Less => Some(Newer::Theirs {
+                was_acknowledged: self
+                    .checkpoint(theirs)
+                    .is_some_and(|seq| Some(seq) <= self.shared),
+            }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WRAP: u64 = Origin::PAGE_SEQ_MODULUS;
+
+    #[test]
+    fn pages_are_ordered_across_the_wrap_of_their_numbers() {
+        let roots = Roots {
+            newest: WRAP + 50,
+            shared: Some(WRAP + 10),
+        };
+        let page = |seq: u64| {
+            Some(Version::Page {
+                wrapped_seq: seq % WRAP,
+            })
+        };
+        let theirs = |was_acknowledged: bool| Some(Newer::Theirs { was_acknowledged });
+        assert_eq!(roots.newer(page(WRAP + 1), page(WRAP - 1)), Some(Newer::Ours));
+        assert_eq!(roots.newer(page(WRAP - 1), page(WRAP + 10)), theirs(true));
+        assert_eq!(roots.newer(page(WRAP - 1), page(WRAP + 11)), theirs(false));
+        // An ancient page looks new, but never beats one that the leader wrote while standalone.
+        assert_eq!(roots.newer(page(WRAP + 20), page(30)), theirs(false));
+        assert_eq!(
+            roots.newer(page(7), Some(Version::Marker { generation: 9 })),
+            None
+        );
+    }
+}

@@ -1,0 +1,36 @@
+//! A replica in the middle of a resync. With its undo file, it has the state from before the resync.
+
+use std::io;
+
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_mirror::blocks::{CopyLabel, Identity, store};
+
+use super::make::chunks;
+use super::{Result, codec, failed, write};
+use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
+use crate::offline::Volume;
+
+/// `None` unless the label names an undo file. An error has the file's path.
+pub(crate) fn saved_blocks(
+    device: &DeviceFile,
+    identity: Identity,
+    label: &CopyLabel,
+) -> Option<io::Result<SavedBlocks>> {
+    let file = UndoFile::of(device.path(), codec(identity), label.seat?);
+    let explain = |error: io::Error| io::Error::other(format!("{}: {error}", file.path().display()));
+    Some(file.saved_blocks(label.undo?).map_err(explain))
+}
+
+/// Writes the saved blocks back. It can be repeated after an interruption.
+pub(super) fn roll_back(volume: &Volume, saved: &SavedBlocks) -> Result<()> {
+    let device: &DeviceFile = volume.device();
+    for (first, count) in chunks(store(&volume.state().geometry)) {
+        let blocks = saved
+            .read(first, count as usize)
+            .map_err(|error| failed(device, first, error))?;
+        for (at, block) in (first.0..).zip(blocks) {
+            block.map_or(Ok(()), |block| write(device, BlockNo(at), &*block))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,139 @@
+//! Interrupted resyncs, restarts in turn, and split brain.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use ostrakon_core::BlockNo;
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::platform::checksum::portable;
+use ostrakon_core::store::tools::Origin;
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::mirrored::{Device, Mirrored};
+use ostrakon_mirror::blocks::{Codec, CopyLabel, LABELS, Label, UndoId, identify};
+use ostrakon_mirror::rules::Standing;
+
+use super::{has_town, paired, says, will_say};
+
+const PROMOTE: &str = "mirror promote WITNESS --copy COPY --accept-loss";
+
+/// Leaves a stopped replica as a resync does that has overwritten each used block. Returns the undo file.
+fn overwrite_with_undo(hosts: &Mirrored, host: usize) -> PathBuf {
+    let path: PathBuf = hosts.path(host, Device::Copy);
+    let mut image: Vec<u8> = fs::read(&path).unwrap();
+    let (blocks, _) = image.as_chunks_mut::<BLOCK_BYTES>();
+    let Some((identity, Label::Copy(label))) =
+        identify(LABELS.map(|at| &blocks[at.0 as usize][..]), portable)
+    else {
+        panic!("no replica");
+    };
+    let (codec, id) = (
+        Codec {
+            identity,
+            checksum: portable,
+        },
+        UndoId::MIN,
+    );
+    let undo: File = File::create(path.with_extension("undo")).unwrap();
+    undo.write_all_at(&codec.undo_header(id), 0).unwrap();
+    let mixed = CopyLabel {
+        head: label.head.with(Standing::Behind),
+        is_consistent: false,
+        undo: Some(id),
+        ..label
+    };
+    for (at, block) in (0..).map(BlockNo).zip(blocks) {
+        if LABELS.contains(&at) {
+            *block = codec.label(at, &Label::Copy(mixed));
+        } else if Origin::of(block).is_some() {
+            undo.write_all_at(&codec.undo_entry(id, at, *block), at.0 * BLOCK_BYTES as u64)
+                .unwrap();
+            block.fill(0xAA);
+        }
+    }
+    fs::write(&path, image).unwrap();
+    path.with_extension("undo")
+}
+
+#[test]
+fn verify_salvage_and_promote_find_the_state_from_before_a_resync() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    (0..2).try_for_each(|host| hosts.stop(host))?;
+    hosts.delete(1, Device::Copy)?;
+    let undo: PathBuf = overwrite_with_undo(&hosts, 0);
+    hosts.run(0, "kv verify COPY")?;
+    says(&hosts, 0, 10, "kv export COPY --salvage", "Athens")?;
+
+    let hidden: PathBuf = undo.with_extension("hidden");
+    fs::rename(&undo, &hidden).unwrap();
+    says(&hosts, 0, 3, PROMOTE, "copy0.undo")?;
+    fs::rename(&hidden, &undo).unwrap();
+
+    hosts.run(0, PROMOTE)?;
+    assert!(!undo.exists());
+    (0..2).try_for_each(|host| hosts.boot(host))?;
+    hosts.wait_for_two_copies()?;
+    has_town(&hosts, 1, "Athens")
+}
+
+#[test]
+fn a_resync_leaves_a_foreign_file_with_the_name_of_its_undo_file_alone() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    hosts.stop(1)?;
+    let foreign: PathBuf = hosts.path(1, Device::Copy).with_extension("undo");
+    fs::write(&foreign, "notes").unwrap();
+    hosts.boot(1)?;
+    hosts.wait_for_two_copies()?;
+    assert_eq!(fs::read(&foreign).unwrap(), b"notes");
+    let said: Vec<u8> = hosts.command(1, "check WITNESS VOTER").output().unwrap().stdout;
+    assert!(String::from_utf8(said).unwrap().contains("the undo file"));
+    Ok(())
+}
+
+#[test]
+fn after_split_brain_no_host_takes_over_until_one_replica_is_promoted() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    let witness: PathBuf = hosts.path(0, Device::Witness);
+    (0..2).try_for_each(|host| hosts.process(host).freeze())?;
+    (0..2).try_for_each(|host| hosts.kill(host))?;
+    let snapshot: Vec<u8> = fs::read(&witness).unwrap();
+    for (host, town) in [(0, "Delphi"), (1, "Sparta")] {
+        fs::write(&witness, &snapshot).unwrap();
+        hosts.boot(host)?;
+        hosts.run(host, &format!("kv put WITNESS town {town}"))?;
+        hosts.stop(host)?;
+    }
+    hosts.boot(1)?;
+    hosts.start(0)?;
+    will_say(&hosts, 0, 0, "status COPY", "split brain")?;
+    (0..2).try_for_each(|host| hosts.kill(host))?;
+    let mark = hosts.cluster.log().mark();
+    hosts.start(0)?;
+    hosts.wait_for(0, mark, "copies", |copies| {
+        copies["obstacle"]
+            .as_str()
+            .is_some_and(|why| why.contains("split brain"))
+    })?;
+    hosts.kill(0)?;
+    hosts.run(0, PROMOTE)?;
+    (0..2).try_for_each(|host| hosts.boot(host))?;
+    hosts.wait_for_two_copies()?;
+    has_town(&hosts, 1, "Delphi")
+}
+
+/// A host waits only some seconds for its peer before it stops.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn the_hosts_restart_in_turn_without_the_witness() -> Result<()> {
+        let (mut hosts, leader) = paired()?;
+        hosts.delete(0, Device::Witness)?;
+        for (host, town) in [(1 - leader, "Delphi"), (leader, "Sparta")] {
+            hosts.stop(host)?;
+            hosts.run(1 - host, &format!("kv put WITNESS town {town}"))?;
+            hosts.boot(host)?;
+        }
+        has_town(&hosts, leader, "Sparta")
+    }
+}

@@ -1,0 +1,196 @@
+//! Episodes about the resync, lost writes, shutdowns and split brain.
+
+use ostrakon_core::BlockNo;
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::is_whole;
+use ostrakon_core::store::Block;
+use ostrakon_mirror::blocks::{Label, UNDO_HEADER, store};
+use ostrakon_mirror::rules::Standing;
+use ostrakon_mirror::{Device, Obstacle, Redundancy};
+
+use crate::disk::{Disk, Path};
+use crate::faults::Fault;
+use crate::process::Input;
+use crate::run::is_calm;
+use crate::volume::{self, CODEC};
+use crate::world::{MS, SECOND, World, note};
+
+/// All corrupt blocks are alike to the store.
+fn intact_or_empty(at: u64, block: Block) -> Block {
+    match is_whole(&block, BlockNo(at), &CODEC.identity.volume, CODEC.checksum) {
+        true => block,
+        false => [0; BLOCK_BYTES],
+    }
+}
+
+impl World {
+    fn cut_power(&mut self, host: usize) -> Fault {
+        let fault = Fault::Crash {
+            host,
+            loses_power: true,
+        };
+        self.begin(fault);
+        fault
+    }
+
+    fn replicas_differ(&self, at: u64) -> bool {
+        let [one, other] = [0, 1].map(|host| self.hosts[host].copy.block(at));
+        one != other && intact_or_empty(at, *one) != intact_or_empty(at, *other)
+    }
+
+    /// Finds a block that a resync has skipped, before the scrub hides that. Writes under way may end first.
+    pub(crate) fn check_equal(&mut self) {
+        let mut suspects: Vec<u64> = store(&volume::state().geometry).collect();
+        let (end, healed) = (self.now + 500 * MS, self.tally.healed);
+        while !self.has_damage
+            && self.wrong.is_none()
+            && (0..2).all(|host| self.report(host).is_some_and(is_calm))
+        {
+            if self.now > end && self.flights.is_empty() || self.tally.healed > healed {
+                self.violate(format!("in-sync replicas differ in {suspects:?}"));
+            }
+            suspects.retain(|&at| self.replicas_differ(at));
+            if suspects.is_empty() {
+                return;
+            }
+            self.pass(MS);
+        }
+    }
+
+    /// A promotion must find the state from before the resync, or the label of an in-sync replica.
+    fn check_promotable(&mut self, host: usize, before: &Disk) {
+        let (replica, undo) = (&self.hosts[host].copy, &self.hosts[host].undo);
+        let Some(Label::Copy(label)) = volume::label(replica) else {
+            return self.violate("the replica has lost its label".to_owned());
+        };
+        let id = label
+            .undo
+            .filter(|&id| *undo.block(UNDO_HEADER.0) == CODEC.undo_header(id));
+        let is_unchanged = |at: u64| {
+            let saved: Option<Block> =
+                id.and_then(|id| CODEC.read_undo_entry(id, BlockNo(at), undo.block(at)));
+            intact_or_empty(at, saved.unwrap_or(*replica.block(at))) == intact_or_empty(at, *before.block(at))
+        };
+        let is_promotable: bool =
+            (label.is_consistent || id.is_some()) && store(&volume::state().geometry).all(is_unchanged);
+        if !is_promotable {
+            self.violate(format!(
+                "the replica of host {host} cannot be promoted: {label:?}"
+            ));
+        }
+    }
+
+    /// Interrupts a resync up to three times. The leader's disk could be lost at each of these moments.
+    pub(crate) fn interrupt_resync(&mut self, host: usize) {
+        let mut outage: Fault = self.cut_power(host);
+        let (before, epoch) = (self.hosts[host].copy.clone(), self.head(host).epoch);
+        self.expect_fail_over();
+        let time = self.dice.scattered(100 * MS, 6 * SECOND);
+        self.pass(time);
+        let has_paired = |world: &Self| {
+            world.head(1 - host).epoch > epoch && world.head(host).standing == Standing::Paired
+        };
+        for _ in 0..self.dice.between(1, 3) {
+            self.mend(outage);
+            self.run_until(20 * SECOND, |world| {
+                world
+                    .report(1 - host)
+                    .is_some_and(|report| matches!(report.replicas, Redundancy::Resyncing(_)))
+            });
+            let last_step: u64 = self.tally.steps + self.dice.below(300);
+            self.run_until(SECOND, |world| {
+                world.tally.steps >= last_step || has_paired(world)
+            });
+            outage = self.cut_power(host);
+            if has_paired(self) {
+                break;
+            }
+            self.tally.interrupted_resyncs += 1;
+            self.check_promotable(host, &before);
+            self.pass(SECOND);
+        }
+        self.mend(outage);
+    }
+
+    /// One disk drops a write. The leader may change before the scrub finds that.
+    pub(crate) fn lose_write(&mut self, host: usize) {
+        self.pass(200 * MS);
+        let spares_log: bool = !self.dice.one_in(4);
+        (self.hosts[host].drops_write, self.has_damage) = (Some(spares_log), true);
+        self.run_until(15 * SECOND, |world| world.hosts[host].drops_write.is_none());
+        self.hosts[host].drops_write = None;
+        let time = self.dice.scattered(10 * MS, 2 * SECOND);
+        self.pass(time);
+        match self.dice.below(4) {
+            0 => {}
+            1 => (0..2).for_each(|host| {
+                self.strike(Fault::Crash {
+                    host,
+                    loses_power: false,
+                })
+            }),
+            _ => self.begin(Fault::Move),
+        }
+        self.pass(SECOND);
+        self.expect_calm();
+        // A scrub pass, and then the time for which the store remembers a corrupt page.
+        self.pass(20 * SECOND);
+    }
+
+    /// Both hosts restart in turn, and the second one does not wait for the resync.
+    pub(crate) fn restart_in_turn(&mut self, first: usize) {
+        let outage: Option<Fault> = self.dice.one_in(2).then_some(Fault::Witness(Path::Fails));
+        outage.inspect(|&fault| self.begin(fault));
+        for host in [first, 1 - first] {
+            note!(self, "host {host} is told to stop");
+            self.hosts[host].stays_down = true;
+            self.tell(host, Input::Shutdown);
+            self.expect("a clean stop", 60 * SECOND, |world| {
+                world.hosts[host].process.is_none()
+            });
+            self.expect_fail_over();
+            self.hosts[host].stays_down = false;
+            self.mend(Fault::Crash {
+                host,
+                loses_power: false,
+            });
+            self.expect("a restart", 30 * SECOND, |world| {
+                world.hosts[host]
+                    .process
+                    .as_ref()
+                    .is_some_and(|process| process.mount.connected_to().is_some())
+            });
+        }
+        outage.inspect(|&fault| self.mend(fault));
+    }
+
+    /// The witness forgets a claim, and both hosts go standalone. Once they know, neither takes over.
+    pub(crate) fn split_brain(&mut self, host: usize) {
+        (self.has_work, self.has_old_copy, self.checks_answers) = (false, true, false);
+        let (witness, first) = (self.witness.clone(), self.cut_power(1 - host));
+        self.expect("a standalone host", 20 * SECOND, |world| {
+            world.head(host).standing == Standing::Alone
+        });
+        let second: Fault = self.cut_power(host);
+        self.cut_flights(|flight| flight.device == Device::Witness);
+        self.witness = witness;
+        self.mend(first);
+        self.expect("split brain", 20 * SECOND, |world| {
+            world.head(1 - host).standing == Standing::Alone
+        });
+        self.pass(SECOND);
+        self.mend(second);
+        self.expect("that both hosts report split brain", 5 * SECOND, |world| {
+            (0..2).all(|host| {
+                world
+                    .report(host)
+                    .is_some_and(|report| report.obstacle == Some(Obstacle::Split))
+            })
+        });
+        let leaders: u64 = self.tally.leaders;
+        self.cut_power(1 - host);
+        if self.run_until(6 * SECOND, |world| world.tally.leaders > leaders) {
+            self.violate("a host has taken over after split brain".to_owned());
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The incremental resync, its undo file, and lost writes: rules C11 to C13 of
+//! `docs/internals/two-copies.md`. The mirror's [`Rules`] make the decisions.
+//!
+//! `copies` shows that there is one leader, and that only an in-sync replica succeeds it. These worlds
+//! assume that. Each block is a region of its own.
+
+mod state;
+
+use std::fmt;
+
+use ostrakon_mirror::rules::{Rule, Rules};
+
+use self::state::{Phase, State};
+use super::Violation;
+use super::search::{Model, Successors};
+
+/// What happens once, besides crashes and broken links.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mishap {
+    None,
+    /// The disk of either in-sync replica acknowledges a write, and drops it.
+    LostWrite,
+    /// The standby's replica is restored from a snapshot.
+    Restore,
+    /// It is replaced by one from an abandoned history.
+    Fork,
+    /// An older release leads, and writes without marks.
+    OldRelease,
+}
+
+/// A world of two replicas that begin in sync.
+#[derive(Clone, Copy, Debug)]
+pub struct Resync {
+    pub(super) rules: Rules,
+    pub(super) blocks: usize,
+    pub(super) writes: u8,
+    pub(super) sync_points: u8,
+    pub(super) resyncs: u8,
+    pub(super) mishap: Mishap,
+}
+
+/// Who does what, and to which block.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Step(usize, &'static str, Option<usize>);
+
+impl fmt::Display for Step {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {}", ["A", "B"][self.0], self.1)?;
+        self.2.map_or(Ok(()), |block| write!(out, " block {block}"))
+    }
+}
+
+type AddStep<'a> = &'a mut dyn FnMut(Step, &dyn Fn(&mut State));
+
+impl Resync {
+    fn host_steps(&self, state: &State, host: usize, add: AddStep<'_>) {
+        let (own, rules) = (&state.replicas[host], self.rules);
+        if let Some(write) = own.write {
+            let step = |what: &'static str| Step(host, what, Some(write.block.into()));
+            if !own.has_marked(write) {
+                add(step("marks"), &|state| {
+                    state.replicas[host].marks |= 1 << write.block
+                });
+            }
+            if !write.is_saved {
+                add(step("saves"), &|state| state.replicas[host].save(rules));
+            }
+            if rules.may_write(own.has_marked(write), write.is_saved) {
+                add(step("writes"), &|state| state.complete_write(self, host, false));
+                if self.mishap == Mishap::LostWrite && !state.has_had_mishap && state.phase == Phase::InSync {
+                    add(step("loses its write of"), &|state| {
+                        state.complete_write(self, host, true)
+                    });
+                }
+            }
+        }
+        for block in (0..self.blocks).filter(|&block| own.cached[block] != own.durable[block]) {
+            add(Step(host, "has its cache write back", Some(block)), &|state| {
+                state.replicas[host].durable[block] = own.cached[block]
+            });
+        }
+        if own.open_point.is_some() {
+            add(Step(host, "records the sync point", None), &|state| {
+                state.record_point(rules, host)
+            });
+        }
+        add(Step(host, "loses power", None), &|state| state.crash(host));
+        if state.phase == Phase::Undecided {
+            add(Step(host, "goes standalone", None), &|state| {
+                state.take_over(host)
+            });
+        }
+    }
+
+    fn leader_steps(&self, state: &State, add: AddStep<'_>) {
+        let step = |what: &'static str, block: Option<usize>| Step(state.leader(), what, block);
+        let is_idle: bool = state.replicas.iter().all(|replica| replica.write.is_none());
+        for block in (0..self.blocks).filter(|_| is_idle && state.phase != Phase::Undecided) {
+            if state.writes < self.writes {
+                add(step("begins a write of", Some(block)), &|state| {
+                    state.submit(block)
+                });
+            }
+            if state.phase == Phase::InSync || state.uncompared >> block & 1 == 1 {
+                add(step("compares", Some(block)), &|state| {
+                    state.compare(self.rules, block)
+                });
+            }
+        }
+        if state.has_session() {
+            add(step("loses the link", None), &State::end_session);
+            if state.sync_points < self.sync_points
+                && state.replicas.iter().all(|replica| replica.open_point.is_none())
+            {
+                let marks: u8 = if self.rules.hold(Rule::KeepUncompared) {
+                    state.uncompared
+                } else {
+                    0
+                };
+                add(step("sets a sync point", None), &|state| {
+                    state.open_point(self.rules, marks)
+                });
+            }
+        }
+        match state.phase {
+            Phase::Resyncing if is_idle && state.uncompared == 0 => add(step("pairs", None), &State::pair),
+            Phase::Standalone if state.resyncs < self.resyncs => {
+                add(step("invites its peer", None), &|state| state.invite(self));
+                if is_idle
+                    && !state.has_had_mishap
+                    && !matches!(self.mishap, Mishap::None | Mishap::LostWrite)
+                {
+                    add(step("meets the mishap", None), &|state| state.suffer(self));
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Model for Resync {
+    type State = State;
+    type Step = Step;
+
+    fn first(&self) -> State {
+        State::first()
+    }
+
+    fn successors(&self, state: &State, out: &mut Successors<Self>) {
+        let mut add = |step: Step, change: &dyn Fn(&mut State)| {
+            let mut next: State = *state;
+            change(&mut next);
+            let checked: Result<(), Violation> = next.check();
+            out.push((step, checked.map(|()| next)));
+        };
+        (0..2).for_each(|host| self.host_steps(state, host, &mut add));
+        self.leader_steps(state, &mut add);
+    }
+}
