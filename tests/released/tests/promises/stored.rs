@@ -246,15 +246,15 @@ fn stores_with_seats_open_unchanged_in_either_seat() {
 
 #[test]
 fn either_of_two_copies_opens_with_its_witness() {
-    for seat in [1, 2] {
-        let mut trial = open("0.5.0/witness");
+    for (release, seat) in [("0.5.0", 1), ("0.5.0", 2), ("0.6.0", 1), ("0.6.0", 2)] {
+        let mut trial = open(&format!("{release}/witness"));
         let cards = trial.status().unwrap()["mirror"]["copies"].take();
         assert!(
             [0, 1].iter().all(|&card| cards[card]["standing"] == "paired"),
             "{cards}"
         );
         trial
-            .write("copy", stored(&format!("0.5.0/copy{seat}.img")).unwrap())
+            .write("copy", stored(&format!("{release}/copy{seat}.img")).unwrap())
             .unwrap();
         let [addr, copy_addr] = [(); 2].map(|()| trial.cluster.free_addr().unwrap());
         let voter = format!(
