@@ -3,6 +3,7 @@
 pub(super) mod copies;
 mod go;
 mod pauses;
+pub(crate) mod resync;
 mod system;
 
 use std::time::Duration;

@@ -35,7 +35,7 @@ const PARTS: [Part; 11] = [
     ("kills", store::kills::run),
     ("etcd", front::run),
     ("copies", front::copies::run),
-    ("sweep", front::copies::sweeps),
+    ("sweep", front::resync::run),
     ("one-writer", service::overlap),
 ];
 

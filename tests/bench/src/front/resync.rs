@@ -1,0 +1,141 @@
+//! How long replicas take to be in sync again, and how long a planned move pauses clients.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ostrakon_harness::cluster::event::Record;
+use ostrakon_harness::cluster::log::Mark;
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::mirrored::{Mirrored, VOTERS};
+use ostrakon_harness::processes::beside;
+
+use super::go::{Client, Load, Times};
+use super::{LONG, RATES};
+use crate::Bench;
+use crate::report::number;
+
+const TEXT: &str = "\
+Milliseconds from the start of the process or command until both replicas are in sync: median (range) of
+five rounds. Each event follows a second of puts by 64 clients. Both replicas lie on one disk.";
+
+const ROUNDS: usize = 5;
+const SECOND: Duration = Duration::from_secs(1);
+const PUTS: Load = RATES[1].1;
+
+/// The first resync reads the whole store.
+const RESYNC_TIME_MAX: Duration = Duration::from_secs(900);
+
+type Event = fn(&mut Mirrored, &Client, usize) -> Result<Duration>;
+
+const EVENTS: [(&str, Event); 5] = [
+    (
+        "the standby restarts, having missed those puts",
+        |hosts, client, leader| {
+            hosts.kill(1 - leader)?;
+            client.run(hosts.addr(leader), PUTS, SECOND)?;
+            time_until_in_sync(hosts, |hosts| hosts.start(1 - leader))
+        },
+    ),
+    ("the same, while the puts continue", |hosts, client, leader| {
+        hosts.kill(1 - leader)?;
+        let restart = |hosts: &mut Mirrored| time_until_in_sync(hosts, |hosts| hosts.start(1 - leader));
+        Ok(under_load(hosts, client, leader, restart)?.0)
+    }),
+    ("both hosts are killed, and restart", |hosts, client, leader| {
+        client.run(hosts.addr(leader), PUTS, SECOND)?;
+        (0..VOTERS).try_for_each(|host| hosts.kill(host))?;
+        time_until_in_sync(hosts, |hosts| (0..VOTERS).try_for_each(|host| hosts.start(host)))
+    }),
+    (
+        "`ostrakon move`, while the puts continue",
+        |hosts, client, leader| Ok(under_load(hosts, client, leader, move_leader)?.0),
+    ),
+    ("longest put latency in such a move", |hosts, client, leader| {
+        let (_, puts) = under_load(hosts, client, leader, move_leader)?;
+        Ok(puts.each.into_iter().max().unwrap_or_default())
+    }),
+];
+
+fn move_leader(hosts: &mut Mirrored) -> Result<Duration> {
+    time_until_in_sync(hosts, |hosts| hosts.run(0, "move WITNESS").map(drop))
+}
+
+fn time_until_in_sync(
+    hosts: &mut Mirrored,
+    act: impl FnOnce(&mut Mirrored) -> Result<()>,
+) -> Result<Duration> {
+    let (mark, begun): (Mark, Instant) = (hosts.cluster.log().mark(), Instant::now());
+    act(hosts)?;
+    hosts
+        .cluster
+        .wait(mark, RESYNC_TIME_MAX, "in-sync replicas", |record: &Record| {
+            (record.event.text("event") == Some("copies") && record.event.object["count"] == 2)
+                .then(|| record.seen - begun)
+        })
+}
+
+/// Acts after the first second of the load.
+fn under_load(
+    hosts: &mut Mirrored,
+    client: &Client,
+    leader: usize,
+    act: impl FnOnce(&mut Mirrored) -> Result<Duration>,
+) -> Result<(Duration, Times)> {
+    let addr = hosts.addr(leader);
+    let act_later = || {
+        thread::sleep(SECOND);
+        act(hosts)
+    };
+    let (time, puts) = beside(act_later, || client.run(addr, PUTS, 3 * SECOND));
+    Ok((time?, puts?))
+}
+
+fn milliseconds(time: Duration) -> String {
+    number(time.as_secs_f64() * 1e3)
+}
+
+/// One cell for each of [`EVENTS`], and one for the first resync.
+fn column(bench: &Bench, client: &Client, size: &str) -> Result<Vec<String>> {
+    let mut hosts: Mirrored = Mirrored::new(&bench.binary, None)?;
+    hosts.run(0, &format!("mirror create WITNESS --copy COPY --size {size}"))?;
+    hosts.boot(0)?;
+    [LONG, PUTS.keys]
+        .into_iter()
+        .try_for_each(|keys| client.fill(hosts.addr(0), keys))?;
+    let first: Duration = time_until_in_sync(&mut hosts, |hosts| hosts.start(1))?;
+    let mut cells: Vec<String> = Vec::new();
+    for (_, event) in EVENTS {
+        let mut times: [Duration; ROUNDS] = Default::default();
+        for time in &mut times {
+            let leader: usize = hosts.wait_for_two_copies()?;
+            *time = event(&mut hosts, client, leader)?;
+        }
+        times.sort();
+        let [least, _, median, _, most] = times.map(milliseconds);
+        cells.push(format!("{median} ({least}-{most})"));
+    }
+    cells.push(milliseconds(first));
+    Ok(cells)
+}
+
+pub(crate) fn run(bench: &mut Bench) -> Result<()> {
+    if bench.program.is_none() {
+        ostrakon_harness::cargo::build("ostrakon-etcd", !cfg!(debug_assertions))?;
+    }
+    let client: Client = Client::build()?;
+    let sizes: &[&str] = if bench.quick { &["2G"] } else { &["2G", "20G"] };
+    let names = EVENTS
+        .iter()
+        .map(|&(name, _)| name)
+        .chain(["a new, blank replica (one round)"]);
+    let mut rows: Vec<Vec<String>> = names.map(|name| vec![name.to_owned()]).collect();
+    for size in sizes {
+        for (row, cell) in rows.iter_mut().zip(column(bench, &client, size)?) {
+            row.push(cell);
+        }
+    }
+    bench
+        .report
+        .table("Resync", TEXT, &[&["store size"], sizes].concat(), &rows);
+    Ok(())
+}
