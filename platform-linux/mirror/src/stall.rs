@@ -1,4 +1,4 @@
-//! Notices a resync that makes no progress.
+//! The progress of a resync across its sessions, and why it makes none.
 
 use ostrakon_core::{Duration, Instant};
 
@@ -9,6 +9,32 @@ const SETBACKS_MIN: u32 = 3;
 
 /// A setback counts this long. That exceeds the longest pause between two invitations.
 const SETBACK_TIME: Duration = Duration::from_secs(30);
+
+/// The regions that were left to compare since the replicas were last in sync.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Progress {
+    most: usize,
+    fewest: Option<usize>,
+    left: usize,
+}
+
+impl Progress {
+    /// Returns whether the resync has got further than before.
+    pub(crate) fn update(&mut self, left: usize) -> bool {
+        let before: usize = self.fewest.unwrap_or(left);
+        *self = Self {
+            most: self.most.max(left),
+            fewest: Some(before.min(left)),
+            left,
+        };
+        left < before
+    }
+
+    /// At most 99, because the pairing follows.
+    pub(crate) fn percent(self) -> u8 {
+        ((self.most - self.left) * 99 / self.most.max(1)) as u8
+    }
+}
 
 /// The setbacks since the last progress.
 #[derive(Debug, Default)]

@@ -61,7 +61,8 @@ pub(crate) struct Process {
     pub(crate) mirror: Option<Mirror>,
     pub(crate) inputs: Vec<Input>,
     pub(crate) wake_at: Time,
-    is_told_to_stop: bool,
+    pub(crate) is_told_to_stop: bool,
+    is_unmounting: bool,
     has_unmounted: bool,
     /// When the request of each lane began.
     pub(crate) asked_at: [Time; 4],
@@ -134,6 +135,7 @@ impl Process {
             inputs: Vec::new(),
             wake_at: Time::MAX,
             is_told_to_stop: false,
+            is_unmounting: false,
             has_unmounted: false,
             asked_at: [0; _],
         }
@@ -236,12 +238,13 @@ impl Process {
             }
         }
         if self.is_told_to_stop
+            && !self.is_unmounting
             && self
                 .mirror
                 .as_mut()
                 .is_none_or(|mirror| mirror.request_shutdown(now))
         {
-            self.is_told_to_stop = false;
+            self.is_unmounting = true;
             self.mount.unmount(now);
         }
         self.turn_mirror(world, host);

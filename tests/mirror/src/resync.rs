@@ -133,8 +133,15 @@ impl World {
         }
         self.pass(SECOND);
         self.expect_calm();
-        // A scrub pass, and then the time for which the store remembers a corrupt page.
-        self.pass(20 * SECOND);
+        let blocks: Vec<u64> = store(&volume::state().geometry)
+            .filter(|&at| self.replicas_differ(at))
+            .collect();
+        self.expect_of_disks("that the lost write is repaired", 20 * SECOND, |world| {
+            !blocks.iter().any(|&at| world.replicas_differ(at))
+        });
+        // The store remembers a corrupt page for 10 s.
+        self.pass(100 * MS);
+        self.pass(if self.has_store_met_damage { 11 * SECOND } else { 0 });
     }
 
     /// Both hosts restart in turn, and the second one does not wait for the resync.
@@ -143,13 +150,13 @@ impl World {
         outage.inspect(|&fault| self.begin(fault));
         for host in [first, 1 - first] {
             note!(self, "host {host} is told to stop");
-            self.hosts[host].stays_down = true;
+
             self.tell(host, Input::Shutdown);
             self.expect("a clean stop", 60 * SECOND, |world| {
                 world.hosts[host].process.is_none()
             });
             self.expect_fail_over();
-            self.hosts[host].stays_down = false;
+
             self.mend(Fault::Crash {
                 host,
                 loses_power: false,

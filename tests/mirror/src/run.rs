@@ -169,7 +169,7 @@ impl World {
     }
 
     /// The same for a condition that takes too long to be checked after each step.
-    fn expect_of_disks(&mut self, what: &str, time: Time, holds: impl Fn(&Self) -> bool) {
+    pub(crate) fn expect_of_disks(&mut self, what: &str, time: Time, holds: impl Fn(&Self) -> bool) {
         let end = self.now + time;
         while self.now < end && self.wrong.is_none() && !holds(self) {
             self.pass(97 * MS);

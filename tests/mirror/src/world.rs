@@ -60,8 +60,7 @@ pub(crate) struct Host {
     pub(crate) undo: Disk,
     /// The disk drops one of its next writes. If `true`, that is none of the log.
     pub(crate) drops_write: Option<bool>,
-    /// Nothing restarts its process.
-    pub(crate) stays_down: bool,
+
     /// By device: the way there, and how often it was opened or closed.
     pub(crate) paths: [Path; 3],
     pub(crate) openings: [u64; 3],
@@ -94,6 +93,7 @@ pub(crate) struct World {
     pub(crate) has_work: bool,
     /// A leader may have met damage before it could heal.
     pub(crate) has_damage: bool,
+    pub(crate) has_store_met_damage: bool,
     /// A copy was restored, and has not paired again.
     pub(crate) has_old_copy: bool,
     /// Split brain has two histories, and the ledger only one.
@@ -126,7 +126,7 @@ impl World {
             openings: [0; 3],
             undo: volume::blank(),
             drops_write: None,
-            stays_down: false,
+
             has_power: true,
             is_frozen: false,
             is_cut_off: false,
@@ -149,6 +149,7 @@ impl World {
             mends: 0,
             has_work: true,
             has_damage: false,
+            has_store_met_damage: false,
             has_old_copy: false,
             checks_answers: true,
             latency: dice.scattered(500, 8 * MS),
@@ -280,9 +281,11 @@ impl World {
             note!(self, "host {host}: {report:?}");
             self.tally.healed += report.healed - before.map_or(0, |before| before.healed);
         }
+        let stays_down: bool = process.is_told_to_stop;
         self.hosts[host].process = Some(process);
         match self.hosts[host].fuse {
             Some((0, loses_power)) => self.strike(Fault::Crash { host, loses_power }),
+            _ if has_ended && stays_down => self.kill(host),
             _ if has_ended => {
                 self.kill(host);
                 self.after(SECOND, Happening::Start(host));
@@ -308,7 +311,7 @@ impl World {
     /// A voter starts if it can read its copy or the witness.
     fn start(&mut self, host: usize) {
         let machine = &self.hosts[host];
-        if machine.process.is_some() || machine.stays_down {
+        if machine.process.is_some() {
             return;
         }
         let works = |device: Device| matches!(machine.paths[device as usize], Path::Works | Path::Slow(_));
@@ -425,7 +428,7 @@ impl World {
         match notice {
             Notice::Recovered { .. } => self.tally.leaders += 1,
             Notice::Superseded => {}
-            Notice::Damaged(_) | Notice::Stuck { .. } if self.has_damage => {}
+            Notice::Damaged(_) | Notice::Stuck { .. } if self.has_damage => self.has_store_met_damage = true,
             _ => self.violate(format!("the store of host {host} reports {notice:?}")),
         }
     }

@@ -22,6 +22,7 @@ use crate::node::Node;
 use crate::replica::Finished;
 use crate::report::Stall;
 use crate::rules::{Head, Invitation, Occasion, PairId, Standing};
+use crate::stall::Progress;
 use crate::witness::{Claim, Verdict};
 
 /// The store counts as busy for this long after a request.
@@ -80,8 +81,7 @@ pub(crate) struct Leader {
     session: Option<Session>,
     pub(crate) claim: Option<Claim>,
     tasks: Tasks,
-    /// The most regions that were left to resync since the replicas were last in sync.
-    resync_regions: usize,
+    progress: Progress,
     /// Since when the replica is paired without a session.
     stranded_at: Option<Instant>,
     ask_at: Instant,
@@ -106,7 +106,7 @@ impl Leader {
             session: None,
             claim: None,
             tasks: Tasks::default(),
-            resync_regions: 0,
+            progress: Progress::default(),
             stranded_at: None,
             ask_at: now,
             claim_at: now,
@@ -162,13 +162,7 @@ impl Leader {
         let session = self.session.as_ref()?;
         match session.stage {
             Stage::Asking | Stage::Consented => None,
-            Stage::Inviting(_) | Stage::Resyncing(_) => {
-                let done: usize = session
-                    .sync
-                    .as_ref()
-                    .map_or(0, |sync| self.resync_regions - sync.regions_left());
-                Some((done * 99 / self.resync_regions.max(1)) as u8)
-            }
+            Stage::Inviting(_) | Stage::Resyncing(_) => Some(self.progress.percent()),
             Stage::Pairing(_) | Stage::Paired(_) => Some(99),
         }
     }
@@ -272,7 +266,12 @@ impl Leader {
             return Some(());
         };
         match (reply, session.stage) {
-            (Reply::End, _) => self.lose_session(now, CLAIM_PAUSE),
+            (Reply::End, stage) => {
+                if matches!(stage, Stage::Resyncing(_)) {
+                    node.setbacks.add(now, Stall::Peer);
+                }
+                self.lose_session(now, CLAIM_PAUSE);
+            }
             (Reply::IsBehind, Stage::Asking) => session.stage = Stage::Consented,
             (reply @ (Reply::IsBehind | Reply::Accepted(_)), Stage::Inviting(invitation)) => {
                 let changes = match &reply {
@@ -280,7 +279,7 @@ impl Leader {
                     _ => None,
                 };
                 let sync = Synchronizer::begin(now, &mut node.io, &node.replica, changes);
-                self.resync_regions = self.resync_regions.max(sync.regions_left());
+
                 (session.stage, session.sync) = (Stage::Resyncing(invitation), Some(sync));
             }
             (Reply::Done(ticket, found), _) => self.tasks.peer_finished(ticket, found)?,
@@ -326,7 +325,6 @@ impl Leader {
             io: &mut node.io,
             replica: &mut node.replica,
             healed: &mut node.healed,
-            setbacks: &mut node.setbacks,
         };
         if self.serves && self.tasks.poll(&mut context).is_err() {
             self.abort_session(now, node, Stall::OwnDisk);
@@ -344,7 +342,12 @@ impl Leader {
         };
         let is_store_busy: bool = now.since(self.requested_at) < STORE_IDLE_TIME;
         match stage {
-            Stage::Resyncing(_) => sync.poll_resync(now, &mut node.io, &mut self.tasks, is_store_busy),
+            Stage::Resyncing(_) => {
+                if self.progress.update(sync.regions_left(node.io.grid, &self.tasks)) {
+                    node.setbacks.clear();
+                }
+                sync.poll_resync(now, &mut node.io, &mut self.tasks, is_store_busy);
+            }
             _ => sync.poll_in_sync(
                 now,
                 &mut node.io,
@@ -392,7 +395,7 @@ impl Leader {
             Stage::Pairing(invitation) => {
                 node.io
                     .send(Body::Command(session.id, Command::Pair(head.witness)));
-                (session.stage, self.resync_regions) = (Stage::Paired(invitation), 0);
+                (session.stage, self.progress) = (Stage::Paired(invitation), Progress::default());
                 for &block in &node.replica.corrupt {
                     self.suspect(now, &mut node.io, BlockNo(block));
                 }

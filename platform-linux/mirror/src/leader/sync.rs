@@ -21,7 +21,7 @@ const COMPARISONS_MAX: usize = 4;
 const COMPARISONS_BESIDE_STORE: usize = 1;
 const BURST_TIME: Duration = Duration::from_secs(2);
 
-/// The scrub compares a chunk this often, or more often if a pass would not fit into its period.
+/// The scrub compares a chunk this often, or more often if a pass would not fit into half its period.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Written regions are scrubbed in batches, so that the disks' caches have let most of them go.
@@ -76,6 +76,9 @@ pub(super) struct Synchronizer {
     pub(super) shares_history: bool,
     resync: Scan,
     scrub: Scan,
+    /// The written regions take turns with the full pass.
+    batch: Scan,
+    is_turn_of_batch: bool,
     scrub_at: Instant,
     pass_at: Instant,
     /// The regions of the next batch, and when the first was written.
@@ -119,6 +122,8 @@ impl Synchronizer {
                 cursor,
                 ..Scan::default()
             },
+            batch: Scan::default(),
+            is_turn_of_batch: false,
             scrub_at: now + SCRUB_INTERVAL,
             pass_at: now,
             written: None,
@@ -128,9 +133,17 @@ impl Synchronizer {
         }
     }
 
-    /// The regions that the resync has not begun.
-    pub(super) fn regions_left(&self) -> usize {
-        self.resync.due.len()
+    /// The regions whose comparison has begun, and has not ended.
+    fn begun(&self, grid: Grid, tasks: &Tasks) -> Regions {
+        tasks
+            .comparisons()
+            .chain([&self.resync.current])
+            .flat_map(|blocks| grid.covering(blocks))
+            .collect()
+    }
+
+    pub(super) fn regions_left(&self, grid: Grid, tasks: &Tasks) -> usize {
+        self.resync.due.len() + self.begun(grid, tasks).len()
     }
 
     pub(super) fn has_resynced(&self, tasks: &Tasks) -> bool {
@@ -157,11 +170,10 @@ impl Synchronizer {
             tasks.add(now, io, chunk, Kind::Compare);
         }
         if now >= self.point_at && self.can_set_point(tasks) {
-            let begun = tasks
-                .comparisons()
-                .chain([&self.resync.current])
-                .flat_map(|blocks| io.grid.covering(blocks));
-            let pending = begun.chain(self.resync.due.iter().copied());
+            let pending = self
+                .begun(io.grid, tasks)
+                .into_iter()
+                .chain(self.resync.due.iter().copied());
             let marks: Regions = pending
                 .filter(|_| io.rules().hold(Rule::KeepUncompared))
                 .collect();
@@ -183,14 +195,20 @@ impl Synchronizer {
     fn continue_scrub(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks) {
         let (period, blocks) = (io.settings.scrub_period, store(&io.settings.state.geometry));
         let chunks: u64 = (blocks.end - blocks.start).div_ceil(CHUNK_BLOCKS).max(1);
-        self.scrub_at = now + SCRUB_INTERVAL.min(Duration(period.0 / chunks));
+        self.scrub_at = now + SCRUB_INTERVAL.min(Duration(period.0 / (2 * chunks)));
         if now >= self.pass_at {
             (self.scrub.due, self.pass_at) = (io.grid.all().collect(), now + period);
         }
         if let Some((mut batch, _)) = self.written.take_if(|(_, at)| now.since(*at) >= SCRUB_BATCH_TIME) {
-            self.scrub.due.append(&mut batch);
+            self.batch.due.append(&mut batch);
         }
-        if let Some(chunk) = self.scrub.next_chunk(io.grid) {
+        self.is_turn_of_batch = !self.batch.is_empty() && (!self.is_turn_of_batch || self.scrub.is_empty());
+        let scan: &mut Scan = if self.is_turn_of_batch {
+            &mut self.batch
+        } else {
+            &mut self.scrub
+        };
+        if let Some(chunk) = scan.next_chunk(io.grid) {
             tasks.add(now, io, chunk, Kind::Compare);
         }
     }

@@ -12,8 +12,8 @@ use crate::io::Io;
 use crate::message::{Blocks, Body, Command, Found, Mask, SyncPoint, Ticket, Work};
 use crate::regions::Regions;
 use crate::replica::{Effort, Replica};
-use crate::rules::{Access, Condition, Confirmation, Repair, Rules, Standing};
-use crate::stall::Setbacks;
+use crate::rules::{Access, Condition, Confirmation, Newer, Repair, Rules, Standing};
+
 use crate::version::{Roots, Version};
 
 /// So many undecided differences are remembered for the report.
@@ -62,7 +62,6 @@ pub(super) struct Context<'a> {
     pub(super) replica: &'a mut Replica,
     pub(super) peer: Option<Peer>,
     pub(super) healed: &'a mut u64,
-    pub(super) setbacks: &'a mut Setbacks,
 }
 
 /// The resync cannot go on.
@@ -332,10 +331,31 @@ impl Task {
                 .filter(|_| peer.shares_history),
         };
         let ours: Option<Version> = self.ours.as_ref().ok().and_then(|ours| ours.version(index));
+        match roots.newer(ours, theirs) {
+            // The store verifies a page or a map against its link, so a wrong one does no further harm.
+            Some(Newer::Theirs { .. })
+                if self.is_rejected(context, index)
+                    && matches!(ours, Some(Version::Page { .. } | Version::Map { .. })) =>
+            {
+                Repair::Take
+            }
+            newer => context.io.rules().arbitrate(newer, peer.is_in_sync),
+        }
+    }
+
+    /// Whether the store has found the own block wrong.
+    fn is_rejected(&self, context: &Context<'_>, index: usize) -> bool {
         context
-            .io
-            .rules()
-            .arbitrate(roots.newer(ours, theirs), peer.is_in_sync)
+            .replica
+            .corrupt
+            .contains(&(self.blocks.start + index as u64))
+    }
+
+    /// Whether an unreadable own block may become readable again, and be newer than the peer's (C9).
+    fn may_be_only_current(&self, context: &Context<'_>, peer: Peer, index: usize) -> bool {
+        let (at, replica) = (self.blocks.start + index as u64, &context.replica);
+        !self.is_rejected(context, index)
+            && (replica.mismatched.contains(&at) || !peer.is_in_sync && replica.fails_slowly(at))
     }
 
     fn compare(&mut self, context: &mut Context<'_>, peer: Peer) {
@@ -350,12 +370,18 @@ impl Task {
             }
             _ => mask_of(all.filter(|&index| io.rules().heals_read(self.own_condition(io, index)))),
         };
+        if let (true, Ok(ours)) = (self.is_comparison(), &self.ours) {
+            let is_judged_again =
+                |at: &u64| self.blocks.contains(at) && ours.get((at - self.blocks.start) as usize).is_some();
+            context.replica.mismatched.retain(|at| !is_judged_again(at));
+        }
         let is_ours_right = |index: usize| {
             let theirs: Option<Version> = match &self.theirs {
                 Found::Digests(_, versions) => versions[index],
                 _ => None,
             };
             self.own_condition(io, index) == Condition::Intact
+                && !self.is_rejected(context, index)
                 && self.arbitrate(context, peer, index, theirs) == Repair::Give
         };
         // Most comparisons of a resync need none of the peer's bytes.
@@ -390,6 +416,11 @@ impl Task {
             match repair {
                 Repair::Leave if matches!(self.kind, Kind::Suspect) && other == Condition::Intact => {
                     (takes, heals) = (takes | 1 << index, heals + 1);
+                }
+                Repair::Take
+                    if ours == Condition::Unreadable && self.may_be_only_current(context, peer, index) =>
+                {
+                    undecided |= 1 << index
                 }
                 Repair::Take => {
                     takes |= 1 << index;
@@ -451,9 +482,6 @@ impl Task {
 
     /// Answers the store if C3 allows that. Returns whether the task has ended.
     fn end(&mut self, context: &mut Context<'_>) -> bool {
-        if self.is_comparison() && context.peer.is_some() {
-            context.setbacks.clear();
-        }
         let Some(id) = self.request_id() else { return true };
         let access = if self.only_reads() {
             Access::Read

@@ -309,7 +309,7 @@ impl Mirror {
         match &mut self.role {
             Role::Leads(leader) => leader.poll(now, node).unwrap_or_else(|_| self.end_role(now)),
             Role::Follows(follower) => follower.poll(&mut node.io, &mut node.replica, &node.witness),
-            Role::Idle => {}
+            Role::Idle => node.replica.cancel_queued_writes(),
         }
         self.poll_components(now);
     }

@@ -9,9 +9,9 @@ use crate::rules::Standing;
 /// The longest wait for a resync. The units' stop timeout is 60 s.
 const RESYNC_TIME_MAX: Duration = Duration::from_secs(45);
 
-/// The wait for a peer that has just started, and for one whose resync was interrupted.
-const LINK_TIME: Duration = Duration::from_millis(500);
-const RELINK_TIME: Duration = Duration::from_secs(3);
+/// The wait for a peer to connect, which may have just started, and then to open its replica.
+const LINK_TIME: Duration = Duration::from_secs(2);
+const OPEN_TIME: Duration = Duration::from_secs(8);
 
 /// The longest wait for the peer to go standalone. It may first have to wait out a failed write.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(8);
@@ -35,8 +35,9 @@ impl Mirror {
         let is_source: bool = self.leader().is_some() || self.node.replica.is_alone();
         let until: Instant = match self.report(now).replicas {
             _ if !is_source || self.node.is_peer_leaving() => now,
-            Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync) => now + RELINK_TIME,
-            Redundancy::One(Degraded::Peer | Degraded::PeerReplica) => until,
+            Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync) => now + LINK_TIME,
+            Redundancy::One(Degraded::Peer) if self.node.peer_addr().is_some() => until,
+            Redundancy::One(Degraded::PeerReplica) => until.max(since + OPEN_TIME),
             Redundancy::One(_) | Redundancy::Two => now,
         };
         self.node.is_leaving = now >= until.min(since + RESYNC_TIME_MAX);

@@ -50,7 +50,7 @@ impl Replica {
             self.intent = Intent::empty(io.random_id());
         }
         if occasion == Occasion::Role {
-            self.queue.clear();
+            self.cancel_queued_writes();
         }
         let starts_undo: bool = is_invited && io.rules().starts_undo(label.is_consistent);
         let next = CopyLabel {

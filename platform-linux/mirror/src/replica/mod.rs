@@ -89,7 +89,7 @@ pub(crate) struct Replica {
     pub(crate) has_vanished: bool,
     /// Blocks that the store of this host has found corrupt, and that nothing has replaced since.
     pub(crate) corrupt: BTreeSet<u64>,
-    /// Intact blocks that differ from the peer's, with nothing to say which is right (C13).
+    /// Blocks that differ from the peer's or cannot be compared, with nothing to say which is right (C13).
     pub(crate) mismatched: BTreeSet<u64>,
 }
 
@@ -142,8 +142,10 @@ impl Replica {
 
     pub(crate) fn fallback(&self) -> Fallback {
         match self.label {
-            Some(label) if label.is_consistent || label.undo.is_some() => Fallback::Promotable,
-            _ if self.undo.has_failed => Fallback::UndoFailed,
+            Some(label) if label.is_consistent || label.undo.is_some() && !self.undo.is_unreadable => {
+                Fallback::Promotable
+            }
+            _ if self.undo.has_failed || self.undo.is_unreadable => Fallback::UndoFailed,
             _ => Fallback::Incomplete,
         }
     }
@@ -228,6 +230,11 @@ impl Replica {
         }
         match (purpose, bytes) {
             (Purpose::Read(read), _) => self.continue_read(now, io, read, bytes, is_slow),
+            // A slow undo file is no reason to give up the only consistent state.
+            (
+                Purpose::Undo(UndoStep::Create | UndoStep::Lookup(..) | UndoStep::Save(_)),
+                Err(DiskError::TimedOut),
+            ) => self.fail(io, ReplicaTrouble::Fails),
             (Purpose::Undo(step), _) => self.continue_undo(now, io, step, bytes.ok()),
             (Purpose::LabelRead(index), Ok(_) | Err(DiskError::Medium)) => {
                 self.label_read(index, bytes.unwrap_or_default())

@@ -220,6 +220,11 @@ impl Replica {
         }
     }
 
+    /// Whether a block counts as unreadable only because its reads take too long. That may pass.
+    pub(crate) fn fails_slowly(&self, block: u64) -> bool {
+        self.slow_bad_blocks.contains_key(&block)
+    }
+
     /// A disk remaps a bad sector when it is written.
     pub(super) fn forget_bad_blocks(&mut self, written: &Range<u64>) {
         self.slow_bad_blocks.retain(|block, _| !written.contains(block));

@@ -35,6 +35,7 @@ pub(super) struct Undo {
     /// A sparse bit set of the blocks that this process has saved.
     saved: BTreeMap<u64, u64>,
     pub(super) has_failed: bool,
+    pub(super) is_unreadable: bool,
     is_removed: bool,
 }
 
@@ -145,6 +146,7 @@ impl Replica {
             }
             // After a read error, the file stays until a write needs it.
             (UndoStep::Verify(id), _) => {
+                self.undo.is_unreadable = bytes.is_none();
                 self.undo.has_failed = bytes.is_some_and(|found| found != io.settings.codec.undo_header(id));
                 self.label_step_done();
             }
@@ -156,7 +158,7 @@ impl Replica {
                 let Some(write) = self.queue.get_mut(&key) else {
                     return;
                 };
-                write.is_saved = true;
+                (write.is_saved, self.undo.is_unreadable) = (true, false);
                 for block in write.blocks.clone() {
                     *self.undo.saved.entry(block / WORD_BITS).or_default() |= 1 << (block % WORD_BITS);
                 }

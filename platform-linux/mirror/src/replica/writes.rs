@@ -85,6 +85,11 @@ impl Replica {
         }
     }
 
+    /// Their role has ended, so nobody waits for them.
+    pub(crate) fn cancel_queued_writes(&mut self) {
+        self.queue.clear();
+    }
+
     pub(super) fn has_open_writes(&self) -> bool {
         self.purposes()
             .any(|purpose| matches!(purpose, Purpose::Write(..) | Purpose::Undo(UndoStep::Save(_))))

@@ -150,7 +150,9 @@ impl Mirrored {
         self.link.take_input(now, &mut self.mirror);
         self.copy.take_input(now, &mut self.mirror);
         self.witness.take_input(now, &mut self.mirror);
-        self.undo.take_input(now, &mut self.mirror);
+        if self.undo.take_input(now, &mut self.mirror) {
+            self.copy.error = Some("its undo file does not respond".to_owned());
+        }
         self.turn(mount);
         self.has_answered = false;
         let (report, drives) = (self.mirror.report(now), [&self.copy, &self.witness]);

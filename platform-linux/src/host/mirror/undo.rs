@@ -38,15 +38,18 @@ impl UndoDrive {
         }
     }
 
-    pub(super) fn take_input(&mut self, now: Instant, mirror: &mut Mirror) {
+    /// Returns whether a transfer has timed out, which closes the replica.
+    pub(super) fn take_input(&mut self, now: Instant, mirror: &mut Mirror) -> bool {
+        let mut has_timed_out: bool = false;
         while let Some(completed) = self.pool.next_completed(now) {
             match completed.outcome {
                 Outcome::Done => {}
                 Outcome::Failed(error) => self.last_error = Some(error.to_string()),
-                Outcome::TimedOut { .. } => self.last_error = Some("it does not respond".to_owned()),
+                Outcome::TimedOut { .. } => has_timed_out = true,
             }
             mirror.handle_transfer(now, Device::Undo, completed.id(), completed.outcome());
             self.pool.release(completed);
         }
+        has_timed_out
     }
 }

@@ -110,7 +110,7 @@ fn of_corruption(block: u64, drive: &Drive) -> String {
 
 fn of_mismatch(block: u64) -> String {
     format!(
-        "block {block} differs between the replicas, and nothing shows which is right, so both are kept. Take a \
+        "block {block} differs between the replicas, or its reads time out, so both versions are kept. Take a \
          backup, run `ostrakon kv verify` on each replica, and replace the disk that is wrong"
     )
 }
@@ -189,7 +189,7 @@ fn of_degraded(cause: Degraded, peer: &str) -> String {
              the hosts, and whether that voter keeps restarting"
         ),
         Degraded::Stalled(Stall::Peer) => {
-            format!("{STALLED} {peer} responds too slowly. Check its disk and the link's bandwidth")
+            format!("{STALLED} {peer} fails or responds too slowly. Check its disk and the link's bandwidth")
         }
         Degraded::Stalled(Stall::OwnDisk) => {
             format!("{STALLED} the leader cannot read its replica. Check its disk with `dmesg`")
@@ -226,7 +226,7 @@ fn of_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -> Opti
             format!("the standby's replica is incomplete, and {RISK}. Keep the leader running")
         }
         Fallback::UndoFailed => format!(
-            "the standby's undo file cannot be written{}, so its replica {RISK}. Run `ostrakon check` there",
+            "the standby's undo file cannot be used{}, so its replica {RISK}. Run `ostrakon check` there",
             undo_error.map(|error| format!(" ({error})")).unwrap_or_default()
         ),
         Fallback::OldRelease => format!(

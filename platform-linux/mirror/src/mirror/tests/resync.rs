@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use ostrakon_core::store::Block;
+use ostrakon_core::store::{Block, Notice};
 use ostrakon_core::{BlockNo, DiskRequest, Duration};
 
 use super::rig::{CODEC, Rig, map, place, root, version};
@@ -246,13 +246,44 @@ fn a_full_resync_resumes_after_both_hosts_have_restarted() {
 #[test]
 fn a_failed_undo_file_is_reported_and_the_resync_continues() {
     let mut rig = before_resync(Rules::ALL);
-    rig.hosts[1].undo.timeouts = Vec::from([place()]);
+    rig.hosts[1].undo.is_full = true;
     let rig = stuck_resync(rig);
     assert_eq!((rig.label(1).undo, rig.label(1).is_consistent), (None, false));
     assert_eq!(
         [0, 1].map(|host| rig.report(host).fallback),
         [Some(Fallback::UndoFailed); 2]
     );
+}
+
+#[test]
+fn a_slow_undo_file_interrupts_the_resync_and_stays() {
+    let mut rig = before_resync(Rules::ALL);
+    rig.hosts[1].undo.timeouts = Vec::from([place()]);
+    rig.tell_recovered(0);
+    rig.settle();
+    assert!(promoted(&rig) == Some(version(1)));
+}
+
+#[test]
+fn an_older_block_never_replaces_one_whose_reads_time_out() {
+    let mut rig = before_resync(Rules::ALL);
+    rig.hosts[0].replica.timeouts = Vec::from([place()]);
+    rig.tell_recovered(0);
+    rig.pass(Duration::from_secs(4));
+    assert_eq!(
+        (rig.standings(), rig.report(0).mismatched),
+        ([Paired; 2], Some(place().0))
+    );
+    assert!(rig.hosts[0].replica.block(place()) == version(2));
+}
+
+#[test]
+fn a_block_that_the_store_has_rejected_never_replaces_a_newer_one() {
+    let mut rig = standalone(after_lost_write(Rules::ALL, 0, 6), 0);
+    rig.hosts[0]
+        .mirror
+        .handle_notice(rig.now, &Notice::Damaged(place()));
+    assert!(both_have(&resync(rig), map(6)));
 }
 
 #[test]

@@ -79,6 +79,8 @@ pub(super) struct Disk {
     pub(super) garbles: bool,
     /// A read of any of these blocks times out.
     pub(super) timeouts: Vec<BlockNo>,
+    /// Each write behind the first block fails.
+    pub(super) is_full: bool,
     pub(super) blocks_read: BTreeMap<BlockNo, u32>,
 }
 
@@ -228,6 +230,7 @@ impl Rig {
                     Output::Send(message) => host.outbox.push(message),
                     Output::Answer(id, outcome) => _ = host.answers.insert(id, outcome.is_ok()),
                     Output::Connect(_) => {}
+                    Output::Reopen if !host.undo.timeouts.is_empty() => {}
                     Output::Disconnect | Output::Reopen => panic!("host {index}: {output:?}"),
                 }
             }
@@ -242,7 +245,10 @@ impl Rig {
                     Device::Witness => host.own_witness.as_mut().unwrap_or(&mut self.witness),
                 };
                 let read = disk.carry_out(request, &bytes);
+                let request_writes: bool =
+                    matches!(request, DiskRequest::Write { first, .. } if first != UNDO_HEADER);
                 let outcome = match disk.times_out(request) {
+                    _ if disk.is_full && request_writes => DiskOutcome::Failed(DiskError::Failed),
                     true => DiskOutcome::Failed(DiskError::TimedOut),
                     false => read.as_deref().map_or(DiskOutcome::Done, DiskOutcome::Read),
                 };
