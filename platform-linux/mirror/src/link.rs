@@ -84,6 +84,12 @@ impl Link {
         }
     }
 
+    pub(crate) fn note_activity(&mut self, now: Instant) {
+        self.connection
+            .iter_mut()
+            .for_each(|connection| connection.heard = now);
+    }
+
     pub(crate) fn hear(&mut self, now: Instant, body: &Body) {
         let Some(connection) = &mut self.connection else {
             return;

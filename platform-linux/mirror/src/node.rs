@@ -55,10 +55,10 @@ impl Node {
     }
 
     fn fallback(&self) -> Option<Fallback> {
-        let peer = self.link.peer().filter(|peer| peer.head.is_some())?;
+        let peer = self.link.peer().filter(|peer| peer.head.is_some());
         Some(match self.replica.standing()? {
             Standing::Behind => self.replica.fallback(),
-            Standing::Paired | Standing::Alone => peer
+            Standing::Paired | Standing::Alone => peer?
                 .extension
                 .map_or(Fallback::OldRelease, |extension| extension.fallback),
         })

@@ -27,7 +27,7 @@ pub struct Report {
     pub corrupt: Option<u64>,
     /// An intact block that differs between in-sync replicas, with nothing to say which is right.
     pub mismatched: Option<u64>,
-    /// The state of the replica that is out of date, or else of the peer's. `None` without a peer.
+    /// The state of the replica that is out of date, or else of the peer's. `None` if unknown.
     pub fallback: Option<Fallback>,
 }
 

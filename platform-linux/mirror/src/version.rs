@@ -52,15 +52,15 @@ impl Version {
 }
 
 impl Roots {
-    /// The checkpoint that has written a block. A page gets the latest one that its low bits allow.
+    /// The checkpoint of a page or a map. A page gets the latest one that its low bits allow.
     fn checkpoint(self, version: Version) -> Option<u64> {
         match version {
-            Version::Root { seq, .. } | Version::Map { seq, .. } => Some(seq),
+            Version::Map { seq, .. } => Some(seq),
             Version::Page { wrapped_seq } => {
                 let latest: u64 = self.newest + CHECKPOINTS_AHEAD_MAX;
                 latest.checked_sub(latest.wrapping_sub(wrapped_seq) % Origin::PAGE_SEQ_MODULUS)
             }
-            Version::Marker { .. } | Version::Log { .. } => None,
+            Version::Marker { .. } | Version::Root { .. } | Version::Log { .. } => None,
         }
     }
 

@@ -105,7 +105,7 @@ pub struct Copies {
 impl Copies {
     /// Cause and remedy after both replicas have been standalone.
     pub(crate) const SPLIT_BRAIN: &str = "split brain: both replicas have served on their own, so failover and resync \
-        are stopped. Stop both voters, and run `ostrakon mirror promote` on the replica to keep: see \
+        are stopped. Stop both voters, export one replica, and run `ostrakon mirror promote` on the other: see \
         docs/two-copies.md#split-brain";
 
     /// The same without the steps that are too small for a line in the log.

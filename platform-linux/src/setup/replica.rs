@@ -8,7 +8,8 @@ use ostrakon_mirror::blocks::{Identity, other};
 
 use super::rehearsal::may_write;
 use super::{Cause, Findings, Topic};
-use crate::disk::UndoFile;
+use crate::disk::{Access, UndoFile};
+use crate::offline::Volume;
 use crate::offline::allocation::is_copy_on_write;
 use crate::offline::mirror::{Content, Location, codec, require_locks, require_storage};
 
@@ -86,10 +87,16 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
              the voter, which recreates it without copy-on-write",
         );
     }
+    if let Some(why) = Volume::open(replica, Access::Read)
+        .ok()
+        .and_then(|volume| volume.inconsistency())
+    {
+        about.no_fail_over_error(why, "Let the resync finish");
+    }
     let undo = UndoFile::of(replica, codec(identity), seat);
     let shortage: Option<String> = match undo.capacity_bytes() {
         Ok(free) if free >= blocks * BLOCK_BYTES as u64 => None,
-        Ok(free) => Some(format!("has only {} MiB of free space", free >> 20)),
+        Ok(free) => Some(format!("can grow by only {} MiB", free >> 20)),
         Err(error) => Some(format!("cannot be created ({error})")),
     };
     if let Some(shortage) = shortage.filter(|_| folder.is_dir()) {
@@ -99,7 +106,7 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
                 undo.path().display()
             ),
             format!(
-                "Keep that path writable and unused, with {} MiB free",
+                "Provide a writable directory with {} MiB free, and no other file of that name",
                 (blocks * BLOCK_BYTES as u64 + UndoFile::RESERVE_BYTES).div_ceil(1 << 20)
             ),
         );

@@ -183,6 +183,11 @@ impl Mirror {
         self.node.io.outputs.push_back(Output::Disconnect);
     }
 
+    /// A part of a message has arrived. On a slow link, the rest may take longer than a heartbeat.
+    pub fn handle_link_activity(&mut self, now: Instant) {
+        self.node.link.note_activity(now);
+    }
+
     /// A message has arrived.
     pub fn handle_message(&mut self, now: Instant, Message(body): Message) {
         if self.node.link.is_up() && self.take(now, body).is_none() {

@@ -65,6 +65,9 @@ impl Args {
 
 pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
     let volume = Volume::open(&args.device, Access::Read).map_err(StoreError::from)?;
+    if let Some(why) = volume.inconsistency() {
+        return Ok(Exit::Failed.because(why));
+    }
     let mut source = Source::open(&volume)?;
     let survey = Survey::settled(&source, Scope::Everything, &mut progress::of("pages checked"))?;
     args.report(&survey.flaws, &[]);
@@ -80,8 +83,9 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
         _ if volume.mirror().is_some() => (
             Exit::Failed,
             format!(
-                "damaged blocks: {damaged}. Let both hosts run, and then `ostrakon drill`, whose resyncs repair them from the \
-                 other replica. If they stay, run `ostrakon mirror undo`, and then `ostrakon kv repair`"
+                "damaged blocks: {damaged}. Let both hosts run: the scrub repairs them within a day. If the other \
+                 replica is intact and in sync, deleting this one is faster. If both are corrupt, \
+                 run `ostrakon mirror undo`, and then `ostrakon kv repair`"
             ),
         ),
         _ if survey

@@ -6,7 +6,9 @@ use ostrakon_mirror::rules::Standing;
 use serde_json::{Value, json};
 
 use crate::host::Copies;
-use crate::offline::Volume;
+use crate::offline::{Volume, witness};
+use crate::runtime::RuntimeDir;
+use crate::untrusted::printable;
 
 /// A card is as old as the last run of its host, so a higher rank of the other host counts.
 fn standing(card: &Card, cards: &[Option<Card>; 2]) -> Standing {
@@ -79,6 +81,19 @@ pub(in crate::cli) fn awaited(volume: &Volume) -> Option<String> {
     volume.mirror()?;
     if volume.shows_split_brain() {
         return Some(format!("Warning: {}", Copies::SPLIT_BRAIN));
+    }
+    let local = RuntimeDir::default_dir()
+        .replicas_of(volume.device().path())
+        .unwrap_or_default();
+    let of_local = || {
+        local
+            .iter()
+            .find_map(|path| witness::open(path, witness::TIMEOUT).ok()?.inconsistency())
+    };
+    if let Some(why) = volume.inconsistency().or_else(of_local) {
+        return Some(printable(format!(
+            "Start the voter of the other host. Warning: {why}"
+        )));
     }
     let cards = volume.cards();
     let with = |wanted| {

@@ -36,6 +36,8 @@ struct Connection {
     input: Vec<u8>,
     filled: usize,
     output: Vec<u8>,
+    /// An authentic frame has arrived since the mirror was last told.
+    has_received: bool,
 }
 
 impl Connection {
@@ -54,6 +56,7 @@ impl Connection {
             input: vec![0; CANDIDATE_READ_BYTES],
             filled: 0,
             output: Vec::new(),
+            has_received: false,
         })
     }
 
@@ -70,6 +73,7 @@ impl Connection {
         let consumed = self.tunnel.receive(&mut self.input[..end]).map_err(|_| Closed)?;
         self.input.copy_within(consumed..end, 0);
         self.filled = end - consumed;
+        self.has_received |= consumed > 0;
         Ok(end == self.input.len())
     }
 
@@ -178,6 +182,9 @@ impl Link {
         };
         for _ in 0..READS_MAX {
             let has_more = open.read()?;
+            if std::mem::take(&mut open.has_received) {
+                mirror.handle_link_activity(now);
+            }
             while let Some(message) = open.tunnel.next_message().map_err(|_| Closed)? {
                 mirror.handle_message(now, message);
             }

@@ -134,7 +134,7 @@ fn of_replica(trouble: ReplicaTrouble, drive: &Drive) -> String {
         }
         (_, error) => format!(
             "the replica {path} cannot be used: {}. Repair or replace its disk. This voter keeps retrying",
-            error.as_deref().unwrap_or("it is not open yet")
+            error.as_deref().unwrap_or("opening it does not finish")
         ),
     }
 }
@@ -185,7 +185,7 @@ fn of_degraded(cause: Degraded, peer: &str) -> String {
         }
         Degraded::Resync => "a resync is about to begin".to_owned(),
         Degraded::Stalled(Stall::Link) => format!(
-            "{STALLED} the link to {peer} connects and then breaks. Check the MTU and packet loss between \
+            "{STALLED} the link to {peer} connects and then breaks. Check the MTU, packet loss and bandwidth between \
              the hosts, and whether that voter keeps restarting"
         ),
         Degraded::Stalled(Stall::Peer) => {
@@ -223,7 +223,7 @@ fn of_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -> Opti
     Some(match fallback {
         Fallback::Promotable => return None,
         Fallback::Incomplete => {
-            format!("the standby's replica is incomplete, and {RISK}. Keep the leader running")
+            format!("the standby's replica is incomplete, and {RISK}. Keep the other replica")
         }
         Fallback::UndoFailed => format!(
             "the standby's undo file cannot be used{}, so its replica {RISK}. Run `ostrakon check` there",

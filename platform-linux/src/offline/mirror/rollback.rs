@@ -21,6 +21,28 @@ pub(crate) fn saved_blocks(
     Some(file.saved_blocks(label.undo?).map_err(explain))
 }
 
+impl Volume {
+    /// Why this replica holds no consistent store, with the remedy. `None` for any other device.
+    pub(crate) fn inconsistency(&self) -> Option<String> {
+        let ((identity, _), label) = (
+            self.mirror()?,
+            self.copy_label().filter(|label| !label.is_consistent)?,
+        );
+        let path = self.device().path().display();
+        match saved_blocks(self.device(), identity, &label) {
+            Some(Ok(_)) => None,
+            Some(Err(error)) => Some(format!(
+                "{path} cannot be promoted: its resync is unfinished, and its undo file is unusable ({error}). Put that \
+                 file back, or let the other host finish the resync"
+            )),
+            None => Some(format!(
+                "{path} cannot be promoted: its resync is unfinished, and has no undo file. Let the other host finish \
+                 the resync. If its replica is lost, restore a backup, or try `ostrakon kv export --salvage`"
+            )),
+        }
+    }
+}
+
 /// Writes the saved blocks back. It can be repeated after an interruption.
 pub(super) fn roll_back(volume: &Volume, saved: &SavedBlocks) -> Result<()> {
     let device: &DeviceFile = volume.device();

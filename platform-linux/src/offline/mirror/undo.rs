@@ -16,7 +16,6 @@ use crate::offline::exclusive::write_durably;
 use crate::offline::seats::Seats;
 use crate::offline::store::{Source, rewrite};
 use crate::offline::{Volume, content, witness};
-use crate::untrusted::shell_word;
 
 /// The lost copy may have given out revisions that this one has never seen. At 10,000 changes a second,
 /// it would need more than a day for so many.
@@ -182,22 +181,13 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
 /// witness was there.
 pub(crate) fn promote(witness: &Path, copy: &Path, accepts_loss: bool) -> Result<([u64; 2], bool)> {
     let (mut held, path) = (Held::take(witness, copy)?, copy.display());
-    let saved = saved_blocks(held.volume.device(), held.identity, &held.label);
+
     let refusal = if held.is_alone() {
         Some(format!(
             "{path} is the only up-to-date replica already. Start its voter"
         ))
-    } else if let Some(Err(error)) = &saved {
-        Some(format!(
-            "{path} is in the middle of a resync, and its undo file cannot be used: {error}. Put that file back, or \
-             restore a backup"
-        ))
-    } else if !held.label.is_consistent && saved.is_none() {
-        Some(format!(
-            "{path} is blank, or a resync without an undo file has left it inconsistent. Restore a backup, or try \
-             `ostrakon kv export {} --salvage`",
-            shell_word(copy)
-        ))
+    } else if let Some(why) = held.volume.inconsistency() {
+        Some(why)
     } else if !accepts_loss {
         Some(format!(
             "{path} may lack writes that the other replica has acknowledged. If you give that replica up, and its host is \
@@ -213,8 +203,8 @@ pub(crate) fn promote(witness: &Path, copy: &Path, accepts_loss: bool) -> Result
         pair,
         ..old.with(Standing::Behind)
     })?;
-    if let Some(Ok(saved)) = &saved {
-        held = held.roll_back(saved)?;
+    if let Some(saved) = saved_blocks(held.volume.device(), held.identity, &held.label) {
+        held = held.roll_back(&saved.map_err(|error| MirrorError::Refused(error.to_string()))?)?;
     }
     let epoch = old.epoch.max(held.newest.unwrap_or_default().epoch) + EPOCHS_SKIPPED;
     // The other copy may have been promoted before, with a leap of its own.

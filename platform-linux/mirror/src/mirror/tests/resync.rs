@@ -375,3 +375,14 @@ fn a_standby_stays_until_the_leader_is_standalone() {
     assert_eq!(rig.standings(), [Alone, Behind]);
     assert!(!rig.hosts[1].mirror.is_needed_by_peer(rig.now));
 }
+
+#[test]
+fn a_link_that_delivers_parts_of_a_message_is_alive() {
+    let mut rig = paired(Rules::ALL);
+    rig.hosts[0].is_mute = true;
+    for _ in 0..20 {
+        rig.hosts[1].mirror.handle_link_activity(rig.now);
+        rig.settle();
+    }
+    assert_eq!(rig.report(1).replicas, Redundancy::Two);
+}

@@ -66,7 +66,14 @@ fn verify_salvage_and_promote_find_the_state_from_before_a_resync() -> Result<()
 
     let hidden: PathBuf = undo.with_extension("hidden");
     fs::rename(&undo, &hidden).unwrap();
-    says(&hosts, 0, 3, PROMOTE, "copy0.undo")?;
+    for (code, line) in [
+        (3, PROMOTE),
+        (1, "kv verify COPY"),
+        (1, "check WITNESS VOTER"),
+        (0, "status WITNESS"),
+    ] {
+        says(&hosts, 0, code, line, "its undo file is unusable")?;
+    }
     fs::rename(&hidden, &undo).unwrap();
 
     hosts.run(0, PROMOTE)?;
