@@ -260,44 +260,14 @@ fn stuck_threads_are_bounded_and_what_waits_behind_them_is_never_begun() {
 }
 
 #[test]
-fn an_injected_delay_longer_than_the_limit_times_out() {
-    let image = tempfile::NamedTempFile::new().unwrap();
-    image.as_file().set_len(1 << 16).unwrap();
-    let mut device = crate::disk::DeviceFile::open(image.path(), crate::disk::Access::ReadWrite).unwrap();
-    device.set_delay(std::time::Duration::from_secs(60));
-    let mut pool = Pool::start(Arc::new(device), 1, Arc::new(|| {})).unwrap();
-    let mut outcomes = (0..500).map(|_| {
-        let buffer = pool.buffer();
-        let request = DiskRequest::Flush {
-            id: IoId(3),
-            limit: Duration::from_millis(20),
-        };
-        pool.submit(clock::now(), request, buffer);
-        loop {
-            if let Some(completed) = pool.next_completed(clock::now()) {
-                break completed.outcome;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(1));
-        }
-    });
-    // On a busy host, the limit may pass before a thread takes the request.
-    let outcome = outcomes.find(|outcome| *outcome != Outcome::TimedOut { begun: false });
-    assert_eq!(outcome, Some(Outcome::TimedOut { begun: true }));
-}
-
-#[test]
 fn more_requests_get_threads_of_their_own_and_small_buffers() {
     let mut bench = Bench::new();
     bench.pool.transfer_blocks = 128;
     bench.pool.allow_more(8);
     bench.device.shut();
     let all = WORKERS + 8;
-    (0..all).for_each(|id| bench.read(id as u32, id as u64, 20_000));
-    let begun = std::time::Instant::now();
-    while bench.device.begun.load(Ordering::SeqCst) < all {
-        assert!(begun.elapsed().as_secs() < 10, "a request waits behind others");
-        std::thread::sleep(std::time::Duration::from_millis(1));
-    }
+    (0..all).for_each(|id| bench.read(id as u32, id as u64, 600_000));
+    bench.settle(|bench| bench.device.begun.load(Ordering::SeqCst) >= all);
     bench.device.open();
     let mut blocks = 0;
     for _ in 0..all {
@@ -407,4 +377,31 @@ fn one_block_of_the_store_that_never_answers_takes_only_a_few_threads() {
     }
     bench.read(OF_STORE, 9, 60_000);
     assert_eq!(bench.next().outcome, Outcome::Done);
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn an_injected_delay_longer_than_the_limit_times_out() {
+        let image = tempfile::NamedTempFile::new().unwrap();
+        image.as_file().set_len(1 << 16).unwrap();
+        let mut device = crate::disk::DeviceFile::open(image.path(), crate::disk::Access::ReadWrite).unwrap();
+        device.set_delay(std::time::Duration::from_secs(60));
+        let mut pool = Pool::start(Arc::new(device), 1, Arc::new(|| {})).unwrap();
+
+        let buffer = pool.buffer();
+        let request = DiskRequest::Flush {
+            id: IoId(3),
+            limit: Duration::from_millis(500),
+        };
+        pool.submit(clock::now(), request, buffer);
+        let outcome: Outcome = loop {
+            if let Some(completed) = pool.next_completed(clock::now()) {
+                break completed.outcome;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        };
+        assert_eq!(outcome, Outcome::TimedOut { begun: true });
+    }
 }

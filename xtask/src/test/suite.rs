@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
 use ostrakon_harness::cargo::{BINARY_VARIABLE, cargo, target_folder, workspace};
-use ostrakon_harness::failure::{During, Failure, Result};
+use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::processes::{Wrapper, output, run};
 use ostrakon_harness::skipped;
 use serde_json::Value;
@@ -100,11 +100,16 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
                 Some(kind @ ("test" | "bin" | "example")) => format!("--{kind} {target}"),
                 _ => "--lib".to_owned(),
             };
-            for part in Suite::new(&manifest, target, &selector, Some(program)).split() {
-                if part.count()? > 0 {
-                    suites.push(part);
-                }
+            let suite = Suite::new(&manifest, target, &selector, Some(program));
+            let (whole, mut in_parts): (usize, usize) = (suite.count()?, 0);
+            for part in suite.split() {
+                let count: usize = part.count()?;
+                in_parts += count;
+                suites.extend((count > 0).then_some(part));
             }
+            ensure(in_parts == whole, || {
+                format!("the classes of {target} have {in_parts} tests, expected {whole}")
+            })?;
         } else if target == "ostrakon" {
             binary = Some(program);
         }

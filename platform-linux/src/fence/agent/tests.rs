@@ -85,26 +85,6 @@ fn what_an_agent_repeats_of_its_parameters_is_not_passed_on() {
 }
 
 #[test]
-fn a_slow_agent_is_killed_with_all_it_started() {
-    let script = Script::new("sleep 100 & echo $! > grandchild; echo working >&2; wait");
-    // On a busy host, the limit may pass before the shell has started its child.
-    let has_worked = [300, 1_000, 3_000, 10_000].into_iter().any(|ms| {
-        let (begun, limit) = (Instant::now(), Duration::from_millis(ms));
-        let error = script.agent().run("", limit).unwrap_err();
-        assert!(begun.elapsed() < PATIENCE, "the agent was waited for");
-        assert!(matches!(error, AgentError::TimedOut { .. }), "{error}");
-        error.to_string().contains("working")
-    });
-    assert!(has_worked, "the error has the agent's words");
-    let pid = script.read("grandchild").trim().to_owned();
-    until("the end of the agent's child", || {
-        // A zombie is dead too.
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        stat.is_empty() || stat.contains(") Z ")
-    });
-}
-
-#[test]
 fn an_absent_agent_is_found_out_beforehand_and_fails_when_run() {
     for line in ["/nonexistent/fence_x", "program_that_nobody_has --arg"] {
         let agent = FenceAgent::parse(line).unwrap();
@@ -173,4 +153,24 @@ fn an_agent_that_floods_standard_error_is_not_held_up() {
         panic!("{error}");
     };
     assert!(stderr.len() <= 1024);
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_slow_agent_is_killed_with_all_it_started() {
+        let script = Script::new("sleep 100 & echo $! > grandchild; echo working >&2; wait");
+        let (begun, limit) = (Instant::now(), Duration::from_secs(1));
+        let error = script.agent().run("", limit).unwrap_err();
+        assert!(begun.elapsed() < PATIENCE, "the agent was waited for");
+        assert!(matches!(error, AgentError::TimedOut { .. }), "{error}");
+        assert!(error.to_string().contains("working"), "{error}");
+        let pid = script.read("grandchild").trim().to_owned();
+        until("the end of the agent's child", || {
+            // A zombie is dead too.
+            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+            stat.is_empty() || stat.contains(") Z ")
+        });
+    }
 }

@@ -108,13 +108,6 @@ fn settling(bench: &Bench) -> (Mount, u64) {
 }
 
 #[test]
-fn nothing_is_started_before_the_last_write_of_a_fenced_leader_is_over() {
-    let (mut second, fenced) = settling(&Bench::formatted("1"));
-    let started = second.wait("hook")["at_ms"].as_u64().unwrap();
-    assert!(started >= fenced + 1000, "started after {} ms", started - fenced);
-}
-
-#[test]
 fn a_refusal_keeps_the_next_leader_from_serving_until_a_fence_is_confirmed() {
     let bench = Bench::formatted("1");
     let (path, line) = script(&bench, "test -e mended || { echo no power switch >&2; exit 1; }");
@@ -571,5 +564,12 @@ mod timed {
         let stopped = second.wait("stopped_serving")["at_ms"].as_u64().unwrap();
         assert!(stopped >= fenced + 1000, "stopped after {} ms", stopped - fenced);
         assert_eq!(second.end().code(), Some(0));
+    }
+
+    #[test]
+    fn nothing_is_started_before_the_last_write_of_a_fenced_leader_is_over() {
+        let (mut second, fenced) = settling(&Bench::formatted("1"));
+        let started = second.wait("hook")["at_ms"].as_u64().unwrap();
+        assert!(started >= fenced + 1000, "started after {} ms", started - fenced);
     }
 }

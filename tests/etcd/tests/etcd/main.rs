@@ -68,43 +68,48 @@ fn clients_are_linearizable_through_killed_and_frozen_leaders() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn clients_are_linearizable_without_a_fence_when_frozen_leaders_wake() -> Result<()> {
-    let freeze = |(leaders, ms)| Freeze {
-        leaders,
-        then: Duration::from_millis(ms),
-    };
-    let plan = Plan {
-        seed: 1,
-        faults: Faults::Unfenced([(1, 0), (0, 700), (3, 200), (1, 20)].map(freeze).into()),
-        workers: 3,
-        late_watchers: 0,
-    };
-    let tally = history::run(binary(), &scratch::folder(), &plan)?;
-    assert!(tally.answered > 400 && tally.events > 100, "{tally}");
-    Ok(())
-}
+/// These voters have a short I/O timeout.
+mod timed {
+    use super::*;
 
-#[test]
-fn clients_are_linearizable_when_each_part_of_two_copies_is_lost() -> Result<()> {
-    if let Err(why) = Lan::new(0) {
-        skipped::note("two copies in network namespaces", &why.to_string());
-        return Ok(());
+    #[test]
+    fn clients_are_linearizable_without_a_fence_when_frozen_leaders_wake() -> Result<()> {
+        let freeze = |(leaders, ms)| Freeze {
+            leaders,
+            then: Duration::from_millis(ms),
+        };
+        let plan = Plan {
+            seed: 1,
+            faults: Faults::Unfenced([(1, 0), (0, 700), (3, 200), (1, 20)].map(freeze).into()),
+            workers: 3,
+            late_watchers: 0,
+        };
+        let tally = history::run(binary(), &scratch::folder(), &plan)?;
+        assert!(tally.answered > 400 && tally.events > 100, "{tally}");
+        Ok(())
     }
-    let blows = [
-        Blow(Part::Leader, Harm::Wipe),
-        Blow(Part::Witness, Harm::Wipe),
-        Blow(Part::LeadersCopy, Harm::Wipe),
-        Blow(Part::Leader, Harm::Cut),
-        Blow(Part::Leader, Harm::Freeze),
-    ];
-    let plan = Plan {
-        seed: 1,
-        faults: Faults::Mirrored(blows.into()),
-        workers: 1,
-        late_watchers: 0,
-    };
-    let tally = history::run(binary(), &scratch::folder(), &plan)?;
-    assert!(tally.answered > 400 && tally.events > 100, "{tally}");
-    Ok(())
+
+    #[test]
+    fn clients_are_linearizable_when_each_part_of_two_copies_is_lost() -> Result<()> {
+        if let Err(why) = Lan::new(0) {
+            skipped::note("two copies in network namespaces", &why.to_string());
+            return Ok(());
+        }
+        let blows = [
+            Blow(Part::Leader, Harm::Wipe),
+            Blow(Part::Witness, Harm::Wipe),
+            Blow(Part::LeadersCopy, Harm::Wipe),
+            Blow(Part::Leader, Harm::Cut),
+            Blow(Part::Leader, Harm::Freeze),
+        ];
+        let plan = Plan {
+            seed: 1,
+            faults: Faults::Mirrored(blows.into()),
+            workers: 1,
+            late_watchers: 0,
+        };
+        let tally = history::run(binary(), &scratch::folder(), &plan)?;
+        assert!(tally.answered > 400 && tally.events > 100, "{tally}");
+        Ok(())
+    }
 }

@@ -237,7 +237,7 @@ fn stores_with_seats_open_unchanged_in_either_seat() {
             let hand_over = format!("seat IMAGE 1 --server-addr {addr} --old-host-is-off");
             trial.run(&hand_over).unwrap();
         }
-        let voter = format!("mount IMAGE --json --server-addr {addr} --seat {seat} --io-timeout-ms 500");
+        let voter = format!("mount IMAGE --json --server-addr {addr} --seat {seat}");
         trial.start(trial.command(&voter)).unwrap();
         assert_keys_and_history(&trial, release);
         trial.run("kv put IMAGE town Delphi").unwrap();

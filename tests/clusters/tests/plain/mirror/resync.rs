@@ -97,38 +97,7 @@ fn a_resync_leaves_a_foreign_file_with_the_name_of_its_undo_file_alone() -> Resu
     Ok(())
 }
 
-#[test]
-fn after_split_brain_no_host_takes_over_until_one_replica_is_promoted() -> Result<()> {
-    let (mut hosts, _) = paired()?;
-    let witness: PathBuf = hosts.path(0, Device::Witness);
-    (0..2).try_for_each(|host| hosts.process(host).freeze())?;
-    (0..2).try_for_each(|host| hosts.kill(host))?;
-    let snapshot: Vec<u8> = fs::read(&witness).unwrap();
-    for (host, town) in [(0, "Delphi"), (1, "Sparta")] {
-        fs::write(&witness, &snapshot).unwrap();
-        hosts.boot(host)?;
-        hosts.run(host, &format!("kv put WITNESS town {town}"))?;
-        hosts.stop(host)?;
-    }
-    hosts.boot(1)?;
-    hosts.start(0)?;
-    will_say(&hosts, 0, 0, "status COPY", "split brain")?;
-    (0..2).try_for_each(|host| hosts.kill(host))?;
-    let mark = hosts.cluster.log().mark();
-    hosts.start(0)?;
-    hosts.wait_for(0, mark, "copies", |copies| {
-        copies["obstacle"]
-            .as_str()
-            .is_some_and(|why| why.contains("split brain"))
-    })?;
-    hosts.kill(0)?;
-    hosts.run(0, PROMOTE)?;
-    (0..2).try_for_each(|host| hosts.boot(host))?;
-    hosts.wait_for_two_copies()?;
-    has_town(&hosts, 1, "Delphi")
-}
-
-/// A host waits only some seconds for its peer before it stops.
+/// A host waits only some seconds for its peer, and a stall of one second ends a pairing.
 mod timed {
     use super::*;
 
@@ -142,5 +111,36 @@ mod timed {
             hosts.boot(host)?;
         }
         has_town(&hosts, leader, "Sparta")
+    }
+
+    #[test]
+    fn after_split_brain_no_host_takes_over_until_one_replica_is_promoted() -> Result<()> {
+        let (mut hosts, _) = paired()?;
+        let witness: PathBuf = hosts.path(0, Device::Witness);
+        (0..2).try_for_each(|host| hosts.process(host).freeze())?;
+        (0..2).try_for_each(|host| hosts.kill(host))?;
+        let snapshot: Vec<u8> = fs::read(&witness).unwrap();
+        for (host, town) in [(0, "Delphi"), (1, "Sparta")] {
+            fs::write(&witness, &snapshot).unwrap();
+            hosts.boot(host)?;
+            hosts.run(host, &format!("kv put WITNESS town {town}"))?;
+            hosts.stop(host)?;
+        }
+        hosts.boot(1)?;
+        hosts.start(0)?;
+        will_say(&hosts, 0, 0, "status COPY", "split brain")?;
+        (0..2).try_for_each(|host| hosts.kill(host))?;
+        let mark = hosts.cluster.log().mark();
+        hosts.start(0)?;
+        hosts.wait_for(0, mark, "copies", |copies| {
+            copies["obstacle"]
+                .as_str()
+                .is_some_and(|why| why.contains("split brain"))
+        })?;
+        hosts.kill(0)?;
+        hosts.run(0, PROMOTE)?;
+        (0..2).try_for_each(|host| hosts.boot(host))?;
+        hosts.wait_for_two_copies()?;
+        has_town(&hosts, 1, "Delphi")
     }
 }

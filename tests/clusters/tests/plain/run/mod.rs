@@ -193,7 +193,7 @@ fn events_that_nobody_reads_keep_no_host_from_leaving() {
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
     let mut host = command.spawn().unwrap();
-    stage.wait_for_lines(1);
+    until("the program", || stage.lines() == ["ready"]);
     // Until the pipe is full.
     std::thread::sleep(Duration::from_millis(200));
     rustix::process::kill_process(Pid::from_child(&host), Signal::TERM).unwrap();
@@ -347,8 +347,8 @@ fn the_program_is_told_where_it_runs_and_its_output_comes_through() {
     let (out, err) = bench.expect(
         5,
         &[
-            "run", "IMAGE", "--disk=none", "--server-addr", &addr, "--fence", "lease", "--on-exit", "leave", "--",
-            "sh", "-c",
+            "run", "IMAGE", "--disk=none", "--server-addr", &addr, "--fence", "lease", "--lease-ms", "600000",
+            "--on-exit", "leave", "--", "sh", "-c",
             "echo $OSTRAKON_TERM $OSTRAKON_SERVER_ADDR $OSTRAKON_DEVICE; echo $OSTRAKON_RID $OSTRAKON_VOLUME >&2; cat; exit 5",
         ],
     );
@@ -453,7 +453,7 @@ fn a_program_gets_the_signal_that_it_expects() {
     let options = [AGENT, &["--stop-signal", "INT"]].concat();
     let script = "trap '' TERM; trap 'exit 0' INT; echo ready >>$W; while :; do sleep 0.01; done";
     let mut host = stage.host(&options, script);
-    stage.wait_for_lines(1);
+    until("the program", || stage.lines() == ["ready"]);
     host.signal(Signal::TERM);
     assert_eq!(host.wait("program_gone")["in_time"], json!(true));
     assert_eq!(host.end().code(), Some(0));

@@ -210,10 +210,7 @@ fn only_the_last_user_of_a_seat_can_spare_the_next_one_its_wait() {
     pair.stop(second);
 
     let (runtime, addr) = (tempfile::tempdir().unwrap(), pair.addrs[0].to_string());
-    let mut command = pair
-        .cluster
-        .tool()
-        .command(&["mount", "--json", "--seat=1", "--io-timeout-ms=500"]);
+    let mut command = pair.cluster.tool().command(&["mount", "--json", "--seat=1"]);
     command.arg(pair.cluster.image()).args(["--server-addr", &addr]);
     command
         .env("OSTRAKON_RUNTIME_DIR", runtime.path())

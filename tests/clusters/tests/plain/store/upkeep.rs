@@ -134,7 +134,7 @@ fn an_image_is_allocated_and_clients_hear_of_holes_in_a_full_filesystem() {
     const SCRIPT: &str = r#"
         mkdir fs; mount -t tmpfs -o size=8M none fs
         "$0" format whole --size 4M --quorum-count 1 --store; cp --sparse=always whole fs/v
-        "$0" mount fs/v --server-addr "$1" --fence lease >/dev/null 2>&1 &
+        "$0" mount fs/v --server-addr "$1" --fence lease --lease-ms 600000 >/dev/null 2>&1 &
         "$0" kv put fs/v first one; cat /dev/zero >fs/filler
         timeout 60 "$0" kv put fs/v second two 2>&1; kill -9 $!"#;
     let site = Site::of_size("4M");
