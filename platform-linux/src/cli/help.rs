@@ -45,7 +45,7 @@ const RUN: &str = "\
 Run a service on exactly one host, with automatic failover.
 
 A service is a program with its filesystems, floating IPs and health checks. Configure it with these options, \
-or with keys of the same names in /etc/ostrakon/NAME.toml. With --on-exit leave, the exit code is PROGRAM's.
+or in /etc/ostrakon/NAME.toml, which groups them into tables such as [program]. With --on-exit leave, the exit code is PROGRAM's.
 
 Try the same arguments with `ostrakon check` first. Details: `man ostrakon-run`, docs/services.md.";
 
