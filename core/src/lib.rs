@@ -125,6 +125,7 @@
 //! | [`platform`] | All that a port reads: disk, network, fence, time, configuration, events |
 //! | [`format`](mod@format) | The bytes of blocks and messages |
 //! | `superblock` | Reads and writes the super block in its two copies |
+//! | [`volume`] | Opens a volume before the first mount, and formats a blank disk |
 //! | `election` | Elects a leader; `election::rules` has the decisions, without I/O |
 //! | [`elector`] | The election alone, with a heartbeat on the disk instead of a network |
 //! | `session` | The handshake; requests and answers that outlive a connection |
@@ -151,6 +152,7 @@ pub mod safety;
 pub mod server;
 #[cfg(feature = "store")]
 pub mod store;
+pub mod volume;
 
 // Public only for the project's own simulator, model and benchmarks.
 #[cfg(feature = "client")]
@@ -198,4 +200,15 @@ fn least<T, K: Ord>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Op
         }
     }
     least
+}
+
+/// [`Ord::clamp`] for a `const fn`.
+const fn clamp(value: u64, low: u64, high: u64) -> u64 {
+    if value < low {
+        low
+    } else if value > high {
+        high
+    } else {
+        value
+    }
 }

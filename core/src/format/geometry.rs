@@ -47,7 +47,7 @@ impl Geometry {
     ///
     /// # Panics
     /// If `clients_max` is above [`CLIENTS_LIMIT`].
-    pub fn plan(device_blocks: u64, clients_max: u32) -> Result<Self, u64> {
+    pub const fn plan(device_blocks: u64, clients_max: u32) -> Result<Self, u64> {
         assert!(
             clients_max <= CLIENTS_LIMIT,
             "more clients than a volume can have"
@@ -56,7 +56,7 @@ impl Geometry {
         let doorbell = region + REGION_BLOCKS as u64;
         let clients = doorbell + doorbell_blocks(clients_max);
         let clients_blocks = table_blocks(clients_max);
-        let reserved = clients + 2 * u64::from(clients_blocks);
+        let reserved = clients + 2 * clients_blocks as u64;
         if device_blocks < reserved {
             return Err(reserved);
         }
@@ -67,7 +67,7 @@ impl Geometry {
             clients_blocks,
             clients_max,
             reserved: BlockNo(reserved),
-            reserved_blocks: device_blocks.min(DEVICE_BLOCKS_LIMIT) - reserved,
+            reserved_blocks: crate::clamp(device_blocks, 0, DEVICE_BLOCKS_LIMIT) - reserved,
         })
     }
 

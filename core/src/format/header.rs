@@ -195,6 +195,12 @@ pub(super) fn finish_padded(
     block[..CHECKSUM_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
 
+/// The kind that a block of this format version claims to have. Nothing is verified.
+pub(crate) fn claimed_kind(block: &[u8; BLOCK_BYTES]) -> Option<u16> {
+    let AnyBlock { header, .. } = transmute_ref!(block);
+    (header.magic.get() == MAGIC && header.version.get() == VERSION).then(|| header.kind.get())
+}
+
 /// The volume of a verified block.
 pub(super) fn volume_of(block: VerifiedBytes<'_>) -> VolumeId {
     let AnyBlock { header, .. } = transmute_ref!(block);

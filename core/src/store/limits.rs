@@ -50,7 +50,8 @@ pub const LANES_MAX: usize = 64;
 /// Pages of the largest store: 32 GiB. Each checkpoint writes one bit for each page.
 pub const PAGES_LIMIT: u32 = 1 << 23;
 
-/// The fewest pages in the cache of a server.
+/// A cache of this many pages serves any store. A small store needs only
+/// [`Layout::cache_pages_min`](super::Layout::cache_pages_min).
 pub const CACHE_PAGES_MIN: usize = 40;
 
 /// The fewest blocks in the log buffer of a server.
@@ -79,6 +80,12 @@ pub(super) const DEPTH_LIMIT: usize = 12;
 
 /// A tree with this many levels counts as full.
 pub(super) const DEPTH_MAX: usize = DEPTH_LIMIT - 2;
+
+/// The cache for a tree of so many levels. One step needs up to three paths, which share the top
+/// page, and one neighbouring leaf. That also covers a path with its copies and its splits.
+pub(super) const fn cache_pages_for(levels: usize) -> usize {
+    3 * levels - 1
+}
 
 /// The end of a list of slots.
 pub(super) const NONE: u32 = u32::MAX;

@@ -1,5 +1,6 @@
 //! The memory of the store, which the platform supplies.
 
+use super::disk::Layout;
 use super::limits::{Block, CACHE_PAGES_MIN, CALLS_MIN, LOG_BLOCKS_MIN};
 use super::serve::{CallSlot, SeatSlot};
 use super::tree::Frame;
@@ -15,10 +16,20 @@ pub struct Needs {
     pub seats: usize,
 }
 
+impl Needs {
+    pub(super) const fn of(layout: &Layout, clients: u32) -> Self {
+        Self {
+            map_bytes: 2 * layout.map_bytes(),
+            request_bytes: layout.request_bytes(),
+            seats: clients as usize,
+        }
+    }
+}
+
 /// The memory of a store. Its contents at the start do not matter.
 #[derive(Debug)]
 pub struct Areas<'a> {
-    /// The cache, with at least [`CACHE_PAGES_MIN`] pages. Up to half of them are dirty.
+    /// The cache, with at least [`Layout::cache_pages_min`] pages.
     pub pages: &'a mut [Block],
     /// One frame for each page.
     pub frames: &'a mut [Frame],
@@ -36,9 +47,18 @@ pub struct Areas<'a> {
 }
 
 impl Areas<'_> {
-    /// Whether this memory is enough.
+    /// Whether this memory is enough for any store with these needs.
     pub const fn meets(&self, needs: &Needs) -> bool {
-        self.pages.len() >= CACHE_PAGES_MIN
+        self.has(CACHE_PAGES_MIN, needs)
+    }
+
+    /// Whether this memory is enough for this store, on a volume for so many clients.
+    pub const fn serves(&self, layout: &Layout, clients: u32) -> bool {
+        self.has(layout.cache_pages_min(), &Needs::of(layout, clients))
+    }
+
+    pub(super) const fn has(&self, cache_pages: usize, needs: &Needs) -> bool {
+        self.pages.len() >= cache_pages
             && self.frames.len() == self.pages.len()
             && self.log.len() >= LOG_BLOCKS_MIN
             && self.calls.len() >= CALLS_MIN

@@ -248,13 +248,9 @@ impl<M: StoreMemory> Store<M> {
                 return Life::Failed(Fault::SeatTaken);
             }
         }
-        let needs = Needs {
-            map_bytes: 2 * layout.map_bytes(),
-            request_bytes: layout.request_bytes(),
-            seats: opening.site.clients as usize,
-        };
+        let needs = Needs::of(&layout, opening.site.clients);
         self.memory.prepare(&needs);
-        if !self.memory.areas().meets(&needs) {
+        if !self.memory.areas().has(layout.cache_pages_min(), &needs) {
             self.memory.release();
             self.notices.tell(Notice::LacksMemory(needs));
             return Life::Off;
@@ -315,6 +311,10 @@ impl<M: StoreMemory> Backend for Store<M> {
         }
         if let Some(mut parts) = self.parts() {
             parts.poll(now, is_mounted);
+            if let Some(needs) = parts.unmet_needs() {
+                self.stop();
+                self.notices.tell(Notice::LacksMemory(needs));
+            }
         }
         match &self.life {
             Life::Off => Phase::Off,

@@ -9,7 +9,7 @@ use super::rows::{Kept, Lease, Stamp, Table, Version};
 use super::{Data, Halt, revoked};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::Rid;
-use crate::store::limits::{DEPTH_MAX, Format};
+use crate::store::limits::Format;
 use crate::store::protocol::answer::{Failure, Piece, Role, Usage};
 use crate::store::protocol::extension::{Extension, StoreStatus};
 use crate::store::protocol::frames::Outcome;
@@ -228,7 +228,7 @@ impl Decider {
         }
         let (layout, used) = (&data.context.layout, data.tree.space.state.used as usize);
         let used_max = (layout.used_max() + self.spare_pages) as usize;
-        let is_full = used + self.new_pages > used_max || data.tree.depth()? >= DEPTH_MAX;
+        let is_full = used + self.new_pages > used_max || data.tree.is_too_deep()?;
         // No sweep frees the results. Only very many mounts can make that many.
         let is_overfull = used > (layout.room() + layout.zone_pages / 2) as usize;
         if is_full && self.new_pages > 0 || is_overfull && self.adds_result {

@@ -3,7 +3,10 @@
 use super::blocks::{LOG_BYTES, MAP_BYTES};
 use super::log::RecordHead;
 use crate::bounds::BLOCK_BYTES;
-use crate::store::limits::{DEPTH_LIMIT, Format, PAGES_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES};
+use crate::clamp;
+use crate::store::limits::{
+    DEPTH_LIMIT, Format, PAGES_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES, cache_pages_for,
+};
 use crate::store::rules::{SLOTS, TURNS};
 use crate::store::tree::map_bytes;
 
@@ -104,15 +107,8 @@ impl Layout {
     ///
     /// # Errors
     /// The number of blocks needed, if there are fewer.
-    pub fn plan(blocks: u64) -> Result<Self, u64> {
-        let share = |blocks: u64| (blocks / 32).saturating_mul(BLOCK_BYTES as u64);
-        or_needed(blocks, |blocks| {
-            Self::fit(
-                blocks,
-                share(blocks).try_into().unwrap_or(usize::MAX),
-                Scale::SMALL,
-            )
-        })
+    pub const fn plan(blocks: u64) -> Result<Self, u64> {
+        Self::fit_or_needed(blocks, None)
     }
 
     /// Like [`plan`](Self::plan), for requests of up to `request_bytes`. A server needs that much
@@ -120,8 +116,24 @@ impl Layout {
     ///
     /// # Errors
     /// The number of blocks needed, if there are fewer.
-    pub fn plan_for(blocks: u64, request_bytes: usize) -> Result<Self, u64> {
-        or_needed(blocks, |blocks| Self::fit(blocks, request_bytes, Scale::SMALL))
+    pub const fn plan_for(blocks: u64, request_bytes: usize) -> Result<Self, u64> {
+        Self::fit_or_needed(blocks, Some(request_bytes))
+    }
+
+    /// The layout for this many blocks, or the fewest blocks that have one. These are some thousand.
+    const fn fit_or_needed(blocks: u64, request_bytes: Option<usize>) -> Result<Self, u64> {
+        let mut tried = blocks;
+        loop {
+            let request_bytes = match request_bytes {
+                Some(bytes) => bytes as u64,
+                None => (tried / 32).saturating_mul(BLOCK_BYTES as u64),
+            };
+            match Self::fit(tried, request_bytes, Scale::SMALL) {
+                Some(layout) if tried == blocks => return Ok(layout),
+                None if tried < u64::MAX => tried += 1,
+                _ => return Err(tried),
+            }
+        }
     }
 
     /// Plans the same blocks again, for servers with a cache of about 30 MiB. A store above 128 MiB
@@ -130,7 +142,7 @@ impl Layout {
     pub fn for_large_caches(self) -> Self {
         Self {
             has_small_caches: false,
-            ..Self::fit(self.blocks(), self.request_bytes(), Scale::LARGE).unwrap_or(self)
+            ..Self::fit(self.blocks(), self.request_bytes.into(), Scale::LARGE).unwrap_or(self)
         }
     }
 
@@ -161,35 +173,43 @@ impl Layout {
         self.has_small_caches
     }
 
-    fn fit(blocks: u64, request_bytes: usize, scale: Scale) -> Option<Self> {
-        let share = u32::try_from(blocks / 64).unwrap_or(u32::MAX);
+    const fn fit(blocks: u64, request_bytes: u64, scale: Scale) -> Option<Self> {
+        let share = blocks / 64;
         let mut layout = Self {
             format: Format::Three,
             has_small_caches: true,
             has_seats: false,
-            pages: blocks.min(PAGES_LIMIT.into()) as u32,
-            zone_pages: share.clamp(ZONE_PAGES_MIN, scale.zone_pages),
+            pages: clamp(blocks, 0, PAGES_LIMIT as u64) as u32,
+            zone_pages: clamp(share, ZONE_PAGES_MIN as u64, scale.zone_pages as u64) as u32,
             ring_blocks: 0,
-            request_bytes: request_bytes.clamp(REQUEST_BYTES_MIN, REQUEST_BYTES_LIMIT) as u32,
+            request_bytes: clamp(
+                request_bytes,
+                REQUEST_BYTES_MIN as u64,
+                REQUEST_BYTES_LIMIT as u64,
+            ) as u32,
             history_bytes: 0,
             maps_from: MAPS as u32,
             pages_from: 0,
         };
-        layout.ring_blocks = share.min(scale.ring_blocks).max(layout.ring_blocks_min());
-        layout.pages = blocks.checked_sub(layout.rings_end())?.min(PAGES_LIMIT.into()) as u32;
+        layout.ring_blocks = clamp(share, layout.ring_blocks_min() as u64, scale.ring_blocks as u64) as u32;
+        layout.pages = clamp(blocks.saturating_sub(layout.rings_end()), 0, PAGES_LIMIT as u64) as u32;
         layout.history_bytes = layout.default_history_bytes();
         layout.with_pages_behind_rings()
     }
 
     /// The only order of format 1, and that of a new store. `None` if the layout is invalid.
-    pub(super) fn with_pages_behind_rings(mut self) -> Option<Self> {
-        self.pages_from = self.has_valid_sizes().then(|| self.rings_end() as u32)?;
+    pub(super) const fn with_pages_behind_rings(mut self) -> Option<Self> {
+        if !self.has_valid_sizes() {
+            return None;
+        }
+        self.pages_from = self.rings_end() as u32;
         Some(self)
     }
 
-    fn default_history_bytes(&self) -> u64 {
+    const fn default_history_bytes(&self) -> u64 {
         // The same in each format, so that an upgraded store still has the default.
-        (u64::from(self.in_second_format().room()) * BLOCK_BYTES as u64 / 8).min(HISTORY_BYTES_DEFAULT_MAX)
+        let share = self.in_second_format().room() as u64 * BLOCK_BYTES as u64 / 8;
+        clamp(share, 0, HISTORY_BYTES_DEFAULT_MAX)
     }
 
     /// This store in more blocks, with the zone, the ring and the longest request of `like`. Each
@@ -280,6 +300,18 @@ impl Layout {
         map_bytes(self.pages, self.zone_pages)
     }
 
+    /// The smallest cache that serves this store, in pages: 14 for the smallest store, 17 for 4 MiB,
+    /// 20 for 8 MiB, and never more than [`CACHE_PAGES_MIN`](crate::store::CACHE_PAGES_MIN).
+    pub const fn cache_pages_min(&self) -> usize {
+        // With the longest keys, an inner page splits at its seventh child, and each half keeps at
+        // least three. So a sixth level needs 7 subtrees of 1 + 3 + 9 + 27 pages.
+        let (mut levels, mut subtree_pages) = (5, 40);
+        while levels < DEPTH_LIMIT && 7 * subtree_pages < self.room() {
+            (levels, subtree_pages) = (levels + 1, 3 * subtree_pages + 1);
+        }
+        cache_pages_for(levels)
+    }
+
     /// Blocks that the store takes.
     pub const fn blocks(&self) -> u64 {
         if self.maps_from < self.pages_from {
@@ -300,12 +332,16 @@ impl Layout {
             && (self.rings_end() <= self.page(0) || self.page(self.pages) <= self.map(0, 0))
     }
 
-    fn has_valid_sizes(&self) -> bool {
+    const fn has_valid_sizes(&self) -> bool {
         let limit = Scale::limit(self.format);
-        (REQUEST_BYTES_MIN..=REQUEST_BYTES_LIMIT).contains(&self.request_bytes())
-            && (ZONE_PAGES_MIN..=limit.zone_pages).contains(&self.zone_pages)
-            && (self.ring_blocks_min()..=limit.ring_blocks).contains(&self.ring_blocks)
-            && (8 * self.zone_pages + 4 * self.record_blocks()..=PAGES_LIMIT).contains(&self.pages)
+        matches!(self.request_bytes(), REQUEST_BYTES_MIN..=REQUEST_BYTES_LIMIT)
+            && is_within(self.zone_pages, ZONE_PAGES_MIN, limit.zone_pages)
+            && is_within(self.ring_blocks, self.ring_blocks_min(), limit.ring_blocks)
+            && is_within(
+                self.pages,
+                8 * self.zone_pages + 4 * self.record_blocks(),
+                PAGES_LIMIT,
+            )
     }
 
     /// The same in both formats, so that each store can be upgraded in place. The longer head of
@@ -432,11 +468,6 @@ impl Layout {
     }
 }
 
-/// The layout for this many blocks, or the fewest blocks that have one. These are some thousand.
-fn or_needed(blocks: u64, fit: impl Fn(u64) -> Option<Layout>) -> Result<Layout, u64> {
-    fit(blocks).ok_or_else(|| {
-        (blocks..u64::MAX)
-            .find(|&more| fit(more).is_some())
-            .unwrap_or(u64::MAX)
-    })
+const fn is_within(value: u32, low: u32, high: u32) -> bool {
+    low <= value && value <= high
 }

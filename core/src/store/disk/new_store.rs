@@ -1,13 +1,14 @@
 //! Lays out an empty store.
 
 use super::blocks::{Headers, Label, MAP_BYTES, Root};
+use super::checkpoint::birth;
 use super::layout::{Layout, MARKERS, ROOTS, SEAT_MARKERS, SEATS_END};
 use crate::format::ids::BlockNo;
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::Checksum;
 use crate::store::counters::Counters;
 use crate::store::limits::Block;
-use crate::store::rules::Marker;
+use crate::store::rules::{Marker, RootName, Rules, SLOTS};
 use crate::store::tree::tools::bit_of;
 use crate::store::tree::{Link, Page};
 
@@ -15,9 +16,9 @@ use crate::store::tree::{Link, Page};
 /// those of [`NewVolume`](crate::NewVolume), so that no leader finds the volume without its store.
 #[derive(Clone, Copy, Debug)]
 pub struct NewStore {
-    headers: Headers,
-    layout: Layout,
-    reserved_blocks: u64,
+    pub(super) headers: Headers,
+    pub(super) layout: Layout,
+    pub(super) reserved_blocks: u64,
 }
 
 impl NewStore {
@@ -51,48 +52,79 @@ impl NewStore {
         block: &mut Block,
         mut write: impl FnMut(BlockNo, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (headers, layout, leaf) = (&self.headers, &self.layout, self.layout.first_place());
-        let root = Root {
-            tree: Link {
-                place: leaf,
-                birth: 0,
-            },
-            used: 1,
-            counters: Counters::NEW,
-            ..Root::default()
-        };
-        let mut make = |at: u64, fill: &dyn Fn(&mut Block)| {
-            fill(block);
-            write(headers.block(at), block)
-        };
-        for at in MARKERS..ROOTS {
-            make(at, &|block| headers.write_marker(block, at, 0))?;
+        let mut step = 0;
+        while let Some(at) = self.write(step, block) {
+            write(at, block)?;
+            step += 1;
         }
-        for at in layout.root_copies(0) {
-            make(at, &|block| headers.write_root(block, at, &root))?;
-        }
-        for at in (SEAT_MARKERS..SEATS_END).filter(|_| layout.has_seats) {
-            let (number, host) = (0, None);
-            make(at, &|block| {
-                headers.write_seat_marker(block, at, Marker { number, host })
-            })?;
-        }
-        let (byte, bit) = bit_of(leaf, layout.zone_pages);
-        for (at, index) in (layout.map(0, 0)..layout.map(0, 1)).zip(0..) {
-            let mut part = [0; MAP_BYTES];
-            part[byte % MAP_BYTES] = if byte / MAP_BYTES == index { bit } else { 0 };
-            make(at, &|block| headers.write_map(block, at, root.name, &part))?;
-        }
-        make(layout.page(leaf), &|block| {
-            Page::of_mut(block).clear(0, 0);
-            headers.finish(block, Kind::StorePage, layout.page(leaf));
-        })?;
+        Ok(())
+    }
+
+    /// Puts the block of this step into `block`, and returns its number. `None` after the last step.
+    pub(crate) fn write(&self, step: u64, block: &mut Block) -> Option<BlockNo> {
+        let (layout, mut step) = (&self.layout, step);
+        let ([root, copy], leaf) = (layout.root_copies(0), layout.page(layout.first_place()));
+        let runs = [
+            MARKERS..ROOTS,
+            root..root + 1,
+            copy..copy + 1,
+            SEAT_MARKERS..if layout.has_seats { SEATS_END } else { SEAT_MARKERS },
+            layout.map(0, 0)..layout.map(0, 1),
+            leaf..leaf + 1,
+        ];
+        let in_run = runs.iter().find_map(|run| {
+            let at = run.start + step;
+            step = at.saturating_sub(run.end);
+            run.contains(&at).then_some(at)
+        });
         // The label comes last.
-        let (layout, is_closed) = (*layout, false);
-        layout.labels().try_for_each(|at| {
-            make(at, &|block| {
-                headers.write_label(block, at, Label { layout, is_closed }, self.reserved_blocks)
-            })
-        })
+        let at = in_run.or_else(|| layout.labels().nth(step as usize))?;
+        self.fill(block, at, &self.root(RootName::default(), Counters::NEW));
+        Some(self.headers.block(at))
+    }
+
+    /// A root of the empty store.
+    pub(super) fn root(&self, name: RootName, counters: Counters) -> Root {
+        let tree = Link {
+            place: self.layout.first_place(),
+            birth: birth(name),
+        };
+        Root {
+            name,
+            tree,
+            used: 1,
+            counters,
+            ..Root::default()
+        }
+    }
+
+    /// The content of any block of the empty store with this root. An unused block has zeros.
+    pub(super) fn fill(&self, block: &mut Block, at: u64, root: &Root) {
+        let (headers, layout, number) = (&self.headers, self.layout, root.name.generation.number);
+        let (turn, slot) = (Rules::ALL.turn(number), Rules::ALL.slot(root.name.seq));
+        let map = layout.map(turn, slot);
+        if layout.labels().any(|label| label == at) {
+            let is_closed = false;
+            headers.write_label(block, at, Label { layout, is_closed }, self.reserved_blocks);
+        } else if (MARKERS..ROOTS).contains(&at) {
+            headers.write_marker(block, at, number);
+        } else if layout.root_copies(turn * SLOTS + slot).contains(&at) {
+            headers.write_root(block, at, root);
+        } else if layout.has_seats && (SEAT_MARKERS..SEATS_END).contains(&at) {
+            headers.write_seat_marker(block, at, Marker { number, host: None });
+        } else if (map..map + layout.map_blocks()).contains(&at) {
+            let ((byte, bit), mut part) = (bit_of(root.tree.place, layout.zone_pages), [0; MAP_BYTES]);
+            part[byte % MAP_BYTES] = if (byte / MAP_BYTES) as u64 == at - map {
+                bit
+            } else {
+                0
+            };
+            headers.write_map(block, at, root.name, &part);
+        } else if at == layout.page(root.tree.place) {
+            Page::of_mut(block).clear(0, root.tree.birth);
+            headers.finish(block, Kind::StorePage, at);
+        } else {
+            block.fill(0);
+        }
     }
 }

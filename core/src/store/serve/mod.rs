@@ -24,7 +24,7 @@ use super::counters::Counters;
 use super::data::{Chores, Data, Times};
 use super::disk::{Checkpoint, Context, Disk, Log, LogState, News, Reads, Recovered, Recovery};
 use super::limits::Block;
-use super::memory::Areas;
+use super::memory::{Areas, Needs};
 use super::protocol::request::Chore;
 use super::tree::{Cache, CacheState, Link, Packer, Space, SpaceState, Tree, TreeState};
 use super::{Notice, Notices};
@@ -341,6 +341,12 @@ impl Parts<'_> {
         self.calls.invite_long();
         self.calls.move_all(Queue::Blocked, Queue::Ready);
         self.wake_watches(now);
+    }
+
+    /// `Some` if a leader with a larger cache has left a tree that this one cannot change.
+    pub(super) fn unmet_needs(&self) -> Option<Needs> {
+        let needs = || Needs::of(&self.disk.context.layout, self.calls.seats.len() as u32);
+        self.disk.tree.cache.state.is_too_small.then(needs)
     }
 
     /// Whether the log is idle, and no further request could join its next write. That write then

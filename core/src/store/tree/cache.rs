@@ -2,7 +2,7 @@
 
 use super::page::{Link, Page};
 use super::{End, Stall};
-use crate::store::limits::{Block, NONE, READS_LIMIT};
+use crate::store::limits::{Block, CACHE_PAGES_MIN, NONE, READS_LIMIT, cache_pages_for};
 
 /// Frames that changes leave to readers.
 const FRAMES_FOR_READERS: usize = 8;
@@ -110,6 +110,10 @@ pub(in crate::store) struct CacheState {
     reads_max: usize,
     /// A checkpoint would give room for a change or a read that waits.
     pub(in crate::store) lacks_room: bool,
+    /// A page was read whose tree is more than one level too deep for this cache.
+    pub(in crate::store) is_too_small: bool,
+    /// The levels of the deepest tree that a page has shown.
+    levels: u8,
 }
 
 impl CacheState {
@@ -130,6 +134,8 @@ impl CacheState {
             loading: 0,
             reads_max: reads_max.min(frames.len() / 32).clamp(1, READS_LIMIT),
             lacks_room: false,
+            is_too_small: false,
+            levels: 1,
         }
     }
 
@@ -216,11 +222,14 @@ impl Cache<'_> {
     /// Keeps an inner page longer than the leaves, because all keys below it need it. In a small
     /// cache, the leaves of one change would then evict each other.
     pub(super) fn favour(&mut self, frame: u32) {
+        self.state.levels = self.state.levels.max(self.page(frame).level + 1);
         self.frames[frame as usize].passes = (self.frames.len() / 64).clamp(1, INNER_PASSES_MAX) as u8;
     }
 
     fn load(&mut self, link: Link) {
-        self.state.lacks_room |= self.spare() == 0;
+        // With fewer spare frames, the pages of one step could evict each other for ever.
+        let needed = cache_pages_for(self.state.levels.into());
+        self.state.lacks_room |= self.spare() == 0 || self.frames.len() - self.state.dirty.count < needed;
         if self.spare() == 0 || self.state.reads_left() == 0 {
             return;
         }
@@ -313,6 +322,7 @@ impl Cache<'_> {
         self.state.loading -= 1;
         if let Some(block) = block {
             self.pages[frame as usize] = *block;
+            self.state.is_too_small |= !self.holds_levels(usize::from(Page::of(block).level).max(1));
         }
         self.frames[frame as usize].state = block.map_or(State::Damaged, |_| State::Clean);
     }
@@ -337,13 +347,18 @@ impl Cache<'_> {
         }
     }
 
+    /// Whether the cache is large enough for a tree of so many levels.
+    pub(in crate::store) const fn holds_levels(&self, levels: usize) -> bool {
+        cache_pages_for(levels) <= self.frames.len()
+    }
+
     /// Whether this many more pages may become dirty before the next checkpoint. Half of the cache
-    /// is left for the frozen pages.
+    /// is left for the frozen pages. A small cache lends that half while it is unused, or each put
+    /// would need a checkpoint.
     pub(super) fn has_room(&self, pages: usize) -> bool {
-        let (dirty, dirty_max) = (
-            self.state.dirty.count,
-            (self.frames.len() - FRAMES_FOR_READERS) / 2,
-        );
+        let (dirty, shared) = (self.state.dirty.count, self.frames.len() - FRAMES_FOR_READERS);
+        let unfrozen = shared.saturating_sub(self.state.frozen.count);
+        let dirty_max = (shared / 2).max(unfrozen.min((CACHE_PAGES_MIN - FRAMES_FOR_READERS) / 2));
         pages == 0 || (self.spare() >= pages && (dirty == 0 || dirty + pages <= dirty_max))
     }
 

@@ -22,7 +22,7 @@ pub(super) use pack::Packer;
 pub(super) use page::{Link, Page, ROOM, ROW_BYTES_MAX, row_bytes};
 pub(super) use space::{End, Space, SpaceState, map_bytes};
 
-use super::limits::{DEPTH_LIMIT, ROW_KEY_BYTES_MAX};
+use super::limits::{DEPTH_LIMIT, DEPTH_MAX, ROW_KEY_BYTES_MAX};
 
 /// The key of a row. One more byte makes the position behind a row.
 pub(super) type RowKey = heapless::Vec<u8, { ROW_KEY_BYTES_MAX + 1 }>;
@@ -222,6 +222,12 @@ impl Tree<'_> {
     pub(super) fn depth(&mut self) -> Result<usize, Stall> {
         let root = self.fetch(*self.root, None)?;
         Ok(usize::from(self.cache.page(root).level) + 1)
+    }
+
+    /// Whether the tree counts as full because of its depth.
+    pub(super) fn is_too_deep(&mut self) -> Result<bool, Stall> {
+        let depth = self.depth()?;
+        Ok(depth >= DEPTH_MAX || !self.cache.holds_levels(depth))
     }
 
     /// Begins a checkpoint: freezes the dirty pages, and fills the zone of this turn for the pages

@@ -1,0 +1,45 @@
+//! Why a volume was not opened.
+
+use core::fmt;
+
+use crate::{BlockNo, DiskError};
+
+/// Why a volume was not opened. Trying again with a new [`Opener`](super::Opener) is always safe.
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum OpenError {
+    /// The disk is blank. Only an opener that may not write reports this.
+    Blank,
+    /// A format is under way, or was interrupted. Only an opener that may not write reports this.
+    Unfinished,
+    /// This block holds other data, such as a partition table or a volume of another format version.
+    Foreign(BlockNo),
+    /// The disk holds a volume, but neither copy of its super block is valid.
+    Corrupt,
+    /// A read from this block on has failed, so the disk may hold anything.
+    Unreadable(BlockNo, DiskError),
+    /// A write from this block on has failed, or did not last.
+    Unwritable(BlockNo, DiskError),
+    /// The other board may still write, and could not be fenced.
+    FenceFailed,
+    /// Another board uses the same slot.
+    SlotInUse,
+}
+
+impl fmt::Display for OpenError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Blank => f.write_str("the disk is blank: start a voter, which formats it"),
+            Self::Unfinished => f.write_str("the format is unfinished: start a voter, which completes it"),
+            Self::Foreign(at) => write!(f, "block {at} holds foreign data, expected a volume or a blank disk: erase the disk if nobody needs the data"),
+            Self::Corrupt => f.write_str("both copies of the super block are corrupt: restore the disk from a backup, or erase it"),
+            Self::Unreadable(at, error) => write!(f, "cannot read block {at} ({error:?}): check the disk and its size, and try again"),
+            Self::Unwritable(at, error) => write!(f, "cannot write block {at} ({error:?}): check the disk, and try again"),
+            Self::FenceFailed => f.write_str("the other board may still write, and its fence has failed: restart that board, and try again"),
+            Self::SlotInUse => f.write_str("another board has the same slot: give each board its own"),
+        }
+    }
+}
+
+impl core::error::Error for OpenError {}

@@ -1,0 +1,153 @@
+//! The format lock (V2, V3): mutual exclusion of two boards, with one block for each.
+//!
+//! A lock block has the bytes of a super block without a key. While its board wants or holds the
+//! lock, it names that board as leader, and its `seq` rises.
+
+use super::survey::is_blank;
+use crate::format::LogEntry;
+use crate::format::ids::{BootId, HostId};
+use crate::platform::checksum::Checksum;
+use crate::{BlockNo, Duration, FenceParam, Geometry, Rid, SuperBlock, VolumeId, VolumeKey};
+
+/// A board that wants the lock rewrites its block this often.
+pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause between two readings of the other board's block.
+pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The position of a board in its pair, usually from a strapping pin. The two must differ.
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Slot {
+    /// This board formats if both begin together.
+    First,
+    /// The other board.
+    Second,
+}
+
+impl Slot {
+    pub(super) const ALL: [Self; 2] = [Self::First, Self::Second];
+
+    /// No geometry uses the blocks between the two super blocks.
+    pub(super) const fn block(self) -> BlockNo {
+        BlockNo(24 + self as u64)
+    }
+
+    pub(super) const fn other(self) -> Self {
+        Self::ALL[1 - self as usize]
+    }
+
+    /// Whether this is a lock block.
+    pub(super) fn owns(at: BlockNo) -> bool {
+        (Self::First.block()..=Self::Second.block()).contains(&at)
+    }
+}
+
+/// The content of a lock block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum LockBlock {
+    Free,
+    Wanted {
+        by: LogEntry,
+        seq: u64,
+    },
+    /// Torn, being written, or unreadable.
+    Invalid,
+}
+
+impl LockBlock {
+    pub(super) fn decode(bytes: &[u8], slot: Slot, checksum: Checksum) -> Self {
+        match (
+            &SuperBlock::decode(bytes, slot.block(), None, checksum),
+            SuperBlock::leader(bytes),
+        ) {
+            (Ok(state), Some(entry)) => Self::Wanted {
+                by: entry.unpack(),
+                seq: state.seq,
+            },
+            (Err(_), _) if !is_blank(bytes) => Self::Invalid,
+            _ => Self::Free,
+        }
+    }
+}
+
+/// What a board does after it has read the other's block.
+pub(super) enum Move {
+    Enter,
+    /// Sets whether it wants the lock, and reads again.
+    Want(bool),
+    Wait,
+    Fence(LogEntry),
+}
+
+/// One board's part in the lock.
+#[derive(Clone, Debug)]
+pub(super) struct Lock {
+    pub(super) slot: Slot,
+    pub(super) own: LogEntry,
+    pub(super) is_wanted: bool,
+    /// The own block is from an earlier start. The other board may be waiting for it to change.
+    pub(super) is_stale: bool,
+    seq: u64,
+    /// This start of the other board was fenced, so its block means nothing.
+    pub(super) fenced: Option<Rid>,
+    seen: LockBlock,
+    /// The sum of the pauses between equal readings. A freeze of this board adds nothing.
+    unchanged_for: Duration,
+}
+
+impl Lock {
+    pub(super) const fn new(slot: Slot, own: LogEntry) -> Self {
+        Self {
+            slot,
+            own,
+            is_wanted: false,
+            is_stale: false,
+            seq: 0,
+            fenced: None,
+            seen: LockBlock::Free,
+            unchanged_for: Duration::ZERO,
+        }
+    }
+
+    /// The other board as the victim of a fence, if only its parameter is known.
+    pub(super) fn peer(&self, fence_param: FenceParam) -> LogEntry {
+        LogEntry {
+            host: HostId(0),
+            boot: BootId([0; 16]),
+            addr: ([0; 4], 0).into(),
+            fence_param,
+            ..self.own
+        }
+    }
+
+    pub(super) fn encode(&mut self, geometry: Geometry, checksum: Checksum, block: &mut [u8]) {
+        (self.seq, self.is_stale) = (self.seq + 1, false);
+        let mut state = SuperBlock::of_new_volume(VolumeId([0; 16]), VolumeKey([0; 32]), 1, geometry);
+        (state.seq, state.server) = (self.seq, self.is_wanted.then_some(self.own.ballot));
+        state.encode_led(Some(&(&self.own).into()), self.slot.block(), checksum, block);
+    }
+
+    /// Judges a reading that began after the last write of the own block had completed.
+    pub(super) fn next_move(&mut self, other: LockBlock, write_time_max: Duration) -> Move {
+        self.unchanged_for = match core::mem::replace(&mut self.seen, other) == other {
+            true => self.unchanged_for + WATCH_INTERVAL,
+            false => Duration::ZERO,
+        };
+        // A renewal waits for one request, and then takes a read and a write.
+        let has_stalled = self.unchanged_for > RENEWAL_INTERVAL.times(2) + write_time_max.times(3);
+        match other {
+            _ if self.is_stale => Move::Want(true),
+            LockBlock::Wanted { by, .. } if self.fenced != Some(by.ballot.rid) => match self.slot {
+                Slot::Second if self.is_wanted => Move::Want(false),
+                _ if has_stalled => Move::Fence(by),
+                _ => Move::Wait,
+            },
+            _ if !self.is_wanted => Move::Want(true),
+            // No write takes longer, so the writer of a block that stays invalid has died (R10).
+            LockBlock::Invalid if !has_stalled => Move::Wait,
+            _ => Move::Enter,
+        }
+    }
+}

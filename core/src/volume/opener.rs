@@ -1,0 +1,486 @@
+//! The steps from any disk to an open volume:
+//!
+//! 1. Read the super block. If it is valid, go to step 6.
+//! 2. Survey the disk, and read the super block again. Stop unless the disk is blank or unfinished.
+//! 3. Take the format lock.
+//! 4. Repeat step 2, because any time may have passed.
+//! 5. Write the store, and then the volume, with the super block last.
+//! 6. Erase the lock blocks.
+
+use super::lock::{Lock, LockBlock, Move, RENEWAL_INTERVAL, WATCH_INTERVAL};
+use super::survey::{Survey, is_blank};
+use super::{OpenError, Slot, VolumePlan};
+use crate::bounds::BLOCK_BYTES;
+use crate::format::ids::Term;
+use crate::format::{LogEntry, SUPER_COPIES};
+use crate::platform::checksum::Checksum;
+use crate::platform::time::earliest;
+use crate::superblock::SuperReader;
+use crate::{
+    Ballot, BlockNo, Config, DiskError, DiskOutcome, DiskRequest, Duration, FenceOutcome, FenceParam,
+    FenceRequest, Instant, IoId, NewVolume, SuperBlock, SuperError, VolumeId, VolumeKey,
+};
+
+/// A volume that is ready for a mount or an elector.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Opened {
+    /// Its super block. The geometry of an existing volume may differ from the plan.
+    pub state: SuperBlock,
+    /// This opener has formatted the disk. After a power cut, no board may ever hear that.
+    pub was_formatted: bool,
+}
+
+/// What the platform does next for an [`Opener`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Step {
+    /// Begin this request, and pass its end to [`Opener::handle_disk`].
+    Disk(DiskRequest),
+    /// Fence the other board, and pass the outcome to [`Opener::handle_fence`].
+    Fence(FenceRequest),
+    /// Poll again after the next input, or at this time.
+    Wait(Option<Instant>),
+    /// The opener has ended, and has no disk request under way.
+    Done(Result<Opened, OpenError>),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    Supers {
+        is_surveyed: bool,
+    },
+    Survey,
+    /// Reads the other board's lock block.
+    Watch,
+    /// `until` is set when the platform has the request.
+    Fence {
+        victim: LogEntry,
+        until: Option<Instant>,
+    },
+    /// Overwrites the blocks below this one. The signs of the old content go last.
+    Erase {
+        below: u64,
+    },
+    #[cfg(feature = "store")]
+    FormatStore {
+        step: u64,
+    },
+    FormatVolume {
+        step: u64,
+    },
+    /// Reads a lock block, or erases it.
+    Unlock {
+        slot: Slot,
+        erases: bool,
+    },
+    Done(Result<(), OpenError>),
+}
+
+/// The work on the own lock block, which goes before that of the stage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Renewal {
+    None,
+    At(Instant),
+    Check,
+    Write,
+}
+
+/// Opens a volume, and formats the disk first if it is blank or its format is unfinished.
+///
+/// This is safe while the other board does the same, and with a power cut at any write. The opener
+/// has one disk request under way at a time. A formatted disk costs four reads.
+#[derive(Clone, Debug)]
+pub struct Opener {
+    stage: Stage,
+    renewal: Renewal,
+    issued: Option<DiskRequest>,
+    requests: u32,
+    paused_until: Instant,
+    transfer_blocks: u32,
+    write_time_max: Duration,
+    /// `None` if the board cannot fence.
+    fence_time_max: Option<Duration>,
+    checksum: Checksum,
+    holds_lock: bool,
+    has_lost_lock: bool,
+    must_erase: bool,
+    /// The board to fence before an erasure. `None` forbids the erasure.
+    peer: Option<FenceParam>,
+    /// `None` if the opener may not write.
+    lock: Option<Lock>,
+    survey: Survey,
+    plan: VolumePlan,
+    /// The new volume, until one is found on the disk.
+    opened: Opened,
+    supers: SuperReader,
+}
+
+impl Opener {
+    /// An opener for the board in this slot. `volume`, `key` and the rid of `config` are fresh
+    /// random bytes. Only a voter formats: without `config.voter`, this is [`inspect`](Self::inspect).
+    pub fn new(plan: VolumePlan, slot: Slot, config: &Config, volume: VolumeId, key: VolumeKey) -> Self {
+        let ballot = Ballot {
+            term: Term(1),
+            rid: config.rid,
+        };
+        let (voter, mut supers) = (config.voter.as_ref(), SuperReader::new(None));
+        supers.start();
+        Self {
+            stage: Stage::Supers { is_surveyed: false },
+            renewal: Renewal::None,
+            issued: None,
+            requests: 0,
+            paused_until: Instant(0),
+            transfer_blocks: config.transfer_blocks.max(1),
+            write_time_max: config.write_time_max,
+            fence_time_max: voter
+                .filter(|voter| voter.can_fence)
+                .map(|voter| voter.fence_time_max),
+            checksum: config.checksum,
+            holds_lock: false,
+            has_lost_lock: false,
+            must_erase: false,
+            peer: None,
+            lock: voter.map(|voter| Lock::new(slot, voter.entry(&config.into(), ballot))),
+            survey: Survey::default(),
+            plan,
+            opened: Opened {
+                state: plan.super_block(volume, key),
+                was_formatted: false,
+            },
+            supers,
+        }
+    }
+
+    /// An opener that only reads, and so reports a blank disk or an unfinished format.
+    pub fn inspect(plan: VolumePlan, config: &Config) -> Self {
+        let mut opener = Self::new(plan, Slot::First, config, VolumeId([0; 16]), VolumeKey([0; 32]));
+        opener.lock = None;
+        opener
+    }
+
+    /// Also formats a disk that is foreign, is corrupt or has bad blocks, and **destroys its data**.
+    /// A valid volume is opened as usual. Use this only on an operator's order.
+    ///
+    /// The other board may still lead a corrupt volume, so it is fenced first, by its parameter
+    /// `peer`. Then all blocks of the plan are overwritten, the first 64 KiB included.
+    #[must_use]
+    pub const fn erasing(mut self, peer: FenceParam) -> Self {
+        self.peer = Some(peer);
+        self
+    }
+
+    /// The next step. `buffer` takes the bytes of a write, and limits the length of a request.
+    ///
+    /// # Panics
+    /// If a request is due, and `buffer` is shorter than one block.
+    pub fn poll(&mut self, now: Instant, buffer: &mut [u8]) -> Step {
+        while self.issued.is_none() {
+            if let Some(step) = self.next_step(now, buffer) {
+                if let Step::Disk(request) = step {
+                    (self.issued, self.requests) = (Some(request), self.requests.wrapping_add(1));
+                }
+                return step;
+            }
+        }
+        Step::Wait(None)
+    }
+
+    /// `None` if only the stage has changed.
+    fn next_step(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Step> {
+        let renews_at = match (self.stage, self.renewal, &mut self.lock) {
+            (Stage::Done(result), ..) => return Some(Step::Done(result.map(|()| self.opened))),
+            (_, Renewal::At(at), _) if now < at => Some(at),
+            (_, Renewal::At(_) | Renewal::Check, Some(lock)) => {
+                let at = lock.slot.block();
+                self.renewal = Renewal::Check;
+                return Some(self.read(at, 1));
+            }
+            (_, Renewal::Write, Some(lock)) => {
+                lock.encode(self.plan.geometry(), self.checksum, &mut buffer[..BLOCK_BYTES]);
+                let at = lock.slot.block();
+                return Some(self.write(at, 1));
+            }
+            _ => None,
+        };
+        let until = match self.stage {
+            Stage::Fence {
+                until: Some(until), ..
+            } => until,
+            _ => self.paused_until,
+        };
+        if now < until {
+            return Some(Step::Wait(earliest(&[renews_at, Some(until)])));
+        }
+        self.step_of_stage(now, buffer.as_chunks_mut().0)
+    }
+
+    fn step_of_stage(&mut self, now: Instant, blocks: &mut [[u8; BLOCK_BYTES]]) -> Option<Step> {
+        assert!(!blocks.is_empty(), "a buffer of at least one block");
+        let (room, state) = (
+            blocks.len().min(self.transfer_blocks as usize) as u64,
+            self.opened.state,
+        );
+        match self.stage {
+            Stage::Supers { .. } => {
+                return self
+                    .supers
+                    .poll_disk(IoId(self.requests), self.write_time_max)
+                    .map(Step::Disk);
+            }
+            Stage::Survey => match self.survey.next_read(&state.geometry) {
+                Some((first, count)) => return Some(self.read(first, count.min(room))),
+                None => self.read_supers(true),
+            },
+            Stage::Watch => {
+                return self
+                    .lock
+                    .as_ref()
+                    .map(|lock| self.read(lock.slot.other().block(), 1));
+            }
+            Stage::Fence { victim, until: None } if self.fence_time_max.is_some() => {
+                let until = self.fence_time_max.map(|time| now + time);
+                self.stage = Stage::Fence { victim, until };
+                return Some(Step::Fence(FenceRequest { victim, attempt: 1 }));
+            }
+            Stage::Fence { .. } => self.fail(OpenError::FenceFailed),
+            Stage::Erase { below: 0 } => self.begin_format(),
+            Stage::Erase { below } if Slot::owns(BlockNo(below - 1)) => {
+                self.stage = Stage::Erase { below: below - 1 }
+            }
+            Stage::Erase { below } => {
+                let count = room.min(below.checked_sub(Slot::Second.block().0 + 1).unwrap_or(below));
+                blocks.as_flattened_mut().fill(0);
+                self.stage = Stage::Erase { below: below - count };
+                return Some(self.write(BlockNo(below - count), count));
+            }
+            #[cfg(feature = "store")]
+            Stage::FormatStore { step } => {
+                let store = self
+                    .plan
+                    .layout()
+                    .map(|layout| crate::store::NewStore::new(&state, layout, self.checksum));
+                self.stage = Stage::FormatVolume { step: 0 };
+                let at = store?.write(step, &mut blocks[0])?;
+                self.stage = Stage::FormatStore { step: step + 1 };
+                return Some(self.write(at, 1));
+            }
+            Stage::FormatVolume { step } => {
+                self.stage = Stage::FormatVolume { step: step + 1 };
+                match (NewVolume { state }).write(step, self.checksum, &mut blocks[0]) {
+                    Some(at) => return Some(self.write(at, 1)),
+                    None => self.open(state),
+                }
+            }
+            Stage::Unlock { slot, erases: false } => return Some(self.read(slot.block(), 1)),
+            Stage::Unlock { slot, erases: true } => {
+                blocks[0].fill(0);
+                return Some(self.write(slot.block(), 1));
+            }
+            Stage::Done(_) => {}
+        }
+        None
+    }
+
+    const fn read(&self, first: BlockNo, count: u64) -> Step {
+        let (id, count, limit) = (IoId(self.requests), count as u32, self.write_time_max);
+        Step::Disk(DiskRequest::Read {
+            id,
+            first,
+            count,
+            limit,
+        })
+    }
+
+    const fn write(&self, first: BlockNo, count: u64) -> Step {
+        let (id, count, limit) = (IoId(self.requests), count as u32, self.write_time_max);
+        Step::Disk(DiskRequest::Write {
+            id,
+            first,
+            count,
+            durable: true,
+            limit,
+        })
+    }
+
+    /// Takes the end of a disk request. An unknown id is ignored.
+    pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
+        let Some(request) = self.issued.take_if(|request| request.id() == id) else {
+            return;
+        };
+        match (request, self.stage) {
+            (_, Stage::Done(_)) | (DiskRequest::Flush { .. }, _) => {}
+            // The volume works, so an error only leaves this block to the next boot.
+            (_, Stage::Unlock { slot, erases }) => {
+                let is_left = !erases && !matches!(outcome, DiskOutcome::Read(bytes) if is_blank(bytes));
+                self.stage = match slot {
+                    _ if is_left => Stage::Unlock { slot, erases: true },
+                    Slot::First => Stage::Unlock {
+                        slot: Slot::Second,
+                        erases: false,
+                    },
+                    Slot::Second => Stage::Done(Ok(())),
+                };
+            }
+            (DiskRequest::Write { first, .. }, _) => {
+                match (outcome.write_error(), self.renewal, &self.lock) {
+                    (Some(error), ..) => self.fail(OpenError::Unwritable(first, error)),
+                    (None, Renewal::Write, Some(lock)) if lock.is_wanted => {
+                        self.renewal = Renewal::At(now + RENEWAL_INTERVAL)
+                    }
+                    (None, Renewal::Write, _) => self.renewal = Renewal::None,
+                    (None, ..) => {}
+                }
+            }
+            (_, Stage::Supers { is_surveyed }) if self.renewal != Renewal::Check => {
+                match self.supers.handle_disk(id, outcome, self.checksum) {
+                    Some(Ok(reading)) => self.open(reading.state),
+                    Some(Err(SuperError::Io(error))) => {
+                        self.fail(OpenError::Unreadable(SUPER_COPIES[0], error))
+                    }
+                    Some(Err(_)) if is_surveyed => self.follow_survey(now),
+                    Some(Err(_)) => (self.stage, self.survey) = (Stage::Survey, Survey::default()),
+                    None => {}
+                }
+            }
+            (DiskRequest::Read { first, count, .. }, _) => match outcome {
+                DiskOutcome::Read(bytes) if bytes.len() == count as usize * BLOCK_BYTES => {
+                    bytes
+                        .chunks(BLOCK_BYTES)
+                        .for_each(|block| self.take_block(now, block));
+                }
+                // A failed read does not say which of its blocks is bad.
+                DiskOutcome::Failed(DiskError::Medium) if count > 1 => self.transfer_blocks = 1,
+                DiskOutcome::Failed(DiskError::Medium) => self.take_block(now, &[]),
+                DiskOutcome::Failed(error) => self.fail(OpenError::Unreadable(first, error)),
+                DiskOutcome::Read(_) | DiskOutcome::Done => {
+                    self.fail(OpenError::Unreadable(first, DiskError::Failed))
+                }
+            },
+        }
+    }
+
+    fn take_block(&mut self, now: Instant, bytes: &[u8]) {
+        match (self.renewal, self.stage, &mut self.lock) {
+            (Renewal::Check, _, Some(lock)) => match (
+                LockBlock::decode(bytes, lock.slot, self.checksum),
+                lock.slot.block(),
+            ) {
+                (LockBlock::Wanted { by, .. }, _) if by.ballot == lock.own.ballot => {
+                    self.renewal = Renewal::Write
+                }
+                (LockBlock::Wanted { by, .. }, _)
+                    if self.has_lost_lock || by.fence_param != lock.own.fence_param =>
+                {
+                    self.fail(OpenError::SlotInUse)
+                }
+                (_, at) if self.has_lost_lock => self.fail(OpenError::Unwritable(at, DiskError::Failed)),
+                // The other board has erased the block because the volume is ready, or a write has landed late.
+                _ => {
+                    (lock.is_wanted, self.holds_lock, self.has_lost_lock) = (false, false, true);
+                    self.renewal = Renewal::None;
+                    self.read_supers(false);
+                }
+            },
+            (_, Stage::Watch, Some(lock)) => {
+                let other = LockBlock::decode(bytes, lock.slot.other(), self.checksum);
+                match lock.next_move(other, self.write_time_max) {
+                    Move::Want(is_wanted) => (lock.is_wanted, self.renewal) = (is_wanted, Renewal::Write),
+                    Move::Wait => self.paused_until = now + WATCH_INTERVAL,
+                    Move::Fence(victim) => self.stage = Stage::Fence { victim, until: None },
+                    Move::Enter => {
+                        self.holds_lock = true;
+                        self.read_supers(false);
+                    }
+                }
+            }
+            _ => self.survey.take(&self.opened.state.geometry, bytes),
+        }
+    }
+
+    /// Takes the outcome of the fence of this victim.
+    pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
+        let (
+            Stage::Fence {
+                victim: asked,
+                until: Some(_),
+            },
+            Some(lock),
+        ) = (self.stage, &mut self.lock)
+        else {
+            return;
+        };
+        if asked.ballot != victim {
+            return;
+        } else if outcome == FenceOutcome::Failed {
+            return self.fail(OpenError::FenceFailed);
+        }
+        // Also after `Drained`, which says nothing of this board's own last start.
+        self.paused_until = now + self.write_time_max;
+        match self.holds_lock {
+            true => {
+                self.stage = Stage::Erase {
+                    below: self.plan.geometry().total_blocks(),
+                }
+            }
+            false => (self.stage, lock.fenced) = (Stage::Watch, Some(victim.rid)),
+        }
+    }
+
+    fn follow_survey(&mut self, now: Instant) {
+        let verdict = self.survey.verdict();
+        self.must_erase |= !matches!(verdict, OpenError::Blank | OpenError::Unfinished);
+        let Some(lock) = self
+            .lock
+            .as_mut()
+            .filter(|_| !self.must_erase || self.peer.is_some())
+        else {
+            return self.fail(verdict);
+        };
+        if !self.holds_lock {
+            self.stage = Stage::Watch;
+            if self.survey.locks[lock.slot as usize] {
+                // A write of this board's last start may still land (V3). Its old block counts until then.
+                self.paused_until = now + self.write_time_max;
+                lock.is_stale = true;
+            }
+        } else if let Some(fence_param) = self.peer.filter(|_| self.must_erase) {
+            self.stage = Stage::Fence {
+                victim: lock.peer(fence_param),
+                until: None,
+            };
+        } else {
+            self.begin_format();
+        }
+    }
+
+    const fn begin_format(&mut self) {
+        #[cfg(feature = "store")]
+        let first = Stage::FormatStore { step: 0 };
+        #[cfg(not(feature = "store"))]
+        let first = Stage::FormatVolume { step: 0 };
+        (self.stage, self.renewal) = (first, Renewal::Check);
+    }
+
+    const fn read_supers(&mut self, is_surveyed: bool) {
+        self.supers.start();
+        self.stage = Stage::Supers { is_surveyed };
+    }
+
+    fn open(&mut self, state: SuperBlock) {
+        let was_formatted = self.lock.is_some() && state.volume == self.opened.state.volume;
+        (self.opened, self.renewal) = (Opened { state, was_formatted }, Renewal::None);
+        self.stage = match self.lock {
+            Some(_) => Stage::Unlock {
+                slot: Slot::First,
+                erases: false,
+            },
+            None => Stage::Done(Ok(())),
+        };
+    }
+
+    const fn fail(&mut self, error: OpenError) {
+        self.stage = Stage::Done(Err(error));
+    }
+}

@@ -1,0 +1,98 @@
+//! Classifies a disk that has no valid super block (V1).
+
+use super::{OpenError, Slot};
+use crate::bounds::{BLOCK_BYTES, SECTOR_BYTES};
+use crate::format::header::{HEADER_BYTES, claimed_kind};
+use crate::format::{Kind, SUPER_COPIES};
+use crate::platform::checksum::all_zero;
+use crate::{BlockNo, DiskError, Geometry};
+
+/// The blocks that are read at each end of the volume: 2 MiB. Partition tables, filesystems and
+/// volume managers have their signatures there.
+const END_BLOCKS: u64 = 512;
+
+/// Each interrupted format may leave one torn block. A seal has more blocks than this, so the
+/// torn ones cannot hide that the volume has had a leader.
+const TORN_BLOCKS_MAX: u32 = 16;
+
+/// Whether each sector is as on a new disk, or on erased flash.
+pub(super) fn is_blank(bytes: &[u8]) -> bool {
+    let is_erased = |sector: &[u8]| all_zero(sector) || sector.iter().all(|&byte| byte == u8::MAX);
+    !bytes.is_empty() && bytes.chunks(SECTOR_BYTES).all(is_erased)
+}
+
+/// Reads both ends of the volume, and then the lock blocks. A formatter writes its lock block first,
+/// so a survey that meets any of its writes also finds its lock.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Survey {
+    next: u64,
+    locks_read: usize,
+    /// The lock blocks that are not blank.
+    pub(super) locks: [bool; 2],
+    has_own_blocks: bool,
+    was_used: bool,
+    foreign: Option<BlockNo>,
+    unreadable: Option<BlockNo>,
+    /// Foreign and unreadable blocks.
+    strange_blocks: u32,
+    /// One of them lies before the region, where no format writes.
+    has_strange_start: bool,
+}
+
+impl Survey {
+    /// The first block and the greatest length of the next read. `None` at the end.
+    pub(super) fn next_read(&self, geometry: &Geometry) -> Option<(BlockNo, u64)> {
+        let end = geometry.total_blocks();
+        match self.next {
+            next if next >= end => Some((Slot::ALL.get(self.locks_read)?.block(), 1)),
+            next @ ..END_BLOCKS => Some((BlockNo(next), end.min(END_BLOCKS) - next)),
+            next => Some((BlockNo(next), end - next)),
+        }
+    }
+
+    /// Takes the next block. It has no bytes if the medium is bad there.
+    pub(super) fn take(&mut self, geometry: &Geometry, bytes: &[u8]) {
+        let (at, end) = (BlockNo(self.next), geometry.total_blocks());
+        if at.0 >= end {
+            self.locks[self.locks_read] = !is_blank(bytes);
+            self.locks_read += 1;
+            return;
+        }
+        self.next = match at.0 + 1 {
+            END_BLOCKS => end.saturating_sub(END_BLOCKS).max(END_BLOCKS),
+            next => next,
+        };
+        if is_blank(bytes) || Slot::owns(at) {
+            return;
+        }
+        match <&[u8; BLOCK_BYTES]>::try_from(bytes).map(claimed_kind) {
+            Ok(Some(kind)) => return self.take_own(kind, bytes),
+            Ok(None) => self.foreign = self.foreign.or(Some(at)),
+            Err(_) => self.unreadable = self.unreadable.or(Some(at)),
+        }
+        self.strange_blocks += 1;
+        self.has_strange_start |= at < geometry.region && !SUPER_COPIES.contains(&at);
+    }
+
+    /// All other kinds begin with a writer, a generation or a birth, which a format leaves zero.
+    /// The checksum does not matter: a damaged block shows use as well.
+    fn take_own(&mut self, kind: u16, bytes: &[u8]) {
+        const NUMBERED: [u16; 3] = [Kind::Super as u16, Kind::Clients as u16, Kind::StoreLabel as u16];
+        self.has_own_blocks = true;
+        self.was_used |= !NUMBERED.contains(&kind) && !all_zero(&bytes[HEADER_BYTES..][..size_of::<u64>()]);
+    }
+
+    /// The state of the disk, if it still has no valid super block after the survey.
+    pub(super) fn verdict(&self) -> OpenError {
+        let is_only_torn = self.strange_blocks <= TORN_BLOCKS_MAX
+            && !self.has_strange_start
+            && (self.has_own_blocks || self.foreign.is_none());
+        match (self.unreadable, self.foreign) {
+            _ if self.locks.contains(&true) && !self.was_used && is_only_torn => OpenError::Unfinished,
+            (Some(at), _) => OpenError::Unreadable(at, DiskError::Medium),
+            _ if self.has_own_blocks => OpenError::Corrupt,
+            (None, Some(at)) => OpenError::Foreign(at),
+            (None, None) => OpenError::Blank,
+        }
+    }
+}
