@@ -5,7 +5,7 @@
 
 use core::net::SocketAddr;
 
-use crate::bounds::EVICTED_SILENT_TIME;
+use crate::bounds::{EVICTED_SILENT_TIME, VOTERS_MAX};
 use crate::format::ClientRecord;
 use crate::format::ids::{BootId, HostId, Rid};
 use crate::platform::event::Event;
@@ -17,7 +17,10 @@ use crate::server::{Memory, Parts, Server};
 impl<S: Service> Parts<'_, S> {
     /// Gives the place of an evicted voter to a voter from another boot of the same host. No
     /// process outlives its boot. The server cannot verify the boot id, so only that voter gets the
-    /// place. With `addr`, the same host and address are enough.
+    /// place. `addr` is given if the table is full, and then the same host and address are enough.
+    ///
+    /// A full table with fewer records than there are places gives up any evicted voter. Its size,
+    /// and not A5, would refuse the newcomer, which writes to the region whether it is admitted or not.
     pub(crate) fn replace_earlier_start(
         &mut self,
         now: Instant,
@@ -25,9 +28,10 @@ impl<S: Service> Parts<'_, S> {
         boot: &BootId,
         addr: &Option<SocketAddr>,
     ) {
+        let is_cramped = addr.is_some() && self.clients.len() < VOTERS_MAX;
         let is_gone = |evicted: &ClientRecord| {
             let has_rebooted = host.0 != 0 && evicted.boot.differs_from(boot);
-            evicted.host == host && (has_rebooted || addr.is_some() && evicted.addr == *addr)
+            is_cramped || evicted.host == host && (has_rebooted || addr.is_some() && evicted.addr == *addr)
         };
         let gone = self.run.places.iter().copied().find(|&slot| {
             let client = &self.clients[slot as usize];
