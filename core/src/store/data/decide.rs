@@ -62,6 +62,8 @@ pub(in crate::store) struct Decider {
     cursor: RowKey,
     succeeded: bool,
     changes: bool,
+    /// The offset of the operation that makes the first change, and the keys that it deletes.
+    first_change: (u32, u32),
     /// The pages that the request may add, apart from history.
     new_pages: usize,
     /// The pages that it may take beyond those of a full store.
@@ -109,6 +111,7 @@ impl Decider {
             (_, &Parsed::Chore(chore)) => self.chore(data, chore, request),
         }?;
         if decided.is_some() {
+            answer.deleted = Some(self.first_change);
             answer.begin(Outcome {
                 revision: (data.counters.revision + u64::from(self.changes)).max(self.advance),
                 succeeded: self.succeeded,
@@ -190,6 +193,9 @@ impl Decider {
                 Ok(Some(Verdict::Answer))
             };
         };
+        if !self.changes {
+            self.first_change.0 = offset;
+        }
         match op {
             Op::Range(range) if range.revision == 0 => {}
             Op::Range(range) => check_revision(data, range.revision)?,
@@ -210,6 +216,7 @@ impl Decider {
                 }
                 let scanned = data.scan_keys(keys, &mut self.cursor, |_, version| {
                     self.changes |= version.exists();
+                    self.first_change.1 += u32::from(version.exists() && self.first_change.0 == offset);
                     Flow::Next
                 })?;
                 if scanned != Scanned::End {

@@ -34,7 +34,8 @@ pub enum Piece<'a> {
     Done {
         /// Keys that were read, put or deleted.
         count: u64,
-        /// Whether a limit has cut the list short.
+        /// Whether a limit has cut the list short. After a deletion: the history is gone, so `count`
+        /// is only a lower bound. All keys were deleted.
         more: bool,
     },
     /// A range that salvages has left out this damaged block. If the value of the last item is not

@@ -69,6 +69,8 @@ pub(in crate::store) struct Answer {
     history_after: u64,
     /// The revision in the last mark that a watch has sent.
     told: u64,
+    /// If the first change of the request is a deletion: its offset, and the keys that it deletes.
+    pub(super) deleted: Option<(u32, u32)>,
     /// A row of the tree. A request that is no transaction and no watch has its pieces here.
     cursor: RowKey,
 }
@@ -139,6 +141,7 @@ impl Answer {
         ahead_in: 0,
         history_after: 0,
         told: 0,
+        deleted: None,
         cursor: RowKey::new(),
     };
 
@@ -363,7 +366,16 @@ impl Answer {
             (_, Some(query)) => query,
         };
         if data.counters.swept >= query.before.revision {
-            return Err(Failure::Compacted(data.counters.oldest()).into());
+            let Op::Delete { previous: false, .. } = op else {
+                return Err(Failure::Compacted(data.counters.oldest()).into());
+            };
+            // A large deletion may need the room of its own history. Only its count depends on that.
+            let known = self.deleted.filter(|&(offset, _)| offset == self.offset);
+            self.count = known.map_or(self.count, |(_, count)| count.into());
+            self.stage = Stage::Done {
+                more: known.is_none() && self.outcome().changed,
+            };
+            return Ok(Read::More);
         }
         let read = match self.stage {
             Stage::Chunk(value, index) => self.chunk(data, value, index, out),
