@@ -120,7 +120,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     pub(super) fn poll_backend(&mut self, now: Instant, may_act: bool) {
-        let Some(parts) = self.parts() else { return };
+        let Some(mut parts) = self.parts() else { return };
         parts.run.backend.may_act = may_act;
         let finishes_by = parts.run.backend.finishes_by();
         if finishes_by.is_some_and(|until| now >= until || !may_act) {
@@ -135,7 +135,11 @@ impl<M: Memory, S: Service> Server<M, S> {
         let is_mounted =
             |rid| index::find(clients, rid).is_some_and(|slot| clients[slot as usize].in_service);
         let is_mounted = knows_clients.then_some::<IsMounted<'_>>(&is_mounted);
-        match backend.poll(now, is_mounted) {
+        let phase = backend.poll(now, is_mounted);
+        if backend.take_restart() {
+            parts.restart_streams(now);
+        }
+        match phase {
             Phase::Starting => {}
             Phase::Running | Phase::Unavailable if finishes_by.is_some() => {}
             Phase::Running => parts.run.backend.life = Life::Running,
@@ -241,13 +245,24 @@ impl<S: Service> Parts<'_, S> {
             _ => return Err(Violation),
         };
         let run = &self.run.backend;
-        match run.of(self.service).filter(|_| run.life != Life::Unavailable) {
+        match run
+            .of(self.service)
+            .filter(|backend| run.life != Life::Unavailable && backend.accepts(frame))
+        {
             Some(backend) => backend
                 .take(Seat(client), rid, frame)
                 .map_err(|BadFrame| Violation),
             None => {
                 self.conns.mark(self.slots, slot, |due| due.no_backend = true);
                 Ok(())
+            }
+        }
+    }
+
+    fn restart_streams(&mut self, now: Instant) {
+        for slot in 0..self.slots.len() {
+            if self.slots[slot].role == Role::Client {
+                self.close(now, slot as u32);
             }
         }
     }

@@ -91,6 +91,20 @@ pub type IsMounted<'a> = &'a dyn Fn(Rid) -> bool;
 pub trait Backend {
     /// This mount was elected, and all earlier leaders are silent. With a seat, they need not be.
     fn start(&mut self, site: &Site);
+    /// Follows each [`start`](Self::start). A write of an earlier leader may land until this time.
+    fn expect_late_writes(&mut self, _until: Instant) {}
+
+    /// Whether the backend can serve this frame. If not, the client hears that there is no backend.
+    fn accepts(&self, _frame: &[u8]) -> bool {
+        true
+    }
+
+    /// Says once that the backend has forgotten its streams. The server then closes the connections
+    /// of all clients, which send their requests again.
+    fn take_restart(&mut self) -> bool {
+        false
+    }
+
     /// Whether this backend is safe beside earlier leaders that still run. Only such a mount leads a
     /// volume [with seats](crate::Geometry::has_seats).
     fn has_seat(&self) -> bool {

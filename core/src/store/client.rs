@@ -40,6 +40,7 @@ pub struct Client<A, const LANES: usize> {
     session: Session,
     /// The server has got the greeting on this stream.
     has_greeted: bool,
+    renews_sessions: bool,
 }
 
 /// The store refuses a change whose session has ended, because its kept result may be gone (S8).
@@ -54,6 +55,10 @@ enum Session {
 #[derive(Clone, Copy, Debug)]
 struct LaneState {
     ticket: u64,
+    /// The session in which the request was first sent, or 0. It stays in that session (S8).
+    session: u64,
+    /// An earlier stream has carried the request, so it may have been carried out.
+    is_repeated: bool,
     is_busy: bool,
     /// The present call opens the session. The request follows, with the next ticket.
     opens: bool,
@@ -81,7 +86,17 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
             next: 0,
             session: Session::Unopened,
             has_greeted: false,
+            renews_sessions: false,
         }
+    }
+
+    /// The same client for a store with [`Maintenance`](super::Maintenance), which may end all
+    /// sessions. A change that is refused for that reason is sent again in a new session, unless an
+    /// earlier connection has carried it. Without this, all lanes end once with [`Failure::NoStore`].
+    #[must_use]
+    pub const fn renewing_sessions(mut self) -> Self {
+        self.renews_sessions = true;
+        self
     }
 
     /// A lane without a request.
@@ -153,6 +168,8 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
 impl LaneState {
     const FREE: Self = Self {
         ticket: 0,
+        session: 0,
+        is_repeated: false,
         is_busy: false,
         opens: false,
         sent: None,
@@ -172,19 +189,19 @@ impl LaneState {
             return None;
         }
         let (request, offset) = (request(), self.sent.unwrap_or(0));
-        let is_first = self.sent.is_none() && session == Session::Unopened;
+        let is_first = self.sent.is_none() && session == Session::Unopened && self.session == 0;
         self.opens |= is_first && Parsed::read(request).is_some_and(|request| request.happens_once());
         let request = if self.opens { OPEN } else { request };
         let rest = request.get(offset..).unwrap_or_default();
         let bytes = &rest[..rest.len().min(PART_BYTES)];
         if self.sent.replace(offset + bytes.len()).is_none() {
             self.server_holds = false;
+            if let (0, false, Session::Open(number)) = (self.session, self.opens, session) {
+                self.session = number;
+            }
             return Some(Up::Begin {
                 is_again: core::mem::take(&mut self.is_again),
-                session: match session {
-                    Session::Open(number) => number,
-                    Session::Unopened => 0,
-                },
+                session: self.session,
                 ticket: self.ticket,
                 length: request.len().try_into().unwrap_or(u32::MAX),
                 mark: self.mark,
@@ -204,6 +221,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         self.has_greeted = false;
         for lane in 0..LANES as u8 {
             let state = self.change(Lane(lane));
+            state.is_repeated |= state.session != 0;
             (state.sent, state.is_again, state.cancel_due) = (None, false, false);
             if let Some(block) = state.lost.filter(|_| state.is_busy) {
                 self.end(Lane(lane), Err(Failure::Damaged(block)));
@@ -249,6 +267,20 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 ticket,
                 failure: Failure::Malformed,
             } if open == Some(ticket) && state.opens => self.opened(lane, 0),
+            Down::Failed {
+                ticket,
+                failure: Failure::NoStore,
+            } if open == Some(ticket) && self.renews_sessions && state.session != 0 => {
+                if self.session == Session::Open(state.session) {
+                    self.session = Session::Unopened;
+                }
+                if state.is_repeated || state.mark.is_some() {
+                    self.end(lane, Err(Failure::NoStore));
+                } else {
+                    let state = self.change(lane);
+                    (state.session, state.ticket, state.sent, state.is_again) = (0, ticket + 1, None, false);
+                }
+            }
             Down::Failed {
                 ticket,
                 failure: Failure::NoStore,

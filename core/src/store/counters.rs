@@ -54,6 +54,18 @@ impl Counters {
         }
     }
 
+    /// No change tells a watch of lost rows. So each watch must fail and read the keys again, and a
+    /// gateway must read the private values again.
+    #[doc(hidden)]
+    pub const fn give_up_history(&mut self, has_private_values: bool) {
+        self.revision += 1;
+        (self.compacted, self.swept) = (self.revision, self.revision);
+        if has_private_values {
+            self.applied += 1;
+            self.private_version = self.applied;
+        }
+    }
+
     /// The oldest revision that a new request may read.
     pub(super) fn oldest(&self) -> u64 {
         self.compacted.max(self.swept)

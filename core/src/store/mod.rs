@@ -9,6 +9,7 @@
 //! | `protocol` | The bytes of requests, answers and frames |
 //! | `client` | Sends requests again until they are answered |
 //! | `serve` | Receives requests, carries them out in order, and sends the answers |
+//! | `maintenance` | Lets a leader verify, repair and reset its store |
 //! | `data` | Keys, history, leases and results, as rows |
 //! | `tree` | Rows in pages, the cache, the map of used pages |
 //! | `disk` | The log, checkpoints, the recovery |
@@ -19,6 +20,7 @@ mod counters;
 mod data;
 mod disk;
 mod limits;
+mod maintenance;
 mod memory;
 mod protocol;
 #[doc(hidden)]
@@ -30,6 +32,7 @@ mod tree;
 #[doc(hidden)]
 pub mod tools {
     pub use super::counters::Counters;
+    pub use super::data::mend::*;
     pub use super::data::tools::*;
     pub use super::disk::tools::*;
     pub use super::limits::LOG_RECORDS_MAX;
@@ -42,9 +45,11 @@ pub use limits::{
     Block, CACHE_PAGES_MIN, CALLS_MIN, KEY_BYTES_MAX, LANES_MAX, LIST_LENGTH_MAX, LOG_BLOCKS_MIN,
     PAGES_LIMIT, PRIVATE_SLOTS, READS_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES,
 };
+pub use maintenance::Maintained;
 pub use memory::{Areas, Needs, StoreMemory};
 pub use protocol::answer::{Failure, Item, Piece, Role, Usage};
 pub use protocol::extension::{Extension, StoreStatus, precondition};
+pub use protocol::maintenance::{Finding, Maintenance};
 pub use protocol::request::{
     Compare, Control, Detail, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch,
 };
@@ -217,6 +222,16 @@ impl<M: StoreMemory> Store<M> {
         run.refusals()
     }
 
+    fn phase(&self) -> Phase {
+        match &self.life {
+            Life::Off => Phase::Off,
+            Life::Opening(opening) if opening.is_repeated() => Phase::Unavailable,
+            Life::Opening(_) => Phase::Starting,
+            Life::Running(run) => run.phase(),
+            Life::Failed(fault) => Phase::Failed(Some(fault.clone())),
+        }
+    }
+
     fn parts(&mut self) -> Option<Parts<'_>> {
         let Life::Running(run) = &mut self.life else {
             return None;
@@ -278,6 +293,12 @@ impl<M: StoreMemory> Store<M> {
     }
 }
 
+impl<M> AsMut<Self> for Store<M> {
+    fn as_mut(&mut self) -> &mut Self {
+        self
+    }
+}
+
 impl<M: StoreMemory> Backend for Store<M> {
     fn start(&mut self, site: &Site) {
         self.life = Life::Opening(Opening::new(site, self.seat));
@@ -310,19 +331,15 @@ impl<M: StoreMemory> Backend for Store<M> {
             self.life = self.open(now, &opening);
         }
         if let Some(mut parts) = self.parts() {
-            parts.poll(now, is_mounted);
-            if let Some(needs) = parts.unmet_needs() {
-                self.stop();
-                self.notices.tell(Notice::LacksMemory(needs));
+            match parts.obstacle() {
+                None => parts.poll(now, is_mounted),
+                Some(notice) => {
+                    self.stop();
+                    self.notices.tell(notice);
+                }
             }
         }
-        match &self.life {
-            Life::Off => Phase::Off,
-            Life::Opening(opening) if opening.is_repeated() => Phase::Unavailable,
-            Life::Opening(_) => Phase::Starting,
-            Life::Running(run) => run.phase(),
-            Life::Failed(fault) => Phase::Failed(Some(fault.clone())),
-        }
+        self.phase()
     }
 
     fn next_deadline(&self) -> Option<Instant> {

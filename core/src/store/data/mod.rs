@@ -12,6 +12,7 @@
 //! - `private`: the values that are no keys.
 //! - `sieve`: spares idle watches the reading.
 //! - `tools`: single rows, for programs that work without a leader.
+//! - `mend`: makes the rows agree again, after some were lost.
 //! - `sweep`: removes old history.
 //! - `chores`: finds leases that have ended, and mounts that are gone.
 
@@ -22,6 +23,7 @@ mod chores;
 mod compare;
 mod decide;
 mod leases;
+pub(super) mod mend;
 mod private;
 mod rows;
 mod sieve;

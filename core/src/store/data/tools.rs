@@ -5,12 +5,11 @@ use super::rows::{self, Change, Kept, Lease, Stamp, Table, VERSION_BYTES_MAX, Ve
 use crate::bounds::BLOCK_BYTES;
 use crate::store::limits::INLINE_BYTES_MAX;
 use crate::store::protocol::answer::{Item, Role};
-use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{ROOM, RowKey, row_bytes};
 
 /// Names a value that is cut into chunks.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct LongValue(Stamp);
 
 impl LongValue {
@@ -74,40 +73,9 @@ pub fn revision_of_row(key: &[u8], value: &[u8]) -> Option<u64> {
     Some(stamp.or(Stamp::of_history(key).map(|(stamp, _)| stamp))?.revision)
 }
 
-/// The key of the row of a key.
-pub fn key_row(key: &[u8]) -> RowKey {
-    Table::Keys.key(&[key])
-}
-
-/// The key of the row that attaches a key to its lease. Its value is empty.
-pub fn attachment_row(lease: LeaseId, key: &[u8]) -> RowKey {
-    Table::Attached.key(&[&lease.0.to_be_bytes(), key])
-}
-
-/// The row of a lease that begins at this time of the store's clock.
-pub fn lease_row(id: LeaseId, time_ms: u64, clock: u64) -> (RowKey, impl AsRef<[u8]>) {
-    (
-        Lease::key(id),
-        Lease {
-            time_ms,
-            term: 0,
-            renewed: clock,
-        }
-        .to_bytes(),
-    )
-}
-
-/// A row by which the next leader finds that the mount of this lease is gone.
-pub fn gone_mount_row(lease: LeaseId) -> (RowKey, impl AsRef<[u8]>) {
-    (
-        Kept::key(lease.0, 0),
-        Kept {
-            ticket: 0,
-            index: 0,
-            outcome: Outcome::default(),
-        }
-        .to_bytes(),
-    )
+/// Whether a row can be decoded. A leaf with any other row counts as damaged.
+pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
+    Row::decode(key, value).is_some()
 }
 
 /// The keys whose rows lie from one row on, and below another. `None` stands for no upper end.

@@ -280,7 +280,14 @@ pub struct Root {
     /// The root names a second device. This release cannot keep that up to date.
     pub has_mirror: bool,
     /// The place of a page that a leader has found damaged, or 0. Always 0 in format 1.
+    /// See also [`UNDER_REPAIR`](Self::UNDER_REPAIR).
     pub damaged: u32,
+}
+
+impl Root {
+    /// The value of `damaged` while a leader's repair is unfinished. The map may have leaves that no
+    /// link reaches, and rows may rely on lost ones.
+    pub const UNDER_REPAIR: u32 = u32::MAX;
 }
 
 /// A block of the log. Records run from one block into the next.

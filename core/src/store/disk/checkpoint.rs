@@ -63,6 +63,10 @@ impl Checkpoint {
         self.stage == Stage::Settled
     }
 
+    pub(in crate::store) const fn is_under_repair(&self) -> bool {
+        self.damaged == Root::UNDER_REPAIR
+    }
+
     pub(super) fn needs_look(&self) -> bool {
         self.stage == Stage::Durable
     }
@@ -107,7 +111,7 @@ impl Disk<'_> {
     }
 
     pub(in crate::store) fn begin_checkpoint(&mut self, counters: &Counters, log_from: u64) {
-        if !self.tree.space.is_taken(self.checkpoint.damaged) {
+        if !self.tree.space.is_taken(self.checkpoint.damaged) && !self.checkpoint.is_under_repair() {
             self.checkpoint.damaged = 0;
         }
         assert!(

@@ -9,6 +9,7 @@
 //! - `reader`: reads for the recovery.
 //! - `head`, `origin`, `tools`: single blocks, for programs that work without a leader.
 //! - `patrol`: checks all pages, slowly.
+//! - `probe`, `reset`: check single blocks, and overwrite the whole store, on request.
 
 mod blocks;
 mod checkpoint;
@@ -21,9 +22,11 @@ mod new_store;
 mod opening;
 mod origin;
 mod patrol;
+mod probe;
 mod reader;
 mod recovery;
 mod replay;
+mod reset;
 mod root_scan;
 mod seat;
 mod seat_steps;
@@ -36,7 +39,9 @@ pub use layout::Layout;
 pub(super) use log::{Log, LogState, RecordHead};
 pub use new_store::NewStore;
 pub(super) use opening::Opening;
+pub(super) use probe::{Probe, Target};
 pub(super) use recovery::{Recovered, Recovery};
+pub(super) use reset::Reset;
 pub(super) use seat::OwnSeat;
 pub use seat::{SeatHolder, SeatNumber};
 
@@ -79,6 +84,9 @@ impl Context {
         self.headers.block(self.layout.page(place))
     }
 }
+
+/// The tag of the transfers of a [`Probe`] or a [`Reset`].
+pub(super) const MAINTENANCE_TAG: u8 = u8::MAX;
 
 /// The purpose of a transfer. Lower tags are reads of pages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -92,6 +92,12 @@ impl Opening {
             .map(|at| self.headers.block(at))
     }
 
+    /// Lets a store without a usable label begin with this layout, in order to be reset.
+    pub(in crate::store) fn assume(&mut self, layout: Layout) {
+        let fits = layout.blocks() <= self.site.blocks && !layout.has_seats;
+        self.layout = self.layout.or(fits.then_some(layout));
+    }
+
     /// The next try, which begins after a pause.
     pub(in crate::store) fn repeat(&self, now: Instant) -> Self {
         let mut next = Self::new(&self.site, self.seat);

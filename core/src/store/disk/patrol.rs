@@ -122,7 +122,7 @@ impl Disk<'_> {
     }
 
     /// Whether a checkpoint has written this page.
-    fn is_written(&self, link: Link) -> bool {
+    pub(in crate::store) fn is_written(&self, link: Link) -> bool {
         let may_be_frozen = !self.checkpoint.is_settled() && link.birth == birth(self.checkpoint.root.name);
         link.birth != *self.tree.birth && !may_be_frozen
     }

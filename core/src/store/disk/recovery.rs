@@ -126,7 +126,7 @@ impl Disk<'_> {
             .turn(self.checkpoint.root.name.generation.number)
     }
 
-    fn old_map(&self) -> u64 {
+    pub(super) fn old_map(&self) -> u64 {
         let slot = self.context.rules.slot(self.checkpoint.root.name.seq);
         self.context.layout.map(self.old_turn(), slot)
     }

@@ -119,6 +119,7 @@ const GET_PRIVATE: u8 = 17;
 const SET_PRIVATE: u8 = 18;
 const GUARD: u8 = 19;
 const PRECONDITION: u8 = 20;
+pub(super) const MAINTENANCE: u8 = 21;
 
 impl<'a> Extension<'a> {
     /// Writes the request into `buffer`, and returns its length.

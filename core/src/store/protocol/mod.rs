@@ -4,4 +4,5 @@ pub(super) mod answer;
 pub(super) mod bytes;
 pub(super) mod extension;
 pub(super) mod frames;
+pub(super) mod maintenance;
 pub(super) mod request;

@@ -8,6 +8,7 @@
 //! - `clock`: the store's clock, which stands while nothing can be answered.
 //! - `answers`: confirms the answers, and sends them.
 //! - `history`: decides how much history to remove.
+//! - `inspection`, `pause`: verify and repair the store, while its requests wait.
 
 mod answers;
 mod bypass;
@@ -15,10 +16,13 @@ mod calls;
 mod clock;
 mod execute;
 mod history;
+mod inspection;
+mod pause;
 mod requests;
 mod stuck;
 
 pub use calls::{CallSlot, SeatSlot};
+pub(super) use inspection::Inspection;
 
 use super::counters::Counters;
 use super::data::{Chores, Data, Times};
@@ -122,8 +126,8 @@ pub(super) struct Run {
 
 /// A generation with its memory.
 pub(super) struct Parts<'a> {
-    disk: Disk<'a>,
-    counters: &'a mut Counters,
+    pub(super) disk: Disk<'a>,
+    pub(super) counters: &'a mut Counters,
     calls: Calls<'a>,
     work: &'a mut Work,
     notices: &'a mut Notices,
@@ -343,9 +347,18 @@ impl Parts<'_> {
         self.wake_watches(now);
     }
 
-    /// `Some` if a leader with a larger cache has left a tree that this one cannot change.
-    pub(super) fn unmet_needs(&self) -> Option<Needs> {
-        let needs = || Needs::of(&self.disk.context.layout, self.calls.seats.len() as u32);
+    /// Why this leader must not serve the tree: a repair has left it incomplete, or a leader with a
+    /// larger cache has made it too deep.
+    pub(super) fn obstacle(&self) -> Option<Notice> {
+        let context = self.disk.context;
+        if self.disk.checkpoint.is_under_repair() {
+            let (block, revision) = (
+                context.page_block(self.disk.tree.root.place),
+                self.counters.revision,
+            );
+            return Some(Notice::Stuck { block, revision });
+        }
+        let needs = || Notice::LacksMemory(Needs::of(&context.layout, self.calls.seats.len() as u32));
         self.disk.tree.cache.state.is_too_small.then(needs)
     }
 

@@ -154,6 +154,10 @@ impl CacheState {
         2 * self.reads_max
     }
 
+    pub(in crate::store) const fn is_loading(&self) -> bool {
+        self.loading > 0
+    }
+
     /// Further pages that may be read now.
     pub(in crate::store) const fn reads_left(&self) -> usize {
         self.reads_max - self.loading
@@ -337,6 +341,25 @@ impl Cache<'_> {
         self.forget(State::Clean);
         self.forget(State::Damaged);
         self.state.loading == 0
+    }
+
+    /// Forgets the unchanged page at a place, if the cache has it.
+    pub(super) fn forget_place(&mut self, place: u32) -> Result<(), Stall> {
+        for index in 0..self.frames.len() {
+            match self.frames[index] {
+                Frame { link, .. } if link.place != place => {}
+                Frame {
+                    state: State::Loading,
+                    ..
+                } => return Err(Stall::Wait),
+                Frame {
+                    state: State::Clean | State::Damaged,
+                    ..
+                } => self.drop_page(index as u32),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     fn forget(&mut self, state: State) {

@@ -127,7 +127,7 @@ impl Tree<'_> {
         }
     }
 
-    fn new_page(&mut self, level: u8, end: End) -> u32 {
+    pub(super) fn new_page(&mut self, level: u8, end: End) -> u32 {
         let link = self.new_link(end);
         let frame = self.cache.add(link, end);
         self.cache.page_mut(frame).clear(level, link.birth);

@@ -7,25 +7,28 @@
 //! - `space`: which places are used, and which ones this server may write.
 //! - `change`: inserts and removes rows.
 //! - `pack`: closes the gaps in leaves.
+//! - `prune`: takes damaged pages out of the tree.
 //! - `tools`: single pages, for programs that work without a leader.
 
 mod cache;
 mod change;
 mod pack;
 mod page;
+mod prune;
 mod space;
 pub(super) mod tools;
 
 pub use cache::Frame;
 pub(super) use cache::{Cache, CacheState};
 pub(super) use pack::Packer;
-pub(super) use page::{Link, Page, ROOM, ROW_BYTES_MAX, row_bytes};
+pub(super) use page::{Link, Page, ROOM, ROW_BYTES_MAX, RowTest, row_bytes};
+pub(super) use prune::Walk;
 pub(super) use space::{End, Space, SpaceState, map_bytes};
 
 use super::limits::{DEPTH_LIMIT, DEPTH_MAX, ROW_KEY_BYTES_MAX};
 
 /// The key of a row. One more byte makes the position behind a row.
-pub(super) type RowKey = heapless::Vec<u8, { ROW_KEY_BYTES_MAX + 1 }>;
+pub type RowKey = heapless::Vec<u8, { ROW_KEY_BYTES_MAX + 1 }>;
 
 /// Why a step of work cannot be done now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

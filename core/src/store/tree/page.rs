@@ -20,6 +20,9 @@ pub(in crate::store) const ROW_BYTES_MAX: usize = ROOM / 3;
 const SLOT_BYTES: usize = 2;
 const ROW_HEAD_BYTES: usize = 4;
 
+/// Says whether the key and the value of a row are valid.
+pub(in crate::store) type RowTest = fn(&[u8], &[u8]) -> bool;
+
 /// Names a page. The birth tells it from earlier pages in the same place.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[non_exhaustive]
@@ -43,7 +46,7 @@ pub(in crate::store) struct Page {
     header: [u8; HEADER_BYTES],
     pub(in crate::store) birth: U32,
     /// 0 for a leaf.
-    pub(super) level: u8,
+    pub(in crate::store) level: u8,
     reserved_69: u8,
     count: U16,
     /// The offset of the first row in `room`.
@@ -222,6 +225,11 @@ impl Page {
             sum - bytes / 2 <= half
         });
         kept.count().clamp(1, self.count())
+    }
+
+    /// Whether this is an inner page, or a leaf whose rows all pass the test.
+    pub(in crate::store) fn has_only(&self, is_valid: RowTest) -> bool {
+        self.level > 0 || (0..self.count()).all(|index| is_valid(self.key(index), self.value(index)))
     }
 
     /// Whether this is the page that a link names, and is valid.

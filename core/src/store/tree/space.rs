@@ -78,6 +78,16 @@ impl Space<'_> {
         self.has_place(place) && self.split().1[place as usize / 8] & 1 << (place % 8) != 0
     }
 
+    /// Whether the map gives this place to the tree, and not to a zone.
+    pub(in crate::store) fn is_of_tree(&mut self, place: u32) -> bool {
+        self.is_taken(place) && !self.split().0.contains(&place.to_le_bytes())
+    }
+
+    /// Gives a place to the tree, in a map that is being rebuilt.
+    pub(in crate::store) fn restore(&mut self, place: u32) {
+        self.split().1[place as usize / 8] |= 1 << (place % 8);
+    }
+
     /// Places that can be taken before the next checkpoint.
     pub(super) fn left(&self) -> usize {
         self.state.left.len()

@@ -1,5 +1,6 @@
 //! One page and the map, outside a running store.
 
+pub use super::RowKey;
 pub use super::page::Link;
 use super::page::{Page, ROOM, row_bytes};
 use super::space::map_bytes;
@@ -37,6 +38,13 @@ impl Sheet {
     pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let page = Page::of(&self.0);
         (0..page.count()).map(|index| (page.key(index), page.value(index)))
+    }
+
+    /// The first row of a leaf that is not below this key.
+    pub fn row_from(&self, key: &[u8]) -> Option<(&[u8], &[u8])> {
+        let page = Page::of(&self.0);
+        let index = page.search(key, 0);
+        (index < page.count()).then(|| (page.key(index), page.value(index)))
     }
 
     /// The children of an inner page, each with its lowest key. That of the first one means nothing.

@@ -137,18 +137,11 @@ impl Draft {
         Ok(self)
     }
 
-    /// No change tells a watch of a loss. So each watch must fail, and read the keys again.
     fn give_up_history(&mut self, source: &Source<'_>, flaws: &[Flaw]) -> Result<()> {
-        let counters = &mut self.root.counters;
-        counters.revision += 1;
-        (counters.compacted, counters.swept) = (counters.revision, counters.revision);
         mend(source, flaws, self)?;
-        if source.codec.layout().has_private_values() {
-            // A front reads them again.
-            let counters = &mut self.root.counters;
-            counters.applied += 1;
-            counters.private_version = counters.applied;
-        }
+        self.root
+            .counters
+            .give_up_history(source.codec.layout().has_private_values());
         self.losses.push(Loss::History);
         Ok(())
     }

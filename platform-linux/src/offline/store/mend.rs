@@ -1,130 +1,119 @@
-//! Makes the rows of a draft agree with one another, after some were lost.
+//! Runs core's mender on a draft, so that its rows agree with one another after some were lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 
-use ostrakon_core::store::tools::{
-    LongValue, PrivatePart, Row, attachment_row, gone_mount_row, key_row, lease_row,
-};
-use ostrakon_core::store::{LeaseId, PRIVATE_SLOTS};
+use ostrakon_core::store::PRIVATE_SLOTS;
+use ostrakon_core::store::tools::{Candidate, Mended, Mender, PrivatePart, RowVisitor, Rows, Sheet};
 
 use super::draft::pack;
-use super::{Draft, Flaw, Loss, Result, Source};
+use super::{Draft, Flaw, Loss, Result, Source, StoreError};
 
-/// A lease whose row is lost gets ten years, because any shorter time could end it early.
-const LOST_LEASE_MS: u64 = 10 * 365 * 86_400_000;
+/// The leaves that stay in memory: 64 MiB.
+const CACHED_LEAVES_MAX: usize = 1 << 14;
+
+/// A leaf has the chunks of at most so many values.
+const LONG_VALUES_PER_LEAF: usize = 13;
+
+/// The long values whose owners one pass finds: 96 MiB.
+const CANDIDATES_MAX: usize = 1 << 22;
 
 /// The new value of each row that may change. `None` removes the row.
 type Edits = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// The rows that rely on others, and the rows that they rely on.
-#[derive(Default)]
-struct Census {
-    leased: Vec<(Vec<u8>, LeaseId)>,
-    leases: BTreeSet<LeaseId>,
-    /// The key of each present long value, and the chunks that it needs.
-    long_values: BTreeMap<LongValue, (Vec<u8>, u16)>,
-    /// The chunks that exist. Those of a replaced value are left out, because they go with the history.
-    chunks: BTreeMap<LongValue, Vec<u16>>,
-    history_bytes: u64,
-    /// The parts of each private value: index, record, and the bytes of the part and of the value.
-    private: BTreeMap<u8, Vec<(u16, u64, [usize; 2])>>,
+/// The rows of a draft, with the edits so far.
+struct EditedRows<'a> {
+    source: &'a Source<'a>,
+    draft: &'a Draft,
+    flaws: &'a [Flaw],
+    edits: Edits,
+    sheets: HashMap<usize, Sheet>,
 }
 
-impl Census {
-    /// Rows come in their order, so the history comes last.
-    fn add(&mut self, row: Row<'_>) {
-        match row {
-            Row::Key(item, name, chunks) => {
-                self.leased
-                    .extend((item.lease != LeaseId::NONE).then(|| (item.key.to_vec(), item.lease)));
-                self.long_values
-                    .extend((chunks > 0).then(|| (name, (item.key.to_vec(), chunks))));
+impl EditedRows<'_> {
+    /// The first row of the draft itself that is not below this key.
+    fn stored_from(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        for index in self.draft.leaf_of(from)..self.draft.leaves.len() {
+            if self.sheets.len() == CACHED_LEAVES_MAX {
+                self.sheets.clear();
             }
-            Row::Lease(id) => _ = self.leases.insert(id),
-            Row::Chunk(name, index) => self.chunks.entry(name).or_default().push(index),
-            Row::Change(replaced, bytes) => {
-                self.chunks.remove(&replaced);
-                self.history_bytes += bytes;
+            let sheet = match self.sheets.entry(index) {
+                Entry::Occupied(cached) => cached.into_mut(),
+                Entry::Vacant(free) => free.insert(self.draft.leaves[index].1.read(self.source)?),
+            };
+            if let Some((key, value)) = sheet.row_from(from) {
+                return Ok(Some((key.to_vec(), value.to_vec())));
             }
-            Row::Private(slot, index, part) => {
-                let bytes = [part.bytes.len(), part.value_bytes as usize];
-                self.private
-                    .entry(slot)
-                    .or_default()
-                    .push((index, part.record, bytes));
-            }
-            _ => {}
         }
+        Ok(None)
+    }
+}
+
+impl Rows for EditedRows<'_> {
+    type Error = StoreError;
+
+    fn first_from(&mut self, from: &[u8], visit: RowVisitor<'_>) -> Result<()> {
+        let mut from = from.to_vec();
+        loop {
+            let stored = self.stored_from(&from)?.map(|(key, value)| (key, Some(value)));
+            let edited = self
+                .edits
+                .range(from..)
+                .next()
+                .map(|(key, value)| (key.clone(), value.clone()));
+            // Of two equal keys, the first one counts.
+            match edited
+                .into_iter()
+                .chain(stored)
+                .min_by(|one, other| one.0.cmp(&other.0))
+            {
+                Some((removed, None)) => from = [&removed[..], &[0]].concat(),
+                Some((key, Some(value))) => break visit(&key, &value),
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
+        self.edits.insert(key.to_vec(), value.map(<[u8]>::to_vec));
+        Ok(())
+    }
+
+    fn may_be_lost(&self, first: &[u8], last: &[u8]) -> bool {
+        self.flaws.iter().any(|flaw| flaw.part.overlaps(first, last))
     }
 }
 
 pub(super) fn mend(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
-    let (mut census, mut edits) = (Census::default(), Edits::new());
-    let had_private_values = draft.root.counters.private_version > 0;
-    for (_, leaf) in &draft.leaves {
-        leaf.read(source)?
-            .rows()
-            .filter_map(|(key, value)| Row::decode(key, value))
-            .for_each(|row| census.add(row));
-    }
-    draft.root.counters.history_bytes = census.history_bytes;
-    for (name, (key, needed)) in census.long_values {
-        if census
-            .chunks
-            .get(&name)
-            .is_some_and(|found| found.len() == usize::from(needed))
-        {
-            census.chunks.remove(&name);
-        } else {
-            edits.insert(key_row(&key).to_vec(), None);
-            draft.losses.push(Loss::Value(key));
-        }
-    }
-    for (name, orphans) in census.chunks {
-        edits.extend(
-            orphans
-                .into_iter()
-                .map(|index| (name.chunk(index).to_vec(), None)),
-        );
-    }
-    for (slot, parts) in census.private {
-        let (_, record, [_, whole]) = parts[0];
-        let found: usize = parts.iter().map(|(.., [bytes, _])| bytes).sum();
-        if found != whole || parts.iter().any(|part| part.1 != record) {
-            edits.extend(
-                parts
-                    .iter()
-                    .map(|part| (PrivatePart::key(slot, part.0).to_vec(), None)),
-            );
-            draft.losses.push(Loss::Private(slot));
-        }
-    }
-    let [first, last] = [0, PRIVATE_SLOTS].map(|slot| PrivatePart::key(slot, 0));
-    if had_private_values && flaws.iter().any(|flaw| flaw.part.overlaps(&first, &last)) {
-        draft.losses.push(Loss::PrivateValues);
-    }
-    let may_be_lost = |leases: [LeaseId; 2]| {
-        let [first, last] = leases.map(|lease| lease_row(lease, 0, 0).0);
-        flaws.iter().any(|flaw| flaw.part.overlaps(&first, &last))
+    let (counters, mut losses) = (draft.root.counters, Vec::new());
+    let mut rows = EditedRows {
+        source,
+        draft,
+        flaws,
+        edits: Edits::new(),
+        sheets: HashMap::new(),
     };
-    draft
-        .losses
-        .extend(may_be_lost([LeaseId::NONE, LeaseId(u64::MAX)]).then_some(Loss::Leases));
-    let mut put = |key: &[u8], value: &[u8]| edits.insert(key.to_vec(), Some(value.to_vec()));
-    for (key, lease) in census.leased {
-        put(&attachment_row(lease, &key), &[]);
-        if lease.is_of_mount() {
-            let (row, value) = gone_mount_row(lease);
-            put(&row, value.as_ref());
-        } else if census.leases.insert(lease) {
-            // Unless its row is lost, the log has ended the lease, and could not find all its keys.
-            let is_lost = may_be_lost([lease; 2]);
-            let time_ms = if is_lost { LOST_LEASE_MS } else { 0 };
-            let (row, value) = lease_row(lease, time_ms, draft.root.counters.clock);
-            put(&row, value.as_ref());
-            draft.losses.extend(is_lost.then_some(Loss::LeaseTime(lease)));
+    let mut room =
+        vec![Candidate::default(); (draft.leaves.len() * LONG_VALUES_PER_LEAF).clamp(1, CANDIDATES_MAX)];
+    let [first, last] = [0, PRIVATE_SLOTS].map(|slot| PrivatePart::key(slot, 0));
+    losses.extend(
+        (counters.private_version > 0 && rows.may_be_lost(&first, &last)).then_some(Loss::PrivateValues),
+    );
+    losses.extend(rows.may_lack_leases().then_some(Loss::Leases));
+    let mut mender = Mender::new(counters.clock);
+    let history_bytes = loop {
+        match mender.step(&mut rows, &mut room)? {
+            Mended::More => {}
+            Mended::LostValue => losses.push(Loss::Value(mender.key().to_vec())),
+            Mended::LostLeaseTime(lease) => losses.push(Loss::LeaseTime(lease)),
+            Mended::LostPrivate(slot) => losses.push(Loss::Private(slot)),
+            Mended::Done(history_bytes) => break history_bytes,
         }
-    }
+    };
+    let edits = rows.edits;
+    draft.root.counters.history_bytes = history_bytes;
+    draft.losses.extend(losses);
     apply(source, draft, edits)
 }
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use ostrakon_core::store::rules::{LogName, Rules};
-use ostrakon_core::store::tools::{Codec, Link, LostRoot, Root, Row, Sheet};
+use ostrakon_core::store::tools::{Codec, Link, LostRoot, Root, Sheet, is_valid_row};
 
 use super::logs::Logs;
 use super::replay::TOOLS_TERM;
@@ -363,9 +363,11 @@ impl<'a> Pass<'a> {
 
     /// Finds the leaves below damaged inner pages: the map has their places, and no link leads there.
     fn bridge(&mut self, gaps: Vec<Gap>, map: Option<&[u8]>) -> Result<()> {
-        // The top page of a root that was made again may be only a part of the tree.
-        let is_partial =
-            self.found.stored != Some(self.found.root) && self.found.pages() < self.found.root.used as usize;
+        // The top page of a root that was made again may be only a part of the tree. So may that
+        // of a root whose leader was repairing.
+        let is_partial = (self.found.stored != Some(self.found.root)
+            || self.found.root.damaged == Root::UNDER_REPAIR)
+            && self.found.pages() < self.found.root.used as usize;
         let has_orphans = (is_partial || !gaps.is_empty()) && self.scope != Scope::Glance;
         gaps.into_iter()
             .for_each(|Gap { link, rows }| self.page_flaw(link, map.map_or(rows, |_| Part::Inner)));
@@ -420,6 +422,10 @@ impl<'a> Pass<'a> {
 
     fn add_reported(&mut self) {
         let place = self.found.root.damaged;
+        if place == Root::UNDER_REPAIR {
+            // Nothing says which rows the interrupted repair of a leader has given up.
+            return self.page_flaw(self.found.root.tree, Part::Rows(Vec::new(), None));
+        }
         let was_read = self.scope == Scope::Everything
             || (self.scope == Scope::Glance && self.found.places.contains(&place));
         if place != 0 && !was_read {
@@ -429,5 +435,5 @@ impl<'a> Pass<'a> {
 }
 
 fn has_valid_rows(sheet: &Sheet) -> bool {
-    sheet.level() > 0 || sheet.rows().all(|(key, value)| Row::decode(key, value).is_some())
+    sheet.level() > 0 || sheet.rows().all(|(key, value)| is_valid_row(key, value))
 }

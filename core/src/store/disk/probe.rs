@@ -1,0 +1,210 @@
+//! Checks single blocks on the device, whatever the cache has, and restores a label or a map.
+
+use super::blocks::{Label, Root};
+use super::layout::COPIES;
+use super::log_scan::LogScan;
+use super::looks::Doubt;
+use super::reader::BlockReader;
+use super::recovery::Stage;
+use super::{Disk, MAINTENANCE_TAG};
+use crate::format::Kind;
+use crate::platform::disk::DiskOutcome;
+use crate::platform::time::Instant;
+use crate::server::stream::{Action, Transfer};
+use crate::store::limits::Block;
+use crate::store::rules::LogName;
+use crate::store::tree::{Link, Page, RowTest, Stall};
+
+/// What a block should hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::store) enum Target {
+    Label,
+    /// The same, after the probe has written it.
+    NewLabel,
+    Root,
+    Map,
+    /// The log block of this number.
+    Log(u64),
+    /// A page, with its birth and its level as far as a link shows them.
+    Page(Option<u32>, Option<u8>),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    Idle,
+    Write {
+        at: u64,
+        is_issued: bool,
+    },
+    Read(u64, Target),
+    /// With the birth of a page.
+    Sound(u32),
+    Doubted(Doubt),
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::store) struct Probe {
+    state: State,
+    reader: BlockReader,
+    reserved_blocks: u64,
+    is_valid: RowTest,
+}
+
+impl Probe {
+    pub(in crate::store) fn new(reserved_blocks: u64, is_valid: RowTest) -> Self {
+        Self {
+            state: State::Idle,
+            reader: BlockReader::default(),
+            reserved_blocks,
+            is_valid,
+        }
+    }
+
+    /// Checks a block: call this until it no longer waits. `None` if the block is damaged (S7).
+    /// Otherwise the birth of a page, or 0.
+    pub(in crate::store) fn check(
+        &mut self,
+        disk: &Disk<'_>,
+        at: u64,
+        target: Target,
+    ) -> Result<Option<u32>, Stall> {
+        let (state, result) = match self.state {
+            State::Idle if target == Target::NewLabel => {
+                (State::Write { at, is_issued: false }, Err(Stall::Wait))
+            }
+            State::Idle => (State::Read(at, target), Err(Stall::Wait)),
+            State::Sound(birth) => (State::Idle, Ok(Some(birth))),
+            State::Doubted(doubt) if disk.reads.looks.confirms(doubt) => (State::Idle, Ok(None)),
+            state => (state, Err(Stall::Wait)),
+        };
+        self.state = state;
+        result
+    }
+
+    /// Returns when the next read is due, after an error.
+    pub(in crate::store) fn wake(&mut self, now: Instant) -> Option<Instant> {
+        self.reader.wake(now);
+        self.reader.retry_at
+    }
+
+    pub(in crate::store) fn poll_disk(
+        &mut self,
+        now: Instant,
+        disk: &Disk<'_>,
+        out: &mut Block,
+    ) -> Option<Transfer> {
+        let tag = MAINTENANCE_TAG;
+        match self.state {
+            State::Read(at, _) => self.reader.read(now, at, 1).map(|read| Transfer { tag, ..read }),
+            // Each leader would write the same bytes, so this write may land late.
+            State::Write { at, is_issued: false } => {
+                let label = Label {
+                    layout: disk.context.layout,
+                    is_closed: false,
+                };
+                disk.context
+                    .headers
+                    .write_label(out, at, label, self.reserved_blocks);
+                self.state = State::Write { at, is_issued: true };
+                Some(Transfer {
+                    tag,
+                    action: Action::WriteDurably,
+                    first: at,
+                    count: 1,
+                })
+            }
+            _ => None,
+        }
+    }
+
+    pub(in crate::store) fn handle_disk(
+        &mut self,
+        now: Instant,
+        disk: &mut Disk<'_>,
+        outcome: DiskOutcome<'_>,
+    ) {
+        match self.state {
+            State::Write { at, .. } => self.state = State::Read(at, Target::Label),
+            State::Read(_, target) => {
+                for (at, bytes) in self.reader.blocks(now, outcome) {
+                    let found = self.judge(disk, at, bytes, target);
+                    self.state = found.map_or_else(|| State::Doubted(disk.reads.looks.doubt()), State::Sound);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn judge(&self, disk: &Disk<'_>, at: u64, bytes: &[u8], target: Target) -> Option<u32> {
+        let (headers, name, generation) = (
+            &disk.context.headers,
+            disk.checkpoint.root.name,
+            disk.context.generation,
+        );
+        let is_sound = match target {
+            Target::Label | Target::NewLabel => headers.read_label(bytes, at).is_some(),
+            Target::Root => headers.read_root(bytes, at)?.name == name,
+            Target::Map => headers.read_map(bytes, at)?.0 == name,
+            Target::Log(number) => headers.read_log(bytes, at)?.name() == LogName { generation, number },
+            Target::Page(birth, level) => {
+                let page = Page::of(headers.verify(bytes, Kind::StorePage, at)?);
+                let birth = birth.unwrap_or(page.birth.get());
+                let fits = page.is_page_of(Link { place: 0, birth })
+                    && level.is_none_or(|level| level == page.level);
+                return (fits && page.has_only(self.is_valid)).then_some(birth);
+            }
+        };
+        is_sound.then_some(0)
+    }
+}
+
+impl Disk<'_> {
+    /// Lists the blocks that a recovery from the settled root needs, besides the pages.
+    pub(in crate::store) fn metadata_block(&self, index: u64) -> Option<(u64, Target)> {
+        let (layout, root) = (&self.context.layout, &self.checkpoint.root);
+        let Some(index) = index.checked_sub(layout.labels().count() as u64) else {
+            return Some((layout.labels().nth(index as usize)?, Target::Label));
+        };
+        let Some(index) = index.checked_sub(COPIES) else {
+            return Some((self.found_root_block(index), Target::Root));
+        };
+        let Some(index) = index.checked_sub(layout.map_blocks()) else {
+            return Some((self.old_map() + index, Target::Map));
+        };
+        let (number, copy) = (
+            root.log_from + index / layout.log_copies(),
+            index % layout.log_copies(),
+        );
+        (number < self.log.state.durable).then(|| {
+            (
+                layout.log(self.context.turn(), number, copy).0,
+                Target::Log(number),
+            )
+        })
+    }
+
+    /// Whether this generation has a settled root, and neither writes nor loads anything.
+    pub(in crate::store) fn is_at_rest(&self) -> bool {
+        matches!(self.recovery.stage, Stage::Replay(_) | Stage::Done)
+            && self.checkpoint.is_settled()
+            && self.log.state.durable == self.log.state.end
+            && !self.tree.cache.state.is_loading()
+    }
+
+    /// Whether the recovery is stuck at a map that the tree can give again.
+    pub(in crate::store) fn lacks_only_map(&self) -> bool {
+        let map = self.old_map()..self.old_map() + self.context.layout.map_blocks();
+        self.recovery.stuck.is_some_and(|(at, _)| map.contains(&at)) && !self.checkpoint.is_under_repair()
+    }
+
+    /// Lets the recovery go on with the map that is in memory.
+    pub(in crate::store) const fn accept_map(&mut self) {
+        self.recovery.stuck = None;
+        self.recovery.stage = Stage::Copy(LogScan::new(self.context, &self.checkpoint.root));
+    }
+
+    /// Sets whether the next roots say that a repair is unfinished.
+    pub(in crate::store) const fn set_under_repair(&mut self, is_under_repair: bool) {
+        self.checkpoint.damaged = if is_under_repair { Root::UNDER_REPAIR } else { 0 };
+    }
+}

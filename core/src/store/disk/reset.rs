@@ -1,0 +1,229 @@
+//! The factory reset (M1 to M3 in `docs/internals/maintenance.md`). A generation ends with it:
+//!
+//! 1. Write the *intent*: a root without a tree. The old store is gone from here on.
+//! 2. Overwrite each other block with that of an empty store.
+//! 3. Write the root of the empty store.
+//! 4. Erase the intent.
+
+use super::blocks::Root;
+use super::layout::COPIES;
+use super::recovery::Stage;
+use super::{Context, Disk, MAINTENANCE_TAG, NewStore};
+use crate::format::ids::BlockNo;
+use crate::platform::disk::{DiskError, DiskOutcome};
+use crate::platform::event::Fault;
+use crate::server::stream::{Action, Transfer};
+use crate::store::counters::Counters;
+use crate::store::limits::{Block, LOG_RECORDS_MAX};
+use crate::store::rules::{Generation, RootName};
+use crate::store::tree::Link;
+
+/// The term of an intent. No election has it.
+const INTENT_TERM: u64 = u64::MAX;
+
+/// Each step has the copy or the block that is next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    Intent(u64),
+    Overwrite(u64),
+    /// A valid label stays, so that power cuts cannot tear one copy after the other.
+    ReadLabel(u64),
+    Flush,
+    Root(u64),
+    EraseIntent(u64),
+    Done,
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::store) struct Reset {
+    step: Step,
+    issued: Option<Transfer>,
+    /// The blocks below this one are written one by one.
+    singles_below: u64,
+    /// The first bad block that has kept its content.
+    pub(in crate::store) bad_block: Option<BlockNo>,
+    store: NewStore,
+    root: Root,
+    root_copies: [u64; COPIES as usize],
+    intent_copies: [u64; COPIES as usize],
+}
+
+impl Disk<'_> {
+    /// Whether the newest root is the intent of an unfinished reset.
+    pub(in crate::store) const fn has_reset_intent(&self) -> bool {
+        self.checkpoint.root.name.generation.term == INTENT_TERM
+    }
+
+    /// Whether this generation has its turn (S1), and a free slot for its next root (S4).
+    pub(in crate::store) fn may_reset(&self) -> bool {
+        let has_turn = self.recovery.stuck.is_some()
+            || !matches!(self.recovery.stage, Stage::Marker { .. } | Stage::Roots);
+        has_turn && self.checkpoint.is_settled()
+    }
+
+    pub(in crate::store) fn begin_reset(&self, old: &Counters, reserved_blocks: u64) -> Reset {
+        let Context {
+            headers,
+            layout,
+            generation,
+            ..
+        } = *self.context;
+        // Mounts outlive the reset, so no revision, session or lease may come again. The log may be unread.
+        let mut counters = Counters {
+            history_bytes: 0,
+            is_guarded: false,
+            ..*old
+        };
+        counters.skip_to(old.revision + LOG_RECORDS_MAX, old.applied + LOG_RECORDS_MAX);
+        counters.give_up_history(layout.has_private_values());
+        let store = NewStore {
+            headers,
+            layout,
+            reserved_blocks,
+        };
+        let root = store.root(
+            RootName {
+                generation,
+                seq: self.checkpoint.root.name.seq + 2,
+            },
+            counters,
+        );
+        Reset {
+            step: Step::Intent(0),
+            issued: None,
+            singles_below: 0,
+            bad_block: None,
+            store,
+            root,
+            root_copies: self.context.root_copies(root.name),
+            intent_copies: self.context.root_copies(intent_of(&root).name),
+        }
+    }
+}
+
+fn intent_of(root: &Root) -> Root {
+    let generation = Generation {
+        term: INTENT_TERM,
+        ..root.name.generation
+    };
+    Root {
+        name: RootName {
+            generation,
+            seq: root.name.seq - 1,
+        },
+        tree: Link::default(),
+        ..*root
+    }
+}
+
+impl Reset {
+    pub(in crate::store) fn is_done(&self) -> bool {
+        self.step == Step::Done
+    }
+
+    pub(in crate::store) fn poll_disk(&mut self, out: &mut [Block]) -> Option<Transfer> {
+        let headers = &self.store.headers;
+        let (action, first, count) = match self.step {
+            _ if self.issued.is_some() => return None,
+            Step::Intent(copy) => {
+                let at = self.intent_copies[copy as usize];
+                headers.write_root(&mut out[0], at, &intent_of(&self.root));
+                (Action::WriteDurably, at, 1)
+            }
+            Step::Overwrite(first) => (Action::Write, first, self.fill_run(first, out)),
+            Step::ReadLabel(at) => (Action::Read, at, 1),
+            Step::Flush => (Action::Flush, 0, 0),
+            Step::Root(copy) => {
+                let at = self.root_copies[copy as usize];
+                headers.write_root(&mut out[0], at, &self.root);
+                (Action::WriteDurably, at, 1)
+            }
+            Step::EraseIntent(copy) => {
+                out[0].fill(0);
+                (Action::WriteDurably, self.intent_copies[copy as usize], 1)
+            }
+            Step::Done => return None,
+        };
+        self.issued = Some(Transfer {
+            tag: MAINTENANCE_TAG,
+            action,
+            first,
+            count,
+        });
+        self.issued
+    }
+
+    /// Returns the number of blocks that one write takes.
+    fn fill_run(&self, first: u64, out: &mut [Block]) -> u32 {
+        let mut count = 0;
+        for (block, at) in out.iter_mut().zip(first..) {
+            if at > first && (first < self.singles_below || self.step_at(at) != Step::Overwrite(at)) {
+                break;
+            }
+            self.store.fill(block, at, &self.root);
+            count += 1;
+        }
+        count
+    }
+
+    /// The step for the blocks from this one on.
+    fn step_at(&self, mut at: u64) -> Step {
+        while self.intent_copies.contains(&at) || self.root_copies.contains(&at) {
+            at += 1;
+        }
+        match &self.store.layout {
+            layout if at >= layout.blocks() => Step::Flush,
+            layout if layout.labels().any(|label| label == at) => Step::ReadLabel(at),
+            _ => Step::Overwrite(at),
+        }
+    }
+
+    /// After an error the leader must stop. Its successor goes on with the reset, in another turn.
+    pub(in crate::store) fn handle_disk(&mut self, outcome: DiskOutcome<'_>) -> Result<(), Fault> {
+        let Some(Transfer { first, count, .. }) = self.issued.take() else {
+            return Ok(());
+        };
+        let (headers, end) = (&self.store.headers, first + u64::from(count));
+        self.step = match (self.step, outcome.write_error()) {
+            (Step::ReadLabel(at), _) => match outcome {
+                DiskOutcome::Read(bytes) if self.is_label(bytes, at) => self.step_at(end),
+                _ => Step::Overwrite(at),
+            },
+            (Step::Overwrite(_), Some(DiskError::Medium)) if count > 1 => {
+                self.singles_below = end;
+                self.step
+            }
+            // Each successor would meet the same block.
+            (Step::Overwrite(_), Some(DiskError::Medium)) => {
+                self.bad_block = self.bad_block.or(Some(headers.block(first)));
+                self.step_at(end)
+            }
+            (_, Some(error)) => {
+                return Err(Fault::Disk {
+                    first: headers.block(first),
+                    write: true,
+                    error,
+                });
+            }
+            (Step::Intent(0), _) => Step::Intent(1),
+            (Step::Intent(_), _) => self.step_at(0),
+            (Step::Overwrite(_), _) => self.step_at(end),
+            (Step::Flush, _) => Step::Root(0),
+            (Step::Root(0), _) => Step::Root(1),
+            (Step::Root(_), _) => Step::EraseIntent(0),
+            (Step::EraseIntent(0), _) => Step::EraseIntent(1),
+            (Step::EraseIntent(_) | Step::Done, _) => Step::Done,
+        };
+        Ok(())
+    }
+
+    fn is_label(&self, bytes: &[u8], at: u64) -> bool {
+        let NewStore {
+            headers,
+            layout,
+            reserved_blocks,
+        } = &self.store;
+        let found = headers.read_label(bytes, at);
+        found.is_some() && [Some(*layout), layout.for_older_clients(*reserved_blocks)].contains(&found)
+    }
+}

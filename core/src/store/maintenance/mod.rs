@@ -1,0 +1,368 @@
+//! A store that its own leader verifies, repairs and resets. `docs/internals/maintenance.md` explains
+//! why that is safe. This is a layer around the [`Store`], so firmware without it links none of the code.
+
+mod orders;
+
+use super::disk::{Layout, MAINTENANCE_TAG, Reset};
+use super::protocol::frames::Up;
+use super::protocol::maintenance::{Finding, Maintenance};
+use super::serve::Inspection;
+use super::{Life, Store, StoreMemory};
+use crate::format::ids::{BlockNo, Rid};
+use crate::platform::disk::DiskOutcome;
+use crate::platform::time::{Instant, earliest};
+use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use orders::{Orders, Taken, kind_of};
+
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant)]
+enum Task {
+    None,
+    Inspect(Inspection),
+    /// Waits until the store may be reset.
+    Drain,
+    Reset(Reset),
+    /// The empty store starts. This bad block was not overwritten.
+    Reopen(Option<BlockNo>),
+}
+
+/// A [`Store`] that also carries out [`Maintenance`] requests, and completes those that a power cut
+/// has interrupted. Use it as the backend of all voters of a volume.
+///
+/// A store with seats has no fence, and refuses these requests.
+#[derive(Clone, Debug)]
+#[repr(C)]
+pub struct Maintained<M> {
+    /// `None` while this mount does not lead, or has a seat.
+    site: Option<Site>,
+    /// No write of an earlier leader can land from then on.
+    quiet_at: Instant,
+    /// When the task needs its next poll.
+    due_at: Option<Instant>,
+    /// The transfers of the store that are under way.
+    outstanding: u32,
+    /// The store has forgotten the calls of its clients.
+    needs_restart: bool,
+    layout: Layout,
+    orders: Orders,
+    task: Task,
+    store: Store<M>,
+}
+
+impl<M> AsMut<Store<M>> for Maintained<M> {
+    fn as_mut(&mut self) -> &mut Store<M> {
+        &mut self.store
+    }
+}
+
+impl<M: StoreMemory> Maintained<M> {
+    /// A factory reset keeps the layout of the store. It uses `layout` only if the volume has no
+    /// store, or no usable label.
+    pub const fn new(store: Store<M>, layout: Layout) -> Self {
+        Self {
+            site: None,
+            quiet_at: Instant::NEVER,
+            due_at: None,
+            outstanding: 0,
+            needs_restart: false,
+            layout,
+            orders: Orders::NONE,
+            task: Task::None,
+            store,
+        }
+    }
+
+    const fn resets(&self) -> bool {
+        matches!(self.task, Task::Drain | Task::Reset(_) | Task::Reopen(_))
+    }
+
+    /// Takes up what the newest root says is unfinished, or else the next request.
+    fn choose_task(&mut self, now: Instant, site: &Site) {
+        let (next, is_opening) = (
+            self.orders.next(),
+            matches!(&self.store.life, Life::Opening(opening) if !opening.is_repeated()),
+        );
+        let Some(mut parts) = self.store.parts() else {
+            if is_opening || self.outstanding > 0 || self.failure().is_some() {
+                return;
+            } else if next == Some(Maintenance::FactoryReset) {
+                self.store.start(site);
+                self.task = Task::Drain;
+            } else if next.is_some() {
+                self.orders
+                    .end(next, 0, false, Some(Finding::Unrepairable(site.first)));
+                self.due_at = Some(now);
+            }
+            return;
+        };
+        let resumes = parts.disk.checkpoint.is_under_repair();
+        if parts.disk.has_reset_intent() || next == Some(Maintenance::FactoryReset) {
+            self.task = Task::Drain;
+        } else if let Some(kind) = resumes.then_some(Maintenance::Repair).or(next) {
+            self.orders.listen(kind, resumes.then_some(Finding::Interrupted));
+            self.task = Task::Inspect(Inspection::begin(
+                &mut parts,
+                now,
+                kind == Maintenance::Repair,
+                site.blocks,
+                self.quiet_at,
+            ));
+        }
+    }
+
+    fn inspect(&mut self, now: Instant, is_mounted: IsMounted<'_>) {
+        let (Task::Inspect(inspection), Some(mut parts)) = (&mut self.task, self.store.parts()) else {
+            return;
+        };
+        self.due_at = inspection.poll(&mut parts, now, is_mounted);
+        let is_under_repair = parts.disk.checkpoint.is_under_repair();
+        if is_under_repair {
+            self.orders
+                .listen(Maintenance::Repair, Some(Finding::Interrupted));
+        }
+        let is_unheard = inspection.finding().is_some() && !self.orders.has_listener();
+        if let Some(succeeded) = inspection.result() {
+            self.orders.end(None, parts.counters.revision, succeeded, None);
+            (self.task, self.due_at) = (Task::None, Some(now));
+        } else if is_unheard {
+            inspection.drop_finding();
+            self.due_at = Some(now);
+            // No data is given up before a client has heard of the loss (M5).
+            if !is_under_repair {
+                self.task = Task::None;
+            }
+        }
+    }
+
+    /// Begins the reset when no other write can land (M1).
+    fn drain(&mut self, now: Instant, site: &Site) {
+        if let Life::Opening(opening) = &mut self.store.life {
+            if !opening.is_done(now) {
+                self.due_at = opening.next_deadline();
+                return;
+            }
+            opening.assume(self.layout);
+            self.store.poll(now, None);
+        }
+        let Some(mut parts) = self.store.parts() else {
+            return self.end_reset(now, Err(site.first), None);
+        };
+        self.due_at = earliest(&[
+            parts.stay_paused(now),
+            self.quiet_at.if_ever().filter(|&at| at > now),
+        ]);
+        if parts.disk.may_reset() && self.outstanding == 0 && now >= self.quiet_at {
+            self.task = Task::Reset(parts.disk.begin_reset(parts.counters, site.blocks));
+            self.store.stop();
+        }
+    }
+
+    /// `result` is the revision of the empty store, or the block that keeps it from starting.
+    fn end_reset(&mut self, now: Instant, result: Result<u64, BlockNo>, bad_block: Option<BlockNo>) {
+        if self.failure().is_none() {
+            let note = result
+                .err()
+                .map(Finding::Unrepairable)
+                .or(bad_block.map(Finding::Block));
+            self.orders.end(
+                Some(Maintenance::FactoryReset),
+                result.unwrap_or(0),
+                note.is_none(),
+                note,
+            );
+            (self.task, self.due_at, self.needs_restart) = (Task::None, Some(now), true);
+        }
+    }
+
+    fn failure(&self) -> Option<Phase> {
+        Some(self.store.phase()).filter(|phase| matches!(phase, Phase::Failed(_)))
+    }
+
+    fn finding(task: &Task) -> Option<Finding<'_>> {
+        let Task::Inspect(inspection) = task else {
+            return None;
+        };
+        inspection.finding()
+    }
+}
+
+impl<M: StoreMemory> Backend for Maintained<M> {
+    fn start(&mut self, site: &Site) {
+        self.stop();
+        self.site = (!self.store.has_seat()).then_some(*site);
+        self.store.start(site);
+    }
+
+    fn expect_late_writes(&mut self, until: Instant) {
+        self.quiet_at = until;
+    }
+
+    fn has_seat(&self) -> bool {
+        self.store.has_seat()
+    }
+
+    fn finish(&mut self) -> bool {
+        self.site = None;
+        matches!(self.task, Task::None) && self.store.finish()
+    }
+
+    fn stop(&mut self) {
+        (self.site, self.quiet_at, self.due_at) = (None, Instant::NEVER, None);
+        (self.outstanding, self.needs_restart) = (0, false);
+        self.orders = Orders::NONE;
+        self.task = Task::None;
+        self.store.stop();
+    }
+
+    fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Phase {
+        self.due_at = None;
+        let Some(site) = self.site else {
+            return self.store.poll(now, is_mounted);
+        };
+        // The recovery may read the roots after an inspection has begun.
+        if let (Task::Inspect(inspection), Some(parts)) = (&self.task, self.store.parts())
+            && inspection.is_outdated(&parts)
+        {
+            self.orders.unlisten();
+            self.task = Task::None;
+        }
+        if let Task::None = self.task {
+            self.choose_task(now, &site);
+        }
+        match (&self.task, is_mounted) {
+            (Task::Inspect(_), Some(is_mounted)) => self.inspect(now, is_mounted),
+            (Task::Drain, _) => self.drain(now, &site),
+            (Task::Reset(reset), _) if reset.is_done() => {
+                self.task = Task::Reopen(reset.bad_block);
+                self.store.start(&site);
+            }
+            _ => {}
+        }
+        if let Task::None | Task::Reopen(_) = self.task {
+            let was_running = matches!(self.store.life, Life::Running(_));
+            let phase = self.store.poll(now, is_mounted);
+            self.needs_restart |= was_running && phase == Phase::Off;
+            match (&self.task, phase) {
+                (Task::None, Phase::Starting) => return Phase::Starting,
+                (&Task::Reopen(bad_block), Phase::Off | Phase::Unavailable) => {
+                    self.end_reset(now, Err(site.first), bad_block)
+                }
+                (&Task::Reopen(bad_block), _) => {
+                    if let Some(result) = self.store.parts().and_then(|parts| parts.recovery_result()) {
+                        self.end_reset(now, result, bad_block);
+                    }
+                }
+                _ => {}
+            }
+        }
+        // A store that is off can still be reset.
+        self.failure().unwrap_or(Phase::Running)
+    }
+
+    fn next_deadline(&self) -> Option<Instant> {
+        let store = self
+            .store
+            .next_deadline()
+            .filter(|_| matches!(self.task, Task::None | Task::Reopen(_)));
+        earliest(&[self.due_at, store])
+    }
+
+    fn take_restart(&mut self) -> bool {
+        core::mem::take(&mut self.needs_restart)
+    }
+
+    fn accepts(&self, frame: &[u8]) -> bool {
+        match &Up::decode(frame) {
+            Some((_, begin @ Up::Begin { is_again, .. })) if self.site.is_some() => match kind_of(begin) {
+                Some(_) => *is_again || self.orders.has_room(),
+                None => self.resets() || matches!(self.store.life, Life::Running(_)),
+            },
+            _ => true,
+        }
+    }
+
+    fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
+        if self.site.is_none() {
+            return self.store.take(seat, client, frame);
+        }
+        let (lane, up) = Up::decode(frame).ok_or(BadFrame)?;
+        match (self.orders.take(seat, client, lane, &up), &mut self.task) {
+            (Taken::ForStore, Task::None | Task::Inspect(_))
+                if matches!(self.store.life, Life::Running(_)) =>
+            {
+                return self.store.take(seat, client, frame);
+            }
+            (Taken::Confirmation, Task::Inspect(inspection)) => inspection.drop_finding(),
+            // After a reset, the clients send their requests again.
+            _ => {}
+        }
+        self.due_at = Some(Instant(0));
+        Ok(())
+    }
+
+    fn end_stream(&mut self, seat: Seat) {
+        self.orders.end_stream(seat);
+        self.store.end_stream(seat);
+    }
+
+    fn client_gone(&mut self) {
+        self.store.client_gone();
+    }
+
+    fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
+        match (
+            self.orders
+                .choose_seat(Self::finding(&self.task).is_some(), has_room),
+            &self.task,
+        ) {
+            (None, Task::None) => self.store.choose_seat(has_room),
+            (seat, _) => seat,
+        }
+    }
+
+    fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
+        self.orders
+            .give(Self::finding(&self.task), frame)
+            .or_else(|| self.store.give(frame))
+    }
+
+    fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transfer> {
+        match (&mut self.task, self.store.parts()) {
+            (Task::Reset(reset), _) => return reset.poll_disk(buffer.as_chunks_mut().0),
+            (Task::Drain, Some(parts)) if parts.disk.may_reset() => return None,
+            (Task::Inspect(inspection), Some(parts)) => {
+                if let transfer @ Some(_) =
+                    inspection
+                        .probe
+                        .poll_disk(now, &parts.disk, buffer.first_chunk_mut()?)
+                {
+                    return transfer;
+                }
+            }
+            _ => {}
+        }
+        let transfer = self.store.poll_disk(now, buffer)?;
+        self.outstanding += 1;
+        Some(transfer)
+    }
+
+    fn handle_disk(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) {
+        self.due_at = Some(now);
+        if tag != MAINTENANCE_TAG {
+            self.outstanding = self.outstanding.saturating_sub(1);
+            return self.store.handle_disk(now, tag, outcome);
+        }
+        match (&mut self.task, self.store.parts()) {
+            (Task::Inspect(inspection), Some(mut parts)) => {
+                inspection.probe.handle_disk(now, &mut parts.disk, outcome)
+            }
+            (Task::Reset(reset), _) => {
+                if let Err(fault) = reset.handle_disk(outcome) {
+                    self.task = Task::None;
+                    self.store.life = Life::Failed(fault);
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Pauses the requests of a running store for an inspection, and lends its rows to the mender.
+
+use super::calls::Queue;
+use super::execute::Job;
+use super::{Mode, Parts};
+use crate::format::ids::Rid;
+use crate::platform::time::Instant;
+use crate::server::stream::IsMounted;
+use crate::store::data::mend::{RowVisitor, Rows};
+use crate::store::protocol::request::LeaseId;
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, Tree, set_key};
+
+impl Parts<'_> {
+    /// Forgets all that is known of damage, and the decision that is under way. A record stays.
+    pub(super) fn pause(&mut self, now: Instant) {
+        self.advance_clock(now);
+        if self.work.mode == Mode::Serving {
+            self.record_clock();
+        }
+        if let (Job::Decide(_), Some(call)) = (&self.work.job, self.calls.state.first(Queue::Due)) {
+            self.calls.slot(call).answer.reset(None);
+            (self.work.job, self.work.job_since, self.work.bypass_at) = (Job::None, None, None);
+        }
+        if let Some(stuck) = &mut self.work.stuck {
+            stuck.retry_at = stuck.retry_at.map(|_| now);
+        }
+        self.try_again_if_due();
+        self.disk.tree.cache.forget_damage();
+        self.disk.reads.patrol.stop();
+    }
+
+    /// Lets the time pass. No client can keep a lease alive, so the store's clock stands.
+    pub(in crate::store) fn stay_paused(&mut self, now: Instant) -> Option<Instant> {
+        self.work.times.now = now;
+        self.hold_clock();
+        self.disk.wake(now);
+        self.disk.reads.patrol.stop();
+        self.disk.reads.next_deadline(self.disk.recovery)
+    }
+
+    /// Works on the records that are in the log. Returns whether all of them are in the tree.
+    pub(super) fn apply_records(&mut self) -> Result<bool, Stall> {
+        if self.work.mode == Mode::Serving && matches!(self.work.job, Job::None) {
+            return Ok(true);
+        }
+        (self.execute() || self.follow_recovery())
+            .then_some(false)
+            .ok_or(Stall::Wait)
+    }
+
+    /// One step of packing, if the tree has outgrown its room. Returns whether more may be gained.
+    pub(super) fn pack_if_out_of_room(&mut self) -> Result<bool, Stall> {
+        self.work.packer.passed = 0;
+        Ok(self.disk.tree.space.state.used > self.disk.context.layout.room()
+            && self.work.packer.step(&mut self.disk.tree)?)
+    }
+
+    /// A settled root has the repaired tree.
+    pub(super) fn resume_after_repair(&mut self) {
+        (self.work.confirmed, self.work.sifted) = (self.counters.revision, self.counters.revision);
+        self.calls.move_all(Queue::CaughtUp, Queue::Ready);
+        self.work.chores.look_for_gone_mounts();
+        self.work.chores.look_at_leases_by(self.work.times.now);
+    }
+
+    /// The revision, or the block at which the store is stuck. `None` during the recovery.
+    pub(in crate::store) fn recovery_result(&self) -> Option<Result<u64, crate::BlockNo>> {
+        match self.work.mode {
+            Mode::Recovering => None,
+            Mode::Serving => Some(Ok(self.counters.revision)),
+            Mode::Stuck(block) => Some(Err(block)),
+        }
+    }
+}
+
+/// One bit for each table that may have lost rows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct LostTables(u8);
+
+impl LostTables {
+    pub(super) const NONE: Self = Self(0);
+    pub(super) const ALL: Self = Self(u8::MAX);
+
+    fn bit_of(row: &[u8]) -> u8 {
+        1 << row.first().map_or(0, |&table| table.min(7))
+    }
+
+    /// Adds the tables of a range of rows.
+    pub(super) fn add(&mut self, from: &[u8], below: Option<&[u8]>) {
+        let (first, last) = (Self::bit_of(from), Self::bit_of(below.unwrap_or(&[u8::MAX])));
+        self.0 |= last | last.wrapping_sub(first);
+    }
+}
+
+/// The tree of a leader, as the mender sees it.
+pub(super) struct LiveRows<'a, 'b> {
+    pub(super) tree: &'a mut Tree<'b>,
+    pub(super) lost: LostTables,
+    pub(super) is_mounted: IsMounted<'a>,
+}
+
+impl Rows for LiveRows<'_, '_> {
+    type Error = Stall;
+
+    fn first_from(&mut self, from: &[u8], visit: RowVisitor<'_>) -> Result<(), Stall> {
+        let mut cursor = RowKey::new();
+        set_key(&mut cursor, &[from]);
+        let mut stop = |key: &[u8], value: &[u8]| {
+            visit(key, value);
+            Some(Flow::Stop)
+        };
+        while self.tree.scan(&mut cursor, &mut stop)? == Scanned::More {}
+        Ok(())
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Stall> {
+        match value {
+            Some(value) => self.tree.put(key, value).map(drop),
+            None => self.tree.remove(key).map(drop),
+        }
+    }
+
+    fn may_be_lost(&self, first: &[u8], _: &[u8]) -> bool {
+        self.lost.0 & LostTables::bit_of(first) != 0
+    }
+
+    /// The lease hides the highest bit of the rid.
+    fn holder(&self, lease: LeaseId) -> u64 {
+        let lower = Rid::new(lease.0 & u64::MAX >> 1).filter(|&rid| (self.is_mounted)(rid));
+        lower.map_or(lease.0, |rid| rid.value())
+    }
+}

@@ -1,0 +1,136 @@
+//! Takes damaged pages out of the tree, and brings back the rows of the leaves below them.
+
+use super::{End, Hop, Link, Path, ROW_BYTES_MAX, RowKey, RowTest, Scanned, Stall, Tree};
+
+/// Visits each link: the top page, and then one level after the other, the leaves last.
+#[derive(Clone, Debug, Default)]
+pub(in crate::store) struct Walk {
+    /// `None` at the top page, whose level no link shows.
+    pub(in crate::store) level: Option<u8>,
+    /// The lowest key of the present page.
+    pub(in crate::store) from: RowKey,
+    /// That of the next page. It is empty at the end of a level.
+    next: RowKey,
+}
+
+impl Walk {
+    /// The link to the present page. After `Damaged`, the next page lies behind the damaged one.
+    pub(in crate::store) fn link(&mut self, tree: &mut Tree<'_>) -> Result<Link, Stall> {
+        self.next.clone_from(&self.from);
+        let (link, scanned) = match self.level {
+            Some(level) => tree.pass_page(level, &mut self.next),
+            None if tree.space.has_place(tree.root.place) => (Ok(*tree.root), Scanned::End),
+            None => (Err(Stall::Damaged(tree.root.place)), Scanned::End),
+        };
+        if scanned == Scanned::End {
+            self.next.clear();
+        }
+        link
+    }
+
+    /// The first key behind the present page.
+    pub(in crate::store) fn below(&self) -> Option<&[u8]> {
+        Some(&self.next[..]).filter(|next| !next.is_empty())
+    }
+
+    pub(in crate::store) fn is_at_leaf(&self, tree: &Tree<'_>) -> bool {
+        self.level == Some(0) || tree.space.state.used == 1
+    }
+
+    /// Goes to the next page. Returns `false` at the end, from where the walk begins anew.
+    pub(in crate::store) fn advance(&mut self, tree: &mut Tree<'_>) -> Result<bool, Stall> {
+        if self.next.is_empty() {
+            let top = match tree.depth() {
+                Err(Stall::Damaged(_)) => 0,
+                depth => depth? as u8 - 1,
+            };
+            self.level = self.level.unwrap_or(top).min(top).checked_sub(1);
+        }
+        self.from.clone_from(&self.next);
+        Ok(self.level.is_some())
+    }
+}
+
+impl Tree<'_> {
+    /// The link to the page of a walk, and its frame if it is valid. `path` gets the pages above it.
+    fn reach(
+        &mut self,
+        walk: &Walk,
+        is_valid: RowTest,
+        path: &mut Path,
+    ) -> Result<(Link, Option<u32>), Stall> {
+        let link = match walk.level {
+            Some(level) => self.link_at(level, &walk.from, path)?,
+            None => *self.root,
+        };
+        match self.fetch(link, walk.level.filter(|_| !path.is_empty())) {
+            Ok(frame) => Ok((link, self.cache.page(frame).has_only(is_valid).then_some(frame))),
+            Err(Stall::Damaged(_)) => Ok((link, None)),
+            Err(Stall::Wait) => Err(Stall::Wait),
+        }
+    }
+
+    /// Whether the cache or the device has the page of a walk.
+    pub(in crate::store) fn has_page(&mut self, walk: &Walk, is_valid: RowTest) -> Result<bool, Stall> {
+        Ok(self.reach(walk, is_valid, &mut Path::new())?.1.is_some())
+    }
+
+    /// Gives the page of a walk a new place, if the cache still has it. Returns whether it did.
+    pub(in crate::store) fn rewrite(&mut self, walk: &Walk, is_valid: RowTest) -> Result<bool, Stall> {
+        let mut path = Path::new();
+        let (link, Some(frame)) = self.reach(walk, is_valid, &mut path)? else {
+            return Ok(false);
+        };
+        path.push(Hop { frame, index: 0 })
+            .map_err(|_| Stall::Damaged(link.place))?;
+        self.make_dirty(&mut path, 0).map(|_| true)
+    }
+
+    /// Removes the link to the page of a walk. The pages below it stay in the map, as *orphans*.
+    pub(in crate::store) fn prune(&mut self, walk: &Walk, link: Link) -> Result<(), Stall> {
+        let mut path = Path::new();
+        if let Some(level) = walk.level {
+            self.link_at(level, &walk.from, &mut path)?;
+        }
+        if !path.is_empty() {
+            self.make_dirty(&mut path, 0)?;
+        } else if self.space.left() == 0 || !self.cache.has_room(1) {
+            self.cache.state.lacks_room = true;
+            return Err(Stall::Wait);
+        }
+        self.free(link.place)?;
+        if let Some(parent) = path.last() {
+            self.cache.page_mut(parent.frame).remove(parent.index);
+            self.drop_empty(&path);
+        } else {
+            let frame = self.new_page(0, End::Low);
+            *self.root = self.cache.link(frame);
+        }
+        Ok(())
+    }
+
+    /// Copies a row of an orphan into the tree, unless that has the key. Returns `false` behind the
+    /// last row. An inner page has none.
+    pub(in crate::store) fn adopt(&mut self, orphan: Link, index: usize) -> Result<bool, Stall> {
+        let frame = self.fetch(orphan, None)?;
+        let (page, mut row) = (self.cache.page(frame), [0; ROW_BYTES_MAX]);
+        if page.level > 0 || index >= page.count() {
+            return Ok(false);
+        }
+        let (key, rest) = row.split_at_mut(page.key(index).len());
+        let value = &mut rest[..page.value(index).len()];
+        key.copy_from_slice(page.key(index));
+        value.copy_from_slice(page.value(index));
+        if self.get(key)?.is_none() {
+            self.put(key, value)?;
+        }
+        Ok(true)
+    }
+
+    /// Frees a place that no link reaches.
+    pub(in crate::store) fn free(&mut self, place: u32) -> Result<(), Stall> {
+        self.cache.forget_place(place)?;
+        self.space.release(place);
+        Ok(())
+    }
+}
