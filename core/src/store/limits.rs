@@ -81,8 +81,9 @@ pub(super) const DEPTH_LIMIT: usize = 12;
 /// A tree with this many levels counts as full.
 pub(super) const DEPTH_MAX: usize = DEPTH_LIMIT - 2;
 
-/// The cache for a tree of so many levels. One step needs up to three paths, which share the top
-/// page, and one neighbouring leaf. That also covers a path with its copies and its splits.
+/// The cache for a tree of so many levels: three paths, which share the top page, and one more leaf.
+/// One step needs two paths and a leaf, or a path with its splits. So a full tree, which has one more
+/// level, can still be emptied.
 pub(super) const fn cache_pages_for(levels: usize) -> usize {
     3 * levels - 1
 }

@@ -14,15 +14,22 @@ type Backend = ();
 /// The service of the mount.
 pub type Ends = WithStreams<NoService, Backend, Client<Answers, LANES>>;
 
-/// The least memory of a store, with eight call slots and eight clients. The last field is for
-/// short requests, and for the maps of a store of 8 MiB.
+/// A store of 4 MiB.
+#[cfg(feature = "voter")]
+const LAYOUT: store::Layout = match store::Layout::plan_for(1024, store::SMALL_REQUEST_BYTES) {
+    Ok(layout) => layout,
+    Err(_) => panic!("the store fits"),
+};
+
+/// The least memory of that store, with eight call slots and eight clients.
 #[cfg(feature = "voter")]
 pub type Room = (
-    [(store::Block, store::Frame); store::CACHE_PAGES_MIN],
+    [(store::Block, store::Frame); LAYOUT.cache_pages_min()],
     [store::Block; store::LOG_BLOCKS_MIN],
     [(store::CallSlot, store::SeatSlot); 8],
-    [u8; store::SMALL_REQUEST_BYTES + 1536],
+    [u8; LAYOUT.request_bytes() + 2 * LAYOUT.map_bytes()],
 );
+
 /// A client needs no memory besides its requests.
 #[cfg(not(feature = "voter"))]
 pub type Room = ();

@@ -229,10 +229,6 @@ impl Decider {
     }
 
     fn check_room(&mut self, data: &mut Data<'_, '_>) -> Decided {
-        if self.changes {
-            data.tree
-                .get(&Stamp::after(data.counters.revision).history(&[]))?;
-        }
         let (layout, used) = (&data.context.layout, data.tree.space.state.used as usize);
         let used_max = (layout.used_max() + self.spare_pages) as usize;
         let is_full = used + self.new_pages > used_max || data.tree.is_too_deep()?;
@@ -240,7 +236,13 @@ impl Decider {
         let is_overfull = used > (layout.room() + layout.zone_pages / 2) as usize;
         if is_full && self.new_pages > 0 || is_overfull && self.adds_result {
             return Err(Failure::Full.into());
-        } else if self.new_pages > 0 && self.spare_pages == 0 {
+        }
+        // Only now, because a small cache cannot hold this path beside those that make room.
+        if self.changes {
+            data.tree
+                .get(&Stamp::after(data.counters.revision).history(&[]))?;
+        }
+        if self.new_pages > 0 && self.spare_pages == 0 {
             data.tree.space.state.refused_at = None;
         }
         Ok(Some(Verdict::Record))

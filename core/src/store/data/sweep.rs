@@ -3,7 +3,7 @@
 use super::Data;
 use super::rows::{Change, Stamp, Table};
 use crate::bounds::BLOCK_BYTES;
-use crate::store::tree::{Flow, RowKey, Scanned, Stall};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, set_key};
 
 /// Each step passes the damaged leaves again, so they must fit into the smallest cache.
 const DAMAGED_LEAVES_MAX: usize = 3;
@@ -17,6 +17,8 @@ pub(in crate::store) struct Sweeper {
     oldest: u64,
     /// A replaced value, and the number of its chunks that were removed.
     removed: (Stamp, u16),
+    /// Where a step that waits for a page goes on. So it needs only one path to the history in the cache.
+    row: RowKey,
 }
 
 /// The oldest change.
@@ -41,13 +43,23 @@ impl Sweeper {
         if !self.has_work_below(below) {
             return Ok(false);
         }
-        let mut row = Table::History.key(&[]);
-        let change = oldest(data, &mut row)?;
+        if self.row.is_empty() {
+            set_key(&mut self.row, &[&[Table::History as u8]]);
+        }
+        let result = self.remove_oldest(data, below);
+        if result != Err(Stall::Wait) {
+            self.row.clear();
+        }
+        result
+    }
+
+    fn remove_oldest(&mut self, data: &mut Data<'_, '_>, below: u64) -> Result<bool, Stall> {
+        let (change, row) = (oldest(data, &mut self.row)?, &self.row);
         self.oldest = change.map_or(data.counters.revision + 1, |change| change.stamp.revision);
         let Some(change) = change.filter(|_| self.has_work_below(below)) else {
             return Ok(false);
         };
-        if remove_leaf(data, &row, below)? {
+        if remove_leaf(data, row, below)? {
             return Ok(true);
         }
         data.counters.swept = data.counters.swept.max(change.stamp.revision);
@@ -66,7 +78,7 @@ impl Sweeper {
         {
             data.tree.remove(&Table::Keys.key(&[key]))?;
         } else {
-            data.tree.remove(&row)?;
+            data.tree.remove(row)?;
             data.counters.history_bytes = data.counters.history_bytes.saturating_sub(change.bytes);
             self.removed = Default::default();
         }
