@@ -8,7 +8,7 @@ use ostrakon_core::store::tools::{Codec, Link, LongValue, Placed, PrivatePart, R
 use ostrakon_core::store::{Item, LeaseId, PRIVATE_SLOTS};
 
 use super::logs::Logs;
-use super::mend::mend;
+use super::mend::{adopt, mend};
 use super::replay::replay;
 use super::{Flaw, Part, Result, Scope, Source, StoreError, Survey};
 use crate::offline::change::ChangeError;
@@ -307,6 +307,7 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
 fn cover_flaws(source: &mut Source<'_>, survey: &Survey) -> Result<()> {
     let (codec, mut draft) = (source.codec, Draft::as_found(survey));
     (draft.root.log_until, draft.root.damaged) = (survey.log_end, 0);
+    adopt(source, &survey.orphans, &mut draft)?;
     let highest = source.highest_generation()?;
     // No other root, no other map and no closed label may raise a doubt.
     let doubts = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);

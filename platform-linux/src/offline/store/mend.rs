@@ -4,9 +4,9 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
 use ostrakon_core::store::PRIVATE_SLOTS;
-use ostrakon_core::store::tools::{Candidate, Mended, Mender, PrivatePart, RowVisitor, Rows, Sheet};
+use ostrakon_core::store::tools::{Candidate, Link, Mended, Mender, PrivatePart, RowVisitor, Rows, Sheet};
 
-use super::draft::pack;
+use super::draft::{Leaf, pack};
 use super::{Draft, Flaw, Loss, Result, Source, StoreError};
 
 /// The leaves that stay in memory: 64 MiB.
@@ -114,6 +114,25 @@ pub(super) fn mend(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Re
     let edits = rows.edits;
     draft.root.counters.history_bytes = history_bytes;
     draft.losses.extend(losses);
+    apply(source, draft, edits)
+}
+
+/// Moves the rows of these leaves into the draft.
+pub(super) fn adopt(source: &Source<'_>, orphans: &[Link], draft: &mut Draft) -> Result<()> {
+    let mut edits = Edits::new();
+    for &link in orphans {
+        let sheet = Leaf::Stored(link).read(source)?;
+        edits.extend(
+            sheet
+                .rows()
+                .map(|(key, value)| (key.to_vec(), Some(value.to_vec()))),
+        );
+    }
+    if draft.leaves.is_empty() {
+        draft
+            .leaves
+            .push((Vec::new(), Leaf::New(Box::new(Sheet::new(0)))));
+    }
     apply(source, draft, edits)
 }
 

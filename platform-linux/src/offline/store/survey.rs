@@ -41,6 +41,8 @@ pub(crate) struct Survey {
     pub(super) lacks_changes: bool,
     /// The sound leaves in their order, each with the lowest key that it may have.
     pub(super) leaves: Vec<(Vec<u8>, Link)>,
+    /// The leaves whose rows an interrupted repair was moving into the tree. They may overlap the others.
+    pub(super) orphans: Vec<Link>,
     /// The places of all pages, also of damaged ones.
     pub(super) places: HashSet<u32>,
     /// The number behind the last log block that can be read.
@@ -73,6 +75,9 @@ impl Survey {
     fn rescued(self, source: &Source<'_>, progress: Progress<'_>) -> Result<Self> {
         let (stored, head) = (self.stored, source.number(Codec::ROOTS.start));
         let lacks_root = self.flaws.iter().any(|flaw| flaw.part == Part::Root);
+        if self.is_under_repair() && !lacks_root {
+            return Ok(self);
+        }
         let mut best = stored.is_some().then_some(self);
         let rescue = Rescue::new(source, stored)?;
         let mut try_all = |best: &mut Option<Self>, candidates: Vec<Candidate>| {
@@ -111,6 +116,10 @@ impl Survey {
             ranges,
             self.lacks_changes,
         )
+    }
+
+    const fn is_under_repair(&self) -> bool {
+        self.root.damaged == Root::UNDER_REPAIR
     }
 
     pub(crate) fn pages(&self) -> usize {
@@ -365,8 +374,7 @@ impl<'a> Pass<'a> {
     fn bridge(&mut self, gaps: Vec<Gap>, map: Option<&[u8]>) -> Result<()> {
         // The top page of a root that was made again may be only a part of the tree. So may that
         // of a root whose leader was repairing.
-        let is_partial = (self.found.stored != Some(self.found.root)
-            || self.found.root.damaged == Root::UNDER_REPAIR)
+        let is_partial = (self.found.stored != Some(self.found.root) || self.found.is_under_repair())
             && self.found.pages() < self.found.root.used as usize;
         let has_orphans = (is_partial || !gaps.is_empty()) && self.scope != Scope::Glance;
         gaps.into_iter()
@@ -385,6 +393,9 @@ impl<'a> Pass<'a> {
                 .page_at(place)?
                 .filter(|(sheet, _)| has_valid_rows(sheet))
             {
+                Some((sheet, link)) if sheet.level() == 0 && self.found.is_under_repair() => {
+                    self.found.orphans.push(link)
+                }
                 Some((sheet, link)) if sheet.level() == 0 => self
                     .found
                     .leaves
@@ -422,7 +433,7 @@ impl<'a> Pass<'a> {
 
     fn add_reported(&mut self) {
         let place = self.found.root.damaged;
-        if place == Root::UNDER_REPAIR {
+        if self.found.is_under_repair() {
             // Nothing says which rows the interrupted repair of a leader has given up.
             return self.page_flaw(self.found.root.tree, Part::Rows(Vec::new(), None));
         }

@@ -195,6 +195,26 @@ fn a_repair_survives_a_power_cut_at_any_write() {
 }
 
 #[test]
+fn the_interrupted_repair_of_a_leader_is_completed() {
+    let file = stored("0.2.0/store");
+    let (content, volume) = (
+        read(file.path()).0,
+        Volume::open(file.path(), Access::ReadWrite).unwrap(),
+    );
+    let source = Source::open(&volume).unwrap();
+    let Survey { mut root, leaves, .. } =
+        Survey::settled(&source, Scope::Everything, &mut |_, _| {}).unwrap();
+    // Only the map has the other leaves.
+    (root.tree, root.damaged) = (leaves[1].1, ostrakon_core::store::tools::Root::UNDER_REPAIR);
+    for (at, block) in source.codec.root(&root) {
+        write_durably(volume.device(), source.number(at), &block).unwrap();
+    }
+    assert!(mend(file.path(), &mut write_durably).unwrap());
+    let (found, flaws, draft) = read(file.path());
+    assert!(found == content && flaws.is_empty() && draft.revision() > root.counters.revision);
+}
+
+#[test]
 fn no_revision_of_a_lost_log_comes_again() {
     let file = stored("c2783ba9/store");
     let revision = read(file.path()).2.revision();
