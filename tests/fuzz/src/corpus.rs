@@ -12,7 +12,7 @@ fn text(target: &Target) -> &'static str {
         "messages" => include_str!("../corpus/messages.txt"),
         "image" => include_str!("../corpus/image.txt"),
         "cluster" => include_str!("../corpus/cluster.txt"),
-        "store" => include_str!("../corpus/store.txt"),
+        "store" | "maintenance" => include_str!("../corpus/store.txt"),
         "mirror" => include_str!("../corpus/mirror.txt"),
         other => panic!("{other} has no corpus"),
     }

@@ -70,6 +70,11 @@ pub const TARGETS: &[Target] = &[
         run: store::run,
     },
     Target {
+        name: "maintenance",
+        about: "the same store while its leader verifies, repairs and resets it",
+        run: store::run_maintained,
+    },
+    Target {
         name: "mirror",
         about: "the blocks and the link of two copies: no stranger is heard, and no message breaks a copy",
         run: mirror::run,

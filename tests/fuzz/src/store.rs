@@ -67,7 +67,9 @@ impl Application for Requests {
     fn request(&self, lane: Lane) -> &[u8] {
         &self.0[usize::from(lane.0)]
     }
-    fn piece(&mut self, _: Lane, _: Piece<'_>) {}
+    fn piece(&mut self, _: Lane, piece: Piece<'_>) {
+        let _ = Finding::of(&piece);
+    }
     fn ended(&mut self, _: Lane, _: std::result::Result<(), Failure>) {}
 }
 
@@ -76,13 +78,22 @@ struct World {
     site: Site,
     /// The blocks that were written, counted from the first block of the store.
     device: BTreeMap<u64, Block>,
-    store: Store<Memory>,
+    store: Box<dyn Backend>,
     client: Client<Requests, LANES>,
 }
 
 /// Runs a sequence of requests and faults.
 pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
-    let mut world = World::new();
+    run_with(u, false)
+}
+
+/// The same for a store that is also verified, repaired and reset.
+pub fn run_maintained(u: &mut Unstructured<'_>) -> Result<()> {
+    run_with(u, true)
+}
+
+fn run_with(u: &mut Unstructured<'_>, is_maintained: bool) -> Result<()> {
+    let mut world = World::new(is_maintained);
     while !u.is_empty() {
         match u.int_in_range(0..=15)? {
             0 => world.harm_block(u)?,
@@ -91,6 +102,7 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
             3 => world
                 .client
                 .hold(Lane(u.choose_index(LANES)? as u8), u.arbitrary()?),
+            4 | 5 if is_maintained => world.maintain(u)?,
             _ => world.begin(u)?,
         }
         // Of eight frames in the next turns, this many are forged.
@@ -103,7 +115,7 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
 }
 
 impl World {
-    fn new() -> Self {
+    fn new(is_maintained: bool) -> Self {
         let layout = Layout::plan_for(600, REQUEST_BYTES).expect("a store fits");
         let geometry = Geometry::plan(2_000, 1).expect("a volume fits");
         let state = SuperBlock::of_new_volume(VOLUME, VolumeKey([1; 32]), 1, geometry);
@@ -115,6 +127,10 @@ impl World {
         };
         let written = NewStore::new(&state, layout, checksum).lay_out(&mut [0; _], write);
         written.expect("whole blocks are written");
+        let (store, client) = (
+            Store::new(Memory::new(), Parallel::ONE),
+            Client::new(Requests::default()),
+        );
         let mut world = Self {
             now: Instant(1),
             site: Site {
@@ -126,8 +142,16 @@ impl World {
                 checksum,
             },
             device,
-            store: Store::new(Memory::new(), Parallel::ONE),
-            client: Client::new(Requests::default()),
+            store: if is_maintained {
+                Box::new(Maintained::new(store, layout))
+            } else {
+                Box::new(store)
+            },
+            client: if is_maintained {
+                client.renewing_sessions()
+            } else {
+                client
+            },
         };
         world.elect();
         world
@@ -137,6 +161,7 @@ impl World {
         self.site.term.0 += 1;
         self.store.stop();
         self.store.start(&self.site);
+        self.store.expect_late_writes(self.now);
         self.client.begin_stream();
     }
 
@@ -175,6 +200,18 @@ impl World {
         Ok(())
     }
 
+    /// Such a request takes many turns.
+    fn maintain(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
+        use Maintenance::{FactoryReset, Repair, Verify};
+        self.client.cancel(Lane(0));
+        self.client.application.0[0] = u
+            .choose(&[Repair, Repair, Repair, Verify, FactoryReset])?
+            .to_bytes()
+            .into();
+        self.client.begin(Lane(0));
+        (0..u.int_in_range(0..=255)?).try_for_each(|_| self.turn(u, 0))
+    }
+
     /// Moves one frame in each direction, and carries out one transfer.
     fn turn(&mut self, u: &mut Unstructured<'_>, odds: u8) -> Result<()> {
         self.now += Duration(100);
@@ -197,7 +234,7 @@ impl World {
             Phase::Failed(_) => self.elect(),
             Phase::Starting | Phase::Unavailable | Phase::Off => {}
         }
-        if is_broken {
+        if is_broken | self.store.take_restart() {
             self.store.end_stream(Seat(0));
             self.client.begin_stream();
         }

@@ -45,6 +45,11 @@ fn store() {
 }
 
 #[test]
+fn maintenance() {
+    run("maintenance", 2_000);
+}
+
+#[test]
 fn mirror() {
     run("mirror", 1_000);
 }

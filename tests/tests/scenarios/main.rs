@@ -2,7 +2,9 @@
 
 #![forbid(unsafe_code)]
 
+mod appliance;
 mod electors;
+mod first_boot;
 mod half_dead;
 mod healthy;
 mod holes;

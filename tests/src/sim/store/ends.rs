@@ -6,8 +6,8 @@ use ostrakon_core::platform::disk::DiskOutcome;
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
 use ostrakon_core::store::{
-    Application, Areas, Block, CACHE_PAGES_MIN, CALLS_MIN, CallSlot, Client, Failure, Frame, LOG_BLOCKS_MIN,
-    Lane, Needs, Parallel, Piece, SeatHolder, SeatNumber, SeatSlot, Store, StoreMemory,
+    Application, Areas, Block, CALLS_MIN, CallSlot, Client, Failure, Frame, LOG_BLOCKS_MIN, Lane, Needs,
+    Parallel, Piece, SeatHolder, SeatNumber, SeatSlot, Store, StoreMemory,
 };
 
 use super::ledger::Version;
@@ -22,10 +22,7 @@ pub struct Ends {
 
 impl Ends {
     pub fn new(profile: StoreProfile, seat: Option<(SeatNumber, SeatHolder)>) -> Box<Self> {
-        let memory = Smallest {
-            calls: vec![CallSlot::EMPTY; CALLS_MIN + profile.more_calls],
-            ..Smallest::default()
-        };
+        let memory = Smallest::new(profile.more_calls);
         let parallel = Parallel {
             writes: profile.writes,
             ..Parallel::ONE
@@ -62,10 +59,20 @@ pub struct Smallest {
     seats: Vec<SeatSlot>,
 }
 
+impl Smallest {
+    pub fn new(more_calls: usize) -> Self {
+        Self {
+            calls: vec![CallSlot::EMPTY; CALLS_MIN + more_calls],
+            ..Self::default()
+        }
+    }
+}
+
 impl StoreMemory for Smallest {
     fn prepare(&mut self, needs: &Needs) {
-        self.pages.resize(CACHE_PAGES_MIN, [0xa5; BLOCK_BYTES]);
-        self.frames.resize(CACHE_PAGES_MIN, Frame::EMPTY);
+        let pages = super::layout(false).cache_pages_min();
+        self.pages.resize(pages, [0xa5; BLOCK_BYTES]);
+        self.frames.resize(pages, Frame::EMPTY);
         self.log.resize(LOG_BLOCKS_MIN, [0xa5; BLOCK_BYTES]);
         self.maps.resize(needs.map_bytes, 0xa5);
         self.requests.resize(needs.request_bytes, 0xa5);

@@ -15,6 +15,7 @@ pub(crate) struct Call {
     pub(crate) outcome: Option<(u64, bool)>,
     pub(crate) lines: Vec<Line>,
     pub(crate) through: u64,
+    pub(crate) findings: Findings,
     /// The last whole value.
     pub(crate) value: Vec<u8>,
     pub(crate) usage: Option<Usage>,
@@ -22,6 +23,38 @@ pub(crate) struct Call {
     pub(crate) result: Option<Result<(), Failure>>,
     /// The item whose value is not complete: its line, its value so far, and its length.
     pub(crate) partial: Option<(Line, Vec<u8>, usize)>,
+}
+
+/// The findings of a maintenance request.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Findings {
+    pub(crate) ranges: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(crate) values: Vec<Vec<u8>>,
+    pub(crate) others: Vec<Finding<'static>>,
+}
+
+impl Findings {
+    fn add(&mut self, finding: Finding<'_>) {
+        self.others.push(match finding {
+            Finding::Keys { from, below } => return self.ranges.push((from.into(), below.map(Vec::from))),
+            Finding::Value(key) => return self.values.push(key.into()),
+            Finding::Block(block) => Finding::Block(block),
+            Finding::LeaseTime(lease) => Finding::LeaseTime(lease),
+            Finding::Private(slot) => Finding::Private(slot),
+            Finding::Unrepairable(block) => Finding::Unrepairable(block),
+            Finding::Interrupted => Finding::Interrupted,
+            other => panic!("{other:?}"),
+        });
+    }
+
+    /// Whether the loss of this key was reported.
+    pub(crate) fn name(&self, key: &Vec<u8>) -> bool {
+        self.values.contains(key)
+            || self
+                .ranges
+                .iter()
+                .any(|(from, below)| from <= key && below.as_ref().is_none_or(|below| key < below))
+    }
 }
 
 pub(crate) fn item_line(item: &Item<'_>) -> Line {
@@ -71,6 +104,9 @@ impl Application for Calls {
             call.partial.is_none() || matches!(piece, Piece::Value(_) | Piece::Lost(_)),
             "a value is cut"
         );
+        if let Some(finding) = Finding::of(&piece) {
+            return call.findings.add(finding);
+        }
         match piece {
             Piece::Outcome { revision, succeeded } => {
                 assert!(

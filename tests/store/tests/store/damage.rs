@@ -16,7 +16,14 @@ const KEYS: u64 = 150;
 
 /// A store with several checkpoints behind it, and some records in its log.
 fn filled() -> World {
-    let mut world = world(1000, Machine::SMALLEST);
+    // A smaller cache makes more checkpoints, and leaves less in the log.
+    let mut world = world(
+        1000,
+        Machine {
+            pages: CACHE_PAGES_MIN,
+            ..Machine::SMALLEST
+        },
+    );
     (0..KEYS).for_each(|number| _ = put(&mut world, &key(number * 7 % KEYS), &vec![7; number as usize * 3]));
     world.run_for(Duration::from_millis(100));
     world

@@ -39,6 +39,7 @@ pub(crate) struct Device {
     /// The durable content of the blocks that were written since the last flush.
     before_flush: BTreeMap<u64, Vec<u8>>,
     pub(crate) unreadable: BTreeSet<u64>,
+    pub(crate) unwritable: BTreeSet<u64>,
     /// Blocks whose reads fail after a long time, with this error.
     pub(crate) slow: BTreeMap<u64, DiskError>,
     /// Every read fails with this error.
@@ -104,6 +105,9 @@ impl Device {
                 return DiskOutcome::Read(&flight.bytes);
             }
             Action::Flush => self.before_flush.clear(),
+            _ if blocks.clone().any(|at| self.unwritable.contains(&at)) => {
+                return DiskOutcome::Failed(DiskError::Medium);
+            }
             Action::Write | Action::WriteDurably => {
                 for (at, bytes) in blocks.zip(flight.bytes.chunks(BLOCK_BYTES)) {
                     let old = std::mem::replace(self.block(at), bytes.to_vec());

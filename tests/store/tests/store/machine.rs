@@ -6,6 +6,7 @@ use ostrakon_core::store::*;
 /// The memory and the disk requests of a server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Machine {
+    /// The cache has at least the pages that the layout needs.
     pub(crate) pages: usize,
     pub(crate) log_blocks: usize,
     pub(crate) calls: usize,
@@ -15,7 +16,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) const SMALLEST: Self = Self {
-        pages: CACHE_PAGES_MIN,
+        pages: 0,
         log_blocks: LOG_BLOCKS_MIN,
         calls: CALLS_MIN,
         transfer_blocks: 1,
@@ -46,7 +47,8 @@ pub(crate) struct Heap {
 }
 
 impl Heap {
-    pub(crate) fn new(machine: Machine) -> Self {
+    pub(crate) fn new(mut machine: Machine, layout: &Layout) -> Self {
+        machine.pages = machine.pages.max(layout.cache_pages_min());
         Self {
             machine,
             blocks: vec![[0xa5; BLOCK_BYTES]; machine.pages + machine.log_blocks],

@@ -22,8 +22,16 @@ const VOLUME: VolumeId = VolumeId([7; 16]);
 
 const GREETING: [u8; 6] = [0, 2, 0xff, 0xff, 0xff, 0xff];
 
+/// A store, with or without maintenance.
+trait AnyStore: Backend + AsMut<Store<Heap>> {}
+
+impl<S: Backend + AsMut<Store<Heap>>> AnyStore for S {}
+
+/// With maintenance, a late write lands within this time.
+const WRITE_TIME: Duration = Duration::from_millis(200);
+
 struct Server {
-    store: Store<Heap>,
+    store: Box<dyn AnyStore>,
     term: u64,
     transfer_blocks: usize,
     flights: Vec<Flight>,
@@ -74,6 +82,10 @@ pub(crate) struct World {
     pub(crate) alias: Option<Rid>,
     pub(crate) state: SuperBlock,
     site: Site,
+    pub(crate) layout: Layout,
+    /// Whether the next leader carries out maintenance.
+    pub(crate) is_maintained: bool,
+    quiet_at: Instant,
     /// The last one leads. The others were not fenced.
     servers: Vec<Server>,
     /// Writes of dead servers that may still land.
@@ -131,6 +143,9 @@ impl World {
             failed: BTreeSet::new(),
             old_user: None,
             alias: None,
+            is_maintained: false,
+            quiet_at: Instant::NEVER,
+            layout,
             state,
             site: Site {
                 volume: VOLUME,
@@ -148,6 +163,15 @@ impl World {
         }
     }
 
+    /// The same new world with leaders that carry out maintenance.
+    pub(crate) fn maintained(mut self) -> Self {
+        self.is_maintained = true;
+        for user in &mut self.users {
+            user.client = Client::new(Calls::default()).renewing_sessions();
+        }
+        self
+    }
+
     /// The number in the volume of a block of the store.
     pub(crate) fn block_number(&self, at: u64) -> BlockNo {
         BlockNo(self.site.first.0 + at)
@@ -163,7 +187,7 @@ impl World {
     pub(crate) fn elect_in(&mut self, seat: Option<SeatNumber>) {
         self.site.term.0 += 1;
         let (term, machine, mut site) = (self.site.term.0, self.machine, self.site);
-        let mut store = Store::new(Heap::new(machine), machine.parallel).with_rules(self.rules);
+        let mut store = Store::new(Heap::new(machine, &self.layout), machine.parallel).with_rules(self.rules);
         if let Some(number) = seat {
             self.end_servers(|server| server.seat == seat);
             for mut late in self.late.extract_if(.., |late| late.seat == seat) {
@@ -176,7 +200,15 @@ impl World {
             self.servers.retain(|server| server.term + 2 >= term);
             self.late.retain(|late| late.term + 2 >= term);
         }
+        let mut store: Box<dyn AnyStore> = match self.is_maintained {
+            true => Box::new(Maintained::new(store, self.layout)),
+            false => Box::new(store),
+        };
         store.start(&site);
+        if self.is_maintained {
+            self.quiet_at = self.now + WRITE_TIME;
+            store.expect_late_writes(self.quiet_at);
+        }
         self.servers.push(Server {
             store,
             term,
@@ -317,6 +349,11 @@ impl World {
     /// Runs until a request is answered.
     pub(crate) fn ask(&mut self, user: usize, request: &Request<'_>) -> Call {
         let call = self.begin(user, request);
+        self.finish(user, call)
+    }
+
+    /// Runs until a call has ended.
+    pub(crate) fn finish(&mut self, user: usize, call: usize) -> Call {
         self.run_until(|world| world.call(user, call).result.is_some());
         self.call(user, call).clone()
     }
@@ -336,6 +373,11 @@ impl World {
 
     pub(crate) fn step(&mut self) {
         self.now += Duration(20);
+        while self.now >= self.quiet_at
+            && let Some(mut late) = self.late.pop()
+        {
+            self.device.complete(&mut late.flight);
+        }
         if !self.late.is_empty() && self.rng.u32(..150) == 0 {
             let Late { mut flight, .. } = self.late.swap_remove(self.rng.usize(..self.late.len()));
             self.device.complete(&mut flight);
@@ -398,6 +440,7 @@ impl World {
         {
             match server.phase {
                 Phase::Off | Phase::Unavailable => user.client.refused(),
+                _ if !server.store.accepts(&frame) => user.client.refused(),
                 _ => server
                     .store
                     .take(Seat(index as u32), self.alias.unwrap_or(rid(index)), &frame)
@@ -453,7 +496,11 @@ impl World {
                     .any(|(user, index)| user.is_mounted && rid(index) == client)
         };
         server.phase = server.store.poll(now, Some(&is_mounted));
-        while let Some(notice) = server.store.poll_notice() {
+        if server.store.take_restart() {
+            (0..self.users.len()).for_each(|user| self.disconnect(user));
+        }
+        let server = &mut self.servers[index];
+        while let Some(notice) = (*server.store).as_mut().poll_notice() {
             if let Notice::Recovered { .. } = notice {
                 self.recovered_term = server.term;
             }
