@@ -31,6 +31,7 @@ pub mod mirrored;
 pub mod processes;
 pub mod released;
 pub mod scratch;
+pub mod settings;
 pub mod site;
 pub mod skipped;
 pub mod wait;
