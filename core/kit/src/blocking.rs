@@ -101,6 +101,10 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
         sectors::transfer_blocks(self.buffer).min(self.driver.blocks_max())
     }
 
+    fn capacity_blocks(&self) -> Option<u64> {
+        Some(self.driver.sectors() >> sector_shift(self.driver.sector_bytes()))
+    }
+
     fn restart(&mut self, write_time_max: Duration) {
         (self.pending, self.failures) = (None, Failures::new(write_time_max));
     }

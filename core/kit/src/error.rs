@@ -53,6 +53,15 @@ pub enum Error {
     LinkDown,
     /// The serial line [echoes](crate::LinkState::Echoes). The run goes on.
     LinkEchoes,
+    /// The volume does not open, and the store's calls say why. The node tries again.
+    #[cfg(feature = "kv")]
+    NoVolume,
+    /// This leader has found a block of the store damaged, unreadable or unwritable. The run goes on.
+    #[cfg(feature = "kv")]
+    StoreDamaged,
+    /// This leader cannot serve a store that was formatted with other limits. The run goes on.
+    #[cfg(feature = "kv")]
+    StoreMismatch,
 }
 
 impl fmt::Display for Error {
@@ -89,6 +98,12 @@ impl fmt::Display for Error {
             Self::SmallDisk => "the disk holds no volume, expected at least 520 KiB: check Driver::sectors",
             Self::Twin => "the victim has this board's fence parameter, so it is not fenced: give each its own",
             Self::LinkDown => "the link is down: check the cable, the other controller and the speed of the ports",
+            #[cfg(feature = "kv")]
+            Self::NoVolume => "the volume does not open: see the error of a call to the store",
+            #[cfg(feature = "kv")]
+            Self::StoreDamaged => "a block of the store is damaged: verify and repair the store",
+            #[cfg(feature = "kv")]
+            Self::StoreMismatch => "the store does not fit the memory: declare the sizes that it was formatted with",
             Self::LinkEchoes => {
                 "the serial line echoes, expected full duplex: check for a short circuit or a port in loopback"
             }

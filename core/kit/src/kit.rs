@@ -26,6 +26,9 @@ pub struct Kit<C, D, B, N = ()> {
     /// The last state of the link that the board was told.
     #[cfg(feature = "client")]
     pub(crate) link: Option<crate::LinkState>,
+    /// The mount was told to leave, so no other must follow it.
+    #[cfg(feature = "kv")]
+    pub(crate) is_leaving: bool,
     pub(crate) clock: C,
     pub(crate) disk: D,
     pub(crate) board: B,
@@ -42,6 +45,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             is_reachable: true,
             #[cfg(feature = "client")]
             link: None,
+            #[cfg(feature = "kv")]
+            is_leaving: false,
             clock,
             disk,
             board,

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | none | [`Kit`], for an elector | a [`Board`] |
 //! | `client`, `voter`, `store` | Mounts, with core's features of these names | a network |
+//! | `kv` | `kv::Node`: the store of a pair as plain calls. See `docs/firmware/store.md` | a network |
 //! | `blocking` | `BlockingDisk` | a driver with `read`, `write` and `flush` |
 //! | `virtio` | `virtio::VirtioDisk` | a transport of `virtio-drivers` |
 //! | `counter` | `CounterClock` | a counter that wraps, and its frequency |
@@ -29,6 +30,8 @@ mod counter;
 mod elector;
 mod error;
 mod kit;
+#[cfg(feature = "kv")]
+pub mod kv;
 #[cfg(feature = "link")]
 pub mod link;
 #[cfg(feature = "client")]
@@ -68,6 +71,10 @@ struct Guide;
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct Readme;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/firmware/store.md")]
+struct Store;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/firmware/fitting-in.md")]

@@ -64,7 +64,7 @@ pub trait Network {
     }
 }
 
-fn seed(random: &Random) -> [u8; SEED_BYTES] {
+pub(crate) fn seed(random: &Random) -> [u8; SEED_BYTES] {
     let mut seed = [0; SEED_BYTES];
     seed.copy_from_slice(random[1..].as_flattened());
     seed
@@ -125,11 +125,15 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         config
     }
 
-    fn begin_mount(&mut self, config: &Config, random: &Random) -> Result<(), Error> {
+    pub(crate) fn begin_mount(&mut self, config: &Config, random: &Random) -> Result<(), Error> {
         if cfg!(not(feature = "voter")) && config.voter.is_some() {
             return Err(Error::VoterFeature);
         }
         self.begin(config)?;
+        #[cfg(feature = "kv")]
+        {
+            self.is_leaving = false;
+        }
         // The network shows its seed to peers, so it gets the rid, which is no secret.
         self.network.restart(u64::from_le_bytes(random[0]));
         Ok(())
@@ -251,6 +255,10 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
         } = &event
         {
             self.heard = Some(server.rid);
+        }
+        #[cfg(feature = "kv")]
+        if let Event::Unmounting = event {
+            self.is_leaving = true;
         }
         self.board.tell(&event);
     }

@@ -116,6 +116,11 @@ pub trait Disk {
     /// [`TRANSFER_BLOCKS_MAX`](ostrakon_core::bounds::TRANSFER_BLOCKS_MAX).
     fn transfer_blocks(&self) -> u32;
 
+    /// The size of the disk in blocks of 4096 bytes, if it is known.
+    fn capacity_blocks(&self) -> Option<u64> {
+        None
+    }
+
     /// A new elector or mount begins. It reuses the ids of requests, so earlier requests must get
     /// no answer any more.
     fn restart(&mut self, write_time_max: Duration);

@@ -50,3 +50,15 @@ fn voters_fail_over() {
 fn electors_fail_over() {
     fails_over("electors");
 }
+
+#[test]
+fn a_setting_survives_a_failover() {
+    let test = std::env::current_exe().unwrap();
+    let example = test.ancestors().nth(2).unwrap().join("examples/settings");
+    let board = |slot: &str| {
+        let mut command = Command::new(&example);
+        command.arg(slot);
+        command
+    };
+    ostrakon_harness::settings::play(tempfile::tempdir().unwrap().path(), &board).unwrap();
+}

@@ -197,6 +197,11 @@ impl<M: StoreMemory> Store<M> {
         Self { rules, ..self }
     }
 
+    /// The memory, to pass it on to the next mount when this one has ended.
+    pub const fn memory(&mut self) -> &mut M {
+        &mut self.memory
+    }
+
     /// The next notice. Ask after each turn of the mount.
     pub fn poll_notice(&mut self) -> Option<Notice> {
         self.notices.0.pop_front()

@@ -82,7 +82,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "firmware",
-        about: "the example firmware of a RISC-V board works beside Linux mounts, as a pair without a network, and with a serial line",
+        about: "the example firmware of a RISC-V board works beside Linux mounts, as a pair without a network, with a serial line, and with the store",
         run: || check("firmware"),
     },
     Step {
@@ -326,7 +326,7 @@ fn bare_targets() -> Result<Vec<String>> {
         lint(&installed.join(" "))?;
         lint(&format!("{first} --features log,defmt,store"))?;
         // The steps `qemu` and `firmware` lint the kit's other features.
-        let kit = "blocking counter link async-link sdmmc rand_core defmt".split(' ');
+        let kit = "kv blocking counter link async-link sdmmc rand_core defmt".split(' ');
         let kit = String::from_iter(kit.map(|feature| format!(" --features ostrakon-kit/{feature}")));
         lint(&format!("{first} -p ostrakon-kit{kit}"))?;
     }

@@ -119,8 +119,18 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         self.transfer_blocks
     }
 
+    fn capacity_blocks(&self) -> Option<u64> {
+        let driver = self.driver.as_ref()?;
+        Some(driver.sectors() >> sector_shift(driver.sector_bytes()))
+    }
+
     fn restart(&mut self, write_time_max: Duration) {
-        (self.step, self.failures) = (Step::Idle, Failures::new(write_time_max));
+        self.failures = Failures::new(write_time_max);
+        self.step = match self.step {
+            // The request gets no answer any more, but the disk is lost if it never ends.
+            Step::Runs(request) | Step::Hangs(request) => Step::Hangs(request),
+            _ => Step::Idle,
+        };
     }
 
     fn buffer(&mut self) -> Option<&mut [u8]> {

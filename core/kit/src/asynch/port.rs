@@ -183,13 +183,22 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     pub async fn run_mount_async<M: Memory, S: Service>(
         &mut self,
         mount: &mut Mount<M, S>,
+        sleep: impl AsyncFnMut(Duration),
+    ) -> Result<Unmounted, Error> {
+        self.run_with_link(sleep, |kit| kit.poll_mount(mount)).await
+    }
+
+    /// Calls `poll` for each turn, and serves the disk and the port in between.
+    pub(crate) async fn run_with_link(
+        &mut self,
         mut sleep: impl AsyncFnMut(Duration),
+        mut poll: impl FnMut(&mut Self) -> ControlFlow<Result<Unmounted, Error>, Duration>,
     ) -> Result<Unmounted, Error> {
         let (mut receiver, mut sender) = self.network.port().halves.take().ok_or(Error::DiskLost)?;
         let shared = Shared::new(self);
         let turns = async {
             let how = loop {
-                match shared.with(|kit| kit.poll_mount(mount)) {
+                match shared.with(&mut poll) {
                     ControlFlow::Continue(time) => shared.rest(sleep(time)).await,
                     ControlFlow::Break(outcome) => break outcome?,
                 }

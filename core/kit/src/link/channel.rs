@@ -15,7 +15,7 @@ use super::frame::{Frame, Kind, PAYLOAD_BYTES_MAX, Role, Wire};
 pub(super) const WINDOW_BYTES: usize = 4 * PAYLOAD_BYTES_MAX;
 /// Room for a whole message, and for the frame that completes it.
 const INCOMING_BYTES: usize = MESSAGE_BYTES_MAX + PAYLOAD_BYTES_MAX;
-/// As `docs/firmware/bare-images.md#the-store-in-your-own-port` asks.
+/// As `docs/firmware/porting.md#the-store` asks.
 const OUTGOING_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 
 /// A quiet connection sends a frame this often. A peer that has restarted answers with a reset.

@@ -48,6 +48,10 @@ impl<H: Hal, T: Transport> Disk for VirtioDisk<H, T> {
         self.0.transfer_blocks()
     }
 
+    fn capacity_blocks(&self) -> Option<u64> {
+        Some(self.blocks())
+    }
+
     fn restart(&mut self, write_time_max: Duration) {
         self.0.restart(write_time_max);
     }

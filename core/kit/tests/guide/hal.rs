@@ -1,4 +1,4 @@
-//! The drivers that the first example of `docs/firmware/kit.md` calls. The example is only compiled.
+//! The drivers that the examples of the firmware guides call. The examples are only compiled.
 
 #![no_std]
 #![allow(missing_docs)]
@@ -44,3 +44,7 @@ pub fn counter() -> u64 {
 }
 
 pub fn log(_: &Event) {}
+
+pub fn apply_defaults() {}
+
+pub fn apply(_: &[u8], _: Option<&[u8]>) {}

@@ -18,7 +18,7 @@ use ostrakon_kit::{Board, Clock, Driver, Error, Kit, LinkState, Order};
 use crate::hardware::{Call, Medium, Played, Time, plug};
 use crate::line::{Port, line};
 
-async fn until(mut holds: impl FnMut() -> bool) {
+pub(crate) async fn until(mut holds: impl FnMut() -> bool) {
     poll_fn(|_| if holds() { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
@@ -36,7 +36,20 @@ struct Inside {
 }
 
 #[derive(Clone)]
-struct Part(Rc<Inside>);
+pub(crate) struct Part(Rc<Inside>);
+
+impl Part {
+    pub(crate) fn new(medium: &Medium, number: u8) -> Self {
+        Self(Rc::new(Inside {
+            board: RefCell::new(Played::new(number, number.into())),
+            turns: Cell::new(0),
+            stalls_until: Cell::new(Instant(0)),
+            open_writes: Cell::new(0),
+            port_has_ended: Cell::new(false),
+            medium: medium.clone(),
+        }))
+    }
+}
 
 impl Board for Part {
     fn random(&mut self, bytes: &mut [u8]) -> bool {
@@ -86,7 +99,7 @@ impl AsyncDriver for Part {
 }
 
 /// A half of a port. Like a driver with DMA, it loses a byte if its read is dropped.
-struct Half(Port, Part);
+pub(crate) struct Half(pub(crate) Port, pub(crate) Part);
 
 impl ErrorType for Half {
     type Error = ErrorKind;
@@ -117,7 +130,7 @@ impl embedded_io_async::Write for Half {
     }
 }
 
-struct Woken(AtomicBool);
+pub(crate) struct Woken(pub(crate) AtomicBool);
 
 impl Wake for Woken {
     fn wake(self: Arc<Self>) {
@@ -136,14 +149,7 @@ struct Task {
 impl Task {
     /// A voter if it has a port, and an elector otherwise.
     fn start(medium: &Medium, number: u8, port: Option<&Port>) -> Self {
-        let inside = Rc::new(Inside {
-            board: RefCell::new(Played::new(number, number.into())),
-            turns: Cell::new(0),
-            stalls_until: Cell::new(Instant(0)),
-            open_writes: Cell::new(0),
-            port_has_ended: Cell::new(false),
-            medium: medium.clone(),
-        });
+        let inside = Part::new(medium, number).0;
         let future = Box::pin(firmware(Part(inside.clone()), number, port.cloned()));
         Self {
             inside,

@@ -7,6 +7,7 @@ mod cable;
 mod clock;
 mod disk;
 mod hardware;
+mod kv;
 mod line;
 mod link;
 mod mounts;

@@ -1,0 +1,450 @@
+//! The life of a node: it opens or formats the volume, mounts it, and remounts after an eviction.
+//! The blocking calls, the async handle and the C interface all poll this one state machine.
+
+use core::mem::{MaybeUninit, forget, take};
+use core::ops::ControlFlow;
+
+use ostrakon_core::server::service::{Reply, Request};
+use ostrakon_core::server::stream::{Backend, Caller};
+use ostrakon_core::store::{Areas, Client, Maintained, Notice, Parallel, Store};
+use ostrakon_core::volume::{Opener, Step};
+use ostrakon_core::{
+    Ballot, Config, Duration, FenceOutcome, FenceParam, FixedMemory, Geometry, Instant, Mount, NoService,
+    Rid, SEED_BYTES, Service, Unmounted, VolumeId, VolumeKey,
+};
+
+use super::job::{Job, Progress};
+use super::jobs::{self, CALL, Call, Jobs, LANES};
+use super::memory::{CLIENTS, Sizes};
+use super::{Error, Options};
+use crate::kit::{Random, is_empty};
+use crate::{Board, Clock, Disk, Kit, Network, Order};
+
+/// The pause before a volume that did not open is tried again.
+const REOPEN_PAUSE: Duration = Duration::from_secs(1);
+
+/// Four connections may be there that have not shown the volume's key yet.
+pub(super) type StoreMount = Mount<FixedMemory<CLIENTS, { CLIENTS + 4 }>, Ends>;
+
+/// Only firmware that names such a function links the maintenance code.
+pub(super) type PickBackend = for<'a> fn(&'a mut Maintained<Areas<'static>>) -> &'a mut dyn Backend;
+
+/// Both ends of the store.
+#[repr(C)]
+pub(super) struct Ends {
+    maintenance: Option<PickBackend>,
+    client: Client<Jobs, LANES>,
+    server: Maintained<Areas<'static>>,
+}
+
+impl Service for Ends {
+    fn started(&mut self, _: Ballot) {}
+
+    fn stopped(&mut self) {}
+
+    fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply {
+        NoService.handle(request, answer)
+    }
+
+    fn client_gone(&mut self, _: Rid) {}
+
+    fn backend(&mut self) -> Option<&mut dyn Backend> {
+        Some(match self.maintenance {
+            Some(pick) => pick(&mut self.server),
+            None => self.server.as_mut(),
+        })
+    }
+
+    fn caller(&mut self) -> Option<&mut dyn Caller> {
+        Some(&mut self.client)
+    }
+}
+
+#[allow(clippy::large_enum_variant)]
+#[repr(u8)]
+enum Phase {
+    Closed { until: Instant },
+    Opening(Opener),
+    Mounted,
+    Ended(Result<Unmounted, crate::Error>),
+}
+
+/// A node without its kit.
+#[repr(C)]
+pub struct Engine {
+    /// Always `Some`. The mount holds the memory, and gets turns only in [`Phase::Mounted`].
+    mount: &'static mut Option<StoreMount>,
+    polled_at: Instant,
+    /// The next opening may fence this peer, and erase an unusable disk.
+    erases: Option<FenceParam>,
+    options: Options,
+    sizes: Sizes,
+    config: Config,
+    phase: Phase,
+}
+
+#[inline(never)]
+fn built(mount: &mut Option<StoreMount>) -> &mut StoreMount {
+    mount.as_mut().expect("an engine has a mount")
+}
+
+impl Engine {
+    pub(super) fn new_in(
+        (place, mount): (
+            &'static mut MaybeUninit<Self>,
+            &'static mut MaybeUninit<Option<StoreMount>>,
+        ),
+        (options, sizes): (Options, Sizes),
+        (config, seed): (Config, &[u8; SEED_BYTES]),
+        (areas, jobs): (Areas<'static>, Jobs),
+    ) -> &'static mut Self {
+        let engine = place.write(Self {
+            mount: mount.write(None),
+            polled_at: Instant(0),
+            erases: None,
+            options,
+            sizes,
+            config,
+            phase: Phase::Closed { until: Instant(0) },
+        });
+        engine.build_mount(seed, areas, jobs);
+        engine
+    }
+
+    fn build_mount(&mut self, seed: &[u8; SEED_BYTES], areas: Areas<'static>, jobs: Jobs) {
+        /// An assignment would build the mount on the stack, because it drops the old one in between.
+        #[inline(never)]
+        fn build(place: &mut Option<StoreMount>, make: impl FnOnce() -> StoreMount) {
+            forget(place.replace(make()));
+        }
+        build(self.mount, || {
+            let ends = Ends {
+                maintenance: self.options.maintenance,
+                client: Client::new(jobs).renewing_sessions(),
+                server: Maintained::new(Store::new(areas, Parallel::ONE), self.sizes.layout),
+            };
+            Mount::new(self.polled_at, self.config, *seed, FixedMemory::default(), ends)
+        });
+    }
+
+    fn jobs(&mut self) -> &mut Jobs {
+        &mut built(self.mount).service().client.application
+    }
+
+    fn abort_jobs(&mut self, error: Error) {
+        self.jobs().lanes.iter_mut().for_each(|job| job.abort(error));
+    }
+
+    /// Ends the node, unless it has ended already.
+    pub(super) fn end(&mut self, outcome: Result<Unmounted, crate::Error>) {
+        if self.check_alive().is_ok() {
+            self.phase = Phase::Ended(outcome);
+            self.abort_jobs(outcome.map_or_else(Error::Kit, Error::Stopped));
+        }
+    }
+
+    pub(super) fn check_alive(&self) -> Result<(), Error> {
+        match self.phase {
+            Phase::Ended(outcome) => Err(outcome.map_or_else(Error::Kit, Error::Stopped)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Takes the input and makes one turn, as [`Kit::poll_mount`] does.
+    pub fn poll(
+        &mut self,
+        kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
+    ) -> ControlFlow<Result<Unmounted, crate::Error>, Duration> {
+        self.drive_jobs(kit.now());
+        let turned = match self.phase {
+            Phase::Ended(outcome) => return ControlFlow::Break(outcome),
+            Phase::Mounted => self.turn_mounted(kit),
+            Phase::Closed { .. } | Phase::Opening(_) => self.turn_unmounted(kit),
+        };
+        let sleep = turned
+            .inspect_err(|&error| self.end(Err(error)))
+            .unwrap_or_default();
+        let now = kit.now();
+        match self.phase {
+            Phase::Ended(outcome) => ControlFlow::Break(outcome),
+            _ => ControlFlow::Continue(sleep.min(self.drive_jobs(now).since(now))),
+        }
+    }
+
+    #[inline(never)]
+    fn drive_jobs(&mut self, now: Instant) -> Instant {
+        self.polled_at = now;
+        let mount = built(self.mount);
+        let is_connected = mount.connected_to().is_some();
+        jobs::drive(
+            &mut mount.service().client,
+            now,
+            self.options.timeout,
+            is_connected,
+        )
+    }
+
+    fn turn_mounted(
+        &mut self,
+        kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
+    ) -> Result<Duration, crate::Error> {
+        let mount = built(self.mount);
+        let polled = kit.poll_mount(mount);
+        while let Some(notice) = &mount.service().server.as_mut().poll_notice() {
+            kit.board.warn(match notice {
+                Notice::Recovered { .. } | Notice::Superseded => continue,
+                Notice::LacksMemory(_) | Notice::HasMirror => crate::Error::StoreMismatch,
+                _ => crate::Error::StoreDamaged,
+            });
+        }
+        match polled {
+            ControlFlow::Continue(sleep) => return Ok(sleep),
+            ControlFlow::Break(Ok(Unmounted::Evicted | Unmounted::Superseded)) if !kit.is_leaving => {
+                self.remount(kit)?
+            }
+            ControlFlow::Break(outcome) => self.end(outcome),
+        }
+        Ok(Duration::ZERO)
+    }
+
+    /// Draws a new rid, and restarts the disk and the network. Returns a new seed.
+    #[inline(never)]
+    fn renew(
+        &mut self,
+        kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
+    ) -> Result<[u8; SEED_BYTES], crate::Error> {
+        let mut random = Random::default();
+        self.config.rid = kit.draw(&mut random)?;
+        kit.begin_mount(&self.config, &random)?;
+        Ok(crate::mount::seed(&random))
+    }
+
+    #[inline(never)]
+    fn remount(
+        &mut self,
+        kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
+    ) -> Result<(), crate::Error> {
+        let seed = self.renew(kit)?;
+        self.jobs().lanes.iter_mut().for_each(Job::interrupt);
+        let jobs = take(self.jobs());
+        let old = built(self.mount).service().server.as_mut().memory();
+        let areas = Areas {
+            pages: take(&mut old.pages),
+            frames: take(&mut old.frames),
+            log: take(&mut old.log),
+            maps: take(&mut old.maps),
+            requests: take(&mut old.requests),
+            calls: take(&mut old.calls),
+            seats: take(&mut old.seats),
+        };
+        (self.polled_at, self.phase) = (kit.now(), Phase::Mounted);
+        self.build_mount(&seed, areas, jobs);
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn begin_opening(
+        &mut self,
+        kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
+    ) -> Result<(), crate::Error> {
+        let (key, mut id) = (VolumeKey(self.renew(kit)?), VolumeId([0; _]));
+        if !kit.board.random(&mut id.0) {
+            return Err(crate::Error::Entropy);
+        }
+        let opener = Opener::new(self.sizes.plan, self.options.slot, &self.config, id, key);
+        self.phase = Phase::Opening(match self.erases.take() {
+            Some(peer) => opener.erasing(peer),
+            None => opener,
+        });
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn turn_unmounted(
+        &mut self,
+        kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
+    ) -> Result<Duration, crate::Error> {
+        self.feed_unmounted(kit);
+        let now = kit.now();
+        if kit.clock.has_failed() {
+            return Err(crate::Error::ClockLost);
+        }
+        let step = match (&mut self.phase, kit.disk.buffer()) {
+            (Phase::Opening(opener), Some(buffer)) => opener.poll(now, buffer),
+            (&mut Phase::Closed { until }, _) if now < until => Step::Wait(Some(until)),
+            (Phase::Closed { .. }, _) => return self.begin_opening(kit).map(|()| Duration::ZERO),
+            _ => Step::Wait(None),
+        };
+        match &step {
+            &Step::Disk(request) => kit.submit(request),
+            Step::Fence(request) => {
+                if let Some(outcome) = kit.fence_victim(request) {
+                    self.handle_fence(kit.now(), request.victim.ballot, outcome);
+                }
+            }
+            Step::Wait(_) if kit.disk.buffer().is_none() && kit.disk.is_lost(&kit.clock) => {
+                return Err(crate::Error::DiskLost);
+            }
+            &Step::Wait(until) => {
+                let network = kit.network.flush(now);
+                return Ok(kit.time_to_sleep(until, network));
+            }
+            Step::Done(Ok(opened)) if self.has_memory_for(&opened.state.geometry) => self.remount(kit)?,
+            Step::Done(result) => {
+                kit.board.warn(crate::Error::NoVolume);
+                self.phase = Phase::Closed {
+                    until: now + REOPEN_PAUSE,
+                };
+                if self.erases.is_none() {
+                    self.abort_jobs(
+                        result
+                            .as_ref()
+                            .err()
+                            .map_or(Error::VolumeMismatch, |&error| Error::Volume(error)),
+                    );
+                }
+            }
+            _ => {}
+        }
+        Ok(Duration::ZERO)
+    }
+
+    fn feed_unmounted(&mut self, kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>) {
+        let clock = &kit.clock;
+        kit.disk.complete(clock, |id, outcome| {
+            if let Phase::Opening(opener) = &mut self.phase {
+                opener.handle_disk(clock.now(), id, outcome);
+            }
+        });
+        while let Some(order) = kit.board.next_order(clock.now()) {
+            match order {
+                Order::Fenced(victim, outcome) => self.handle_fence(clock.now(), victim, outcome),
+                Order::Unmount | Order::Force => self.unmount(),
+                Order::Reachable(is_reachable) => kit.is_reachable = is_reachable,
+            }
+        }
+        // There is no connection yet, but unread input would keep the board from sleeping.
+        kit.network.receive(clock.now(), built(self.mount));
+    }
+
+    fn has_memory_for(&self, found: &Geometry) -> bool {
+        let planned = self.sizes.plan.geometry();
+        (1..=planned.clients_max).contains(&found.clients_max)
+            && found.reserved_blocks <= planned.reserved_blocks
+    }
+
+    /// Takes the outcome of a fence.
+    pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
+        match &mut self.phase {
+            Phase::Opening(opener) => opener.handle_fence(now, victim, outcome),
+            _ => built(self.mount).handle_fence(now, victim, outcome),
+        }
+    }
+
+    /// Begins to leave cleanly.
+    pub fn unmount(&mut self) {
+        match self.phase {
+            Phase::Mounted => built(self.mount).unmount(self.polled_at),
+            _ => self.end(Ok(Unmounted::NeverMounted)),
+        }
+    }
+
+    /// Hands the leadership over, if this node has it.
+    pub fn resign(&mut self) {
+        built(self.mount).resign(self.polled_at);
+    }
+
+    /// See [`Options::with_maintenance`]. Fails once the volume is open.
+    pub fn enable_maintenance(&mut self) -> Result<(), Error> {
+        if let Phase::Closed { .. } | Phase::Opening(_) = self.phase {
+            self.options = self.options.with_maintenance();
+        }
+        self.options.maintenance.map(drop).ok_or(Error::NoMaintenance)
+    }
+
+    /// See [`Options::with_timeout`].
+    pub const fn set_timeout(&mut self, timeout: Duration) {
+        self.options.timeout = timeout;
+    }
+
+    /// Begins a call on the lane [`CALL`]. It lasts until [`free`](Self::free).
+    pub fn begin(&mut self, call: &Call<'_>) -> Result<(), Error> {
+        self.check(call)?;
+        if !self.jobs().lanes[CALL].is_free() {
+            return Err(Error::Busy);
+        }
+        if let Call::Reformat(peer) = call {
+            self.erases = Some(**peer);
+        }
+        self.jobs().begin(call);
+        Ok(())
+    }
+
+    pub(super) fn check(&mut self, call: &Call<'_>) -> Result<(), Error> {
+        self.check_alive()?;
+        match call {
+            Call::Maintain(_) if self.options.maintenance.is_none() => Err(Error::NoMaintenance),
+            // The kit would confirm a fence of its own parameter, while the peer still runs.
+            &Call::Reformat(peer)
+                if is_empty(peer)
+                    || self
+                        .config
+                        .voter
+                        .as_ref()
+                        .is_some_and(|voter| voter.fence_param == *peer) =>
+            {
+                Err(Error::PeerParam)
+            }
+            _ => self.jobs().check(call),
+        }
+    }
+
+    /// Begins a watch, and returns its lane.
+    pub fn watch(&mut self, prefix: &[u8]) -> Result<usize, Error> {
+        self.check(&Call::List(prefix))?;
+        self.jobs().watch(prefix)
+    }
+
+    /// Whether this lane exists, and has a watch.
+    pub fn is_watch(&mut self, lane: usize) -> bool {
+        self.jobs().lanes.get(lane).is_some_and(Job::is_watch)
+    }
+
+    /// Ends the call or the watch of a lane.
+    pub fn free(&mut self, lane: usize) {
+        self.erases.take_if(|_| lane == CALL);
+        self.jobs().lanes[lane].free();
+    }
+
+    /// Whether [`progress`](Self::progress) would return anything but `Pending`.
+    pub fn has_progress(&mut self, lane: usize) -> bool {
+        self.jobs().lanes[lane].has_progress() || self.check_alive().is_err()
+    }
+
+    /// Whether the application has changes to take.
+    pub fn has_changes(&mut self) -> bool {
+        (CALL + 1..LANES).any(|lane| self.has_progress(lane))
+    }
+
+    /// Takes the next result of a lane. A zero byte follows each key and each value.
+    pub fn progress(&mut self, lane: usize) -> Result<Progress<'_>, Error> {
+        let alive = self.check_alive();
+        match self.jobs().lanes[lane].progress()? {
+            Progress::Pending => alive.map(|()| Progress::Pending),
+            progress => Ok(progress),
+        }
+    }
+
+    /// Passes the new results of the call to `visit`. Returns whether its condition held, once it
+    /// has ended.
+    pub fn collect(&mut self, visit: &mut dyn FnMut(Progress<'_>)) -> Option<Result<bool, Error>> {
+        loop {
+            match self.progress(CALL) {
+                Ok(Progress::Pending) => return None,
+                Ok(Progress::Done(has_held)) => return Some(Ok(has_held)),
+                Ok(progress) => visit(progress),
+                Err(error) => return Some(Err(error)),
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The errors of the store's calls.
+
+use core::fmt;
+
+use ostrakon_core::Unmounted;
+
+use super::{KEY_BYTES_MAX, OpenError};
+
+/// Why a call has failed. A failed write has changed nothing, unless the variant says otherwise.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Error {
+    /// The node cannot start, or has lost a device. Reset the machine.
+    Kit(crate::Error),
+    /// The node has unmounted, and takes no more calls.
+    Stopped(Unmounted),
+    /// The disk has no usable volume, and is not blank. The node tries again each second.
+    Volume(OpenError),
+    /// The disk is smaller than the declared `volume_bytes`.
+    DiskTooSmall,
+    /// The volume was formatted with limits that do not fit the memory declaration.
+    VolumeMismatch,
+    /// The key is empty, or the key or prefix exceeds [`KEY_BYTES_MAX`].
+    KeyLength {
+        /// Its length.
+        found: usize,
+    },
+    /// The value exceeds the declared `value_bytes`.
+    ValueLength {
+        /// Its length.
+        found: usize,
+        /// The limit.
+        max: usize,
+    },
+    /// The caller's buffer cannot hold the result.
+    BufferTooSmall {
+        /// The length that would do.
+        needed: usize,
+    },
+    /// All declared watches are in use.
+    TooManyWatches,
+    /// Too many other calls are under way.
+    Busy,
+    /// No leader has served the call within the timeout.
+    Unavailable,
+    /// The write was sent, but not acknowledged. It may or may not be applied.
+    OutcomeUnknown,
+    /// A listing or a verification could not go on where it was.
+    Interrupted,
+    /// The store has no room, even without its history.
+    Full,
+    /// The call needs a damaged block. A write may still be applied.
+    Damaged,
+    /// This controller or the leader lacks [`Options::with_maintenance`](super::Options::with_maintenance).
+    NoMaintenance,
+    /// The `peer` of a reformat is all zeros, or this controller itself.
+    PeerParam,
+}
+
+impl From<crate::Error> for Error {
+    fn from(error: crate::Error) -> Self {
+        Self::Kit(error)
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Kit(error) => return error.fmt(f),
+            Self::Volume(error) => return error.fmt(f),
+            Self::KeyLength { found } => {
+                return write!(f, "a key of {found} bytes, expected 1 to {KEY_BYTES_MAX}");
+            }
+            Self::ValueLength { found, max } => {
+                return write!(
+                    f,
+                    "a value of {found} bytes, expected at most {max} (value_bytes)"
+                );
+            }
+            Self::BufferTooSmall { needed } => {
+                return write!(f, "the buffer is too small, expected {needed} bytes");
+            }
+            Self::Stopped(_) => "the node has unmounted: reset the machine to start again",
+            Self::DiskTooSmall => "the disk is smaller than volume_bytes: declare a smaller volume",
+            Self::VolumeMismatch => {
+                "the volume does not fit the memory: declare the sizes that it was formatted with"
+            }
+            Self::TooManyWatches => "all watches are in use: end one, or declare more",
+            Self::Busy => "too many calls are under way: try again later",
+            Self::Unavailable => "no leader has served the call in time: check the link and the fence",
+            Self::OutcomeUnknown => {
+                "the write was not acknowledged: read the key to see whether it was applied"
+            }
+            Self::Interrupted => "the call was interrupted: begin it again",
+            Self::Full => "the store is full: delete keys",
+            Self::Damaged => "the store is damaged: repair it, or else make a factory reset",
+            Self::PeerParam => "peer is empty or this controller, expected the other's fence parameter",
+            Self::NoMaintenance => "maintenance is off: use Options::with_maintenance on both controllers",
+        })
+    }
+}
+
+impl core::error::Error for Error {}
+
+#[cfg(feature = "defmt")]
+impl defmt::Format for Error {
+    fn format(&self, f: defmt::Formatter<'_>) {
+        defmt::Display2Format(self).format(f);
+    }
+}

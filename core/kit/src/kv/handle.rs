@@ -1,0 +1,343 @@
+//! The async calls: one task runs the node, and the other tasks of its executor share a handle.
+
+use core::cell::{Cell, RefCell};
+use core::future::poll_fn;
+use core::pin::pin;
+use core::task::{Context, Poll, Waker};
+
+use embedded_io_async::{Read, Write};
+use ostrakon_core::store::Maintenance;
+use ostrakon_core::{Duration, FenceParam, Unmounted};
+
+use super::engine::Engine;
+use super::job::Progress;
+use super::jobs::{CALL, Call, LANES};
+use super::results::{Value, damage, entries};
+use super::{Change, Damage, Error, Node};
+use crate::asynch::{AsyncDisk, AsyncDriver, AsyncPort, OnDrop};
+use crate::link::Link;
+use crate::{Board, Clock, Kit};
+
+/// The calls that can be under way on one controller. A further one fails with [`Error::Busy`].
+pub const WAITING_CALLS_MAX: usize = 16;
+
+/// What the runner and the handles share. Only `engine` is borrowed during the application's
+/// callbacks, so those may drop a call or a watch.
+pub(super) struct Hub {
+    engine: RefCell<&'static mut Engine>,
+    /// The tickets of the calls, in order of arrival. The first one has the lane.
+    calls: RefCell<heapless::Vec<(u32, Waker), WAITING_CALLS_MAX>>,
+    next_ticket: Cell<u32>,
+    /// The tasks that wait for the results of each lane.
+    readers: [Cell<Option<Waker>>; LANES],
+    /// The lanes whose call or watch was dropped.
+    abandoned: [Cell<bool>; LANES],
+    runner: Cell<Option<Waker>>,
+    is_turn_due: Cell<bool>,
+}
+
+fn wake(waker: &Cell<Option<Waker>>) {
+    if let Some(waker) = waker.take() {
+        waker.wake();
+    }
+}
+
+impl Hub {
+    fn with<R>(&self, work: impl FnOnce(&mut Engine) -> R) -> R {
+        let mut engine = self.engine.borrow_mut();
+        (0..LANES)
+            .filter(|&lane| self.abandoned[lane].take())
+            .for_each(|lane| engine.free(lane));
+        work(&mut engine)
+    }
+
+    /// Like `with`, for work after which a turn is due.
+    fn change<R>(&self, work: impl FnOnce(&mut Engine) -> R) -> R {
+        self.ask_for_turn();
+        self.with(work)
+    }
+
+    fn ask_for_turn(&self) {
+        self.is_turn_due.set(true);
+        wake(&self.runner);
+    }
+
+    fn abandon(&self, lane: usize) {
+        self.abandoned[lane].set(true);
+        self.ask_for_turn();
+    }
+
+    fn wake_readers(&self) {
+        let is_ready = |&lane: &usize| self.with(|engine| engine.has_progress(lane));
+        (0..LANES)
+            .filter(is_ready)
+            .for_each(|lane| wake(&self.readers[lane]));
+    }
+
+    async fn until_progress(&self, lane: usize) {
+        poll_fn(|context| {
+            if self.with(|engine| engine.has_progress(lane)) {
+                return Poll::Ready(());
+            }
+            self.readers[lane].set(Some(context.waker().clone()));
+            Poll::Pending
+        })
+        .await;
+    }
+
+    fn poll_ticket(&self, ticket: u32, context: &Context<'_>) -> Poll<()> {
+        let mut calls = self.calls.borrow_mut();
+        let Some((_, waker)) = calls.iter_mut().skip(1).find(|call| call.0 == ticket) else {
+            return Poll::Ready(());
+        };
+        waker.clone_from(context.waker());
+        Poll::Pending
+    }
+
+    fn return_ticket(&self, ticket: u32) {
+        let mut calls = self.calls.borrow_mut();
+        let had_lane = calls.first().is_some_and(|call| call.0 == ticket);
+        calls.retain(|call| call.0 != ticket);
+        if had_lane {
+            self.abandon(CALL);
+            calls.first().inspect(|(_, waker)| waker.wake_by_ref());
+        }
+    }
+
+    async fn call(&self, call: Call<'_>, visit: &mut dyn FnMut(Progress<'_>)) -> Result<bool, Error> {
+        self.with(|engine| engine.check(&call))?;
+        let ticket = self.next_ticket.replace(self.next_ticket.get().wrapping_add(1));
+        self.calls
+            .borrow_mut()
+            .push((ticket, Waker::noop().clone()))
+            .map_err(|_| Error::Busy)?;
+        let _return = OnDrop(|| self.return_ticket(ticket));
+        poll_fn(|context| self.poll_ticket(ticket, context)).await;
+        self.change(|engine| engine.begin(&call))?;
+        loop {
+            self.until_progress(CALL).await;
+            if let Some(result) = self.change(|engine| engine.collect(visit)) {
+                return result;
+            }
+        }
+    }
+
+    async fn write(&self, call: Call<'_>) -> Result<bool, Error> {
+        self.call(call, &mut |_| ()).await
+    }
+}
+
+/// The store for async tasks. Copy it to any task on the executor of the [`Runner`].
+///
+/// The methods are those of [`Node`]. Calls run one at a time, in order of arrival, and the timeout
+/// of each begins with its turn. A write whose future is dropped may still be applied.
+#[derive(Clone, Copy)]
+pub struct Handle(&'static Hub);
+
+impl Handle {
+    /// See [`Node::get`].
+    pub async fn get<'a>(self, key: &[u8], buffer: &'a mut [u8]) -> Result<Option<&'a [u8]>, Error> {
+        let mut found = Value::new(buffer);
+        self.0
+            .call(Call::Get(key), &mut entries(|_, value| found.set(value)))
+            .await?;
+        found.finish()
+    }
+
+    /// See [`Node::put`].
+    pub async fn put(self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.0.write(Call::Put(key, value)).await.map(drop)
+    }
+
+    /// See [`Node::delete`].
+    pub async fn delete(self, key: &[u8]) -> Result<bool, Error> {
+        self.0.write(Call::Delete(key)).await
+    }
+
+    /// See [`Node::delete_prefix`].
+    pub async fn delete_prefix(self, prefix: &[u8]) -> Result<(), Error> {
+        self.0.write(Call::DeletePrefix(prefix)).await.map(drop)
+    }
+
+    /// See [`Node::compare_and_swap`].
+    pub async fn compare_and_swap(
+        self,
+        key: &[u8],
+        old: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<bool, Error> {
+        self.0.write(Call::CompareAndSwap(key, old, new)).await
+    }
+
+    /// See [`Node::list`].
+    pub async fn list(self, prefix: &[u8], visit: impl FnMut(&[u8], &[u8])) -> Result<(), Error> {
+        self.0
+            .call(Call::List(prefix), &mut entries(visit))
+            .await
+            .map(drop)
+    }
+
+    /// See [`Node::watch`]. The watch ends when it is dropped.
+    pub async fn watch(self, prefix: &[u8]) -> Result<AsyncWatch, Error> {
+        let lane = self.0.change(|engine| engine.watch(prefix))?;
+        Ok(AsyncWatch { hub: self.0, lane })
+    }
+
+    /// See [`Node::verify`].
+    pub async fn verify(self, report: impl FnMut(Damage<'_>)) -> Result<bool, Error> {
+        self.0
+            .call(Call::Maintain(Maintenance::Verify), &mut damage(report))
+            .await
+    }
+
+    /// See [`Node::repair`].
+    pub async fn repair(self, report: impl FnMut(Damage<'_>)) -> Result<(), Error> {
+        self.0
+            .call(Call::Maintain(Maintenance::Repair), &mut damage(report))
+            .await
+            .map(drop)
+    }
+
+    /// See [`Node::factory_reset`].
+    pub async fn factory_reset(self) -> Result<(), Error> {
+        self.0
+            .write(Call::Maintain(Maintenance::FactoryReset))
+            .await
+            .map(drop)
+    }
+
+    /// See [`Node::reformat`].
+    pub async fn reformat(self, peer: FenceParam) -> Result<(), Error> {
+        self.0.write(Call::Reformat(&peer)).await.map(drop)
+    }
+
+    /// See [`Node::resign`].
+    pub async fn resign(self) {
+        self.0.change(Engine::resign);
+    }
+
+    /// Begins to leave cleanly. [`Runner::run`] returns when that is done.
+    pub async fn unmount(self) {
+        self.0.change(Engine::unmount);
+    }
+}
+
+/// A watch of a [`Handle`].
+pub struct AsyncWatch {
+    hub: &'static Hub,
+    lane: usize,
+}
+
+impl AsyncWatch {
+    /// Waits for the next change, and copies its key and value into `buffer`. Dropping the future
+    /// loses no change.
+    ///
+    /// # Errors
+    /// [`Error::BufferTooSmall`] takes the place of one change. [`Error::Kit`] and [`Error::Stopped`]
+    /// are final. After any other error, the watch starts over with [`Change::Reset`].
+    pub async fn next<'a>(&mut self, buffer: &'a mut [u8]) -> Result<Change<'a>, Error> {
+        // A loop that only logs a lasting error must not starve the runner.
+        let mut has_yielded = false;
+        poll_fn(|context| {
+            if core::mem::replace(&mut has_yielded, true) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+        self.hub.until_progress(self.lane).await;
+        self.hub.change(|engine| {
+            let progress = engine.progress(self.lane)?;
+            let copy = move |key: &[u8], value: &[u8]| -> Result<(&'a [u8], &'a [u8]), Error> {
+                let needed = key.len() + value.len();
+                let room = { buffer }
+                    .get_mut(..needed)
+                    .ok_or(Error::BufferTooSmall { needed })?;
+                let (key_copy, value_copy) = room.split_at_mut(key.len());
+                key_copy.copy_from_slice(key);
+                value_copy.copy_from_slice(value);
+                Ok((key_copy, value_copy))
+            };
+            Ok(match progress {
+                Progress::Next(Change::Put { key, value }) => {
+                    let (key, value) = copy(key, value)?;
+                    Change::Put { key, value }
+                }
+                Progress::Next(Change::Delete { key }) => Change::Delete {
+                    key: copy(key, &[])?.0,
+                },
+                Progress::Next(Change::Reset) => Change::Reset,
+                Progress::Next(Change::Synced) => Change::Synced,
+                _ => return Err(Error::Interrupted),
+            })
+        })
+    }
+}
+
+impl Drop for AsyncWatch {
+    fn drop(&mut self) {
+        self.hub.abandon(self.lane);
+    }
+}
+
+/// Runs a node for its [`Handle`]s. If it is dropped, their calls fail with [`Error::Stopped`].
+#[must_use]
+pub struct Runner<C, D, B, N> {
+    hub: &'static Hub,
+    kit: Kit<C, D, B, N>,
+}
+
+impl<C, D, B, N> Node<C, D, B, N> {
+    /// Splits a node with async drivers into a handle for the application, and the runner.
+    pub fn split(self) -> (Handle, Runner<C, D, B, N>) {
+        let hub: &'static Hub = self.hub.write(Hub {
+            engine: RefCell::new(self.engine),
+            calls: RefCell::default(),
+            next_ticket: Cell::new(0),
+            readers: Default::default(),
+            abandoned: Default::default(),
+            runner: Cell::new(None),
+            is_turn_due: Cell::new(false),
+        });
+        (Handle(hub), Runner { hub, kit: self.kit })
+    }
+}
+
+impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
+    Runner<C, AsyncDisk<'_, D>, B, Link<'_, AsyncPort<R, W>>>
+{
+    /// Runs the node until it has unmounted. `sleep` and a drop of this future work as in
+    /// [`Kit::run_elector_async`].
+    ///
+    /// # Errors
+    /// If the disk or the clock is lost. Reset the machine then.
+    pub async fn run(mut self, mut sleep: impl AsyncFnMut(Duration)) -> Result<Unmounted, Error> {
+        let hub = self.hub;
+        let sleep_until_call = async |time: Duration| {
+            let mut sleep = pin!(sleep(time));
+            poll_fn(|context| {
+                hub.runner.set(Some(context.waker().clone()));
+                if hub.is_turn_due.take() {
+                    Poll::Ready(())
+                } else {
+                    sleep.as_mut().poll(context)
+                }
+            })
+            .await;
+        };
+        let run = self.kit.run_with_link(sleep_until_call, |kit| {
+            let polled = hub.with(|engine| engine.poll(kit));
+            hub.wake_readers();
+            polled
+        });
+        Ok(run.await?)
+    }
+}
+
+impl<C, D, B, N> Drop for Runner<C, D, B, N> {
+    fn drop(&mut self) {
+        self.hub.with(|engine| engine.end(Ok(Unmounted::Forced)));
+        self.hub.wake_readers();
+    }
+}

@@ -1,0 +1,424 @@
+//! One call or watch, as a sequence of requests on one lane of core's client.
+//!
+//! The protocol cannot stop an answer at once. So a job whose queue is full cancels its request,
+//! and asks for the rest when the application has emptied the queue.
+
+use core::mem::take;
+
+use ostrakon_core::store::{
+    self, Control, Failure, Finding, Item, Keys, Op, Piece, Range, Request, Role, Watch,
+};
+use ostrakon_core::{Duration, Instant};
+
+use super::queue::{Kind, Queue};
+use super::{Change, Damage, Error, KEY_BYTES_MAX};
+
+/// The entries that one request of a listing asks for. Those that overflow the queue are sent again.
+const PAGE_ENTRIES: u64 = 16;
+
+/// The pause before a request is repeated that the leader could not serve yet.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The pause before a watch that has reported an error loads its keys again.
+const ERROR_PAUSE: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Task {
+    #[default]
+    None,
+    Write,
+    /// The three steps after a write has found the store full. Deleted keys take space until their
+    /// history is compacted.
+    FindRevision,
+    Compact,
+    WriteAgain,
+    Get,
+    List,
+    /// The two phases of a watch.
+    Load,
+    Follow,
+    Verify,
+    /// A repair or a factory reset.
+    Rebuild,
+    /// Only waits until the store answers.
+    Probe,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Stage {
+    /// The next request begins when the queue is empty.
+    #[default]
+    Due,
+    /// The same, after a pause that begins with the next turn.
+    Pausing(Duration),
+    Sent,
+    Ended(Result<bool, Error>),
+}
+
+/// The next result of a call or a watch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Progress<'a> {
+    /// There is nothing before the next turn.
+    Pending,
+    /// An entry that a read has found, or a change that a watch reports.
+    Next(Change<'a>),
+    /// Damage that a verification or a repair has found.
+    Found(Damage<'a>),
+    /// The call has ended. The flag says whether its condition held.
+    Done(bool),
+}
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    task: Task,
+    stage: Stage,
+    not_before: Instant,
+    /// Set in the first turn, and again after each entry of a listing.
+    deadline: Option<Instant>,
+    /// The buffer has the subject, then the request, and then the queue. The subject is the key or
+    /// prefix of a read, or else the encoded request.
+    subject_end: usize,
+    request_end: usize,
+    queue: Queue,
+    /// The revision that a listing reads, or the next one of a watch. 0 before the first answer.
+    revision: u64,
+    /// The changes of that revision that a watch has queued.
+    queued: u32,
+    /// The first items of the answer were queued before.
+    skip: u32,
+    owes_reset: bool,
+    owes_synced: bool,
+    owes_unlisted: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Job {
+    state: State,
+    buffer: &'static mut [u8],
+}
+
+impl Job {
+    pub(super) fn new(buffer: &'static mut [u8]) -> Self {
+        let state = State::default();
+        Self { state, buffer }
+    }
+
+    pub(super) fn is_free(&self) -> bool {
+        self.state.task == Task::None && !self.buffer.is_empty()
+    }
+
+    pub(super) const fn is_watch(&self) -> bool {
+        matches!(self.state.task, Task::Load | Task::Follow)
+    }
+
+    pub(super) const fn is_sent(&self) -> bool {
+        matches!(self.state.stage, Stage::Sent)
+    }
+
+    const fn is_write(&self) -> bool {
+        matches!(self.state.task, Task::Write | Task::WriteAgain | Task::Rebuild)
+    }
+
+    const fn is_maintenance(&self) -> bool {
+        matches!(self.state.task, Task::Verify | Task::Rebuild)
+    }
+
+    const fn is_under_way(&self) -> bool {
+        !matches!(self.state.task, Task::None) && !matches!(self.state.stage, Stage::Ended(_))
+    }
+
+    pub(super) fn free(&mut self) {
+        self.start(Task::None, 0);
+    }
+
+    #[inline(never)]
+    fn start(&mut self, task: Task, subject_end: usize) {
+        self.state = State {
+            task,
+            subject_end,
+            ..State::default()
+        };
+    }
+
+    pub(super) fn start_with(&mut self, task: Task, subject: &[u8]) {
+        self.buffer[..subject.len()].copy_from_slice(subject);
+        self.start(task, subject.len());
+    }
+
+    pub(super) fn start_write(&mut self, request: &Request<'_>) {
+        let length = encode(request, self.buffer);
+        self.start(Task::Write, length);
+    }
+
+    /// Reads from the first key again.
+    fn start_over(&mut self) {
+        let (task, deadline) = (self.state.task, self.state.deadline);
+        self.start(
+            if self.is_watch() { Task::Load } else { task },
+            self.state.subject_end,
+        );
+        self.state.deadline = deadline;
+    }
+
+    /// Ends the job with `error`, unless it is a write that the store may have received.
+    pub(super) fn abort(&mut self, error: Error) {
+        if self.is_under_way() {
+            let is_in_doubt = self.is_write() && self.is_sent();
+            self.state.stage = Stage::Ended(Err(if is_in_doubt { Error::OutcomeUnknown } else { error }));
+        }
+    }
+
+    /// The mount or the store has ended. The next one knows neither its requests nor its revisions.
+    pub(super) fn interrupt(&mut self) {
+        match self.state.task {
+            _ if !self.is_under_way() => {}
+            Task::Write | Task::WriteAgain | Task::Verify | Task::Rebuild if !self.is_sent() => {}
+            Task::FindRevision | Task::Compact => self.go_on_with(Task::Write),
+            Task::List if self.state.revision == 0 => self.start_over(),
+            Task::Get | Task::Probe | Task::Load | Task::Follow => self.start_over(),
+            _ => self.abort(Error::Interrupted),
+        }
+    }
+
+    const fn go_on_with(&mut self, task: Task) {
+        (self.state.task, self.state.stage) = (task, Stage::Due);
+    }
+
+    /// Acts on the time. Returns when to do so again.
+    pub(super) fn tick(&mut self, now: Instant, timeout: Duration, is_connected: bool) -> Instant {
+        if !self.is_under_way() {
+            return Instant::NEVER;
+        }
+        if let Stage::Pausing(pause) = self.state.stage {
+            (self.state.stage, self.state.not_before) = (Stage::Due, now + pause);
+        }
+        // Maintenance takes as long as the disk needs. Only the time without a leader counts.
+        if self.is_maintenance() && is_connected {
+            self.state.deadline = None;
+        }
+        let deadline = match self.is_watch() {
+            true => Instant::NEVER,
+            false => *self.state.deadline.get_or_insert(now + timeout),
+        };
+        if now >= deadline {
+            self.abort(Error::Unavailable);
+        }
+        match now < self.state.not_before {
+            true => deadline.min(self.state.not_before),
+            false => deadline,
+        }
+    }
+
+    /// Encodes the next request if one is due. The caller must then send it.
+    pub(super) fn prepare(&mut self, now: Instant) -> bool {
+        let is_due = self.is_under_way() && matches!(self.state.stage, Stage::Due);
+        if !is_due || self.has_progress() || now < self.state.not_before {
+            return false;
+        }
+        let state = &mut self.state;
+        let (mut cursor, mut end) = ([0; store::KEY_BYTES_MAX], [0; KEY_BYTES_MAX]);
+        let mut from: &[u8] = &[];
+        if matches!(state.task, Task::List | Task::Load) && !state.queue.is_unused() {
+            let key = state.queue.last_key(&self.buffer[state.request_end..]);
+            cursor[..key.len()].copy_from_slice(key);
+            from = &cursor[..key.len()];
+        }
+        let (subject, rest) = self.buffer.split_at_mut(state.subject_end);
+        let keys = match state.task {
+            Task::Get => Keys::One(subject),
+            _ if from.is_empty() => Keys::Prefix(subject),
+            _ => prefix_end(subject, &mut end).map_or(Keys::From(from), |end| Keys::Between(from, end)),
+        };
+        let page = [Op::Range(Range {
+            revision: state.revision,
+            limit: PAGE_ENTRIES,
+            ..Range::of(keys)
+        })];
+        let request = match state.task {
+            Task::None | Task::Write | Task::WriteAgain | Task::Verify | Task::Rebuild => None,
+            Task::FindRevision | Task::Probe => Some(Request::Control(Control::Usage)),
+            Task::Compact => Some(Request::Control(Control::Compact(state.revision))),
+            Task::Get | Task::List | Task::Load => Some(Request::of(&page)),
+            Task::Follow => Some(Request::Watch(Watch {
+                keys,
+                from: state.revision,
+                previous: false,
+            })),
+        };
+        state.request_end = state.subject_end + request.as_ref().map_or(0, |request| encode(request, rest));
+        // A page begins with the last key of the previous one, which exists in the same revision.
+        state.skip = state.queued + u32::from(!from.is_empty());
+        (state.queue, state.stage) = (Queue::default(), Stage::Sent);
+        true
+    }
+
+    pub(super) fn request(&self) -> &[u8] {
+        let start = if self.is_write() || self.is_maintenance() {
+            0
+        } else {
+            self.state.subject_end
+        };
+        self.buffer.get(start..self.state.request_end).unwrap_or_default()
+    }
+
+    pub(super) fn take_piece(&mut self, piece: &Piece<'_>) {
+        let state = &mut self.state;
+        match (piece, state.task) {
+            // The write is durable, whatever becomes of the rest of its answer.
+            (&Piece::Outcome { succeeded, .. }, Task::Write | Task::WriteAgain | Task::Verify) => {
+                state.stage = Stage::Ended(Ok(succeeded));
+            }
+            (&Piece::Outcome { succeeded, .. }, Task::Rebuild) => {
+                state.stage = Stage::Ended(succeeded.then_some(true).ok_or(Error::Damaged));
+            }
+            (_, Task::Verify | Task::Rebuild) => self.take_finding(piece),
+            (&Piece::Outcome { revision, .. }, Task::FindRevision) => state.revision = revision,
+            (&Piece::Outcome { revision, .. }, task) if state.revision == 0 => {
+                (state.revision, state.owes_reset) = (revision, task == Task::Load);
+            }
+            (Piece::Item(item), _) => self.take_item(item),
+            (Piece::Value(bytes), _) if state.queue.awaits_value() => self.take_value(bytes),
+            (&Piece::Through(revision), _) if revision >= state.revision => {
+                (state.revision, state.queued, state.skip) = (revision.saturating_add(1), 0, 0);
+            }
+            (Piece::Done { more: true, .. }, _) => state.stage = Stage::Due,
+            _ => {}
+        }
+    }
+
+    fn take_finding(&mut self, piece: &Piece<'_>) {
+        let (state, number) = (&mut self.state, &mut [0; 8]);
+        let (kind, key, value): (Kind, &[u8], &[u8]) = match Finding::of(piece) {
+            Some(Finding::Block(block) | Finding::Unrepairable(block)) => {
+                *number = block.0.to_le_bytes();
+                (Kind::DamagedBlock, &[], number)
+            }
+            Some(Finding::Keys {
+                from,
+                below: Some(below),
+            }) => (Kind::LostRange, from, below),
+            Some(Finding::Keys { from, below: None }) => (Kind::LostTail, from, &[]),
+            Some(Finding::Value(key)) => (Kind::LostKey, key, &[]),
+            other => return state.owes_unlisted |= other.is_some(),
+        };
+        state.owes_unlisted |= !state
+            .queue
+            .push(&mut self.buffer[state.request_end..], kind, key, value);
+    }
+
+    fn take_item(&mut self, item: &Item<'_>) {
+        let state = &mut self.state;
+        let records = &mut self.buffer[state.request_end..];
+        if state.task == Task::Follow {
+            state.queue.reclaim(records);
+            if item.modified != state.revision {
+                (state.revision, state.queued, state.skip) = (item.modified, 0, 0);
+            }
+        }
+        let kind = if item.role == Role::Deleted {
+            Kind::Delete
+        } else {
+            Kind::Put
+        };
+        if state.skip > 0 {
+            state.skip -= 1;
+        } else if item.key.len() <= store::KEY_BYTES_MAX
+            && state
+                .queue
+                .begin(records, kind, item.key, item.value_bytes)
+                .is_some()
+        {
+            self.take_value(item.value);
+        } else if state.queue.is_unused() {
+            self.abort(Error::VolumeMismatch);
+        } else {
+            state.stage = Stage::Due;
+        }
+    }
+
+    fn take_value(&mut self, bytes: &[u8]) {
+        let state = &mut self.state;
+        if state.queue.extend(&mut self.buffer[state.request_end..], bytes) {
+            state.queued += u32::from(state.task == Task::Follow);
+            state.deadline = None;
+        }
+    }
+
+    pub(super) fn take_end(&mut self, result: Result<(), Failure>) {
+        let end = match (result, self.state.task) {
+            (Err(Failure::Full), Task::Write) => return self.go_on_with(Task::FindRevision),
+            (Ok(()), Task::FindRevision) => return self.go_on_with(Task::Compact),
+            (_, Task::FindRevision | Task::Compact) => return self.go_on_with(Task::WriteAgain),
+            (Ok(()), Task::Load) => {
+                (self.state.revision, self.state.owes_synced) = (self.state.revision.saturating_add(1), true);
+                return self.go_on_with(Task::Follow);
+            }
+            (Ok(()), _) => Ok(true),
+            (Err(Failure::TooManyWatches), _) => return self.state.stage = Stage::Pausing(RETRY_PAUSE),
+            (Err(Failure::NoStore | Failure::Compacted(_) | Failure::Future(_)), _) => {
+                self.interrupt();
+                if self.is_under_way() {
+                    self.state.stage = Stage::Pausing(RETRY_PAUSE);
+                }
+                return;
+            }
+            (Err(Failure::Malformed), Task::Verify | Task::Rebuild) => Err(Error::NoMaintenance),
+            (Err(Failure::Full), _) => Err(Error::Full),
+            (Err(Failure::Damaged(_) | Failure::Stuck { .. }), _) => Err(Error::Damaged),
+            (Err(Failure::TooLong(_) | Failure::Malformed | Failure::NoSuchLease), _) => {
+                Err(Error::VolumeMismatch)
+            }
+        };
+        self.state.stage = Stage::Ended(end);
+    }
+
+    /// Whether [`progress`](Self::progress) has something for the application.
+    pub(super) const fn has_progress(&self) -> bool {
+        let state = &self.state;
+        state.owes_reset
+            || state.owes_synced
+            || !state.queue.is_empty()
+            || matches!(state.stage, Stage::Ended(_))
+    }
+
+    /// Takes the next result.
+    pub(super) fn progress(&mut self) -> Result<Progress<'_>, Error> {
+        if take(&mut self.state.owes_reset) {
+            return Ok(Progress::Next(Change::Reset));
+        }
+        if !self.state.queue.is_empty() {
+            return Ok(self.state.queue.pop(&self.buffer[self.state.request_end..]));
+        }
+        if take(&mut self.state.owes_unlisted) {
+            return Ok(Progress::Found(Damage::Unlisted));
+        }
+        if take(&mut self.state.owes_synced) {
+            return Ok(Progress::Next(Change::Synced));
+        }
+        let Stage::Ended(result) = self.state.stage else {
+            return Ok(Progress::Pending);
+        };
+        if self.is_watch() {
+            self.start_over();
+            self.state.stage = Stage::Pausing(ERROR_PAUSE);
+        }
+        result.map(Progress::Done)
+    }
+}
+
+fn encode(request: &Request<'_>, buffer: &mut [u8]) -> usize {
+    let (Ok(length) | Err(length)) = request.encode(buffer);
+    assert!(
+        length <= buffer.len(),
+        "the buffer holds each request within the limits"
+    );
+    length
+}
+
+/// The first key behind all keys with this prefix, if there is one.
+fn prefix_end<'a>(prefix: &[u8], end: &'a mut [u8]) -> Option<&'a [u8]> {
+    let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
+    end[..last].copy_from_slice(&prefix[..last]);
+    end[last] = prefix[last] + 1;
+    Some(&end[..=last])
+}

@@ -1,0 +1,155 @@
+//! The jobs of one board: one call at a time, and its watches. They outlive each mount.
+
+use ostrakon_core::store::{
+    Application, Client, Compare, Failure, Field, Keys, Lane, Maintenance, Op, Piece, Relation, Request,
+};
+use ostrakon_core::{Duration, FenceParam, Instant};
+
+use super::job::{Job, Task};
+use super::{Error, KEY_BYTES_MAX, WATCHES_MAX};
+
+/// The lane of the call. Each further lane is for one watch.
+pub const CALL: usize = 0;
+pub(super) const LANES: usize = 1 + WATCHES_MAX;
+
+/// The arguments of the method of [`Node`](super::Node) with the same name.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)]
+pub enum Call<'a> {
+    Get(&'a [u8]),
+    List(&'a [u8]),
+    Put(&'a [u8], &'a [u8]),
+    Delete(&'a [u8]),
+    DeletePrefix(&'a [u8]),
+    CompareAndSwap(&'a [u8], Option<&'a [u8]>, Option<&'a [u8]>),
+    Maintain(Maintenance),
+    Reformat(&'a FenceParam),
+}
+
+#[derive(Default)]
+pub(super) struct Jobs {
+    value_bytes: usize,
+    pub(super) lanes: [Job; LANES],
+}
+
+impl Jobs {
+    /// Each job takes `job_bytes` of the `buffers`. The lanes that get none stay unused.
+    pub(super) fn new(buffers: &'static mut [u8], job_bytes: usize, value_bytes: usize) -> Self {
+        let mut lanes: [Job; LANES] = Default::default();
+        for (job, buffer) in lanes.iter_mut().zip(buffers.chunks_exact_mut(job_bytes)) {
+            *job = Job::new(buffer);
+        }
+        Self { value_bytes, lanes }
+    }
+
+    /// Refuses a call that exceeds a limit.
+    pub(super) fn check(&self, call: &Call<'_>) -> Result<(), Error> {
+        let length = |value: Option<&[u8]>| value.map_or(0, <[u8]>::len);
+        let (key, key_bytes_min, found) = match *call {
+            Call::Maintain(_) | Call::Reformat(_) => return Ok(()),
+            Call::List(prefix) | Call::DeletePrefix(prefix) => (prefix, 0, 0),
+            Call::Get(key) | Call::Delete(key) => (key, 1, 0),
+            Call::Put(key, value) => (key, 1, value.len()),
+            Call::CompareAndSwap(key, old, new) => (key, 1, length(old).max(length(new))),
+        };
+        if !(key_bytes_min..=KEY_BYTES_MAX).contains(&key.len()) {
+            return Err(Error::KeyLength { found: key.len() });
+        }
+        let max = self.value_bytes;
+        (found <= max)
+            .then_some(())
+            .ok_or(Error::ValueLength { found, max })
+    }
+
+    /// Begins a call that was checked.
+    pub(super) fn begin(&mut self, call: &Call<'_>) {
+        let job = &mut self.lanes[CALL];
+        let (keys, condition, value) = match *call {
+            Call::Get(key) => return job.start_with(Task::Get, key),
+            Call::List(prefix) => return job.start_with(Task::List, prefix),
+            Call::Maintain(work @ Maintenance::Verify) => {
+                return job.start_with(Task::Verify, &work.to_bytes());
+            }
+            Call::Maintain(work) => return job.start_with(Task::Rebuild, &work.to_bytes()),
+            Call::Reformat(_) => return job.start_with(Task::Probe, &[]),
+            Call::Put(key, value) => (Keys::One(key), None, Some(value)),
+            Call::Delete(key) => (Keys::One(key), Some((Relation::Greater, Field::Version(0))), None),
+            Call::DeletePrefix(prefix) => (Keys::Prefix(prefix), None, None),
+            Call::CompareAndSwap(key, old, new) => {
+                let field = old.map_or(Field::Version(0), Field::Value);
+                (Keys::One(key), Some((Relation::Equal, field)), new)
+            }
+        };
+        let compare = condition.map(|(relation, field)| Compare {
+            keys,
+            relation,
+            field,
+        });
+        let previous = false;
+        job.start_write(&Request::Txn {
+            compares: compare.as_slice(),
+            then: &[value.map_or(Op::Delete { keys, previous }, |value| {
+                Op::put(keys.start(), value)
+            })],
+            otherwise: &[],
+        });
+    }
+
+    /// Returns the lane of the new watch.
+    pub(super) fn watch(&mut self, prefix: &[u8]) -> Result<usize, Error> {
+        let lane = (CALL + 1..LANES).find(|&lane| self.lanes[lane].is_free());
+        let lane = lane.ok_or(Error::TooManyWatches)?;
+        self.lanes[lane].start_with(Task::Load, prefix);
+        Ok(lane)
+    }
+
+    fn awaiting(&mut self, lane: Lane) -> Option<&mut Job> {
+        self.lanes
+            .get_mut(usize::from(lane.0))
+            .filter(|job| job.is_sent())
+    }
+}
+
+/// Brings the client's lanes in line with the jobs. Returns when the next turn is due for them.
+///
+/// Requests begin only if `may_send`, so that a write which never found a leader is not in doubt.
+pub(super) fn drive(
+    client: &mut Client<Jobs, LANES>,
+    now: Instant,
+    timeout: Duration,
+    may_send: bool,
+) -> Instant {
+    let mut due = Instant::NEVER;
+    for index in 0..LANES {
+        let (lane, job) = (Lane(index as u8), &mut client.application.lanes[index]);
+        due = due.min(job.tick(now, timeout, may_send));
+        let (was_sent, begins) = (job.is_sent(), may_send && job.prepare(now));
+        if !was_sent && client.is_busy(lane) {
+            client.cancel(lane);
+            due = now;
+        }
+        if begins {
+            client.begin(lane);
+            due = now;
+        }
+    }
+    due
+}
+
+impl Application for Jobs {
+    fn request(&self, lane: Lane) -> &[u8] {
+        self.lanes[usize::from(lane.0)].request()
+    }
+
+    fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
+        if let Some(job) = self.awaiting(lane) {
+            job.take_piece(&piece);
+        }
+    }
+
+    fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
+        if let Some(job) = self.awaiting(lane) {
+            job.take_end(result);
+        }
+    }
+}

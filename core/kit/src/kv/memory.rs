@@ -1,0 +1,213 @@
+//! One declaration for the memory of a node and for the format of its volume.
+
+use core::mem::MaybeUninit;
+
+use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
+use ostrakon_core::store::{Block, CALLS_MIN, CallSlot, Frame, LOG_BLOCKS_MIN, Layout, SeatSlot};
+use ostrakon_core::volume::VolumePlan;
+
+use super::engine::{Engine, StoreMount};
+use super::{KEY_BYTES_MAX, VALUE_BYTES_MAX, WATCHES_MAX};
+
+/// The mounts that a volume has room for: the pair, and some tools.
+pub(super) const CLIENTS: usize = 8;
+
+/// A compare-and-swap is the longest request. It has two keys, two values, and at most this much.
+const REQUEST_OVERHEAD_BYTES: usize = 64;
+
+/// Names the type of a node's [`Memory`](crate::kv::Memory), which also decides how a blank disk is
+/// formatted.
+///
+/// | parameter | meaning | default |
+/// |---|---|---|
+/// | `volume_bytes` | The volume takes this much from the start of the disk: 2 MiB to 1 GiB | |
+/// | `value_bytes` | The longest value, up to 16 KiB | 256 |
+/// | `watches` | The watches that each controller can have at once, up to 4 | 1 |
+///
+/// ```
+/// use ostrakon_kit::kv;
+/// use static_cell::ConstStaticCell;
+///
+/// static MEMORY: ConstStaticCell<kv::memory!(volume_bytes: 4 << 20, watches: 2)> =
+///     ConstStaticCell::new(kv::Memory::EMPTY);
+/// ```
+///
+/// Sizes that cannot work do not compile:
+///
+/// ```compile_fail,E0080
+/// # use ostrakon_kit::kv;
+/// let memory: kv::memory!(volume_bytes: 1 << 20) = kv::Memory::EMPTY;
+/// ```
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __kv_memory {
+    (volume_bytes: $volume:expr $(, value_bytes: $value:expr)? $(, watches: $watches:expr)? $(,)?) => {
+        $crate::__kv_memory!(@all $volume, [$($value,)? 256][0], [$($watches,)? 1][0])
+    };
+    (@all $volume:expr, $value:expr, $watches:expr) => {
+        $crate::kv::Memory<
+            { $volume },
+            { $value },
+            { $watches },
+            { $crate::kv::raw::Sizes::declared($volume, $value, $watches).pages },
+            { $crate::kv::raw::Sizes::declared($volume, $value, $watches).calls },
+            { $crate::kv::raw::Sizes::declared($volume, $value, $watches).bytes },
+        >
+    };
+}
+
+/// All that follows from a declaration.
+#[derive(Clone, Copy)]
+pub struct Sizes {
+    pub(super) plan: VolumePlan,
+    pub(super) layout: Layout,
+    pub(super) value_bytes: usize,
+    pub(super) job_bytes: usize,
+    /// The length of [`Parts::frames`].
+    pub pages: usize,
+    /// The length of [`Parts::calls`].
+    pub calls: usize,
+    /// The length of [`Parts::bytes`].
+    pub bytes: usize,
+}
+
+impl Sizes {
+    /// The error says which parameter is wrong.
+    pub const fn new(volume_bytes: u64, value_bytes: usize, watches: usize) -> Result<Self, &'static str> {
+        const VOLUME: &str = "volume_bytes must be from 2 MiB to 1 GiB, and at least 512 times value_bytes";
+        if value_bytes > VALUE_BYTES_MAX {
+            return Err("value_bytes must be at most 16384");
+        }
+        if watches > WATCHES_MAX {
+            return Err("watches must be at most 4");
+        }
+        if volume_bytes < 2 << 20 || volume_bytes > 1 << 30 || volume_bytes < 512 * value_bytes as u64 {
+            return Err(VOLUME);
+        }
+        let Ok(plan) = VolumePlan::new(volume_bytes / BLOCK_BYTES as u64, CLIENTS as u32) else {
+            return Err(VOLUME);
+        };
+        let Ok(plan) = plan.with_store(2 * (KEY_BYTES_MAX + value_bytes) + REQUEST_OVERHEAD_BYTES) else {
+            return Err(VOLUME);
+        };
+        let Some(layout) = plan.layout() else {
+            return Err(VOLUME);
+        };
+        // A job has room for a read request, and behind it for any entry that the volume can hold.
+        let job_bytes = layout.request_bytes() + MESSAGE_BYTES_MAX;
+        let pages = layout.cache_pages_min();
+        let store_bytes =
+            (pages + LOG_BLOCKS_MIN) * size_of::<Block>() + 2 * layout.map_bytes() + layout.request_bytes();
+        Ok(Self {
+            plan,
+            layout,
+            value_bytes,
+            job_bytes,
+            pages,
+            // The server gives three quarters of its slots to the watches of both controllers.
+            calls: if watches == 0 { CALLS_MIN } else { 3 * watches + 1 },
+            bytes: store_bytes + (1 + watches) * job_bytes,
+        })
+    }
+
+    /// For constants, where the panic is a compile error.
+    pub const fn declared(volume_bytes: u64, value_bytes: usize, watches: usize) -> Self {
+        match Self::new(volume_bytes, value_bytes, watches) {
+            Ok(sizes) => sizes,
+            Err(text) => panic!("{}", text),
+        }
+    }
+}
+
+/// The memory that is the same for each declaration. It needs no initialization.
+pub struct Fixed {
+    pub(super) engine: MaybeUninit<Engine>,
+    #[cfg(feature = "async-link")]
+    pub(super) hub: MaybeUninit<super::handle::Hub>,
+    pub(super) seats: MaybeUninit<[SeatSlot; CLIENTS]>,
+    pub(super) mount: MaybeUninit<Option<StoreMount>>,
+}
+
+/// The memory of a node, with the lengths that `sizes` gives.
+#[allow(missing_docs)]
+pub struct Parts {
+    pub sizes: Sizes,
+    pub fixed: &'static mut Fixed,
+    pub frames: &'static mut [Frame],
+    pub calls: &'static mut [CallSlot],
+    pub bytes: &'static mut [u8],
+}
+
+/// All memory of a [`Node`](super::Node). Name this type only through [`memory!`](super::memory!),
+/// which computes its parameters.
+#[repr(C)]
+pub struct Memory<
+    const VOLUME_BYTES: u64,
+    const VALUE_BYTES: usize,
+    const WATCHES: usize,
+    const PAGES: usize,
+    const CALLS: usize,
+    const BYTES: usize,
+> {
+    fixed: Fixed,
+    frames: MaybeUninit<[Frame; PAGES]>,
+    calls: MaybeUninit<[CallSlot; CALLS]>,
+    bytes: [u8; BYTES],
+}
+
+impl<
+    const VOLUME_BYTES: u64,
+    const VALUE_BYTES: usize,
+    const WATCHES: usize,
+    const PAGES: usize,
+    const CALLS: usize,
+    const BYTES: usize,
+> Memory<VOLUME_BYTES, VALUE_BYTES, WATCHES, PAGES, CALLS, BYTES>
+{
+    /// Unused memory. A static with this value lies in `.bss`, and takes no flash.
+    #[allow(
+        clippy::declare_interior_mutable_const,
+        reason = "each use is meant to be a new value"
+    )]
+    pub const EMPTY: Self = Self {
+        fixed: Fixed {
+            engine: MaybeUninit::uninit(),
+            #[cfg(feature = "async-link")]
+            hub: MaybeUninit::uninit(),
+            seats: MaybeUninit::uninit(),
+            mount: MaybeUninit::uninit(),
+        },
+        frames: MaybeUninit::uninit(),
+        calls: MaybeUninit::uninit(),
+        bytes: [0; BYTES],
+    };
+}
+
+impl<
+    const VOLUME_BYTES: u64,
+    const VALUE_BYTES: usize,
+    const WATCHES: usize,
+    const PAGES: usize,
+    const CALLS: usize,
+    const BYTES: usize,
+> From<&'static mut Memory<VOLUME_BYTES, VALUE_BYTES, WATCHES, PAGES, CALLS, BYTES>> for Parts
+{
+    #[inline(never)]
+    fn from(memory: &'static mut Memory<VOLUME_BYTES, VALUE_BYTES, WATCHES, PAGES, CALLS, BYTES>) -> Self {
+        let sizes = const {
+            let sizes = Sizes::declared(VOLUME_BYTES, VALUE_BYTES, WATCHES);
+            assert!(
+                sizes.pages == PAGES && sizes.calls == CALLS && sizes.bytes == BYTES,
+                "name the type through kv::memory!"
+            );
+            sizes
+        };
+        Self {
+            sizes,
+            fixed: &mut memory.fixed,
+            frames: memory.frames.write([Frame::EMPTY; PAGES]),
+            calls: memory.calls.write([CallSlot::EMPTY; CALLS]),
+            bytes: &mut memory.bytes,
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The blocking calls.
+
+use core::ops::ControlFlow;
+
+use ostrakon_core::store::{Areas, Block, LOG_BLOCKS_MIN, Maintenance, SeatSlot};
+use ostrakon_core::{Config, Duration, FenceParam, Unmounted};
+
+use super::engine::Engine;
+use super::job::Progress;
+use super::jobs::{CALL, Call, Jobs};
+use super::memory::Parts;
+use super::results::{Value, damage, entries};
+use super::{Change, Damage, Error, Options};
+use crate::{Board, Clock, Disk, Kit, Network};
+
+/// One controller of a pair: a voter that serves the store while it leads, and a client of the store.
+///
+/// Each call runs the node until the answer is there, and waits in [`Board::sleep`]. Between calls,
+/// keep the node running with [`wait`](Self::wait) or [`poll`](Self::poll). Reads are linearizable.
+/// A write that returns `Ok` is durable, and was applied exactly once. [`Error`] lists the failures.
+pub struct Node<C, D, B, N> {
+    pub(super) engine: &'static mut Engine,
+    #[cfg(feature = "async-link")]
+    pub(super) hub: &'static mut core::mem::MaybeUninit<super::handle::Hub>,
+    pub(super) kit: Kit<C, D, B, N>,
+}
+
+/// Names a watch of a [`Node`]. The watch lasts until [`Node::unwatch`].
+#[derive(Debug)]
+#[must_use]
+pub struct Watch(usize);
+
+impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
+    /// Makes a node from a `&'static mut` [`Memory`](super::Memory). This does no I/O: the node opens
+    /// the volume, or formats a blank disk, once it runs.
+    ///
+    /// # Errors
+    /// If the disk is too small, the fence parameter is all zeros, or a check of the kit fails.
+    pub fn new(kit: Kit<C, D, B, N>, memory: impl Into<Parts>, options: Options) -> Result<Self, Error> {
+        Self::with_config(kit, memory, options, |_| ())
+    }
+
+    /// Like [`new`](Self::new). `adjust` may change the voter's configuration, such as its timeouts.
+    pub fn with_config(
+        mut kit: Kit<C, D, B, N>,
+        memory: impl Into<Parts>,
+        options: Options,
+        adjust: impl FnOnce(&mut Config),
+    ) -> Result<Self, Error> {
+        let Parts {
+            sizes,
+            fixed,
+            frames,
+            calls,
+            bytes,
+        } = memory.into();
+        if kit
+            .disk
+            .capacity_blocks()
+            .is_some_and(|blocks| blocks < sizes.plan.geometry().total_blocks())
+        {
+            return Err(Error::DiskTooSmall);
+        }
+        // The kit could not tell an earlier boot of this controller from its peer.
+        if crate::kit::is_empty(&kit.board.fence_param()) {
+            return Err(crate::Error::FenceParam.into());
+        }
+        let (config, seed, ()) = kit.prepare_mount(Some(options.server_addr), adjust)?;
+        let (blocks, bytes) = bytes.split_at_mut((sizes.pages + LOG_BLOCKS_MIN) * size_of::<Block>());
+        let (pages, log) = blocks.as_chunks_mut().0.split_at_mut(sizes.pages);
+        let (maps, bytes) = bytes.split_at_mut(2 * sizes.layout.map_bytes());
+        let (requests, bytes) = bytes.split_at_mut(sizes.layout.request_bytes());
+        let seats = fixed.seats.write([SeatSlot::EMPTY; _]);
+        let areas = Areas {
+            pages,
+            frames,
+            log,
+            maps,
+            requests,
+            calls,
+            seats,
+        };
+        let jobs = Jobs::new(bytes, sizes.job_bytes, sizes.value_bytes);
+        let places = (&mut fixed.engine, &mut fixed.mount);
+        Ok(Self {
+            engine: Engine::new_in(places, (options, sizes), (config, &seed), (areas, jobs)),
+            #[cfg(feature = "async-link")]
+            hub: &mut fixed.hub,
+            kit,
+        })
+    }
+
+    /// Reads the value of a key into `buffer`. `None` if the key does not exist.
+    pub fn get<'a>(&mut self, key: &[u8], buffer: &'a mut [u8]) -> Result<Option<&'a [u8]>, Error> {
+        let mut found = Value::new(buffer);
+        self.call(&Call::Get(key), &mut entries(|_, value| found.set(value)))?;
+        found.finish()
+    }
+
+    /// Sets the value of a key.
+    pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.write(&Call::Put(key, value)).map(drop)
+    }
+
+    /// Deletes a key. Returns whether it existed.
+    pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
+        self.write(&Call::Delete(key))
+    }
+
+    /// Atomically deletes all keys that begin with `prefix`.
+    pub fn delete_prefix(&mut self, prefix: &[u8]) -> Result<(), Error> {
+        self.write(&Call::DeletePrefix(prefix)).map(drop)
+    }
+
+    /// Sets a key to `new` if its value is `old`, and returns whether it did. `None` stands for a key
+    /// that does not exist.
+    pub fn compare_and_swap(
+        &mut self,
+        key: &[u8],
+        old: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<bool, Error> {
+        self.write(&Call::CompareAndSwap(key, old, new))
+    }
+
+    /// Calls `visit` with each key that begins with `prefix`, and its value. The keys come in byte
+    /// order, from one snapshot.
+    pub fn list(&mut self, prefix: &[u8], visit: impl FnMut(&[u8], &[u8])) -> Result<(), Error> {
+        self.call(&Call::List(prefix), &mut entries(visit)).map(drop)
+    }
+
+    /// Begins to watch the keys that begin with `prefix`, without waiting. The watch reports the
+    /// existing keys, and then each [`Change`].
+    pub fn watch(&mut self, prefix: &[u8]) -> Result<Watch, Error> {
+        self.engine.watch(prefix).map(Watch)
+    }
+
+    /// Takes the next change that has arrived, without waiting. After an error, the watch starts over
+    /// with [`Change::Reset`].
+    pub fn next_change(&mut self, watch: &Watch) -> Result<Option<Change<'_>>, Error> {
+        Ok(match self.engine.progress(watch.0)? {
+            Progress::Next(change) => Some(change),
+            _ => None,
+        })
+    }
+
+    /// Ends a watch.
+    pub fn unwatch(&mut self, watch: Watch) {
+        self.engine.free(watch.0);
+    }
+
+    /// Reads the whole store from the disk, and returns whether it is intact. `report` gets the damage.
+    /// This needs [`Options::with_maintenance`], as do `repair` and `factory_reset`.
+    pub fn verify(&mut self, report: impl FnMut(Damage<'_>)) -> Result<bool, Error> {
+        self.call(&Call::Maintain(Maintenance::Verify), &mut damage(report))
+    }
+
+    /// Drops the damaged keys, which `report` gets, and keeps the others.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`] if the store is beyond this repair.
+    pub fn repair(&mut self, report: impl FnMut(Damage<'_>)) -> Result<(), Error> {
+        self.call(&Call::Maintain(Maintenance::Repair), &mut damage(report))
+            .map(drop)
+    }
+
+    /// Deletes all keys, and overwrites their blocks. Both controllers keep running, and a reset that
+    /// a power cut interrupts resumes by itself.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`] if a block could not be overwritten.
+    pub fn factory_reset(&mut self) -> Result<(), Error> {
+        self.write(&Call::Maintain(Maintenance::FactoryReset)).map(drop)
+    }
+
+    /// After [`Error::Volume`]: fences the `peer`, erases the disk, and formats it. A volume that
+    /// opens is left as it is.
+    pub fn reformat(&mut self, peer: FenceParam) -> Result<(), Error> {
+        self.write(&Call::Reformat(&peer)).map(drop)
+    }
+
+    /// Makes one turn, for a loop that sleeps by itself. Returns the longest time until the next one,
+    /// which is also due after any input or call. The time is zero while a watch has changes.
+    ///
+    /// # Errors
+    /// Only [`Error::Kit`] and [`Error::Stopped`], which are final.
+    pub fn poll(&mut self) -> Result<Duration, Error> {
+        match self.engine.poll(&mut self.kit) {
+            ControlFlow::Continue(_) if self.engine.has_changes() => Ok(Duration::ZERO),
+            ControlFlow::Continue(time) => Ok(time),
+            ControlFlow::Break(outcome) => Err(outcome.map_or_else(Error::Kit, Error::Stopped)),
+        }
+    }
+
+    /// [`poll`](Self::poll), and then [`Board::sleep`] for at most `time_max`.
+    pub fn wait(&mut self, time_max: Duration) -> Result<(), Error> {
+        let time = self.poll()?;
+        self.kit.board.sleep(time.min(time_max));
+        Ok(())
+    }
+
+    /// Begins a switchover to the other controller, if this one leads.
+    pub fn resign(&mut self) {
+        self.engine.resign();
+    }
+
+    /// Leaves cleanly, so that the other controller takes over without a fence.
+    pub fn unmount(&mut self) -> Result<Unmounted, Error> {
+        self.engine.unmount();
+        loop {
+            match self.engine.poll(&mut self.kit) {
+                ControlFlow::Continue(time) => self.kit.board.sleep(time),
+                ControlFlow::Break(outcome) => return Ok(outcome?),
+            }
+        }
+    }
+
+    /// The board.
+    pub const fn board(&mut self) -> &mut B {
+        self.kit.board()
+    }
+
+    /// The network.
+    pub const fn network(&mut self) -> &mut N {
+        self.kit.network()
+    }
+
+    /// For the C interface.
+    #[doc(hidden)]
+    pub fn into_raw(self) -> (&'static mut Engine, Kit<C, D, B, N>) {
+        (self.engine, self.kit)
+    }
+
+    fn write(&mut self, call: &Call<'_>) -> Result<bool, Error> {
+        self.call(call, &mut |_| ())
+    }
+
+    fn call(&mut self, call: &Call<'_>, visit: &mut dyn FnMut(Progress<'_>)) -> Result<bool, Error> {
+        self.engine.begin(call)?;
+        loop {
+            match self.engine.poll(&mut self.kit) {
+                ControlFlow::Continue(time) if !self.engine.has_progress(CALL) => self.kit.board.sleep(time),
+                _ => {}
+            }
+            if let Some(result) = self.engine.collect(visit) {
+                self.engine.free(CALL);
+                return result;
+            }
+        }
+    }
+}

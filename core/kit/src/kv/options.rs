@@ -1,0 +1,62 @@
+//! The settings of a node.
+
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use ostrakon_core::Duration;
+
+use super::Slot;
+use super::engine::PickBackend;
+
+/// Several times the length of a failover with the default configuration.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The settings of a [`Node`](super::Node).
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct Options {
+    pub(super) slot: Slot,
+    pub(super) server_addr: SocketAddr,
+    pub(super) timeout: Duration,
+    pub(super) maintenance: Option<PickBackend>,
+}
+
+impl Options {
+    /// For a controller with a serial link. The two controllers must have different slots.
+    pub const fn serial(slot: Slot) -> Self {
+        // The link ignores the address, but logs and `ostrakon status` show it.
+        let host = if matches!(slot, Slot::First) { 1 } else { 2 };
+        Self::tcp(
+            slot,
+            SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, host)), 7000),
+        )
+    }
+
+    /// For a controller that listens at `server_addr` while it leads.
+    pub const fn tcp(slot: Slot, server_addr: SocketAddr) -> Self {
+        Self {
+            slot,
+            server_addr,
+            timeout: TIMEOUT,
+            maintenance: None,
+        }
+    }
+
+    /// The address that this controller publishes while it leads.
+    pub const fn server_addr(&self) -> SocketAddr {
+        self.server_addr
+    }
+
+    /// Sets how long a call waits for an answer. The default is 60 s.
+    pub const fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Links the code for verification, repair and factory reset. The leader carries these out, so
+    /// use this on both controllers.
+    pub const fn with_maintenance(self) -> Self {
+        Self {
+            maintenance: Some(|maintained| maintained),
+            ..self
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Reassembles the pieces of an answer into whole entries, which wait for the application.
+
+use super::job::Progress;
+use super::{Change, Damage};
+
+/// A record begins with its kind, the key length and the value length.
+const HEAD_BYTES: usize = 7;
+
+/// The head, and the zero bytes that make the key and the value C strings.
+const RECORD_OVERHEAD_BYTES: usize = HEAD_BYTES + 2;
+
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Put,
+    Delete,
+    DamagedBlock,
+    LostKey,
+    LostRange,
+    LostTail,
+}
+
+impl Kind {
+    const ALL: [Self; 6] = [
+        Self::Put,
+        Self::Delete,
+        Self::DamagedBlock,
+        Self::LostKey,
+        Self::LostRange,
+        Self::LostTail,
+    ];
+}
+
+/// Offsets into a buffer of records. The owner passes the same buffer to each call.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Queue {
+    /// The first record that the application has not taken.
+    next: usize,
+    /// The last complete record, and its end.
+    last: usize,
+    complete: usize,
+    /// Where the rest of an incomplete value goes, and its length.
+    end: usize,
+    missing: usize,
+}
+
+impl Queue {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.next == self.complete
+    }
+
+    /// Whether the buffer has no complete record, not even one that was taken.
+    pub(super) const fn is_unused(&self) -> bool {
+        self.complete == 0
+    }
+
+    pub(super) const fn awaits_value(&self) -> bool {
+        self.missing > 0
+    }
+
+    /// Begins a record without its value. `None` if the whole record would not fit.
+    pub(super) fn begin(
+        &mut self,
+        buffer: &mut [u8],
+        kind: Kind,
+        key: &[u8],
+        value_bytes: u32,
+    ) -> Option<()> {
+        let length = (value_bytes as usize).checked_add(RECORD_OVERHEAD_BYTES + key.len())?;
+        let record = buffer[self.complete..].get_mut(..length)?;
+        record.fill(0);
+        record[0] = kind as u8;
+        record[1..3].copy_from_slice(&(key.len() as u16).to_le_bytes());
+        record[3..HEAD_BYTES].copy_from_slice(&value_bytes.to_le_bytes());
+        record[HEAD_BYTES..][..key.len()].copy_from_slice(key);
+        (self.end, self.missing) = (self.complete + HEAD_BYTES + key.len() + 1, value_bytes as usize);
+        Some(())
+    }
+
+    /// Adds to the value of the record that was begun. Returns whether the record is complete.
+    pub(super) fn extend(&mut self, buffer: &mut [u8], bytes: &[u8]) -> bool {
+        let length = bytes.len().min(self.missing);
+        buffer[self.end..][..length].copy_from_slice(&bytes[..length]);
+        (self.end, self.missing) = (self.end + length, self.missing - length);
+        if self.missing == 0 {
+            (self.last, self.complete) = (self.complete, self.end + 1);
+        }
+        self.missing == 0
+    }
+
+    /// Frees the records that were taken. Call this only between two records.
+    pub(super) fn reclaim(&mut self, buffer: &mut [u8]) {
+        buffer.copy_within(self.next..self.complete, 0);
+        *self = Self {
+            complete: self.complete - self.next,
+            ..Self::default()
+        };
+    }
+
+    /// The key of the last complete record, if nothing was reclaimed since.
+    pub(super) fn last_key<'a>(&self, buffer: &'a [u8]) -> &'a [u8] {
+        key_and_value(&buffer[self.last..]).0
+    }
+
+    /// Adds a whole record, if it fits.
+    pub(super) fn push(&mut self, buffer: &mut [u8], kind: Kind, key: &[u8], value: &[u8]) -> bool {
+        self.reclaim(buffer);
+        self.begin(buffer, kind, key, value.len() as u32).is_some() && self.extend(buffer, value)
+    }
+
+    /// Takes the next record of a queue that is not empty.
+    pub(super) fn pop<'a>(&mut self, buffer: &'a [u8]) -> Progress<'a> {
+        let record = &buffer[self.next..self.complete];
+        let (key, value) = key_and_value(record);
+
+        self.next += RECORD_OVERHEAD_BYTES + key.len() + value.len();
+        match Kind::ALL[usize::from(record[0])] {
+            Kind::Put => Progress::Next(Change::Put { key, value }),
+            Kind::Delete => Progress::Next(Change::Delete { key }),
+            Kind::DamagedBlock => {
+                Progress::Found(Damage::Block(value.try_into().map_or(0, u64::from_le_bytes)))
+            }
+            Kind::LostKey => Progress::Found(Damage::Key(key)),
+            Kind::LostRange => Progress::Found(Damage::Keys {
+                from: key,
+                below: Some(value),
+            }),
+            Kind::LostTail => Progress::Found(Damage::Keys {
+                from: key,
+                below: None,
+            }),
+        }
+    }
+}
+
+fn key_and_value(record: &[u8]) -> (&[u8], &[u8]) {
+    let (head, rest) = record.split_at(HEAD_BYTES);
+    let (key, rest) = rest.split_at(u16::from_le_bytes([head[1], head[2]]).into());
+    let value_bytes = u32::from_le_bytes([head[3], head[4], head[5], head[6]]) as usize;
+    (key, &rest[1..][..value_bytes])
+}

@@ -1,0 +1,45 @@
+//! Turns the results of a call into what the blocking and the async methods return.
+
+use super::job::Progress;
+use super::{Change, Damage, Error};
+
+pub(super) fn entries(mut visit: impl FnMut(&[u8], &[u8])) -> impl FnMut(Progress<'_>) {
+    move |progress| {
+        if let Progress::Next(Change::Put { key, value }) = progress {
+            visit(key, value);
+        }
+    }
+}
+
+pub(super) fn damage(mut visit: impl FnMut(Damage<'_>)) -> impl FnMut(Progress<'_>) {
+    move |progress| {
+        if let Progress::Found(damage) = progress {
+            visit(damage);
+        }
+    }
+}
+
+/// The value that a get has found, in the caller's buffer.
+pub(super) struct Value<'a> {
+    buffer: &'a mut [u8],
+    length: Option<usize>,
+}
+
+impl<'a> Value<'a> {
+    pub(super) const fn new(buffer: &'a mut [u8]) -> Self {
+        Self { buffer, length: None }
+    }
+
+    pub(super) fn set(&mut self, value: &[u8]) {
+        self.length = Some(value.len());
+        if let Some(place) = self.buffer.get_mut(..value.len()) {
+            place.copy_from_slice(value);
+        }
+    }
+
+    pub(super) fn finish(self) -> Result<Option<&'a [u8]>, Error> {
+        let buffer: &'a [u8] = self.buffer;
+        let value = |needed: usize| buffer.get(..needed).ok_or(Error::BufferTooSmall { needed });
+        self.length.map(value).transpose()
+    }
+}

@@ -1,0 +1,186 @@
+//! The plain calls of the store, on a pair that boots from a blank disk.
+
+mod calls;
+mod handle;
+mod volume;
+mod watches;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use ostrakon_core::platform::checksum;
+use ostrakon_core::*;
+use ostrakon_kit::kv::{self, Change, Error, Node, Options, Slot, Watch};
+use ostrakon_kit::link::Link;
+use ostrakon_kit::{BlockingDisk, Board, Clock, Kit, Order};
+
+use crate::hardware::{Medium, Played, Time};
+use crate::line::{Port, line};
+
+const VOLUME_BYTES: usize = 2 << 20;
+const VALUE_BYTES: usize = 2000;
+const STEP: Duration = Duration::from_millis(2);
+
+type Entry = (Vec<u8>, Vec<u8>);
+type TestMemory = kv::memory!(volume_bytes: VOLUME_BYTES as u64, value_bytes: VALUE_BYTES, watches: 2);
+type TestNode = Node<Time, BlockingDisk<'static, Medium>, Controller, Link<'static, Port>>;
+
+fn memory() -> &'static mut TestMemory {
+    Box::leak(Box::new(kv::Memory::EMPTY))
+}
+
+fn options(slot: usize) -> Options {
+    Options::serial([Slot::First, Slot::Second][slot]).with_maintenance()
+}
+
+/// While a call of one board sleeps, the other board runs.
+struct Chassis {
+    medium: Medium,
+    ports: [Port; 2],
+    nodes: [RefCell<Option<TestNode>>; 2],
+    boots: Cell<u64>,
+    /// The board that makes no call loses its power after so many more steps.
+    cut_after: Cell<Option<u32>>,
+    /// The board that makes no call does not run.
+    is_frozen: Cell<bool>,
+    fence_works: Cell<bool>,
+}
+
+struct Controller(Played, Rc<Chassis>);
+
+impl Board for Controller {
+    fn random(&mut self, bytes: &mut [u8]) -> bool {
+        self.0.random(bytes)
+    }
+    fn fence_param(&self) -> FenceParam {
+        self.0.param
+    }
+    fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
+        if !self.1.fence_works.get() {
+            return Some(FenceOutcome::Failed);
+        }
+        self.1.nodes[usize::from(request.victim.fence_param.0[0] - 1)].take();
+        self.0.fence(now, request)
+    }
+    fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
+        self.0.follow(now, leadership)
+    }
+    fn next_order(&mut self, now: Instant) -> Option<Order> {
+        self.0.next_order(now)
+    }
+    fn tell(&mut self, event: &Event) {
+        self.0.tell(event);
+    }
+    fn warn(&mut self, error: ostrakon_kit::Error) {
+        self.0.warn(error);
+    }
+    fn sleep(&mut self, time_max: Duration) {
+        self.1.step(time_max);
+    }
+}
+
+impl Chassis {
+    fn blank() -> Rc<Self> {
+        let medium = Medium::new(&Time::default(), 512);
+        medium.bytes.borrow_mut().resize(VOLUME_BYTES, 0);
+        let ports = line(&medium.time, 1_000_000, None, 1);
+        ports
+            .iter()
+            .for_each(|port| port.outgoing.borrow_mut().queue_bytes = 1024);
+        Rc::new(Self {
+            medium,
+            ports,
+            nodes: Default::default(),
+            boots: Cell::new(0),
+            cut_after: Cell::new(None),
+            is_frozen: Cell::new(false),
+            fence_works: Cell::new(true),
+        })
+    }
+
+    /// Returns the chassis, the active slot and the standby's.
+    fn pair() -> (Rc<Self>, usize, usize) {
+        let chassis = Self::blank();
+        (0..2).for_each(|slot| chassis.boot(slot));
+        (0..2).for_each(|slot| assert_eq!(chassis.get(slot, b"none"), Ok(None)));
+        let active = usize::from(chassis.node(1).board().0.leads);
+        assert_ne!(chassis.node(0).board().0.leads, active == 1);
+        (chassis, active, 1 - active)
+    }
+
+    fn controller(self: &Rc<Self>, slot: usize) -> Controller {
+        self.boots.set(self.boots.get() + 1);
+        Controller(Played::new(slot as u8 + 1, self.boots.get()), self.clone())
+    }
+
+    fn boot_with(self: &Rc<Self>, slot: usize, options: Options) -> Result<(), Error> {
+        let (time, link) = (self.medium.time.clone(), self.ports[slot].link(0));
+        let kit = Kit::new(time, self.medium.disk(1), self.controller(slot), link);
+        let node = Node::with_config(kit, memory(), options, |config| {
+            config.checksum = checksum::portable
+        })?;
+        self.nodes[slot].replace(Some(node));
+        Ok(())
+    }
+
+    fn boot(self: &Rc<Self>, slot: usize) {
+        self.boot_with(slot, options(slot)).unwrap();
+    }
+
+    fn node(&self, slot: usize) -> std::cell::RefMut<'_, TestNode> {
+        std::cell::RefMut::map(self.nodes[slot].borrow_mut(), |node| node.as_mut().unwrap())
+    }
+
+    fn step(&self, mut time: Duration) {
+        let steps_left = self.cut_after.get();
+        self.cut_after
+            .set(steps_left.and_then(|steps| steps.checked_sub(1)));
+        for mut node in self.nodes.iter().filter_map(|node| node.try_borrow_mut().ok()) {
+            node.take_if(|_| steps_left == Some(0));
+            if let Some(node) = node.as_mut().filter(|_| !self.is_frozen.get()) {
+                time = time.min(node.poll().unwrap_or(STEP));
+            }
+        }
+        self.medium.time.pass(time.clamp(Duration(200), STEP));
+        assert!(self.medium.time.now() < Instant(1_000_000_000), "a call hangs");
+    }
+
+    fn run(&self, slot: usize, seconds: u64) {
+        let end = self.medium.time.now() + Duration::from_secs(seconds);
+        while self.medium.time.now() < end {
+            self.node(slot).wait(STEP).unwrap();
+        }
+    }
+
+    fn get(&self, slot: usize, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        Ok(self
+            .node(slot)
+            .get(key, &mut [0; VALUE_BYTES])?
+            .map(<[u8]>::to_vec))
+    }
+
+    fn list(&self, slot: usize, prefix: &[u8]) -> Result<Vec<Entry>, Error> {
+        let mut found = Vec::new();
+        self.node(slot)
+            .list(prefix, |key, value| found.push((key.to_vec(), value.to_vec())))?;
+        Ok(found)
+    }
+
+    /// The changes up to and including `last`.
+    fn changes_until(&self, slot: usize, watch: &Watch, last: &str) -> Vec<String> {
+        let (mut node, mut changes) = (self.node(slot), Vec::new());
+        while changes.last().is_none_or(|change| change != last) {
+            changes.extend(node.next_change(watch).unwrap().map(text));
+            node.wait(STEP).unwrap();
+        }
+        changes
+    }
+}
+
+fn text(change: Change<'_>) -> String {
+    match change {
+        Change::Put { key, value } => format!("{}={}", key.escape_ascii(), value.escape_ascii()),
+        Change::Delete { key } => format!("-{}", key.escape_ascii()),
+        other => format!("{other:?}"),
+    }
+}

@@ -1,0 +1,136 @@
+//! Disks that must not be formatted, the factory reset, and the repair.
+
+use ostrakon_kit::kv::{Damage, OpenError};
+
+use super::*;
+use crate::hardware::plug;
+
+/// Where the disk has this text.
+fn places(chassis: &Chassis, text: &[u8]) -> Vec<usize> {
+    let bytes = chassis.medium.bytes.borrow();
+    Vec::from_iter((0..bytes.len()).filter(|&at| bytes[at] == text[0] && bytes[at..].starts_with(text)))
+}
+
+#[test]
+fn a_disk_that_is_not_ready_keeps_its_data() {
+    let chassis = Chassis::blank();
+    chassis.boot(0);
+    chassis.node(0).put(b"k", b"1").unwrap();
+    chassis.medium.read_error.set(Some(DiskError::Failed));
+    chassis.boot(0);
+    chassis.run(0, 20);
+    assert!(matches!(
+        chassis.get(0, b"k"),
+        Err(Error::Volume(OpenError::Unreadable(..)))
+    ));
+    assert_eq!(
+        chassis.node(0).board().0.warning,
+        Some(ostrakon_kit::Error::NoVolume)
+    );
+    chassis.medium.read_error.set(None);
+    chassis.node(0).reformat(plug(2)).unwrap();
+    assert_eq!(chassis.get(0, b"k"), Ok(Some(b"1".to_vec())));
+}
+
+#[test]
+fn a_foreign_disk_is_erased_only_on_request() {
+    let chassis = Chassis::blank();
+    chassis.medium.bytes.borrow_mut()[3..8].copy_from_slice(b"FAT32");
+    let before = chassis.medium.bytes.borrow().clone();
+    (0..2).for_each(|slot| chassis.boot(slot));
+    assert_eq!(
+        chassis.node(0).put(b"k", b""),
+        Err(Error::Volume(OpenError::Foreign(BlockNo(0))))
+    );
+    for wrong in [0, 1] {
+        assert_eq!(chassis.node(0).reformat(plug(wrong)), Err(Error::PeerParam));
+    }
+    assert!(*chassis.medium.bytes.borrow() == before);
+    chassis.node(0).reformat(plug(2)).unwrap();
+    assert_eq!(chassis.node(0).board().0.fenced, [plug(2)]);
+    chassis.boot(1);
+    assert_eq!(chassis.node(1).put(b"k", b""), Ok(()));
+}
+
+#[test]
+fn a_disk_or_a_volume_that_does_not_fit_the_declaration_is_refused() {
+    let chassis = Chassis::blank();
+    chassis
+        .medium
+        .bytes
+        .replace(Medium::formatted(&chassis.medium.time, 64).bytes.take());
+    assert_eq!(chassis.boot_with(0, options(0)), Err(Error::DiskTooSmall));
+    chassis.medium.bytes.borrow_mut().resize(VOLUME_BYTES, 0);
+    chassis.boot(0);
+    assert_eq!(chassis.get(0, b"k"), Err(Error::VolumeMismatch));
+}
+
+#[test]
+fn either_board_makes_a_factory_reset() {
+    let (chassis, ..) = Chassis::pair();
+    let watches = [0, 1].map(|slot| chassis.node(slot).watch(b"").unwrap());
+    for resetter in 0..2 {
+        (0..2).for_each(|slot| chassis.node(slot).put(b"password", b"swordfish").unwrap());
+        assert_ne!(places(&chassis, b"swordfish"), []);
+        (0..2).for_each(|slot| drop(chassis.changes_until(slot, &watches[slot], "password=swordfish")));
+        chassis.node(resetter).factory_reset().unwrap();
+        assert_eq!(places(&chassis, b"swordfish"), []);
+        for (slot, watch) in watches.iter().enumerate() {
+            chassis.changes_until(slot, watch, "Reset");
+            assert_eq!(chassis.changes_until(slot, watch, "Synced"), ["Synced"]);
+        }
+    }
+}
+
+#[test]
+fn maintenance_needs_the_option_on_both_boards() {
+    let chassis = Chassis::blank();
+    chassis.boot_with(0, Options::serial(Slot::First)).unwrap();
+    chassis.node(0).put(b"k", b"").unwrap();
+    chassis.boot(1);
+    (0..2).for_each(|slot| assert_eq!(chassis.node(slot).factory_reset(), Err(Error::NoMaintenance)));
+    assert_eq!(chassis.get(1, b"k"), Ok(Some(Vec::new())));
+}
+
+#[test]
+fn a_repair_reports_exactly_the_keys_that_it_drops() {
+    let chassis = Chassis::blank();
+    chassis.boot(0);
+    let keys = Vec::from_iter((0..100).map(|number| format!("key{number:03}").into_bytes()));
+    keys.iter()
+        .for_each(|key| chassis.node(0).put(key, &[0; 200]).unwrap());
+    // The log and the history then have no other key.
+    (0..100).for_each(|_| chassis.node(0).put(b"z", &[0; VALUE_BYTES]).unwrap());
+    assert_eq!(chassis.node(0).verify(|damage| panic!("{damage:?}")), Ok(true));
+    chassis.node(0).unmount().unwrap();
+    for at in places(&chassis, &keys[50]) {
+        chassis.medium.bytes.borrow_mut()[at] ^= 1;
+    }
+    chassis.boot(0);
+    assert_eq!(chassis.get(0, &keys[50]), Err(Error::Damaged));
+    assert_eq!(
+        chassis.node(0).board().0.warning,
+        Some(ostrakon_kit::Error::StoreDamaged)
+    );
+    chassis.boot(1);
+    let (mut has_block, mut kept) = (false, keys.clone());
+    assert_eq!(
+        chassis
+            .node(1)
+            .verify(|damage| has_block |= matches!(damage, Damage::Block(1..))),
+        Ok(false)
+    );
+    let forget = |damage: Damage<'_>| {
+        if let Damage::Keys { from, below } = damage {
+            kept.retain(|key| &key[..] < from || below.is_some_and(|below| &key[..] >= below));
+        }
+    };
+    chassis.node(1).repair(forget).unwrap();
+    assert!(has_block && (70..100).contains(&kept.len()), "{}", kept.len());
+    assert_eq!(
+        Vec::from_iter(chassis.list(0, b"key").unwrap().into_iter().map(|(key, _)| key)),
+        kept
+    );
+    assert_eq!(chassis.node(1).put(&keys[50], b"again"), Ok(()));
+    assert_eq!(chassis.node(0).verify(|_| ()), Ok(true));
+}

@@ -1,0 +1,93 @@
+//! Watches keep a copy of their keys, however slowly the application reads them.
+
+use super::*;
+
+#[test]
+fn a_watch_reports_each_change_once_although_its_queue_overflows() {
+    let (chassis, active, standby) = Chassis::pair();
+    let keys = Vec::from_iter((0..150).map(|number| format!("cfg/{number:060}")));
+    let put = |key: &String| {
+        chassis.node(active).put(key.as_bytes(), b"1").unwrap();
+        format!("{key}=1")
+    };
+    let loaded = Vec::from_iter(keys[..40].iter().map(put));
+    let watches = [0, 1].map(|slot| chassis.node(slot).watch(b"cfg/").unwrap());
+    for slot in [active, standby] {
+        let changes = chassis.changes_until(slot, &watches[slot], "Synced");
+        assert_eq!(
+            (&*changes[0], &changes[1..changes.len() - 1]),
+            ("Reset", &loaded[..])
+        );
+    }
+    let mut expected = Vec::from_iter(keys[40..].iter().map(put));
+    chassis.node(active).put(b"other", b"").unwrap();
+    // One revision with more changes than the queue holds.
+    chassis.node(active).delete_prefix(b"cfg/").unwrap();
+    expected.extend(keys.iter().map(|key| format!("-{key}")));
+    expected.push(put(&"cfg/last".to_owned()));
+    for slot in [active, standby] {
+        assert_eq!(
+            chassis.changes_until(slot, &watches[slot], "cfg/last=1"),
+            expected
+        );
+    }
+    chassis.nodes[active].take();
+    chassis.node(standby).put(b"cfg/after", b"2").unwrap();
+    assert_eq!(
+        chassis
+            .changes_until(standby, &watches[standby], "cfg/after=2")
+            .len(),
+        1
+    );
+}
+
+#[test]
+fn a_watch_that_falls_behind_the_history_starts_over() {
+    let (chassis, active, _) = Chassis::pair();
+    chassis.run(active, 11);
+    let watch = chassis.node(active).watch(b"").unwrap();
+    chassis.changes_until(active, &watch, "Synced");
+    (0..200).for_each(|_| chassis.node(active).put(b"k", &[b'x'; VALUE_BYTES]).unwrap());
+    chassis.node(active).put(b"k", b"last").unwrap();
+    chassis.changes_until(active, &watch, "Reset");
+    assert_eq!(
+        chassis.changes_until(active, &watch, "Synced"),
+        ["k=last", "Synced"]
+    );
+}
+
+#[test]
+fn an_evicted_standby_remounts_and_reloads() {
+    let (chassis, active, standby) = Chassis::pair();
+    let watch = chassis.node(standby).watch(b"").unwrap();
+    chassis.changes_until(standby, &watch, "Synced");
+    chassis.is_frozen.set(true);
+    chassis.run(active, 30);
+    chassis.node(active).put(b"k", b"1").unwrap();
+    chassis.is_frozen.set(false);
+    assert_eq!(
+        chassis.changes_until(standby, &watch, "Synced"),
+        ["Reset", "k=1", "Synced"]
+    );
+    assert!(chassis.node(standby).board().0.events.contains(&Event::Evicted));
+    assert_eq!(chassis.node(standby).delete(b"k"), Ok(true));
+}
+
+#[test]
+fn each_board_gets_exactly_its_declared_watches() {
+    let (chassis, ..) = Chassis::pair();
+    let watches = [0, 0, 1, 1].map(|slot| (slot, chassis.node(slot).watch(b"").unwrap()));
+    chassis.run(0, 1);
+    watches
+        .iter()
+        .for_each(|(slot, watch)| drop(chassis.changes_until(*slot, watch, "Synced")));
+    chassis.node(0).put(b"k", b"1").unwrap();
+    watches
+        .iter()
+        .for_each(|(slot, watch)| drop(chassis.changes_until(*slot, watch, "k=1")));
+    assert_eq!(chassis.node(0).watch(b"").err(), Some(Error::TooManyWatches));
+    let [(_, first), ..] = watches;
+    chassis.node(0).unwatch(first);
+    let other = chassis.node(0).watch(b"other").unwrap();
+    assert_eq!(chassis.changes_until(0, &other, "Synced"), ["Reset", "Synced"]);
+}
