@@ -13,7 +13,7 @@ set(OSTRAKON_CARGO_TARGET_DIR "${PROJECT_BINARY_DIR}/cargo" CACHE PATH "The fold
 set(OSTRAKON_LD "$ENV{OSTRAKON_LD}" CACHE STRING "The target's ld. Empty for the one of Rust")
 set(OSTRAKON_OBJCOPY "$ENV{OSTRAKON_OBJCOPY}" CACHE STRING "The target's objcopy. Empty for the one of Rust")
 option(OSTRAKON_KIT "Include the kit: clock, blocking disk and serial link" OFF)
-option(OSTRAKON_STORE "Include the client of the store" OFF)
+option(OSTRAKON_STORE "Include the client of the store, and with the kit the whole store" OFF)
 option(OSTRAKON_PLATFORM_CHECKSUM "Take the checksum from your ostrakon_platform_crc32c" OFF)
 
 find_program(OSTRAKON_CARGO cargo HINTS "$ENV{CARGO_HOME}/bin" "$ENV{HOME}/.cargo/bin")

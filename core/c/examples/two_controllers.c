@@ -333,9 +333,9 @@ static uint32_t follow(void *context, const ostrakon_leadership *leadership) {
 static void tell(void *context, const ostrakon_event *event) {
     const char *kind, *detail;
     (void)context;
-    ostrakon_event_text(event->kind, event->detail, &kind, &detail);
+    ostrakon_event_describe(event, &kind, &detail);
     printf("%s", kind);
-    if (event->detail != OSTRAKON_DETAIL_NONE) printf(": %s", detail);
+    if (*detail) printf(": %s", detail);
     if (event->ballot.rid != 0) printf(" term=%" PRIu64 " rid=%016" PRIx64, event->ballot.term, event->ballot.rid);
     puts("");
 }

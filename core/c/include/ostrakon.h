@@ -7,6 +7,9 @@
  * Firmware with a blocking disk driver starts with the kit: ostrakon_board and the calls
  * ostrakon_kit_... They need the library's feature `kit`, and OSTRAKON_KIT defined.
  *
+ * A pair with a key-value store starts with OSTRAKON_KV_MEMORY and the calls ostrakon_kv_... They need
+ * both `kit` and `store`: see docs/firmware/store.md.
+ *
  * Any other port fills an ostrakon_platform with its functions. Then it calls
  * ostrakon_config_default, ostrakon_start, ostrakon_run and ostrakon_release.
  *
@@ -37,6 +40,36 @@
 /* Bytes of memory, aligned to OSTRAKON_MOUNT_ALIGN, for a kit with its link and its mount. */
 #define OSTRAKON_KIT_MOUNT_BYTES(clients) \
     (OSTRAKON_KIT_BASE_BYTES + OSTRAKON_KIT_LINK_BYTES + OSTRAKON_MOUNT_BYTES(clients))
+#endif
+#if defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)
+/* Defines `name`, the ostrakon_kv_memory of one controller, with its bytes in .bss. That structure
+ * explains the parameters. Sizes that cannot work do not compile. */
+#define OSTRAKON_KV_MEMORY(name, volume_bytes, value_bytes, watches, network) \
+    struct name##_limits { \
+        char volume_bytes_must_be_2_MiB_to_1_GiB[ \
+            (volume_bytes) >= 2L << 20 && (volume_bytes) <= 1L << 30 ? 1 : -1]; \
+        char value_bytes_must_be_at_most_16_KiB_and_a_512th_of_the_volume[ \
+            (size_t)(value_bytes) <= 16384 && (value_bytes) <= (volume_bytes) / 512 ? 1 : -1]; \
+        char watches_must_be_at_most_4[(size_t)(watches) + 1 <= 5 ? 1 : -1]; \
+        char network_must_be_serial_or_at_least_3_connections[ \
+            (network) == OSTRAKON_KV_SERIAL || (network) >= OSTRAKON_KV_TCP(3) ? 1 : -1]; \
+    }; \
+    static uint64_t name##_words[OSTRAKON_KV_BYTES(volume_bytes, value_bytes, watches, network) / 8 + 1]; \
+    static const ostrakon_kv_memory name = { \
+        name##_words, sizeof name##_words, volume_bytes, value_bytes, watches, network}
+/* The `network` for TCP. A pair needs 3 connections, and each further client one more. */
+#define OSTRAKON_KV_TCP(connections) (OSTRAKON_MESSAGE_BYTES + (connections) * OSTRAKON_TCP_CONNECTION_BYTES)
+/* The bytes of OSTRAKON_KV_MEMORY: mount, network, cache, log, page maps, calls and request buffers. */
+#define OSTRAKON_KV_BYTES(volume_bytes, value_bytes, watches, network) \
+    ((size_t)OSTRAKON_KV_BASE_BYTES + (network) + \
+     OSTRAKON_KV_PAGES_(volume_bytes) * OSTRAKON_KV_PAGE_BYTES + 2 * OSTRAKON_BLOCK_BYTES + \
+     ((volume_bytes) > 128L << 20 ? 16384 : 1024 + (volume_bytes) / 8192) + (volume_bytes) / 16384 + \
+     ((watches) > 0 ? 3 * (watches) + 1 : 3) * OSTRAKON_KV_CALL_BYTES + \
+     ((watches) + 2) * ((value_bytes) > 368 ? 2 * (value_bytes) + 320 : 1056) + \
+     ((watches) + 1) * OSTRAKON_MESSAGE_BYTES)
+#define OSTRAKON_KV_PAGES_(bytes) \
+    (14 + 3 * (((bytes) > 2L << 20) + ((bytes) > 4L << 20) + ((bytes) > 11L << 20) + ((bytes) > 32L << 20) + \
+               ((bytes) > 96L << 20) + ((bytes) > 280L << 20) + ((bytes) > 820L << 20)))
 #endif
 #define OSTRAKON_MOUNT_BYTES_8 OSTRAKON_MOUNT_BYTES(8)
 #define OSTRAKON_MOUNT_BYTES_64 OSTRAKON_MOUNT_BYTES(64)
@@ -89,6 +122,12 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 // Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
 #define OSTRAKON_ELECTOR_BYTES 11520
 
+// The `count` of SUPER_DAMAGED: a read has failed, so the disk may well hold a good volume.
+#define OSTRAKON_SUPER_UNREADABLE 1
+
+// The `count` of SUPER_DAMAGED: the disk is readable, and is blank, foreign or corrupt.
+#define OSTRAKON_SUPER_INVALID 2
+
 // The `count` of OTHER_FAULT: the platform's clock has gone back, perhaps because a 32-bit counter
 // has wrapped. The mount or elector steps down and ends.
 #define OSTRAKON_FAULT_CLOCK_WENT_BACK 1
@@ -136,6 +175,41 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #if defined(OSTRAKON_KIT)
 // Bytes of memory for a kit with its elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
 #define OSTRAKON_KIT_ELECTOR_BYTES (OSTRAKON_KIT_BASE_BYTES + OSTRAKON_ELECTOR_BYTES)
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// The longest key or prefix, without its terminating zero.
+#define OSTRAKON_KV_KEY_BYTES 128
+#endif
+
+#if ((defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)) && defined(OSTRAKON_POINTERS_OF_64_BITS))
+// A part of `OSTRAKON_KV_BYTES`: the kit and the mount, where pointers have 64 bits.
+#define OSTRAKON_KV_BASE_BYTES 35328
+#endif
+
+#if ((defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)) && !defined(OSTRAKON_POINTERS_OF_64_BITS))
+// A part of `OSTRAKON_KV_BYTES`: the kit and the mount, where pointers are shorter.
+#define OSTRAKON_KV_BASE_BYTES 33792
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// A part of `OSTRAKON_KV_BYTES`: one page of the cache.
+#define OSTRAKON_KV_PAGE_BYTES 4128
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// A part of `OSTRAKON_KV_BYTES`: one request at the server.
+#define OSTRAKON_KV_CALL_BYTES 2112
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// The `network` of `OSTRAKON_KV_MEMORY` for a serial link.
+#define OSTRAKON_KV_SERIAL 11520
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Bytes that each connection takes. See `OSTRAKON_KV_TCP`.
+#define OSTRAKON_TCP_CONNECTION_BYTES 5184
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -414,7 +488,8 @@ enum ostrakon_detail
     OSTRAKON_DETAIL_FORCED = 17,
     // UNMOUNTED: the mount was evicted.
     OSTRAKON_DETAIL_WAS_EVICTED = 18,
-    // FAULT: the super block cannot be read or is damaged in both copies.
+    // FAULT: the super block cannot be read or is invalid in both copies. `count` is one of
+    // `OSTRAKON_SUPER_*`.
     OSTRAKON_DETAIL_SUPER_DAMAGED = 19,
     // FAULT: a disk request failed; `block` says where, `count` is 1 for a write.
     OSTRAKON_DETAIL_DISK = 20,
@@ -468,6 +543,59 @@ typedef enum ostrakon_detail ostrakon_detail;
 typedef uint32_t ostrakon_detail;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// What a watch reports. Applying each change in order keeps a copy of the watched keys.
+enum ostrakon_kv_change
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // No change waits.
+    OSTRAKON_KV_CHANGE_NONE = 0,
+    // Discard the copy: a PUT for each existing key follows, and then SYNCED. This comes first, and
+    // again whenever the watch cannot resume, as after a factory reset.
+    OSTRAKON_KV_CHANGE_RESET = 1,
+    // The entry's key has this value.
+    OSTRAKON_KV_CHANGE_PUT = 2,
+    // The entry's key was deleted.
+    OSTRAKON_KV_CHANGE_DELETE = 3,
+    // The copy is complete. Live changes follow.
+    OSTRAKON_KV_CHANGE_SYNCED = 4,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_kv_change ostrakon_kv_change;
+#else
+typedef uint32_t ostrakon_kv_change;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// The kind of an `ostrakon_kv_damage`.
+enum ostrakon_kv_damage_kind
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // `block` is corrupt or unreadable.
+    OSTRAKON_KV_DAMAGE_KIND_BLOCK = 0,
+    // The keys from `key` on, and below `below`, are lost.
+    OSTRAKON_KV_DAMAGE_KIND_KEYS = 1,
+    // `key` is lost.
+    OSTRAKON_KV_DAMAGE_KIND_KEY = 2,
+    // There is more damage than was listed: findings came too fast, or concern data other than keys.
+    OSTRAKON_KV_DAMAGE_KIND_UNLISTED = 3,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_kv_damage_kind ostrakon_kv_damage_kind;
+#else
+typedef uint32_t ostrakon_kv_damage_kind;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
 
 #if defined(OSTRAKON_KIT)
 // Whether the link works.
@@ -742,7 +870,7 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_STILL_LEADS = 110,
     // `ostrakon_kit_start` has not succeeded yet.
     OSTRAKON_KIT_ERROR_NOT_STARTED = 111,
-    // The call is for the kit of an elector, and this is the kit of a mount, or the reverse.
+    // The call is for another kind of kit: that of an elector, of a mount, or of `ostrakon_kv_start_...`.
     OSTRAKON_KIT_ERROR_WRONG_KIND = 112,
     // The counter went back, or was not read for half of its period.
     OSTRAKON_KIT_ERROR_CLOCK_LOST = 113,
@@ -766,6 +894,78 @@ enum ostrakon_kit_error
 typedef enum ostrakon_kit_error ostrakon_kit_error;
 #else
 typedef int32_t ostrakon_kit_error;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// The calls `ostrakon_kv_...` return 0, an error of the kit, or one of these. `ostrakon_error_text`
+// has all texts. A failed write has changed nothing, unless its error says otherwise.
+enum ostrakon_kv_error
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : int32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // The key does not exist.
+    OSTRAKON_KV_ERROR_NOT_FOUND = 200,
+    // `ostrakon_kv_compare_and_swap`: the key has another value.
+    OSTRAKON_KV_ERROR_MISMATCH = 201,
+    // The key is empty, or the key or prefix exceeds `OSTRAKON_KV_KEY_BYTES`.
+    OSTRAKON_KV_ERROR_KEY_LENGTH = 202,
+    // The value exceeds the declared `value_bytes`.
+    OSTRAKON_KV_ERROR_VALUE_LENGTH = 203,
+    // The buffer cannot hold the value.
+    OSTRAKON_KV_ERROR_BUFFER_TOO_SMALL = 204,
+    // All declared watches are in use.
+    OSTRAKON_KV_ERROR_TOO_MANY_WATCHES = 205,
+    // The number is not that of a watch.
+    OSTRAKON_KV_ERROR_NO_SUCH_WATCH = 206,
+    // The call comes from the board's `sleep`, during another call.
+    OSTRAKON_KV_ERROR_BUSY = 207,
+    // No leader has served the call within the timeout.
+    OSTRAKON_KV_ERROR_UNAVAILABLE = 208,
+    // The write was sent, but not acknowledged. It may or may not be applied.
+    OSTRAKON_KV_ERROR_OUTCOME_UNKNOWN = 209,
+    // A listing or a verification could not go on where it was.
+    OSTRAKON_KV_ERROR_INTERRUPTED = 210,
+    // The store has no room, even without its history.
+    OSTRAKON_KV_ERROR_FULL = 211,
+    // The call needs a damaged block. A write may still be applied. Also a warning.
+    OSTRAKON_KV_ERROR_DAMAGED = 212,
+    // This controller or the leader has not enabled maintenance.
+    OSTRAKON_KV_ERROR_NO_MAINTENANCE = 213,
+    // The node has unmounted.
+    OSTRAKON_KV_ERROR_STOPPED = 214,
+    // The memory does not come from `OSTRAKON_KV_MEMORY`, or is for another network.
+    OSTRAKON_KV_ERROR_MEMORY = 215,
+    // `slot` is neither 1 nor 2, or the other controller has the same.
+    OSTRAKON_KV_ERROR_SLOT = 216,
+    // A function of `ostrakon_tcp` is null.
+    OSTRAKON_KV_ERROR_TCP_FUNCTION = 217,
+    // The disk is smaller than the declared `volume_bytes`.
+    OSTRAKON_KV_ERROR_DISK_TOO_SMALL = 218,
+    // The volume was formatted with limits that do not fit the memory. Also a warning.
+    OSTRAKON_KV_ERROR_VOLUME_MISMATCH = 219,
+    // A warning: the volume does not open, and calls say why. The node tries again each second.
+    OSTRAKON_KV_ERROR_NO_VOLUME = 220,
+    // The disk has data that is not a volume.
+    OSTRAKON_KV_ERROR_DISK_FOREIGN = 221,
+    // Both copies of the volume's super block are damaged.
+    OSTRAKON_KV_ERROR_DISK_CORRUPT = 222,
+    // A read has failed, so the content of the disk is unknown.
+    OSTRAKON_KV_ERROR_DISK_UNREADABLE = 223,
+    // A write of the format has failed.
+    OSTRAKON_KV_ERROR_DISK_UNWRITABLE = 224,
+    // The format has to fence the other controller, and cannot.
+    OSTRAKON_KV_ERROR_FENCE_FAILED = 225,
+    // The `peer` of a reformat is all zeros, or this controller itself.
+    OSTRAKON_KV_ERROR_PEER_PARAM = 226,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_kv_error ostrakon_kv_error;
+#else
+typedef int32_t ostrakon_kv_error;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 #endif
@@ -1257,6 +1457,58 @@ typedef struct ostrakon_board {
 } ostrakon_board;
 #endif
 
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// A key and its value. A zero byte follows each, so text can be used as a C string. The value is not
+// aligned.
+typedef struct ostrakon_kv_entry {
+    // The whole key, with the prefix.
+    const char *key;
+    // Its length. A key that was not written from C may contain zero bytes.
+    size_t key_length;
+    // The value.
+    const void *value;
+    // Its length.
+    size_t value_length;
+} ostrakon_kv_entry;
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// A finding of a verification or a repair. Fields that its kind does not name are 0.
+typedef struct ostrakon_kv_damage {
+    // What is damaged.
+    ostrakon_kv_damage_kind kind;
+    // A disk block of 4096 bytes.
+    uint64_t block;
+    // A key, or the start of a range.
+    const char *key;
+    // The end of a range. Null if the range has no end.
+    const char *below;
+} ostrakon_kv_damage;
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Receives a finding. It must not call the kit, or keep the pointers. May be null.
+typedef void (*ostrakon_kv_report)(void *context, const struct ostrakon_kv_damage *damage);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// The memory of a node, and the format of its volume. `OSTRAKON_KV_MEMORY` fills this structure.
+typedef struct ostrakon_kv_memory {
+    // Aligned to `OSTRAKON_MOUNT_ALIGN`.
+    void *start;
+    // At least `OSTRAKON_KV_BYTES` of the fields below.
+    size_t bytes;
+    // The volume takes this much from the start of the disk: 2 MiB to 1 GiB.
+    uint64_t volume_bytes;
+    // The longest value: up to 16 KiB, and a 512th of the volume.
+    size_t value_bytes;
+    // The watches that each controller can have at once, up to 4.
+    size_t watches;
+    // `OSTRAKON_KV_SERIAL`, or `OSTRAKON_KV_TCP(connections)`.
+    size_t network;
+} ostrakon_kv_memory;
+#endif
+
 #if defined(OSTRAKON_KIT)
 // The serial port that leads to the other controller. The kit copies this structure. No function
 // may call the kit.
@@ -1278,6 +1530,33 @@ typedef struct ostrakon_link {
     // 0.
     uint32_t reserved;
 } ostrakon_link;
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// The sockets of your TCP stack, such as lwIP. The kit copies this structure, and does all
+// buffering and flow control. No function may wait, or call the kit.
+//
+// A socket is any number from 0 on. Turn Nagle's algorithm off on each. Incoming bytes and
+// connections must end the board's `sleep`.
+typedef struct ostrakon_tcp {
+    // Handed to every function; may be null.
+    void *context;
+    // Returns a socket that listens at `address`, or -1. Allow the reuse of the address.
+    int32_t (*listen)(void *context, const struct ostrakon_address *address);
+    // Returns the socket of a connection that waits at `listener`, or -1 if there is none.
+    int32_t (*accept)(void *context, int32_t listener);
+    // Begins to connect. Returns the socket, or -1.
+    int32_t (*connect)(void *context, const struct ostrakon_address *address);
+    // Returns 1 if a socket of `connect` is connected, 0 while it tries, and -1 if it has failed.
+    int32_t (*is_connected)(void *context, int32_t socket);
+    // Takes at most `length` received bytes. Returns their number, 0 if there are none yet, or -1 if
+    // the connection has ended.
+    int32_t (*read)(void *context, int32_t socket, uint8_t *bytes, size_t length);
+    // Sends or queues at most `length` bytes. Returns as `read` does.
+    int32_t (*write)(void *context, int32_t socket, const uint8_t *bytes, size_t length);
+    // Frees a socket, and still sends what it has queued. Called once for each socket.
+    void (*close)(void *context, int32_t socket);
+} ostrakon_tcp;
 #endif
 
 #if defined(OSTRAKON_KIT)
@@ -1582,13 +1861,21 @@ ostrakon_error ostrakon_elector_turn(struct ostrakon_elector *elector,
 // The text of an `ostrakon_error`, as a static C string. Any value is allowed.
 const char *ostrakon_error_text(int32_t error);
 
-// The texts of an event's kind and detail, as static C strings. Any values are allowed.
+// The texts of an event's kind and detail, as static C strings. Any values are allowed. Some
+// events differ only in their `count`, so prefer `ostrakon_event_describe`.
 //
 // `kind_text` and `detail_text` are null or lead to a `const char *`.
 void ostrakon_event_text(uint32_t kind,
                          uint32_t detail,
                          const char **kind_text,
                          const char **detail_text);
+
+// The texts of an event, as static C strings. `*detail_text` is empty if there is nothing to add.
+//
+// `event` is null or valid; `kind_text` and `detail_text` are null or lead to a `const char *`.
+void ostrakon_event_describe(const struct ostrakon_event *event,
+                             const char **kind_text,
+                             const char **detail_text);
 
 // A disk request ended with `outcome`, an `ostrakon_disk_outcome`. After a successful read,
 // `bytes` holds the whole range. Otherwise it is null.
@@ -1743,6 +2030,201 @@ int32_t ostrakon_kit_init_elector(void *memory,
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`; `elector` is null or valid.
 int32_t ostrakon_kit_elector(struct ostrakon_kit *kit, struct ostrakon_elector **elector);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Reads the value of a key into `capacity` bytes at `value`, or returns NOT_FOUND. `*length` receives
+// its length, also with BUFFER_TOO_SMALL.
+//
+// Like each read and write, this makes turns until the answer is there, also across a failover, and
+// waits in the board's `sleep`.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_get(struct ostrakon_kit *kit,
+                        const char *key,
+                        void *value,
+                        size_t capacity,
+                        size_t *length);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Sets the value of a key. A write that returns 0 is durable, and was applied exactly once.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_put(struct ostrakon_kit *kit,
+                        const char *key,
+                        const void *value,
+                        size_t length);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Deletes a key, or returns NOT_FOUND.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_delete(struct ostrakon_kit *kit, const char *key);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Atomically deletes all keys that begin with `prefix`.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_delete_prefix(struct ostrakon_kit *kit, const char *prefix);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Sets a key to `new_value` if its value is `old_value`, or returns MISMATCH. A null value of length 0
+// stands for a key that does not exist.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_compare_and_swap(struct ostrakon_kit *kit,
+                                     const char *key,
+                                     const void *old_value,
+                                     size_t old_length,
+                                     const void *new_value,
+                                     size_t new_length);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Calls `visit` for each key that begins with `prefix`, in byte order and from one snapshot. `visit`
+// must not call the kit, or keep the pointers.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_list(struct ostrakon_kit *kit,
+                         const char *prefix,
+                         void (*visit)(void *context, const struct ostrakon_kv_entry *entry),
+                         void *context);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Begins to watch the keys that begin with `prefix`, without waiting, and sets `*watch`. The watch
+// reports the existing keys, and then each change.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_watch(struct ostrakon_kit *kit, const char *prefix, uint32_t *watch);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Takes the next change that has arrived, without waiting. The pointers in `*entry` are valid until
+// the next call to the kit. After an error `*change` is NONE, and the watch starts over with RESET.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_next_change(struct ostrakon_kit *kit,
+                                uint32_t watch,
+                                ostrakon_kv_change *change,
+                                struct ostrakon_kv_entry *entry);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Ends a watch.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_unwatch(struct ostrakon_kit *kit, uint32_t watch);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Keeps the node running between calls: makes one turn, and then calls the board's `sleep` for at most
+// `time_max_us`, or for 0 while a watch has changes. Each error of the node is final: reset the machine.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_wait(struct ostrakon_kit *kit,
+                         uint64_t time_max_us);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Sets how long later calls wait for an answer. The default is 60 s.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_set_timeout(struct ostrakon_kit *kit, uint64_t timeout_us);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Begins a switchover to the other controller, if this one leads.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_resign(struct ostrakon_kit *kit);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Says with 1 or 0 whether this controller has its carrier and its address. A leader without them hands
+// over to a controller that has them.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_set_reachable(struct ostrakon_kit *kit,
+                                  uint8_t is_reachable);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Links the code for verification, repair and factory reset. The leader carries these out, so call
+// this on both controllers, right after the start. Once the volume is open, it returns NO_MAINTENANCE.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_enable_maintenance(struct ostrakon_kit *kit);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Reads the whole store from the disk. Returns 0 if it is intact, and DAMAGED after it has reported
+// the damage.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_verify(struct ostrakon_kit *kit, ostrakon_kv_report report, void *context);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Drops the damaged keys, which it reports, and keeps the others. Returns DAMAGED if the store is
+// beyond this repair.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_repair(struct ostrakon_kit *kit, ostrakon_kv_report report, void *context);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Deletes all keys, and overwrites their blocks. Both controllers keep running, and a reset that a
+// power cut interrupts resumes by itself. Returns DAMAGED if a block could not be overwritten.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_factory_reset(struct ostrakon_kit *kit);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// After DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk, and formats it. A
+// volume that opens is left as it is. `peer` has the first `length` bytes of the other `fence_param`.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+int32_t ostrakon_kv_reformat(struct ostrakon_kit *kit,
+                             const uint8_t *peer,
+                             size_t length);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Starts one controller of a pair with a serial link, and sets `*kit`. This does no I/O: the node
+// opens the volume, or formats a blank disk, once it runs. It remounts by itself after an eviction.
+//
+// `slot` is 1 on one controller and 2 on the other. `config` is null for the default times, or comes
+// from `ostrakon_config_default`. Its `voter` and `service` are ignored.
+//
+// The kit takes the calls `ostrakon_kv_...`, and `ostrakon_kit_turn`, `_run`, `_handle_fence`,
+// `_unmount`, `_now` and `_link_counters`.
+//
+// The pointers are null or valid.
+int32_t ostrakon_kv_start_serial(const struct ostrakon_kv_memory *memory,
+                                 const struct ostrakon_board *board,
+                                 const struct ostrakon_link *link,
+                                 uint32_t slot,
+                                 const struct ostrakon_config *config,
+                                 struct ostrakon_kit **kit);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Like `ostrakon_kv_start_serial`, on your TCP stack. `config` must have the `server_addr` at which
+// this controller listens while it leads.
+//
+// The pointers are null or valid.
+int32_t ostrakon_kv_start_tcp(const struct ostrakon_kv_memory *memory,
+                              const struct ostrakon_board *board,
+                              const struct ostrakon_tcp *tcp,
+                              uint32_t slot,
+                              const struct ostrakon_config *config,
+                              struct ostrakon_kit **kit);
 #endif
 
 #if defined(OSTRAKON_KIT)

@@ -1,12 +1,10 @@
 //! The events of a mount, as flat structures for C.
 
-use core::ffi::{CStr, c_char};
-
+use ostrakon_core::SuperError;
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::format::wire::Status;
 use ostrakon_core::platform::event::{DiskTrouble, Event, Fault, GaveUp, Silenced, Unmounted};
 
-use crate::convert::put;
 use crate::{ostrakon_address, ostrakon_ballot};
 
 /// The kind of an event. The names in the text are fields of `ostrakon_event`.
@@ -110,7 +108,8 @@ pub enum ostrakon_detail {
     Forced = 17,
     /// UNMOUNTED: the mount was evicted.
     WasEvicted = 18,
-    /// FAULT: the super block cannot be read or is damaged in both copies.
+    /// FAULT: the super block cannot be read or is invalid in both copies. `count` is one of
+    /// `OSTRAKON_SUPER_*`.
     SuperDamaged = 19,
     /// FAULT: a disk request failed; `block` says where, `count` is 1 for a write.
     Disk = 20,
@@ -157,6 +156,12 @@ pub enum ostrakon_detail {
     /// FAULT: the volume was formatted for clients, so only mounts can use it. This elector ends.
     VolumeForMounts = 39,
 }
+
+/// The `count` of SUPER_DAMAGED: a read has failed, so the disk may well hold a good volume.
+pub const OSTRAKON_SUPER_UNREADABLE: u32 = 1;
+
+/// The `count` of SUPER_DAMAGED: the disk is readable, and is blank, foreign or corrupt.
+pub const OSTRAKON_SUPER_INVALID: u32 = 2;
 
 /// The `count` of OTHER_FAULT: the platform's clock has gone back, perhaps because a 32-bit counter
 /// has wrapped. The mount or elector steps down and ends.
@@ -225,101 +230,6 @@ pub struct ostrakon_event {
     pub length: u32,
     /// 0.
     pub reserved: u32,
-}
-
-const KIND_TEXTS: [&CStr; 24] = [
-    c"mounting",
-    c"connected",
-    c"disconnected",
-    c"stays a plain client",
-    c"asking for votes",
-    c"elected",
-    c"sealed",
-    c"gave the ballot up",
-    c"fencing a predecessor",
-    c"a predecessor is silent",
-    c"a fence failed",
-    c"serving",
-    c"recovered",
-    c"superseded",
-    c"stopped serving",
-    c"a client was evicted",
-    c"evicted",
-    c"unmounting",
-    c"waiting for a quorum to leave",
-    c"unmounted",
-    c"a request was answered",
-    c"fault",
-    c"something new",
-    c"a voter after all",
-];
-
-const DETAIL_TEXTS: [&CStr; 40] = [
-    c"nothing to add",
-    c"too few votes",
-    c"a higher ballot is live",
-    c"overtaken",
-    c"a predecessor could not be silenced",
-    c"cannot fence a predecessor without a lease",
-    c"a server was reached",
-    c"told to leave",
-    c"the server could not start",
-    c"it gave its ballot up",
-    c"it stopped cleanly",
-    c"its fence was confirmed",
-    c"the lease ran out",
-    c"the server answered the farewell",
-    c"the unmount barrier released it",
-    c"it was never mounted",
-    c"it left its record behind",
-    c"forced",
-    c"it was evicted",
-    c"the super block cannot be read",
-    c"the disk fails",
-    c"a block of the quorum region is damaged",
-    c"an absurd term",
-    c"the election log is full",
-    c"the election log is almost full",
-    c"too many voters",
-    c"the client table is damaged",
-    c"the client table needs more memory",
-    c"cannot listen",
-    c"the server refuses",
-    c"another fault (count 1: the clock went back, 2: the rid is in use, 3 to 6: the disk)",
-    c"it could neither stop cleanly nor take its ballot back",
-    c"the server speaks no wire version of this build",
-    c"a client speaks no wire version of this build",
-    c"who answers has not shown the volume's key",
-    c"its fence was confirmed before",
-    c"something of its leadership is left",
-    c"a peer claimed to be another client",
-    c"the volume is for electors",
-    c"the volume is for mounts",
-];
-
-const _: () = assert!(KIND_TEXTS.len() == ostrakon_event_kind::VoterAfterAll as usize + 1);
-const _: () = assert!(DETAIL_TEXTS.len() == ostrakon_detail::VolumeForMounts as usize + 1);
-
-/// The texts of an event's kind and detail, as static C strings. Any values are allowed.
-///
-/// # Safety
-/// `kind_text` and `detail_text` are null or lead to a `const char *`.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn ostrakon_event_text(
-    kind: u32,
-    detail: u32,
-    kind_text: *mut *const c_char,
-    detail_text: *mut *const c_char,
-) {
-    let find = |texts: &[&'static CStr], code: u32| {
-        let text = usize::try_from(code).ok().and_then(|code| texts.get(code));
-        text.copied().unwrap_or(c"unknown").as_ptr()
-    };
-    // SAFETY: the caller guarantees the pointers; a null pointer is skipped.
-    unsafe {
-        let _ = put(kind_text, find(&KIND_TEXTS, kind));
-        let _ = put(detail_text, find(&DETAIL_TEXTS, detail));
-    }
 }
 
 impl ostrakon_event {
@@ -491,7 +401,13 @@ impl From<&Fault> for ostrakon_event {
         let new = Self::new(ostrakon_event_kind::Fault);
         let with = |detail| Self { detail, ..new };
         match fault {
-            Fault::Super(_) => with(Detail::SuperDamaged),
+            Fault::Super(error) => {
+                let count = match error {
+                    SuperError::Invalid(_) => OSTRAKON_SUPER_INVALID,
+                    _ => OSTRAKON_SUPER_UNREADABLE,
+                };
+                with(Detail::SuperDamaged).counted(count, 0)
+            }
             Fault::Disk { first, write, .. } => Self {
                 block: first.0,
                 count: (*write).into(),

@@ -17,7 +17,7 @@
 //! - `guard`: the checks in front of every call. `memory`: a mount in the caller's memory.
 //! - `elector`: the same interface for the election alone.
 //! - `platform`: the functions of a port, and the loop that calls them. `leadership`, `event`: what
-//!   they are told.
+//!   they are told. `event_text`: its texts.
 //! - `lifecycle`: from the configuration to the end. `input`: what came in. `status`: what a mount
 //!   knows.
 //! - `service`: callbacks of a service. `volume`: laying a volume out. `conformance`: testing a
@@ -35,6 +35,7 @@ mod convert;
 mod elector;
 mod error;
 mod event;
+mod event_text;
 mod guard;
 mod input;
 #[cfg(feature = "kit")]
@@ -61,6 +62,7 @@ pub use conformance::*;
 pub use elector::*;
 pub use error::{ostrakon_error, ostrakon_error_text};
 pub use event::*;
+pub use event_text::*;
 pub use input::*;
 #[cfg(feature = "kit")]
 pub use kit::*;

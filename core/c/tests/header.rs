@@ -20,12 +20,17 @@ fn generate() -> String {
     let header = String::from_utf8(header).expect("a header of plain text");
     // Rust's heading above what a caller must see to; in C that goes without saying.
     let header = header.replace("// # Safety\n", "");
-    (["OSTRAKON_KIT", "OSTRAKON_STORE"].into_iter()).fold(header, without_inner_conditions)
+    let conditions = [
+        "defined(OSTRAKON_KIT)",
+        "defined(OSTRAKON_STORE)",
+        "(defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))",
+    ];
+    conditions.into_iter().fold(header, without_inner_conditions)
 }
 
 /// cbindgen repeats the condition of an enumeration around each of its enumerators.
-fn without_inner_conditions(header: String, name: &str) -> String {
-    let condition = &format!("#if defined({name})\n");
+fn without_inner_conditions(header: String, condition: &str) -> String {
+    let condition = &format!("#if {condition}\n");
     let mut parts = header.split(condition);
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |text, part| {

@@ -28,7 +28,7 @@ pub(super) enum Class {
 }
 
 /// The suites that do not only compute, by the beginning of their names.
-const CLASSES: [(&str, Class); 12] = [
+const CLASSES: [(&str, Class); 13] = [
     ("tests/clusters: plain", Class::Plain),
     ("tests/clusters: root", Class::Root),
     ("tests/clusters: timed", Class::Timed),
@@ -40,6 +40,7 @@ const CLASSES: [(&str, Class); 12] = [
     ("core/c: archive", Class::Compiling),
     ("core/c: package", Class::Compiling),
     ("core/c: pair", Class::Timed),
+    ("core/c: settings", Class::Timed),
     ("core/c: two_controllers", Class::Timed),
 ];
 

@@ -11,7 +11,7 @@ endif()
 add_subdirectory("${OSTRAKON_SOURCE}" ostrakon)
 
 foreach(program electors voters)
-    add_executable(${program} pair.c board.c)
+    add_executable(${program} pair.c board.c console.c)
     set_target_properties(${program} PROPERTIES SUFFIX .elf)
     target_compile_options(${program} PRIVATE -std=gnu99 -Os -ffreestanding -Wall -Werror)
     target_link_options(${program} PRIVATE

@@ -26,12 +26,9 @@ enum { HOST_COMMAND_LINE = 0x15, HOST_EXIT = 0x20, HOST_EXIT_NORMALLY = 0x20026 
 enum { MODE_READ = 1, MODE_UPDATE = 3 };
 
 #define SECTOR_BYTES 512u
-#define POWER_SWITCH_TICKS (30 * TIMER_HZ)
 
 static uintptr_t disk, entropy;
 static char command_line[8];
-static uint32_t asked_at;
-static int is_asking, has_answer, wants_stop;
 
 static intptr_t ask_host(uintptr_t call, uintptr_t first, uintptr_t second, uintptr_t third) {
     uintptr_t arguments[] = {first, second, third};
@@ -106,85 +103,12 @@ int32_t uart_write(void *context, const uint8_t *bytes, size_t length) {
     return (int32_t)count;
 }
 
-static void print(const char *text) {
-    for (; *text; text++) {
-        while (CONSOLE->state & UART_SEND_FULL) {}
-        CONSOLE->data = (uint8_t)*text;
-    }
+void console_put(char letter) {
+    while (CONSOLE->state & UART_SEND_FULL) {}
+    CONSOLE->data = (uint8_t)letter;
 }
 
-void log_text(const char *text) {
-    print(text);
-    print("\r\n");
-}
-
-void log_event(const char *kind, const char *detail) {
-    print("event: ");
-    print(kind);
-    if (detail) print(": ");
-    log_text(detail ? detail : "");
-}
-
-static void log_number(const char *text, uint64_t number) {
-    char digits[21], *first = &digits[20];
-    *first = 0;
-    do *--first = (char)('0' + number % 10);
-    while (number /= 10);
-    print(text);
-    log_text(first);
-}
-
-void show_active(uint64_t term) {
-    static uint64_t shown;
-    if (term != shown) term ? log_number("active in term ", term) : log_text("not active");
-    shown = term;
-}
-
-void show_standby(uint64_t term) {
-    static uint64_t shown;
-    if (term != shown) term ? log_number("standby in term ", term) : log_text("no heartbeat");
-    shown = term;
-}
-
-static void read_console(void) {
-    while (CONSOLE->state & UART_RECEIVED) {
-        const uint32_t key = CONSOLE->data;
-        has_answer |= key == 'y';
-        wants_stop |= key == 'q';
-    }
-}
-
-void power_switch_off(uint8_t slot) {
-    const char name[] = {(char)slot, 0};
-    /* An earlier y must not confirm this fence. */
-    read_console();
-    has_answer = 0;
-    is_asking = 1;
-    asked_at = (uint32_t)timer_read(0);
-    print("type y when you have switched off ");
-    log_text(name);
-}
-
-uint32_t power_switch_outcome(void) {
-    read_console();
-    if (!is_asking || (!has_answer && (uint32_t)timer_read(0) - asked_at < POWER_SWITCH_TICKS)) {
-        return OSTRAKON_FENCE_OUTCOME_PENDING;
-    }
-    is_asking = 0;
-    return has_answer ? OSTRAKON_FENCE_OUTCOME_DONE : OSTRAKON_FENCE_OUTCOME_FAILED;
-}
-
-int stop_button(void) {
-    read_console();
-    const int was_pressed = wants_stop;
-    wants_stop = 0;
-    return was_pressed;
-}
-
-void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line) {
-    log_number("a bug of ostrakon in line ", line);
-    board_halt(1);
-}
+int console_get(void) { return CONSOLE->state & UART_RECEIVED ? (uint8_t)CONSOLE->data : -1; }
 
 /* The example has no C library, and gcc calls these two for structures. */
 void *memset(void *to, int byte, size_t length) {

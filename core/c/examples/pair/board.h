@@ -26,6 +26,10 @@ uint32_t disk_flush(void *context, uint64_t limit_us);
 int32_t uart_read(void *context, uint8_t *bytes, size_t length);
 int32_t uart_write(void *context, const uint8_t *bytes, size_t length);
 
+/* The port of the console. console_get returns -1 if no key waits. console.c has all that follows. */
+void console_put(char letter);
+int console_get(void);
+
 /* The person at the console is the power switch, and answers with y. */
 void power_switch_off(uint8_t slot);
 /* An ostrakon_fence_outcome: PENDING until the answer comes, and FAILED after 30 s. */
@@ -37,7 +41,14 @@ int stop_button(void);
 void show_active(uint64_t term);
 void show_standby(uint64_t term);
 void log_text(const char *text);
+void log_number(const char *text, uint64_t number);
 /* `detail` may be null. */
 void log_event(const char *kind, const char *detail);
+
+/* The line `set KEY VALUE` or `reset`, valid until the next call. All 0 if none was typed. */
+typedef struct { const char *key, *value; size_t value_length; int is_reset; } console_input;
+console_input read_input(void);
+/* A null `value` restores the default. */
+void apply_setting(const char *key, const char *value);
 
 #endif

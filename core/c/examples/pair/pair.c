@@ -25,8 +25,8 @@ static uint32_t follow(void *context, uint64_t now_us, const ostrakon_leadership
 
 static void tell(void *context, const ostrakon_event *event) {
     const char *kind, *detail;
-    ostrakon_event_text(event->kind, event->detail, &kind, &detail);
-    log_event(kind, event->detail == OSTRAKON_DETAIL_NONE ? NULL : detail);
+    ostrakon_event_describe(event, &kind, &detail);
+    log_event(kind, *detail ? detail : NULL);
 }
 
 static void warn(void *context, int32_t error) { log_text(ostrakon_error_text(error)); }

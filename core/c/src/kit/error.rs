@@ -36,7 +36,7 @@ pub enum ostrakon_kit_error {
     StillLeads = 110,
     /// `ostrakon_kit_start` has not succeeded yet.
     NotStarted = 111,
-    /// The call is for the kit of an elector, and this is the kit of a mount, or the reverse.
+    /// The call is for another kind of kit: that of an elector, of a mount, or of `ostrakon_kv_start_...`.
     WrongKind = 112,
     /// The counter went back, or was not read for half of its period.
     ClockLost = 113,
@@ -71,7 +71,7 @@ impl ostrakon_kit_error {
             109 => c"random has failed, or gave constant bytes: use a hardware source, and return 0",
             110 => c"the work of an earlier leadership may still run: reset the machine",
             111 => c"the kit has not started: call ostrakon_kit_start first",
-            112 => c"the kit has an elector and the call needs a mount, or the reverse",
+            112 => c"the call is for another kind of kit: an elector, a mount or a store node",
             113 => c"the counter went back, or was not read for half its period: check that it counts up and has counter_bits bits, and reset the machine",
             114 => c"the disk has not worked for longer than a write may take: reset the machine",
             115 => c"the victim has this board's fence_param, so it is not fenced: give each board its own",
@@ -80,6 +80,8 @@ impl ostrakon_kit_error {
             118 => c"less memory than OSTRAKON_KIT_ELECTOR_BYTES, or OSTRAKON_KIT_MOUNT_BYTES(clients)",
             119 => c"disk_buffer_bytes must be at least OSTRAKON_BLOCK_BYTES",
             120 => c"the kit is in use: init it once after a reset, and start it again only when its run has ended",
+            #[cfg(feature = "store")]
+            200.. => return crate::ostrakon_kv_error::text(code),
             _ => return None,
         })
     }
@@ -133,6 +135,12 @@ impl From<Error> for Code {
             Error::Twin => Kit::Twin,
             Error::LinkDown => Kit::LinkDown,
             Error::LinkEchoes => Kit::LinkEchoes,
+            #[cfg(feature = "store")]
+            Error::NoVolume => return crate::ostrakon_kv_error::NoVolume.into(),
+            #[cfg(feature = "store")]
+            Error::StoreDamaged => return crate::ostrakon_kv_error::Damaged.into(),
+            #[cfg(feature = "store")]
+            Error::StoreMismatch => return crate::ostrakon_kv_error::VolumeMismatch.into(),
             // The others belong to parts that C does not have, or an earlier check finds them.
             _ => Kit::Other,
         })

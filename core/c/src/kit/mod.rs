@@ -5,11 +5,14 @@
 //! - `board`, `link`: the functions of the firmware, as the kit's traits.
 //! - `elector`, `mount`: the two kinds of kit. Only its own `init` names each, so that a linker
 //!   leaves out the other.
+//! - `kv`: a third kind, which serves the store and has plain calls for it.
 //! - `error`: the codes of the kit's errors.
 
 mod board;
 mod elector;
 mod error;
+#[cfg(feature = "store")]
+mod kv;
 mod link;
 mod mount;
 
@@ -26,6 +29,8 @@ pub use board::ostrakon_board;
 pub use elector::*;
 pub use error::ostrakon_kit_error;
 use error::{Code, KitOutcome, code};
+#[cfg(feature = "store")]
+pub use kv::*;
 pub use link::{ostrakon_link, ostrakon_link_counters, ostrakon_link_state};
 pub use mount::*;
 
@@ -71,6 +76,13 @@ trait Controller {
     fn link_counters(&mut self) -> Option<ostrakon_link_counters> {
         None
     }
+    #[cfg(feature = "store")]
+    fn engine(&mut self) -> Option<&mut ::ostrakon_kit::kv::raw::Engine> {
+        None
+    }
+    /// Gives an order to the next turn of the engine.
+    #[cfg(feature = "store")]
+    fn order(&mut self, _order: ::ostrakon_kit::Order) {}
 }
 
 #[derive(Clone, Copy)]

@@ -1,0 +1,30 @@
+# Builds the settings application: for the Cortex-M4 with a serial link, or for the host with TCP.
+# docs/firmware/store.md#run-the-examples shows the commands.
+
+cmake_minimum_required(VERSION 3.19)
+project(settings C)
+
+set(OSTRAKON_KIT ON CACHE BOOL "")
+set(OSTRAKON_STORE ON CACHE BOOL "")
+set(OSTRAKON_SOURCE "${PROJECT_SOURCE_DIR}/../.." CACHE PATH "The folder core/c of ostrakon")
+if(NOT EXISTS "${OSTRAKON_SOURCE}/include/ostrakon.h")
+    message(FATAL_ERROR "This is a copy of the example. Set OSTRAKON_SOURCE to the folder core/c of ostrakon")
+endif()
+add_subdirectory("${OSTRAKON_SOURCE}" ostrakon)
+
+set(board "${OSTRAKON_SOURCE}/examples/pair")
+add_executable(settings settings.c "${board}/console.c")
+target_include_directories(settings PRIVATE "${board}")
+target_compile_options(settings PRIVATE -std=gnu99 -Os -Wall -Werror)
+target_link_options(settings PRIVATE -Wl,--gc-sections)
+target_link_libraries(settings PRIVATE ostrakon::ostrakon)
+if(CMAKE_CROSSCOMPILING)
+    target_sources(settings PRIVATE "${board}/board.c")
+    set_target_properties(settings PROPERTIES SUFFIX .elf)
+    target_compile_options(settings PRIVATE -ffreestanding)
+    target_link_options(settings PRIVATE -nostdlib "-T${board}/board.ld" -Wl,--fatal-warnings)
+    target_link_libraries(settings PRIVATE gcc)
+else()
+    target_sources(settings PRIVATE host.c sockets.c)
+    target_compile_definitions(settings PRIVATE WITH_TCP)
+endif()

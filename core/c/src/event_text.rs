@@ -1,0 +1,163 @@
+//! The texts of events, for a log.
+
+use core::ffi::{CStr, c_char};
+
+use crate::convert::{check_pointer, put};
+use crate::{
+    OSTRAKON_FAULT_DISK_NOT_SHARED, OSTRAKON_NEWS_SPARES_LACK, OSTRAKON_SUPER_INVALID, ostrakon_detail,
+    ostrakon_event, ostrakon_event_kind,
+};
+
+const KIND_TEXTS: [&CStr; 24] = [
+    c"mounting",
+    c"connected",
+    c"disconnected",
+    c"stays a plain client",
+    c"asking for votes",
+    c"elected",
+    c"sealed",
+    c"gave the ballot up",
+    c"fencing a predecessor",
+    c"a predecessor is silent",
+    c"a fence failed",
+    c"serving",
+    c"recovered",
+    c"superseded",
+    c"stopped serving",
+    c"a client was evicted",
+    c"evicted",
+    c"unmounting",
+    c"waiting for a quorum to leave",
+    c"unmounted",
+    c"a request was answered",
+    c"fault",
+    c"status",
+    c"a voter after all",
+];
+
+const DETAIL_TEXTS: [&CStr; 40] = [
+    c"nothing to add",
+    c"too few votes",
+    c"a higher ballot is live",
+    c"overtaken",
+    c"a predecessor could not be silenced",
+    c"cannot fence a predecessor without a lease",
+    c"a server was reached",
+    c"told to leave",
+    c"the server could not start",
+    c"it gave its ballot up",
+    c"it stopped cleanly",
+    c"its fence was confirmed",
+    c"the lease ran out",
+    c"the server answered the farewell",
+    c"the unmount barrier released it",
+    c"it was never mounted",
+    c"it left its record behind",
+    c"forced",
+    c"it was evicted",
+    c"the super block cannot be read",
+    c"the disk fails",
+    c"a block of the quorum region is damaged",
+    c"an absurd term",
+    c"the election log is full",
+    c"the election log is almost full",
+    c"too many voters",
+    c"the client table is damaged",
+    c"the client table needs more memory",
+    c"cannot listen",
+    c"the server refuses",
+    c"another fault (count 1: the clock went back, 2: the rid is in use, 3 to 6: the disk)",
+    c"it could neither stop cleanly nor take its ballot back",
+    c"the server speaks no wire version of this build",
+    c"a client speaks no wire version of this build",
+    c"who answers has not shown the volume's key",
+    c"its fence was confirmed before",
+    c"something of its leadership is left",
+    c"a peer claimed to be another client",
+    c"the volume is for electors",
+    c"the volume is for mounts",
+];
+
+const _: () = assert!(KIND_TEXTS.len() == ostrakon_event_kind::VoterAfterAll as usize + 1);
+const _: () = assert!(DETAIL_TEXTS.len() == ostrakon_detail::VolumeForMounts as usize + 1);
+
+/// The texts of an event's kind and detail, as static C strings. Any values are allowed. Some
+/// events differ only in their `count`, so prefer `ostrakon_event_describe`.
+///
+/// # Safety
+/// `kind_text` and `detail_text` are null or lead to a `const char *`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_event_text(
+    kind: u32,
+    detail: u32,
+    kind_text: *mut *const c_char,
+    detail_text: *mut *const c_char,
+) {
+    let find = |texts: &[&'static CStr], code: u32| {
+        let text = usize::try_from(code).ok().and_then(|code| texts.get(code));
+        text.copied().unwrap_or(c"unknown").as_ptr()
+    };
+    // SAFETY: the caller guarantees the pointers; a null pointer is skipped.
+    unsafe {
+        let _ = put(kind_text, find(&KIND_TEXTS, kind));
+        let _ = put(detail_text, find(&DETAIL_TEXTS, detail));
+    }
+}
+
+/// These three tables are indexed by `count`, from 1 on.
+const NEWS_TEXTS: [&CStr; OSTRAKON_NEWS_SPARES_LACK as usize] = [
+    c"the disk works again",
+    c"the disk is shared with the leader",
+    c"unreachable, so handing over",
+    c"a spare is ready to take over",
+    c"no spare could take over",
+];
+
+const FAULT_TEXTS: [&CStr; OSTRAKON_FAULT_DISK_NOT_SHARED as usize] = [
+    c"the clock went back",
+    c"the rid is in use",
+    c"the disk is slow",
+    c"the disk does not answer",
+    c"reads of the disk fail",
+    c"the disk is a copy of the leader's",
+];
+
+const SUPER_TEXTS: [&CStr; OSTRAKON_SUPER_INVALID as usize] = [
+    c"the super block cannot be read",
+    c"the disk has no valid super block",
+];
+
+/// The texts of an event, as static C strings. `*detail_text` is empty if there is nothing to add.
+///
+/// # Safety
+/// `event` is null or valid; `kind_text` and `detail_text` are null or lead to a `const char *`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_event_describe(
+    event: *const ostrakon_event,
+    kind_text: *mut *const c_char,
+    detail_text: *mut *const c_char,
+) {
+    // SAFETY: the caller guarantees the pointer. The enumerations are read as numbers, which C may
+    // have set to anything.
+    let (kind, detail, count): (u32, u32, u32) = check_pointer(event).map_or((u32::MAX, 0, 0), |()| unsafe {
+        (
+            *(&raw const (*event).kind).cast(),
+            *(&raw const (*event).detail).cast(),
+            (*event).count,
+        )
+    });
+    let by_count: &[&CStr] = match detail {
+        _ if kind == ostrakon_event_kind::Other as u32 => &NEWS_TEXTS,
+        _ if detail == ostrakon_detail::OtherFault as u32 => &FAULT_TEXTS,
+        _ if detail == ostrakon_detail::SuperDamaged as u32 => &SUPER_TEXTS,
+        _ => &[],
+    };
+    let empty = (detail == ostrakon_detail::None as u32).then_some(c"");
+    // SAFETY: the caller guarantees the pointers; a null pointer is skipped.
+    unsafe {
+        ostrakon_event_text(kind, detail, kind_text, detail_text);
+        if let Some(text) = by_count.get((count as usize).wrapping_sub(1)).copied().or(empty) {
+            let _ = put(detail_text, text.as_ptr());
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! Reads, writes and watches.
+
+use core::ffi::{c_char, c_void};
+use core::ops::ControlFlow;
+
+use ::ostrakon_kit::Order;
+use ::ostrakon_kit::kv::raw::{Call, Engine, Progress};
+use ::ostrakon_kit::kv::{Change, KEY_BYTES_MAX};
+use ostrakon_core::Duration;
+
+use super::{engine, run};
+use crate::convert::{Outcome, bytes, check_pointer, flag, put};
+use crate::kit::error::{KitOutcome, code};
+use crate::kit::{KitBody, enter};
+use crate::{ostrakon_error, ostrakon_kit, ostrakon_kv_error};
+
+/// The longest key or prefix, without its terminating zero.
+pub const OSTRAKON_KV_KEY_BYTES: usize = 128;
+
+const _: () = assert!(OSTRAKON_KV_KEY_BYTES == KEY_BYTES_MAX);
+
+/// A key and its value. A zero byte follows each, so text can be used as a C string. The value is not
+/// aligned.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_kv_entry {
+    /// The whole key, with the prefix.
+    pub key: *const c_char,
+    /// Its length. A key that was not written from C may contain zero bytes.
+    pub key_length: usize,
+    /// The value.
+    pub value: *const c_void,
+    /// Its length.
+    pub value_length: usize,
+}
+
+impl ostrakon_kv_entry {
+    /// Both slices must be followed by a zero byte.
+    const fn new(key: &[u8], value: &[u8]) -> Self {
+        Self {
+            key: key.as_ptr().cast(),
+            key_length: key.len(),
+            value: value.as_ptr().cast(),
+            value_length: value.len(),
+        }
+    }
+}
+
+/// What a watch reports. Applying each change in order keeps a copy of the watched keys.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ostrakon_kv_change {
+    /// No change waits.
+    None = 0,
+    /// Discard the copy: a PUT for each existing key follows, and then SYNCED. This comes first, and
+    /// again whenever the watch cannot resume, as after a factory reset.
+    Reset = 1,
+    /// The entry's key has this value.
+    Put = 2,
+    /// The entry's key was deleted.
+    Delete = 3,
+    /// The copy is complete. Live changes follow.
+    Synced = 4,
+}
+
+/// # Safety
+/// `text` is null or a C string.
+unsafe fn string<'a>(text: *const c_char) -> Outcome<&'a [u8]> {
+    check_pointer(text)?;
+    // A call of `CStr::from_ptr` would need `strlen` from a C library.
+    // SAFETY: no byte behind the terminating zero is read.
+    unsafe {
+        let length = (0..=KEY_BYTES_MAX)
+            .take_while(|&at| text.add(at).read() != 0)
+            .count();
+        bytes(text.cast(), length)
+    }
+}
+
+/// # Safety
+/// As for [`bytes`].
+unsafe fn optional<'a>(value: *const c_void, length: usize) -> Outcome<Option<&'a [u8]>> {
+    // SAFETY: the caller guarantees the pointer.
+    unsafe { bytes(value.cast(), length) }.map(|bytes| (!value.is_null()).then_some(bytes))
+}
+
+fn require(holds: bool, error: ostrakon_kv_error) -> KitOutcome {
+    holds.then_some(()).ok_or(error.into())
+}
+
+fn engine_with_watch(body: &mut KitBody, watch: u32) -> KitOutcome<&mut Engine> {
+    let engine = engine(body)?;
+    require(engine.is_watch(watch as usize), ostrakon_kv_error::NoSuchWatch).map(|()| engine)
+}
+
+/// Reads the value of a key into `capacity` bytes at `value`, or returns NOT_FOUND. `*length` receives
+/// its length, also with BUFFER_TOO_SMALL.
+///
+/// Like each read and write, this makes turns until the answer is there, also across a failover, and
+/// waits in the board's `sleep`.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_get(
+    kit: *mut ostrakon_kit,
+    key: *const c_char,
+    value: *mut c_void,
+    capacity: usize,
+    length: *mut usize,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        put(length, 0)?;
+        if capacity > 0 {
+            check_pointer(value)?;
+        }
+        let mut outcome: KitOutcome = Err(ostrakon_kv_error::NotFound.into());
+        run(kit, &Call::Get(string(key)?), &mut |progress| {
+            if let Progress::Next(Change::Put { value: found, .. }) = progress {
+                length.write(found.len());
+                outcome = require(found.len() <= capacity, ostrakon_kv_error::BufferTooSmall);
+                if outcome.is_ok() && !found.is_empty() {
+                    value
+                        .cast::<u8>()
+                        .copy_from_nonoverlapping(found.as_ptr(), found.len());
+                }
+            }
+        })?;
+        outcome
+    };
+    code(call())
+}
+
+/// Sets the value of a key. A write that returns 0 is durable, and was applied exactly once.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_put(
+    kit: *mut ostrakon_kit,
+    key: *const c_char,
+    value: *const c_void,
+    length: usize,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        run(
+            kit,
+            &Call::Put(string(key)?, bytes(value.cast(), length)?),
+            &mut |_| (),
+        )
+        .map(drop)
+    };
+    code(call())
+}
+
+/// Deletes a key, or returns NOT_FOUND.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_delete(kit: *mut ostrakon_kit, key: *const c_char) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        let has_existed = run(kit, &Call::Delete(string(key)?), &mut |_| ())?;
+        require(has_existed, ostrakon_kv_error::NotFound)
+    };
+    code(call())
+}
+
+/// Atomically deletes all keys that begin with `prefix`.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_delete_prefix(kit: *mut ostrakon_kit, prefix: *const c_char) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe { run(kit, &Call::DeletePrefix(string(prefix)?), &mut |_| ()).map(drop) };
+    code(call())
+}
+
+/// Sets a key to `new_value` if its value is `old_value`, or returns MISMATCH. A null value of length 0
+/// stands for a key that does not exist.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_compare_and_swap(
+    kit: *mut ostrakon_kit,
+    key: *const c_char,
+    old_value: *const c_void,
+    old_length: usize,
+    new_value: *const c_void,
+    new_length: usize,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        let (old, new) = (optional(old_value, old_length)?, optional(new_value, new_length)?);
+        let has_swapped = run(kit, &Call::CompareAndSwap(string(key)?, old, new), &mut |_| ())?;
+        require(has_swapped, ostrakon_kv_error::Mismatch)
+    };
+    code(call())
+}
+
+/// Calls `visit` for each key that begins with `prefix`, in byte order and from one snapshot. `visit`
+/// must not call the kit, or keep the pointers.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_list(
+    kit: *mut ostrakon_kit,
+    prefix: *const c_char,
+    visit: Option<unsafe extern "C" fn(context: *mut c_void, entry: *const ostrakon_kv_entry)>,
+    context: *mut c_void,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        let visit = visit.ok_or(ostrakon_error::NullPointer)?;
+        run(kit, &Call::List(string(prefix)?), &mut |progress| {
+            if let Progress::Next(Change::Put { key, value }) = progress {
+                visit(context, &ostrakon_kv_entry::new(key, value));
+            }
+        })?;
+        Ok(())
+    };
+    code(call())
+}
+
+/// Begins to watch the keys that begin with `prefix`, without waiting, and sets `*watch`. The watch
+/// reports the existing keys, and then each change.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_watch(
+    kit: *mut ostrakon_kit,
+    prefix: *const c_char,
+    watch: *mut u32,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        put(watch, 0)?;
+        let lane = enter(kit, |body| Ok(engine(body)?.watch(string(prefix)?)?))?;
+        Ok(put(watch, lane as u32)?)
+    };
+    code(call())
+}
+
+/// Takes the next change that has arrived, without waiting. The pointers in `*entry` are valid until
+/// the next call to the kit. After an error `*change` is NONE, and the watch starts over with RESET.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_next_change(
+    kit: *mut ostrakon_kit,
+    watch: u32,
+    change: *mut ostrakon_kv_change,
+    entry: *mut ostrakon_kv_entry,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        put(change, ostrakon_kv_change::None)?;
+        check_pointer(entry)?;
+        enter(kit, |body| {
+            let empty = c"".to_bytes();
+            let (kind, key, value) = match engine_with_watch(body, watch)?.progress(watch as usize)? {
+                Progress::Next(Change::Reset) => (ostrakon_kv_change::Reset, empty, empty),
+                Progress::Next(Change::Put { key, value }) => (ostrakon_kv_change::Put, key, value),
+                Progress::Next(Change::Delete { key }) => (ostrakon_kv_change::Delete, key, empty),
+                Progress::Next(Change::Synced) => (ostrakon_kv_change::Synced, empty, empty),
+                _ => (ostrakon_kv_change::None, empty, empty),
+            };
+            change.write(kind);
+            entry.write(ostrakon_kv_entry::new(key, value));
+            Ok(())
+        })
+    };
+    code(call())
+}
+
+/// Ends a watch.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_unwatch(kit: *mut ostrakon_kit, watch: u32) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe {
+        enter(kit, |body| {
+            engine_with_watch(body, watch).map(|engine| engine.free(watch as usize))
+        })
+    })
+}
+
+/// Keeps the node running between calls: makes one turn, and then calls the board's `sleep` for at most
+/// `time_max_us`, or for 0 while a watch has changes. Each error of the node is final: reset the machine.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_wait(kit: *mut ostrakon_kit, time_max_us: u64) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        let (sleep, context, time_us) = enter(kit, |body| {
+            let time_us = match (body.turn()?, engine(body)?.has_changes()) {
+                (ControlFlow::Break(_), _) => return Err(ostrakon_kv_error::Stopped.into()),
+                (ControlFlow::Continue(_), true) => 0,
+                (ControlFlow::Continue(time), false) => time.0.min(time_max_us),
+            };
+            Ok((body.sleep, body.context, time_us))
+        })?;
+        if let Some(sleep) = sleep {
+            sleep(context, time_us);
+        }
+        Ok(())
+    };
+    code(call())
+}
+
+/// Sets how long later calls wait for an answer. The default is 60 s.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_set_timeout(kit: *mut ostrakon_kit, timeout_us: u64) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe {
+        enter(kit, |body| {
+            engine(body).map(|engine| engine.set_timeout(Duration(timeout_us)))
+        })
+    })
+}
+
+/// Begins a switchover to the other controller, if this one leads.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_resign(kit: *mut ostrakon_kit) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { enter(kit, |body| engine(body).map(Engine::resign)) })
+}
+
+/// Says with 1 or 0 whether this controller has its carrier and its address. A leader without them hands
+/// over to a controller that has them.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_set_reachable(kit: *mut ostrakon_kit, is_reachable: u8) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe {
+        enter(kit, |body| {
+            engine(body)?;
+            body.controller.order(Order::Reachable(flag(is_reachable)?));
+            Ok(())
+        })
+    })
+}

@@ -1,0 +1,142 @@
+//! The codes of a node's errors, and their texts.
+
+use core::ffi::CStr;
+
+use ::ostrakon_kit::kv::{Error, OpenError};
+
+use crate::kit::error::Code;
+use crate::ostrakon_kit_error;
+
+/// The calls `ostrakon_kv_...` return 0, an error of the kit, or one of these. `ostrakon_error_text`
+/// has all texts. A failed write has changed nothing, unless its error says otherwise.
+#[repr(i32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ostrakon_kv_error {
+    /// The key does not exist.
+    NotFound = 200,
+    /// `ostrakon_kv_compare_and_swap`: the key has another value.
+    Mismatch = 201,
+    /// The key is empty, or the key or prefix exceeds `OSTRAKON_KV_KEY_BYTES`.
+    KeyLength = 202,
+    /// The value exceeds the declared `value_bytes`.
+    ValueLength = 203,
+    /// The buffer cannot hold the value.
+    BufferTooSmall = 204,
+    /// All declared watches are in use.
+    TooManyWatches = 205,
+    /// The number is not that of a watch.
+    NoSuchWatch = 206,
+    /// The call comes from the board's `sleep`, during another call.
+    Busy = 207,
+    /// No leader has served the call within the timeout.
+    Unavailable = 208,
+    /// The write was sent, but not acknowledged. It may or may not be applied.
+    OutcomeUnknown = 209,
+    /// A listing or a verification could not go on where it was.
+    Interrupted = 210,
+    /// The store has no room, even without its history.
+    Full = 211,
+    /// The call needs a damaged block. A write may still be applied. Also a warning.
+    Damaged = 212,
+    /// This controller or the leader has not enabled maintenance.
+    NoMaintenance = 213,
+    /// The node has unmounted.
+    Stopped = 214,
+    /// The memory does not come from `OSTRAKON_KV_MEMORY`, or is for another network.
+    Memory = 215,
+    /// `slot` is neither 1 nor 2, or the other controller has the same.
+    Slot = 216,
+    /// A function of `ostrakon_tcp` is null.
+    TcpFunction = 217,
+    /// The disk is smaller than the declared `volume_bytes`.
+    DiskTooSmall = 218,
+    /// The volume was formatted with limits that do not fit the memory. Also a warning.
+    VolumeMismatch = 219,
+    /// A warning: the volume does not open, and calls say why. The node tries again each second.
+    NoVolume = 220,
+    /// The disk has data that is not a volume.
+    DiskForeign = 221,
+    /// Both copies of the volume's super block are damaged.
+    DiskCorrupt = 222,
+    /// A read has failed, so the content of the disk is unknown.
+    DiskUnreadable = 223,
+    /// A write of the format has failed.
+    DiskUnwritable = 224,
+    /// The format has to fence the other controller, and cannot.
+    FenceFailed = 225,
+    /// The `peer` of a reformat is all zeros, or this controller itself.
+    PeerParam = 226,
+}
+
+impl ostrakon_kv_error {
+    pub(crate) const fn text(code: i32) -> Option<&'static CStr> {
+        Some(match code {
+            200 => c"the key does not exist",
+            201 => c"the key does not have the expected value",
+            202 => c"a key must have 1 to 128 bytes",
+            203 => c"the value is longer than value_bytes of OSTRAKON_KV_MEMORY",
+            204 => c"the buffer is smaller than the value",
+            205 => c"all watches are in use: end one, or declare more",
+            206 => c"no such watch: pass a number from ostrakon_kv_watch",
+            207 => c"another call to the store is under way",
+            208 => c"no leader has served the call in time: check the link and the fence",
+            209 => c"the write was not acknowledged: read the key to see whether it was applied",
+            210 => c"the call was interrupted: begin it again",
+            211 => c"the store is full: delete keys",
+            212 => c"the store is damaged: repair it, or else make a factory reset",
+            213 => c"call ostrakon_kv_enable_maintenance on both controllers, right after the start",
+            214 => c"the node has unmounted: reset the machine to start again",
+            215 => c"declare the memory with OSTRAKON_KV_MEMORY: for TCP, with at least 3 connections",
+            216 => c"slot must be 1 on one controller and 2 on the other",
+            217 => c"a function of ostrakon_tcp is null: all are required",
+            218 => c"the disk is smaller than volume_bytes: declare a smaller volume",
+            219 => c"the volume does not fit the memory: declare the sizes that it was formatted with",
+            220 => c"the volume does not open: see the error of a call to the store",
+            221 => c"the disk has foreign data, expected a volume or a blank disk: ostrakon_kv_reformat erases it",
+            222 => c"the volume is corrupt: ostrakon_kv_reformat erases it",
+            223 => c"the disk cannot be read: check that it is ready",
+            224 => c"the disk cannot be written: check its write protection",
+            225 => c"the format cannot fence the other controller: check the fence",
+            226 => c"peer is empty or this controller, expected the other's fence_param",
+            _ => return None,
+        })
+    }
+}
+
+impl From<ostrakon_kv_error> for Code {
+    fn from(error: ostrakon_kv_error) -> Self {
+        Self(error as i32)
+    }
+}
+
+impl From<Error> for Code {
+    fn from(error: Error) -> Self {
+        use ostrakon_kv_error as Kv;
+        Self::from(match error {
+            Error::Kit(error) => return error.into(),
+            Error::KeyLength { .. } => Kv::KeyLength,
+            Error::ValueLength { .. } => Kv::ValueLength,
+            Error::BufferTooSmall { .. } => Kv::BufferTooSmall,
+            Error::TooManyWatches => Kv::TooManyWatches,
+            Error::Busy => Kv::Busy,
+            Error::Unavailable => Kv::Unavailable,
+            Error::OutcomeUnknown => Kv::OutcomeUnknown,
+            Error::Interrupted => Kv::Interrupted,
+            Error::Full => Kv::Full,
+            Error::Damaged => Kv::Damaged,
+            Error::NoMaintenance => Kv::NoMaintenance,
+            Error::Stopped(_) => Kv::Stopped,
+            Error::Volume(OpenError::SlotInUse) => Kv::Slot,
+            Error::DiskTooSmall => Kv::DiskTooSmall,
+            Error::VolumeMismatch => Kv::VolumeMismatch,
+            Error::Volume(OpenError::Foreign(_)) => Kv::DiskForeign,
+            Error::Volume(OpenError::Corrupt) => Kv::DiskCorrupt,
+            Error::Volume(OpenError::Unreadable(..)) => Kv::DiskUnreadable,
+            Error::Volume(OpenError::Unwritable(..)) => Kv::DiskUnwritable,
+            Error::Volume(OpenError::FenceFailed) => Kv::FenceFailed,
+            Error::PeerParam => Kv::PeerParam,
+            _ => return ostrakon_kit_error::Other.into(),
+        })
+    }
+}

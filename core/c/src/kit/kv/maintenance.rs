@@ -1,0 +1,155 @@
+//! The care of the volume: verification, repair, factory reset and reformat.
+
+use core::ffi::{c_char, c_void};
+use core::ptr;
+
+use ::ostrakon_kit::kv::Damage;
+use ::ostrakon_kit::kv::raw::{Call, Progress};
+use ostrakon_core::FenceParam;
+use ostrakon_core::store::Maintenance;
+
+use super::{engine, run};
+use crate::convert::bytes;
+use crate::kit::enter;
+use crate::kit::error::{KitOutcome, code};
+use crate::{ostrakon_error, ostrakon_kit, ostrakon_kv_error};
+
+/// The kind of an `ostrakon_kv_damage`.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ostrakon_kv_damage_kind {
+    /// `block` is corrupt or unreadable.
+    Block = 0,
+    /// The keys from `key` on, and below `below`, are lost.
+    Keys = 1,
+    /// `key` is lost.
+    Key = 2,
+    /// There is more damage than was listed: findings came too fast, or concern data other than keys.
+    Unlisted = 3,
+}
+
+/// A finding of a verification or a repair. Fields that its kind does not name are 0.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_kv_damage {
+    /// What is damaged.
+    pub kind: ostrakon_kv_damage_kind,
+    /// A disk block of 4096 bytes.
+    pub block: u64,
+    /// A key, or the start of a range.
+    pub key: *const c_char,
+    /// The end of a range. Null if the range has no end.
+    pub below: *const c_char,
+}
+
+/// Receives a finding. It must not call the kit, or keep the pointers. May be null.
+pub type ostrakon_kv_report =
+    Option<unsafe extern "C" fn(context: *mut c_void, damage: *const ostrakon_kv_damage)>;
+
+fn damage_for_c(damage: Damage<'_>) -> ostrakon_kv_damage {
+    use ostrakon_kv_damage_kind as Kind;
+    let (kind, block, key, below) = match damage {
+        Damage::Block(block) => (Kind::Block, block, None, None),
+        Damage::Keys { from, below } => (Kind::Keys, 0, Some(from), below),
+        Damage::Key(key) => (Kind::Key, 0, Some(key), None),
+        _ => (Kind::Unlisted, 0, None, None),
+    };
+    let string = |key: Option<&[u8]>| key.map_or(ptr::null(), |key| key.as_ptr().cast());
+    ostrakon_kv_damage {
+        kind,
+        block,
+        key: string(key),
+        below: string(below),
+    }
+}
+
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`, and `report` takes `context`.
+unsafe fn maintain(
+    kit: *mut ostrakon_kit,
+    work: Maintenance,
+    report: ostrakon_kv_report,
+    context: *mut c_void,
+) -> KitOutcome {
+    // SAFETY: the caller guarantees the pointers.
+    let has_succeeded = unsafe {
+        run(kit, &Call::Maintain(work), &mut |progress| {
+            if let (Progress::Found(damage), Some(report)) = (progress, report) {
+                report(context, &damage_for_c(damage));
+            }
+        })
+    }?;
+    has_succeeded
+        .then_some(())
+        .ok_or(ostrakon_kv_error::Damaged.into())
+}
+
+/// Links the code for verification, repair and factory reset. The leader carries these out, so call
+/// this on both controllers, right after the start. Once the volume is open, it returns NO_MAINTENANCE.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_enable_maintenance(kit: *mut ostrakon_kit) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { enter(kit, |body| Ok(engine(body)?.enable_maintenance()?)) })
+}
+
+/// Reads the whole store from the disk. Returns 0 if it is intact, and DAMAGED after it has reported
+/// the damage.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_verify(
+    kit: *mut ostrakon_kit,
+    report: ostrakon_kv_report,
+    context: *mut c_void,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { maintain(kit, Maintenance::Verify, report, context) })
+}
+
+/// Drops the damaged keys, which it reports, and keeps the others. Returns DAMAGED if the store is
+/// beyond this repair.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_repair(
+    kit: *mut ostrakon_kit,
+    report: ostrakon_kv_report,
+    context: *mut c_void,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { maintain(kit, Maintenance::Repair, report, context) })
+}
+
+/// Deletes all keys, and overwrites their blocks. Both controllers keep running, and a reset that a
+/// power cut interrupts resumes by itself. Returns DAMAGED if a block could not be overwritten.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_factory_reset(kit: *mut ostrakon_kit) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { maintain(kit, Maintenance::FactoryReset, None, ptr::null_mut()) })
+}
+
+/// After DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk, and formats it. A
+/// volume that opens is left as it is. `peer` has the first `length` bytes of the other `fence_param`.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_reformat(kit: *mut ostrakon_kit, peer: *const u8, length: usize) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    let call = || unsafe {
+        let mut param = FenceParam::default();
+        let start = param.0.get_mut(..length).ok_or(ostrakon_error::UnknownValue)?;
+        start.copy_from_slice(bytes(peer, length)?);
+        run(kit, &Call::Reformat(&param), &mut |_| ()).map(drop)
+    };
+    code(call())
+}

@@ -1,0 +1,65 @@
+//! The store of a controller pair as plain calls: [`kv`](::ostrakon_kit::kv) for C.
+//!
+//! - `start`: lays a node out in the caller's memory. `tcp`: its network on the caller's sockets.
+//! - `calls`: reads, writes and watches. `maintenance`: the care of the volume.
+//! - `error`: the codes of the node's errors.
+
+mod calls;
+mod error;
+mod maintenance;
+mod start;
+mod tcp;
+
+use core::ops::ControlFlow;
+
+use ::ostrakon_kit::kv::raw::{CALL, Call, Engine, Progress};
+
+use super::error::KitOutcome;
+use super::{KitBody, enter};
+use crate::{ostrakon_kit, ostrakon_kit_error};
+pub use calls::*;
+pub use error::ostrakon_kv_error;
+pub use maintenance::*;
+pub use start::*;
+pub use tcp::{OSTRAKON_TCP_CONNECTION_BYTES, ostrakon_tcp};
+
+fn engine(body: &mut KitBody) -> KitOutcome<&mut Engine> {
+    Ok(body.controller.engine().ok_or(ostrakon_kit_error::WrongKind)?)
+}
+
+/// Makes turns until a call has ended. Returns whether its condition held.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+unsafe fn run(
+    kit: *mut ostrakon_kit,
+    call: &Call<'_>,
+    visit: &mut dyn FnMut(Progress<'_>),
+) -> KitOutcome<bool> {
+    let mut turn = |body: &mut KitBody| {
+        // The end of the run also ends the call, which then reports it.
+        let time = body
+            .turn()
+            .ok()
+            .and_then(ControlFlow::continue_value)
+            .unwrap_or_default();
+        let (sleep, context, engine) = (body.sleep, body.context, engine(body)?);
+        let sleep = sleep.filter(|_| !engine.has_progress(CALL));
+        let Some(result) = engine.collect(visit) else {
+            return Ok(ControlFlow::Continue((sleep, context, time)));
+        };
+        engine.free(CALL);
+        Ok(ControlFlow::Break(result?))
+    };
+    // SAFETY: the caller guarantees the pointer. The kit is not borrowed while C sleeps.
+    unsafe {
+        enter(kit, |body| Ok(engine(body)?.begin(call)?))?;
+        loop {
+            match enter(kit, &mut turn)? {
+                ControlFlow::Break(has_held) => return Ok(has_held),
+                ControlFlow::Continue((Some(sleep), context, time)) => sleep(context, time.0),
+                ControlFlow::Continue(_) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! Lays a node out in the caller's memory.
+
+use core::ffi::c_void;
+use core::slice;
+
+use ::ostrakon_kit::kv::raw::{Engine, Fixed, Parts, Sizes};
+use ::ostrakon_kit::kv::{Node, Options, Slot};
+use ::ostrakon_kit::link::{Link, LinkMemory};
+use ::ostrakon_kit::{Clock, Network, Order};
+use ostrakon_core::store::{CallSlot, Frame};
+use ostrakon_core::{Ballot, Config, FenceOutcome, Instant};
+
+use super::tcp::Sockets;
+use crate::convert::{ANY_RID, Outcome, check_pointer};
+use crate::kit::board::BoardKit;
+use crate::kit::error::{KitOutcome, code};
+use crate::kit::link::PortCalls;
+use crate::kit::{Controller, Polled, Stage, adjust, completed, enter, init};
+use crate::{
+    OSTRAKON_MOUNT_ALIGN, ostrakon_address, ostrakon_board, ostrakon_config, ostrakon_kit, ostrakon_kv_error,
+    ostrakon_link, ostrakon_link_counters, ostrakon_tcp,
+};
+
+/// A part of `OSTRAKON_KV_BYTES`: the kit and the mount, where pointers have 64 bits.
+#[cfg(target_pointer_width = "64")]
+pub const OSTRAKON_KV_BASE_BYTES: usize = 35328;
+
+/// A part of `OSTRAKON_KV_BYTES`: the kit and the mount, where pointers are shorter.
+#[cfg(not(target_pointer_width = "64"))]
+pub const OSTRAKON_KV_BASE_BYTES: usize = 33792;
+
+/// A part of `OSTRAKON_KV_BYTES`: one page of the cache.
+pub const OSTRAKON_KV_PAGE_BYTES: usize = 4128;
+
+/// A part of `OSTRAKON_KV_BYTES`: one request at the server.
+pub const OSTRAKON_KV_CALL_BYTES: usize = 2112;
+
+/// The `network` of `OSTRAKON_KV_MEMORY` for a serial link.
+pub const OSTRAKON_KV_SERIAL: usize = 11520;
+
+/// The controller ends here. Then come [`Fixed`], the network, the frames, the calls and the bytes.
+const FIXED_OFFSET: usize = 1280;
+
+const _: () = {
+    assert!(FIXED_OFFSET + size_of::<Fixed>() <= OSTRAKON_KV_BASE_BYTES);
+    assert!(size_of::<Frame>() + crate::OSTRAKON_BLOCK_BYTES <= OSTRAKON_KV_PAGE_BYTES);
+    assert!(size_of::<CallSlot>() <= OSTRAKON_KV_CALL_BYTES);
+    assert!(size_of::<LinkMemory>() <= OSTRAKON_KV_SERIAL);
+    assert!(align_of::<(Fixed, LinkMemory, Frame, CallSlot)>() <= OSTRAKON_MOUNT_ALIGN);
+    assert!(OSTRAKON_KV_BASE_BYTES.is_multiple_of(OSTRAKON_MOUNT_ALIGN));
+    assert!(size_of::<Frame>().is_multiple_of(align_of::<CallSlot>()));
+};
+
+/// The memory of a node, and the format of its volume. `OSTRAKON_KV_MEMORY` fills this structure.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_kv_memory {
+    /// Aligned to `OSTRAKON_MOUNT_ALIGN`.
+    pub start: *mut c_void,
+    /// At least `OSTRAKON_KV_BYTES` of the fields below.
+    pub bytes: usize,
+    /// The volume takes this much from the start of the disk: 2 MiB to 1 GiB.
+    pub volume_bytes: u64,
+    /// The longest value: up to 16 KiB, and a 512th of the volume.
+    pub value_bytes: usize,
+    /// The watches that each controller can have at once, up to 4.
+    pub watches: usize,
+    /// `OSTRAKON_KV_SERIAL`, or `OSTRAKON_KV_TCP(connections)`.
+    pub network: usize,
+}
+
+impl ostrakon_kv_memory {
+    /// `None` unless the memory holds all parts.
+    fn sizes(&self) -> Option<Sizes> {
+        let sizes = Sizes::new(self.volume_bytes, self.value_bytes, self.watches).ok()?;
+        let slots = sizes.pages * size_of::<Frame>() + sizes.calls * size_of::<CallSlot>();
+        let needed = self
+            .network
+            .checked_add(OSTRAKON_KV_BASE_BYTES + slots + sizes.bytes)?;
+        (needed <= self.bytes && self.network.is_multiple_of(OSTRAKON_MOUNT_ALIGN)).then_some(sizes)
+    }
+
+    /// # Safety
+    /// `sizes` are this memory's. It is aligned, unused, and valid for ever.
+    unsafe fn parts(&self, sizes: Sizes) -> Parts {
+        // SAFETY: the parts follow one another within the memory, aligned as the assertions above
+        // say. `Fixed` has only `MaybeUninit` fields.
+        unsafe {
+            let next = &mut self.start.byte_add(OSTRAKON_KV_BASE_BYTES + self.network);
+            Parts {
+                sizes,
+                fixed: &mut *self.start.byte_add(FIXED_OFFSET).cast(),
+                frames: carve(next, sizes.pages, || Frame::EMPTY),
+                calls: carve(next, sizes.calls, || CallSlot::EMPTY),
+                bytes: carve(next, sizes.bytes, || 0),
+            }
+        }
+    }
+}
+
+/// # Safety
+/// `next` is aligned, and has unused room for `count` values for ever.
+unsafe fn carve<T>(next: &mut *mut c_void, count: usize, value: impl Fn() -> T) -> &'static mut [T] {
+    let first = next.cast::<T>();
+    // SAFETY: the caller guarantees the room.
+    unsafe {
+        (0..count).for_each(|index| first.add(index).write(value()));
+        *next = first.add(count).cast();
+        slice::from_raw_parts_mut(first, count)
+    }
+}
+
+trait NodeNetwork: Network + 'static {
+    fn link_counters(&self) -> Option<ostrakon_link_counters> {
+        None
+    }
+}
+
+impl NodeNetwork for Sockets {}
+
+impl NodeNetwork for Link<'static, PortCalls> {
+    fn link_counters(&self) -> Option<ostrakon_link_counters> {
+        Some(self.counters().into())
+    }
+}
+
+struct NodeKit<C, N> {
+    engine: &'static mut Engine,
+    kit: BoardKit<C, N>,
+}
+
+impl<C: Clock, N: NodeNetwork> Controller for NodeKit<C, N> {
+    fn now(&self) -> Instant {
+        self.kit.now()
+    }
+
+    unsafe fn start(&mut self, _: &ostrakon_config) -> KitOutcome {
+        Err(ostrakon_kv_error::Stopped.into())
+    }
+
+    fn poll(&mut self) -> Outcome<Polled> {
+        Ok(self.engine.poll(&mut self.kit))
+    }
+
+    fn handle_fence(&mut self, victim: Ballot, outcome: FenceOutcome) -> Outcome {
+        self.engine.handle_fence(self.kit.now(), victim, outcome);
+        Ok(())
+    }
+
+    fn unmount(&mut self) -> Outcome {
+        self.engine.unmount();
+        Ok(())
+    }
+
+    fn link_counters(&mut self) -> Option<ostrakon_link_counters> {
+        self.kit.network().link_counters()
+    }
+
+    fn engine(&mut self) -> Option<&mut Engine> {
+        Some(self.engine)
+    }
+
+    fn order(&mut self, order: Order) {
+        self.kit.board().order = Some(order);
+    }
+}
+
+/// The configuration of a voter. It can fence, unless it has chosen a lease alone.
+///
+/// # Safety
+/// `config` is null or valid.
+#[inline(never)]
+unsafe fn voter_config(config: *const ostrakon_config, board: &ostrakon_board) -> Outcome<ostrakon_config> {
+    let default = const { ostrakon_config::with_times_of(&Config::client(ANY_RID)) };
+    let config = if config.is_null() {
+        &default
+    } else {
+        // SAFETY: the caller guarantees the pointer.
+        unsafe { ostrakon_config::borrow(config) }?
+    };
+    Ok(ostrakon_config {
+        voter: 1,
+        can_fence: config.can_fence | u8::from(config.lease_us == 0),
+        ..completed(config, board)
+    })
+}
+
+/// `network` gets the address and the size of its memory.
+///
+/// # Safety
+/// The pointers are null or valid.
+unsafe fn start<N: NodeNetwork>(
+    memory: *const ostrakon_kv_memory,
+    (board, link): (*const ostrakon_board, Option<ostrakon_link>),
+    (slot, config): (u32, *const ostrakon_config),
+    kit: *mut *mut ostrakon_kit,
+    network: impl FnOnce(*mut c_void, usize) -> KitOutcome<N>,
+) -> KitOutcome {
+    let options = Options::serial(match slot {
+        1 => Slot::First,
+        2 => Slot::Second,
+        _ => return Err(ostrakon_kv_error::Slot.into()),
+    });
+    check_pointer(memory)?;
+    // SAFETY: the caller guarantees the pointers. `init` checks the alignment, and that the memory
+    // is unused, before its closure runs.
+    unsafe {
+        let (memory, board) = (&*memory, ostrakon_board::read(board)?);
+        let sizes = memory.sizes().ok_or(ostrakon_kv_error::Memory)?;
+        let mut config = voter_config(config, &board)?;
+        if link.is_some() && config.server_addr.family == 0 {
+            config.server_addr = ostrakon_address::from(options.server_addr());
+        }
+        let wanted = config.read()?;
+        // `init` clears the word behind the controller, so that word is no part of `Fixed`.
+        const END: usize = FIXED_OFFSET - OSTRAKON_MOUNT_ALIGN;
+        init::<END, _>((memory.start, memory.bytes), memory.bytes, &board, kit, |_| {
+            let network = network(memory.start.byte_add(OSTRAKON_KV_BASE_BYTES), memory.network)?;
+            let node = Node::with_config(
+                board.kit(network, link)?,
+                memory.parts(sizes),
+                options,
+                |config| adjust(config, wanted),
+            );
+            let (engine, kit) = node?.into_raw();
+            Ok(NodeKit { engine, kit })
+        })?;
+        enter(*kit, |body| {
+            body.stage = Stage::Running;
+            Ok(())
+        })
+    }
+}
+
+/// Starts one controller of a pair with a serial link, and sets `*kit`. This does no I/O: the node
+/// opens the volume, or formats a blank disk, once it runs. It remounts by itself after an eviction.
+///
+/// `slot` is 1 on one controller and 2 on the other. `config` is null for the default times, or comes
+/// from `ostrakon_config_default`. Its `voter` and `service` are ignored.
+///
+/// The kit takes the calls `ostrakon_kv_...`, and `ostrakon_kit_turn`, `_run`, `_handle_fence`,
+/// `_unmount`, `_now` and `_link_counters`.
+///
+/// # Safety
+/// The pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_start_serial(
+    memory: *const ostrakon_kv_memory,
+    board: *const ostrakon_board,
+    link: *const ostrakon_link,
+    slot: u32,
+    config: *const ostrakon_config,
+    kit: *mut *mut ostrakon_kit,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers, and `start` the memory of the network.
+    let make = || unsafe {
+        let link = ostrakon_link::read(link)?;
+        start(
+            memory,
+            (board, Some(link)),
+            (slot, config),
+            kit,
+            |place, bytes| {
+                if bytes < OSTRAKON_KV_SERIAL {
+                    return Err(ostrakon_kv_error::Memory.into());
+                }
+                place.cast::<LinkMemory>().write(LinkMemory::EMPTY);
+                Ok(Link::new(
+                    PortCalls(link),
+                    link.bits_per_second,
+                    &mut *place.cast(),
+                )?)
+            },
+        )
+    };
+    code(make())
+}
+
+/// Like `ostrakon_kv_start_serial`, on your TCP stack. `config` must have the `server_addr` at which
+/// this controller listens while it leads.
+///
+/// # Safety
+/// The pointers are null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_start_tcp(
+    memory: *const ostrakon_kv_memory,
+    board: *const ostrakon_board,
+    tcp: *const ostrakon_tcp,
+    slot: u32,
+    config: *const ostrakon_config,
+    kit: *mut *mut ostrakon_kit,
+) -> i32 {
+    // SAFETY: the caller guarantees the pointers, and `start` the memory of the network.
+    code(unsafe {
+        start(memory, (board, None), (slot, config), kit, |place, bytes| {
+            Sockets::new(tcp, place, bytes)
+        })
+    })
+}

@@ -1,0 +1,321 @@
+//! The non-blocking sockets of a TCP stack in C, as the kit's network.
+
+use core::ffi::c_void;
+use core::mem::offset_of;
+
+use ::ostrakon_kit::Network;
+use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
+use ostrakon_core::platform::net::NetSink;
+use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
+
+use crate::convert::{check_pointer, read_functions};
+use crate::kit::error::KitOutcome;
+use crate::{ostrakon_address, ostrakon_kv_error};
+
+/// Bytes that each connection takes. See `OSTRAKON_KV_TCP`.
+pub const OSTRAKON_TCP_CONNECTION_BYTES: usize = 5184;
+
+/// The fewest connections: the client's, the peer's, and one of the peer's previous boot.
+const CONNECTIONS_MIN: usize = 3;
+
+/// A frame of a stream behind a full message, and room for short messages.
+const OUTGOING_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
+/// The reads of one connection in one turn. A flood must not keep the loop from the disk.
+const READS_PER_TURN: usize = 8;
+/// How soon a socket is asked again that is connecting, or has not taken all output.
+const RETRY: Duration = Duration::from_millis(5);
+/// How long a closed connection may take to pass its last output to the stack.
+const LINGER: Duration = Duration::from_secs(3);
+
+/// The sockets of your TCP stack, such as lwIP. The kit copies this structure, and does all
+/// buffering and flow control. No function may wait, or call the kit.
+///
+/// A socket is any number from 0 on. Turn Nagle's algorithm off on each. Incoming bytes and
+/// connections must end the board's `sleep`.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_tcp {
+    /// Handed to every function; may be null.
+    pub context: *mut c_void,
+    /// Returns a socket that listens at `address`, or -1. Allow the reuse of the address.
+    pub listen: unsafe extern "C" fn(context: *mut c_void, address: *const ostrakon_address) -> i32,
+    /// Returns the socket of a connection that waits at `listener`, or -1 if there is none.
+    pub accept: unsafe extern "C" fn(context: *mut c_void, listener: i32) -> i32,
+    /// Begins to connect. Returns the socket, or -1.
+    pub connect: unsafe extern "C" fn(context: *mut c_void, address: *const ostrakon_address) -> i32,
+    /// Returns 1 if a socket of `connect` is connected, 0 while it tries, and -1 if it has failed.
+    pub is_connected: unsafe extern "C" fn(context: *mut c_void, socket: i32) -> i32,
+    /// Takes at most `length` received bytes. Returns their number, 0 if there are none yet, or -1 if
+    /// the connection has ended.
+    pub read: unsafe extern "C" fn(context: *mut c_void, socket: i32, bytes: *mut u8, length: usize) -> i32,
+    /// Sends or queues at most `length` bytes. Returns as `read` does.
+    pub write:
+        unsafe extern "C" fn(context: *mut c_void, socket: i32, bytes: *const u8, length: usize) -> i32,
+    /// Frees a socket, and still sends what it has queued. Called once for each socket.
+    pub close: unsafe extern "C" fn(context: *mut c_void, socket: i32),
+}
+
+const REQUIRED: [usize; 7] = [
+    offset_of!(ostrakon_tcp, listen),
+    offset_of!(ostrakon_tcp, accept),
+    offset_of!(ostrakon_tcp, connect),
+    offset_of!(ostrakon_tcp, is_connected),
+    offset_of!(ostrakon_tcp, read),
+    offset_of!(ostrakon_tcp, write),
+    offset_of!(ostrakon_tcp, close),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+enum Use {
+    Free = 0,
+    Connecting(ConnId),
+    Open(ConnId),
+    /// Core has closed the connection. Its output is sent until this time, which the next flush sets.
+    Lingering(Option<Instant>),
+}
+
+/// All zeros are a free connection.
+struct Connection {
+    used: Use,
+    socket: i32,
+    has_failed: bool,
+    incoming_bytes: usize,
+    outgoing_bytes: usize,
+    incoming: [u8; MESSAGE_BYTES_MAX],
+    outgoing: [u8; OUTGOING_BYTES],
+}
+
+const _: () = assert!(size_of::<Connection>() <= OSTRAKON_TCP_CONNECTION_BYTES);
+
+impl Connection {
+    const fn is_backed_up(&self) -> bool {
+        self.outgoing_bytes > MESSAGE_BYTES_MAX
+    }
+
+    /// Closes the socket, if there is one.
+    fn close(&mut self, tcp: &ostrakon_tcp) {
+        if core::mem::replace(&mut self.used, Use::Free) != Use::Free {
+            // SAFETY: see `Sockets`.
+            unsafe { (tcp.close)(tcp.context, self.socket) };
+        }
+        (self.incoming_bytes, self.outgoing_bytes, self.has_failed) = (0, 0, false);
+    }
+
+    /// The bytes that a call has moved. It cannot have moved more than `length`.
+    fn moved(&mut self, result: i32, length: usize) -> usize {
+        let count = usize::try_from(result).ok().filter(|&count| count <= length);
+        self.has_failed |= count.is_none();
+        count.unwrap_or(0)
+    }
+
+    fn write(&mut self, tcp: &ostrakon_tcp) {
+        let length = self.outgoing_bytes;
+        if length > 0 && !self.has_failed {
+            // SAFETY: see `Sockets`.
+            let result = unsafe { (tcp.write)(tcp.context, self.socket, self.outgoing.as_ptr(), length) };
+            let count = self.moved(result, length);
+            self.outgoing.copy_within(count..length, 0);
+            self.outgoing_bytes -= count;
+        }
+    }
+
+    /// Reads once, and offers the input. Returns whether any byte has moved.
+    fn read(&mut self, tcp: &ostrakon_tcp, now: Instant, conn: ConnId, sink: &mut impl NetSink) -> bool {
+        // A client always takes input, because both ends would otherwise wait for each other.
+        if conn != ConnId::CLIENT && self.is_backed_up() {
+            return false;
+        }
+        let room = &mut self.incoming[self.incoming_bytes..];
+        let (length, mut count) = (room.len(), 0);
+        if length > 0 {
+            // SAFETY: see `Sockets`.
+            let result = unsafe { (tcp.read)(tcp.context, self.socket, room.as_mut_ptr(), length) };
+            count = self.moved(result, length);
+        }
+        let offered = self.incoming_bytes + count;
+        let consumed = if offered > 0 {
+            sink.bytes(now, conn, &mut self.incoming[..offered])
+        } else {
+            0
+        };
+        self.incoming.copy_within(consumed..offered, 0);
+        self.incoming_bytes = offered - consumed;
+        count + consumed > 0
+    }
+}
+
+/// The network of an `ostrakon_tcp`. Its calls are safe because they follow the contract of that
+/// structure.
+pub(super) struct Sockets {
+    tcp: ostrakon_tcp,
+    listener: Option<i32>,
+    /// When to look at the input that the last turn may have left.
+    due: Instant,
+    message: &'static mut [u8],
+    /// The first one is the client's, so that strangers cannot keep it from its leader.
+    connections: &'static mut [Connection],
+}
+
+impl Sockets {
+    /// # Safety
+    /// `tcp` is null or valid, but for null functions. `memory` is aligned, and has `bytes` bytes for ever.
+    pub(super) unsafe fn new(
+        tcp: *const ostrakon_tcp,
+        memory: *mut c_void,
+        bytes: usize,
+    ) -> KitOutcome<Self> {
+        check_pointer(tcp)?;
+        // SAFETY: the caller guarantees the pointer.
+        let tcp = unsafe { read_functions(tcp, &REQUIRED) }.map_err(|_| ostrakon_kv_error::TcpFunction)?;
+        let first = memory.cast::<Connection>();
+        let count = bytes.saturating_sub(MESSAGE_BYTES_MAX) / OSTRAKON_TCP_CONNECTION_BYTES;
+        if count < CONNECTIONS_MIN {
+            return Err(ostrakon_kv_error::Memory.into());
+        }
+        // SAFETY: the memory is aligned and holds both parts, for which zeros are valid.
+        unsafe {
+            memory.cast::<u8>().write_bytes(0, bytes);
+            Ok(Self {
+                tcp,
+                listener: None,
+                due: Instant::NEVER,
+                message: core::slice::from_raw_parts_mut(first.add(count).cast(), MESSAGE_BYTES_MAX),
+                connections: core::slice::from_raw_parts_mut(first, count),
+            })
+        }
+    }
+
+    fn unlisten(&mut self) {
+        if let Some(listener) = self.listener.take() {
+            // SAFETY: see `Sockets`.
+            unsafe { (self.tcp.close)(self.tcp.context, listener) };
+        }
+    }
+
+    /// Accepts while there is room. Further connections wait in the stack's backlog.
+    fn accept(&mut self, now: Instant, sink: &mut impl NetSink) {
+        let Some(listener) = self.listener else { return };
+        for connection in self.connections[1..].iter_mut().filter(|it| it.used == Use::Free) {
+            if !sink.may_accept(now) {
+                self.due = self.due.min(now + RETRY);
+                return;
+            }
+            // SAFETY: see `Sockets`.
+            connection.socket = unsafe { (self.tcp.accept)(self.tcp.context, listener) };
+            if connection.socket < 0 {
+                return;
+            }
+            connection.used = sink.accept(now).map_or(Use::Lingering(None), Use::Open);
+            self.due = now;
+        }
+    }
+}
+
+fn find(connections: &mut [Connection], conn: ConnId) -> Option<&mut Connection> {
+    (connections.iter_mut())
+        .find(|it| matches!(it.used, Use::Open(own) | Use::Connecting(own) if own == conn))
+}
+
+fn socket(result: i32) -> Result<i32, Closed> {
+    (result >= 0).then_some(result).ok_or(Closed)
+}
+
+impl Network for Sockets {
+    fn restart(&mut self, _seed: u64) {
+        self.unlisten();
+        self.connections.iter_mut().for_each(|it| it.close(&self.tcp));
+    }
+
+    fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
+        match request {
+            NetRequest::Listen(addr) => {
+                self.unlisten();
+                // SAFETY: see `Sockets`.
+                self.listener = Some(socket(unsafe {
+                    (self.tcp.listen)(self.tcp.context, &addr.into())
+                })?);
+            }
+            NetRequest::Unlisten => self.unlisten(),
+            NetRequest::Connect(conn, addr) => {
+                let connection = &mut self.connections[0];
+                connection.close(&self.tcp);
+                // SAFETY: see `Sockets`.
+                connection.socket = socket(unsafe { (self.tcp.connect)(self.tcp.context, &addr.into()) })?;
+                connection.used = Use::Connecting(conn);
+            }
+            NetRequest::Close(conn) => {
+                if let Some(connection) = find(self.connections, conn) {
+                    connection.used = Use::Lingering(None);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn message_buffer(&mut self) -> &mut [u8] {
+        self.message
+    }
+
+    fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
+        let connection = find(self.connections, conn).ok_or(Closed)?;
+        let Some(room) = connection.outgoing[connection.outgoing_bytes..].get_mut(..length) else {
+            connection.close(&self.tcp);
+            return Err(Closed);
+        };
+        room.copy_from_slice(&self.message[..length]);
+        connection.outgoing_bytes += length;
+        connection.write(&self.tcp);
+        Ok(())
+    }
+
+    fn has_room(&mut self, conn: ConnId) -> bool {
+        find(self.connections, conn).is_some_and(|it| !it.is_backed_up())
+    }
+
+    fn flush(&mut self, now: Instant) -> Option<Instant> {
+        let mut due = self.due;
+        for connection in self.connections.iter_mut() {
+            // A turn is also due if this write makes room, or fails.
+            if connection.outgoing_bytes > 0 || matches!(connection.used, Use::Connecting(_)) {
+                due = due.min(now + RETRY);
+            }
+            connection.write(&self.tcp);
+            if let Use::Lingering(until) = &mut connection.used
+                && (connection.outgoing_bytes == 0
+                    || connection.has_failed
+                    || now >= *until.get_or_insert(now + LINGER))
+            {
+                connection.close(&self.tcp);
+                // A connection in the backlog may have waited for this place.
+                due = now;
+            }
+        }
+        (due != Instant::NEVER).then_some(due)
+    }
+
+    fn receive(&mut self, now: Instant, sink: &mut impl NetSink) {
+        self.due = Instant::NEVER;
+        for connection in self.connections.iter_mut() {
+            let (Use::Connecting(conn) | Use::Open(conn)) = connection.used else {
+                continue;
+            };
+            if let Use::Connecting(_) = connection.used {
+                // SAFETY: see `Sockets`.
+                let state = unsafe { (self.tcp.is_connected)(self.tcp.context, connection.socket) };
+                connection.has_failed = state < 0;
+                if state > 0 {
+                    connection.used = Use::Open(conn);
+                    sink.connected(now, conn);
+                }
+            } else if (0..READS_PER_TURN).all(|_| connection.read(&self.tcp, now, conn, sink)) {
+                self.due = now;
+            }
+            if connection.has_failed {
+                connection.close(&self.tcp);
+                sink.closed(now, conn);
+            }
+        }
+        self.accept(now, sink);
+    }
+}

@@ -1,0 +1,131 @@
+//! The store from C: the example `settings` on the Cortex-M4 and on TCP, and each call in `calls.c`.
+
+#[path = "../common/mod.rs"]
+mod common;
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+
+use common::{SOURCE, cargo_folder, from_guide, has_programs, has_target, succeed};
+use ostrakon_harness::settings::play;
+use tempfile::{TempDir, tempdir};
+
+fn build(options: &[&str]) -> TempDir {
+    let (folder, mut configure) = (tempdir().unwrap(), Command::new("cmake"));
+    configure
+        .arg("-S")
+        .arg(Path::new(SOURCE).join("examples/settings"));
+    succeed(
+        configure
+            .arg("-B")
+            .arg(folder.path())
+            .arg(cargo_folder())
+            .args(options),
+    );
+    succeed(Command::new("cmake").arg("--build").arg(folder.path()));
+    folder
+}
+
+fn compiler() -> Command {
+    let mut command = Command::new("cc");
+    command.args([
+        "-std=c99",
+        "-pedantic",
+        "-Wall",
+        "-Werror",
+        "-DOSTRAKON_KIT",
+        "-DOSTRAKON_STORE",
+    ]);
+    command.arg(format!("-I{SOURCE}/include"));
+    command
+}
+
+#[test]
+fn a_setting_survives_a_failover_on_a_cortex_m4() {
+    let test = "the settings application in C";
+    let programs = ["cmake", "make", "arm-none-eabi-gcc", "qemu-system-arm"];
+    if !has_programs(test, &programs, "cmake make gcc-arm-none-eabi qemu-system-arm")
+        || !has_target(test, "thumbv7em-none-eabi")
+    {
+        return;
+    }
+    let folder = build(&["-DCMAKE_TOOLCHAIN_FILE=../pair/cortex-m4.cmake"]);
+    let sizes = succeed(Command::new("arm-none-eabi-size").arg(folder.path().join("settings.elf")));
+    let data_bytes: u32 = sizes.split_whitespace().nth(7).unwrap().parse().unwrap();
+    assert!(data_bytes < 256, "the memory must take no flash: {sizes}");
+    let board = |slot: &str| {
+        let line = from_guide("sh", "qemu-system-arm")
+            .replace("\\\n", "")
+            .replace("$SLOT", slot);
+        let mut words = line.split_whitespace().take_while(|&word| word != "-kernel");
+        let mut qemu = Command::new(words.next().unwrap());
+        qemu.args(words).args(["-kernel", "settings.elf"]);
+        qemu
+    };
+    play(folder.path(), &board).unwrap();
+}
+
+#[test]
+fn each_call_works_and_a_setting_survives_a_failover_over_tcp() {
+    if !has_programs("the store in C over TCP", &["cmake", "make"], "cmake make") {
+        return;
+    }
+    let folder = build(&[]);
+    let [calls, archive, example] =
+        ["calls", "ostrakon/libostrakon_c.a", "settings"].map(|name| folder.path().join(name));
+    succeed(
+        compiler()
+            .arg(format!("{SOURCE}/tests/settings/calls.c"))
+            .arg(archive)
+            .args(["-Wl,--gc-sections", "-o"])
+            .arg(&calls),
+    );
+    succeed(&mut Command::new(calls));
+    let board = |slot: &str| {
+        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let mut command = Command::new(&example);
+        command.env("SLOT", slot).env("PORT", free.port().to_string());
+        command
+    };
+    play(folder.path(), &board).unwrap();
+}
+
+/// The compiler's complaint, if it has one.
+fn complaint(code: &str) -> Option<String> {
+    let folder = tempdir().unwrap();
+    let source = folder.path().join("code.c");
+    std::fs::write(&source, code).unwrap();
+    let output = compiler()
+        .args(["-fsyntax-only", "-fno-diagnostics-show-caret"])
+        .arg(source)
+        .output()
+        .unwrap();
+    (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[test]
+fn memory_that_cannot_work_does_not_compile() {
+    for (sizes, words) in [
+        ("1 << 20, 256, 1, OSTRAKON_KV_SERIAL", "volume_bytes_must"),
+        ("2 << 20, 4097, 1, OSTRAKON_KV_SERIAL", "value_bytes_must"),
+        ("2 << 20, 256, 5, OSTRAKON_KV_SERIAL", "watches_must"),
+        ("2 << 20, 256, 1, OSTRAKON_KV_TCP(2)", "network_must"),
+    ] {
+        let found = complaint(&format!(
+            "#include \"ostrakon.h\"\nOSTRAKON_KV_MEMORY(memory, {sizes});\n"
+        ));
+        assert!(
+            found.as_ref().is_some_and(|text| text.contains(words)),
+            "{sizes}: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn the_c_code_of_the_guide_compiles() {
+    let (_, code) = include_str!("../../../../docs/firmware/store.md")
+        .split_once("```c\n")
+        .unwrap();
+    assert_eq!(complaint(code.split_once("```").unwrap().0), None);
+}
