@@ -2,7 +2,7 @@
    buffers leave, 60 KiB or more, is the stack. */
 MEMORY
 {
-  RAM : ORIGIN = 0x80000000, LENGTH = 656K
+  RAM : ORIGIN = 0x80000000, LENGTH = 704K
 }
 
 REGION_ALIAS("REGION_TEXT", RAM);

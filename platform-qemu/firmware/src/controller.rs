@@ -56,6 +56,11 @@ impl Controller {
         };
         Ok(Kit::new(clock, disk, controller, network))
     }
+
+    /// Takes the last line from the control line that was no order for the kit. It has up to 80 bytes.
+    pub fn take_command<'a>(&mut self, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+        self.line.take_command(buffer)
+    }
 }
 
 impl Board for Controller {

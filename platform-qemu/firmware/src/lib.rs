@@ -1,7 +1,7 @@
 //! The RISC-V board of the example firmware: QEMU's `virt` with one 32-bit core (riscv32imac).
 //!
-//! Two programs use this board. `main.rs` is a voter with a network, and `bin/pair.rs` is an
-//! elector without one.
+//! Three programs use this board. `main.rs` is a voter with a network, `bin/pair.rs` is an elector
+//! without one, and `bin/settings` keeps settings in the store.
 //!
 //! - [`board`]: clock, sleep, command line and exit.
 //! - [`controller`]: the port, which is the kit's trait `Board`.

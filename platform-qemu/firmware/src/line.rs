@@ -23,6 +23,8 @@ pub(crate) struct Line {
     bytes: [u8; LINE_BYTES],
     /// Length of the incoming line so far. It can exceed the buffer if the line is too long.
     length: usize,
+    /// The last line that is for the application, and its length.
+    command: Option<([u8; LINE_BYTES], usize)>,
     fences: [Option<(Ballot, Instant)>; FENCES],
     fence_time_max: Duration,
     /// When the line was last read.
@@ -50,6 +52,7 @@ impl Line {
         Self {
             bytes: [0; LINE_BYTES],
             length: 0,
+            command: None,
             fences: [None; FENCES],
             fence_time_max,
             read_at: Instant(0),
@@ -115,6 +118,13 @@ impl Line {
         Some(Order::Fenced(victim, FenceOutcome::Failed))
     }
 
+    pub(crate) fn take_command<'a>(&mut self, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+        let (bytes, length) = self.command.take()?;
+        let command = buffer.get_mut(..length)?;
+        command.copy_from_slice(&bytes[..length]);
+        Some(command)
+    }
+
     fn understand(&mut self, line: &str) -> Option<Order> {
         let mut words = line.trim().split(' ');
         let outcome = match words.next()? {
@@ -124,7 +134,10 @@ impl Line {
             // storage may still hold a write. Then this must be `FenceOutcome::Done`.
             "done" => FenceOutcome::Drained,
             "failed" => FenceOutcome::Failed,
-            _ => return None,
+            _ => {
+                self.command = Some((self.bytes, line.trim_end().len()));
+                return None;
+            }
         };
         let term = Term(words.next()?.parse().ok()?);
         let rid = Rid::new(u64::from_str_radix(words.next()?, 16).ok()?)?;

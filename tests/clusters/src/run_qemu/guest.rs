@@ -219,6 +219,18 @@ fn board_machine(firmware: &Path) -> Command {
     command
 }
 
+/// The board of the settings application in this slot.
+pub(super) fn settings_board(firmware: &Path, slot: &str) -> Command {
+    let mut command = board_machine(firmware);
+    command
+        .args(["-append", slot, "-chardev", "stdio,id=control,signal=off"])
+        .args(["-chardev", &format!("pipe,id=line,path={slot}")])
+        .args(["-device", "pci-serial,chardev=line,addr=1"])
+        .args(["-device", "virtio-rng-device"]);
+    attach(&mut command, &[Path::new("shared.img")]);
+    command
+}
+
 /// The board that the image supports. A watchdog needs ACPI.
 pub(super) fn image_machine(image: &Path, watchdog: bool) -> Command {
     let mut command = Command::new(super::IMAGE.qemu);

@@ -57,6 +57,10 @@ pub(crate) struct Options {
     /// In place of all these: two RISC-V boards that vote, with only a serial line between them
     #[arg(long, conflicts_with_all = ["voters", "clients", "linux", "linux_clients", "boards", "fence", "pair", "items"])]
     serial: bool,
+    /// In place of all these: the settings application on two RISC-V boards. A script takes it from a
+    /// blank disk through a failover and a factory reset
+    #[arg(long, exclusive = true)]
+    settings: bool,
     /// How voters silence earlier leaders
     #[arg(long, default_value = "line")]
     fence: Fence,
@@ -127,6 +131,12 @@ const PAIR: Bare = Bare {
     ..BOARD
 };
 
+const SETTINGS: Bare = Bare {
+    name: "settings",
+    selection: "-p ostrakon-firmware --no-default-features --features store",
+    ..BOARD
+};
+
 impl Bare {
     fn cargo(&self, verb: &str) -> Command {
         let Self {
@@ -180,6 +190,9 @@ impl Bare {
 pub(crate) fn run(mut options: Options) -> Result<()> {
     if options.serial {
         (options.voters, options.clients, options.boards) = (0, 0, 2);
+    }
+    if options.settings {
+        return settings();
     }
     if options.check {
         return check();
@@ -261,6 +274,14 @@ fn show(options: Options) -> Result<()> {
         script(&mut story, options)
     };
     story.end(outcome)
+}
+
+fn settings() -> Result<()> {
+    let missing = SETTINGS.prepare()?;
+    ensure(missing.is_empty(), || missing.join("\n"))?;
+    let program = SETTINGS.build()?;
+    let folder = tempfile::tempdir_in(target_folder()).during("making a folder")?;
+    ostrakon_harness::settings::play(folder.path(), &|slot| guest::settings_board(&program, slot))
 }
 
 /// Makes a cluster with a formatted disk.
@@ -428,13 +449,14 @@ fn check() -> Result<()> {
 }
 
 pub(crate) fn firmware(check: bool) -> Result<()> {
-    if check && !(lint(&BOARD, &["clippy"])? && lint(&PAIR, &["clippy"])?) {
+    if check && !(lint(&BOARD, &["clippy"])? && lint(&PAIR, &["clippy"])? && lint(&SETTINGS, &["clippy"])?) {
         return Ok(());
     }
     // One board and one Linux voter, so that after each step the other kind serves.
     play("--voters 0 --clients 0 --firmware 1 --linux 1 --linux-clients 1")?;
     play("--pair")?;
-    play("--serial")
+    play("--serial")?;
+    settings()
 }
 
 /// Lints a program. Returns whether it can run here. If not, prints what is missing.
