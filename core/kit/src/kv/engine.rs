@@ -5,7 +5,7 @@ use core::mem::{MaybeUninit, forget, take};
 use core::ops::ControlFlow;
 
 use ostrakon_core::server::service::{Reply, Request};
-use ostrakon_core::server::stream::{Backend, Caller};
+use ostrakon_core::server::stream::{Backend, BadFrame, Caller, FrameBuffer};
 use ostrakon_core::store::{Areas, Client, Maintained, Notice, Parallel, Store};
 use ostrakon_core::volume::{Opener, Step};
 use ostrakon_core::{
@@ -33,8 +33,46 @@ pub(super) type PickBackend = for<'a> fn(&'a mut Maintained<Areas<'static>>) -> 
 #[repr(C)]
 pub(super) struct Ends {
     maintenance: Option<PickBackend>,
+    /// The leader of the last connection.
+    leader: Option<Ballot>,
+    /// A new stream must stay silent until [`Ends::check_leader`] has seen where it leads.
+    is_stream_held: bool,
     client: Client<Jobs, LANES>,
     server: Maintained<Areas<'static>>,
+}
+
+impl Ends {
+    /// Only the leader that made a factory reset remembers it. A successor would repeat it, and erase
+    /// the writes that were acknowledged in between. Returns whether a held stream may now send.
+    fn check_leader(&mut self, leader: Ballot) -> bool {
+        let call = &mut self.client.application.lanes[CALL];
+        if self.leader.replace(leader) != Some(leader) && call.is_sent_reset() {
+            call.abort(Error::OutcomeUnknown);
+        }
+        take(&mut self.is_stream_held)
+    }
+}
+
+impl Caller for Ends {
+    fn begin_stream(&mut self) {
+        self.is_stream_held = self.client.application.lanes[CALL].is_sent_reset();
+        self.client.begin_stream();
+    }
+
+    fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
+        if self.is_stream_held {
+            return None;
+        }
+        self.client.give(frame)
+    }
+
+    fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame> {
+        self.client.take(frame)
+    }
+
+    fn refused(&mut self) {
+        self.client.refused();
+    }
 }
 
 impl Service for Ends {
@@ -56,7 +94,7 @@ impl Service for Ends {
     }
 
     fn caller(&mut self) -> Option<&mut dyn Caller> {
-        Some(&mut self.client)
+        Some(self)
     }
 }
 
@@ -120,6 +158,8 @@ impl Engine {
         build(self.mount, || {
             let ends = Ends {
                 maintenance: self.options.maintenance,
+                leader: None,
+                is_stream_held: false,
                 client: Client::new(jobs).renewing_sessions(),
                 server: Maintained::new(Store::new(areas, Parallel::ONE), self.sizes.layout),
             };
@@ -174,14 +214,14 @@ impl Engine {
     #[inline(never)]
     fn drive_jobs(&mut self, now: Instant) -> Instant {
         self.polled_at = now;
+        if !matches!(self.phase, Phase::Mounted) {
+            self.jobs().lanes[CALL].wait_for_volume();
+        }
         let mount = built(self.mount);
-        let is_connected = mount.connected_to().is_some();
-        jobs::drive(
-            &mut mount.service().client,
-            now,
-            self.options.timeout,
-            is_connected,
-        )
+        let (leader, ends) = (mount.connected_to(), mount.service());
+        let is_released = leader.is_some_and(|(leader, _)| ends.check_leader(leader));
+        let due = jobs::drive(&mut ends.client, now, self.options.timeout, leader.is_some());
+        if is_released { now } else { due }
     }
 
     fn turn_mounted(
@@ -253,7 +293,10 @@ impl Engine {
         }
         let opener = Opener::new(self.sizes.plan, self.options.slot, &self.config, id, key);
         self.phase = Phase::Opening(match self.erases.take() {
-            Some(peer) => opener.erasing(peer),
+            Some(peer) => {
+                self.jobs().lanes[CALL].begin_erasure();
+                opener.erasing(peer)
+            }
             None => opener,
         });
         Ok(())

@@ -42,6 +42,26 @@ fn wake(waker: &Cell<Option<Waker>>) {
     }
 }
 
+async fn yield_now() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if core::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// An error may come without any wait. A loop that retries at once must not starve the runner.
+async fn yield_on_error<T>(result: Result<T, Error>) -> Result<T, Error> {
+    if result.is_err() {
+        yield_now().await;
+    }
+    result
+}
+
 impl Hub {
     fn with<R>(&self, work: impl FnOnce(&mut Engine) -> R) -> R {
         let mut engine = self.engine.borrow_mut();
@@ -105,6 +125,14 @@ impl Hub {
     }
 
     async fn call(&self, call: Call<'_>, visit: &mut dyn FnMut(Progress<'_>)) -> Result<bool, Error> {
+        yield_on_error(self.queue_and_run(call, visit).await).await
+    }
+
+    async fn queue_and_run(
+        &self,
+        call: Call<'_>,
+        visit: &mut dyn FnMut(Progress<'_>),
+    ) -> Result<bool, Error> {
         self.with(|engine| engine.check(&call))?;
         let ticket = self.next_ticket.replace(self.next_ticket.get().wrapping_add(1));
         self.calls
@@ -179,7 +207,7 @@ impl Handle {
 
     /// See [`Node::watch`]. The watch ends when it is dropped.
     pub async fn watch(self, prefix: &[u8]) -> Result<AsyncWatch, Error> {
-        let lane = self.0.change(|engine| engine.watch(prefix))?;
+        let lane = yield_on_error(self.0.change(|engine| engine.watch(prefix))).await?;
         Ok(AsyncWatch { hub: self.0, lane })
     }
 
@@ -206,7 +234,7 @@ impl Handle {
             .map(drop)
     }
 
-    /// See [`Node::reformat`].
+    /// See [`Node::reformat`]. Dropping the future does not stop an erasure that has begun.
     pub async fn reformat(self, peer: FenceParam) -> Result<(), Error> {
         self.0.write(Call::Reformat(&peer)).await.map(drop)
     }
@@ -237,15 +265,7 @@ impl AsyncWatch {
     /// are final. After any other error, the watch starts over with [`Change::Reset`].
     pub async fn next<'a>(&mut self, buffer: &'a mut [u8]) -> Result<Change<'a>, Error> {
         // A loop that only logs a lasting error must not starve the runner.
-        let mut has_yielded = false;
-        poll_fn(|context| {
-            if core::mem::replace(&mut has_yielded, true) {
-                return Poll::Ready(());
-            }
-            context.waker().wake_by_ref();
-            Poll::Pending
-        })
-        .await;
+        yield_now().await;
         self.hub.until_progress(self.lane).await;
         self.hub.change(|engine| {
             let progress = engine.progress(self.lane)?;

@@ -6,7 +6,7 @@
 use core::mem::take;
 
 use ostrakon_core::store::{
-    self, Control, Failure, Finding, Item, Keys, Op, Piece, Range, Request, Role, Watch,
+    self, Control, Failure, Finding, Item, Keys, Maintenance, Op, Piece, Range, Request, Role, Watch,
 };
 use ostrakon_core::{Duration, Instant};
 
@@ -40,8 +40,10 @@ pub(super) enum Task {
     Verify,
     /// A repair or a factory reset.
     Rebuild,
-    /// Only waits until the store answers.
+    /// A reformat only waits until the store answers.
     Probe,
+    /// The same, once the disk may have been erased.
+    ProbeErased,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -115,6 +117,10 @@ impl Job {
         matches!(self.state.stage, Stage::Sent)
     }
 
+    pub(super) fn is_sent_reset(&self) -> bool {
+        self.is_sent() && self.request() == Maintenance::FactoryReset.to_bytes()
+    }
+
     const fn is_write(&self) -> bool {
         matches!(self.state.task, Task::Write | Task::WriteAgain | Task::Rebuild)
     }
@@ -163,7 +169,10 @@ impl Job {
     /// Ends the job with `error`, unless it is a write that the store may have received.
     pub(super) fn abort(&mut self, error: Error) {
         if self.is_under_way() {
-            let is_in_doubt = self.is_write() && self.is_sent();
+            let is_in_doubt = match self.state.task {
+                Task::ProbeErased => !matches!(error, Error::Volume(_) | Error::VolumeMismatch),
+                _ => self.is_write() && self.is_sent(),
+            };
             self.state.stage = Stage::Ended(Err(if is_in_doubt { Error::OutcomeUnknown } else { error }));
         }
     }
@@ -175,13 +184,25 @@ impl Job {
             Task::Write | Task::WriteAgain | Task::Verify | Task::Rebuild if !self.is_sent() => {}
             Task::FindRevision | Task::Compact => self.go_on_with(Task::Write),
             Task::List if self.state.revision == 0 => self.start_over(),
-            Task::Get | Task::Probe | Task::Load | Task::Follow => self.start_over(),
+            Task::Get | Task::Probe | Task::ProbeErased | Task::Load | Task::Follow => self.start_over(),
             _ => self.abort(Error::Interrupted),
         }
     }
 
     const fn go_on_with(&mut self, task: Task) {
         (self.state.task, self.state.stage) = (task, Stage::Due);
+    }
+
+    /// The opener of this reformat may erase the disk from now on.
+    pub(super) const fn begin_erasure(&mut self) {
+        self.go_on_with(Task::ProbeErased);
+    }
+
+    /// A reformat takes as long as the disk needs. Its timeout begins when the volume is open.
+    pub(super) const fn wait_for_volume(&mut self) {
+        if matches!(self.state.task, Task::Probe | Task::ProbeErased) {
+            self.state.deadline = None;
+        }
     }
 
     /// Acts on the time. Returns when to do so again.
@@ -236,7 +257,7 @@ impl Job {
         })];
         let request = match state.task {
             Task::None | Task::Write | Task::WriteAgain | Task::Verify | Task::Rebuild => None,
-            Task::FindRevision | Task::Probe => Some(Request::Control(Control::Usage)),
+            Task::FindRevision | Task::Probe | Task::ProbeErased => Some(Request::Control(Control::Usage)),
             Task::Compact => Some(Request::Control(Control::Compact(state.revision))),
             Task::Get | Task::List | Task::Load => Some(Request::of(&page)),
             Task::Follow => Some(Request::Watch(Watch {

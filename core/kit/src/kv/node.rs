@@ -168,13 +168,17 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
     /// a power cut interrupts resumes by itself.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if a block could not be overwritten.
+    /// [`Error::Damaged`] if a block could not be overwritten. [`Error::OutcomeUnknown`] if the leader
+    /// changes before it has acknowledged the reset.
     pub fn factory_reset(&mut self) -> Result<(), Error> {
         self.write(&Call::Maintain(Maintenance::FactoryReset)).map(drop)
     }
 
     /// After [`Error::Volume`]: fences the `peer`, erases the disk, and formats it. A volume that
-    /// opens is left as it is.
+    /// opens is left as it is. The timeout begins only after the format.
+    ///
+    /// # Errors
+    /// After [`Error::Volume`] or [`Error::OutcomeUnknown`], the disk may be partly or fully erased.
     pub fn reformat(&mut self, peer: FenceParam) -> Result<(), Error> {
         self.write(&Call::Reformat(&peer)).map(drop)
     }

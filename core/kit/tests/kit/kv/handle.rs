@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
 use ostrakon_kit::kv::{Handle, WAITING_CALLS_MAX};
 use ostrakon_kit::link::LinkMemory;
+use ostrakon_kit::link::embedded_io::{Read, ReadReady};
 
 use super::*;
 use crate::asynch::{Half, Part, Woken, until};
@@ -21,6 +22,18 @@ struct Executor {
 
 fn poll_once<T>(future: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Poll<T> {
     future.poll(&mut Context::from_waker(Waker::noop()))
+}
+
+fn after_yield<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    assert!(
+        poll_once(future.as_mut()).is_pending(),
+        "the call has not yielded"
+    );
+    let Poll::Ready(result) = poll_once(future) else {
+        panic!("the call waits")
+    };
+    result
 }
 
 impl Executor {
@@ -143,7 +156,7 @@ fn dropped_calls_free_their_places_and_a_dropped_runner_fails_the_rest() {
     calls
         .iter_mut()
         .for_each(|call| assert!(poll_once(call.as_mut()).is_pending()));
-    assert_eq!(poll_once(pin!(store.delete(b"k"))), Poll::Ready(Err(Error::Busy)));
+    assert_eq!(after_yield(store.delete(b"k")), Err(Error::Busy));
     let last = calls.pop().unwrap();
     drop(calls);
     executor.block_on(async { assert_eq!(last.await, Ok(true)) });
@@ -151,8 +164,45 @@ fn dropped_calls_free_their_places_and_a_dropped_runner_fails_the_rest() {
     let mut call = pin!(store.delete(b"k"));
     assert!(poll_once(call.as_mut()).is_pending());
     drop(executor);
+    assert_eq!(after_yield(call), Err(Error::Stopped(Unmounted::Forced)));
+}
+
+#[test]
+fn a_refused_call_yields_so_that_a_retry_loop_cannot_starve_the_runner() {
+    let (_executor, store) = Executor::start();
     assert_eq!(
-        poll_once(call),
-        Poll::Ready(Err(Error::Stopped(Unmounted::Forced)))
+        after_yield(store.put(b"", b"")),
+        Err(Error::KeyLength { found: 0 })
     );
+    let _watches = [(); 2].map(|()| poll_once(pin!(store.watch(b""))));
+    assert_eq!(after_yield(store.watch(b"")).err(), Some(Error::TooManyWatches));
+}
+
+#[test]
+fn a_successor_does_not_repeat_a_factory_reset() {
+    let (mut executor, store) = Executor::start();
+    let chassis = executor.chassis.clone();
+    executor.block_on(async { store.put(b"old", b"").await.unwrap() });
+    // The standby sends the reset, and then sleeps through the answer and the leader's death.
+    let mut reset = pin!(store.factory_reset());
+    assert!(poll_once(reset.as_mut()).is_pending());
+    chassis.is_frozen.set(true);
+    for _ in 0..50 {
+        assert!(poll_once(executor.runner.as_mut()).is_pending());
+        chassis.step(STEP);
+    }
+    chassis.is_frozen.set(false);
+    chassis.run(0, 10);
+    assert_eq!(chassis.get(0, b"old"), Ok(None));
+    chassis.node(0).put(b"new", b"1").unwrap();
+    chassis.nodes[0].take();
+    let mut port = chassis.ports[1].clone();
+    while port.read_ready().unwrap() {
+        assert_ne!(port.read(&mut [0; 64]).unwrap(), 0);
+    }
+    executor.block_on(async {
+        let result = reset.await;
+        assert_eq!(store.get(b"new", &mut [0]).await, Ok(Some(&b"1"[..])));
+        assert_eq!(result, Err(Error::OutcomeUnknown));
+    });
 }

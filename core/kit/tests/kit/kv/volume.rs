@@ -134,3 +134,18 @@ fn a_repair_reports_exactly_the_keys_that_it_drops() {
     assert_eq!(chassis.node(1).put(&keys[50], b"again"), Ok(()));
     assert_eq!(chassis.node(0).verify(|_| ()), Ok(true));
 }
+
+#[test]
+fn a_reformat_outlasts_the_timeout_and_never_claims_that_nothing_changed() {
+    // The shorter timeout ends before the election that follows the format.
+    for (timeout_ms, result) in [(10_000, Ok(())), (10, Err(Error::OutcomeUnknown))] {
+        let mut chassis = Chassis::blank();
+        Rc::get_mut(&mut chassis).unwrap().medium.takes = Duration::from_millis(2);
+        chassis.medium.bytes.borrow_mut()[3..8].copy_from_slice(b"FAT32");
+        let options = options(0).with_timeout(Duration::from_millis(timeout_ms));
+        chassis.boot_with(0, options).unwrap();
+        assert_eq!(chassis.node(0).reformat(plug(2)), result);
+        assert!(chassis.medium.time.now() > Instant(10_000_000));
+        assert_eq!(places(&chassis, b"FAT32"), []);
+    }
+}
