@@ -122,10 +122,32 @@ fn memory_that_cannot_work_does_not_compile() {
     }
 }
 
+/// All C blocks of the guide.
+fn guide_code() -> String {
+    let blocks = include_str!("../../../../docs/firmware/store.md").split("```");
+    blocks.filter_map(|block| block.strip_prefix("c\n")).collect()
+}
+
 #[test]
 fn the_c_code_of_the_guide_compiles() {
-    let (_, code) = include_str!("../../../../docs/firmware/store.md")
-        .split_once("```c\n")
-        .unwrap();
-    assert_eq!(complaint(code.split_once("```").unwrap().0), None);
+    assert_eq!(complaint(&guide_code()), None);
+}
+
+#[test]
+fn the_application_of_the_guide_outlives_errors_of_the_store() {
+    if !has_programs("the guide's application in C", &["cmake", "make"], "cmake make") {
+        return;
+    }
+    let folder = build(&[]);
+    let [source, archive, program] =
+        ["app.c", "ostrakon/libostrakon_c.a", "app"].map(|name| folder.path().join(name));
+    std::fs::write(&source, guide_code()).unwrap();
+    succeed(
+        compiler()
+            .arg(format!("{SOURCE}/tests/settings/guide.c"))
+            .args([source, archive])
+            .args(["-Wl,--gc-sections", "-o"])
+            .arg(&program),
+    );
+    succeed(&mut Command::new(program));
 }

@@ -48,3 +48,5 @@ pub fn log(_: &Event) {}
 pub fn apply_defaults() {}
 
 pub fn apply(_: &[u8], _: Option<&[u8]>) {}
+
+pub fn log_error(_: impl core::fmt::Display) {}
