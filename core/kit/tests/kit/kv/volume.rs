@@ -145,7 +145,7 @@ fn a_reformat_outlasts_the_timeout_and_never_claims_that_nothing_changed() {
         let options = options(0).with_timeout(Duration::from_millis(timeout_ms));
         chassis.boot_with(0, options).unwrap();
         assert_eq!(chassis.node(0).reformat(plug(2)), result);
-        assert!(chassis.medium.time.now() > Instant(10_000_000));
+        assert!(chassis.medium.time.now() > Instant(timeout_ms * 1000));
         assert_eq!(places(&chassis, b"FAT32"), []);
     }
 }
