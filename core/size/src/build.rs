@@ -52,7 +52,8 @@ impl Variant {
         Self::VoterWithLink,
     ];
     /// The variants that `--check` measures. The third needs no further build of core.
-    pub(crate) const CHECKED: [Self; 3] = [Self::Elector, Self::Voter, Self::VoterFromC];
+    pub(crate) const CHECKED: [Self; 4] =
+        [Self::Elector, Self::Voter, Self::VoterFromC, Self::VoterWithStore];
 
     /// The name in the table.
     pub(crate) const fn name(self) -> &'static str {

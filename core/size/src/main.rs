@@ -25,8 +25,8 @@ serial link. The programs in Rust use the kit.
 
                      print the table
   --write [TARGET..] keep it in docs/benchmarks.md: of all targets, or of those named
-  --check            fail if the voter or the elector for thumbv7em has grown by more than 2 % over
-                     docs/benchmarks.md, or exceeds its budget
+  --check            fail if the elector, the voter or the store for thumbv7em has grown by more than
+                     2 % over docs/benchmarks.md, or exceeds its budget
   --parts TARGET     what takes most: functions, and the deepest chains of calls
 ";
 

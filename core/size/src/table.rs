@@ -9,9 +9,10 @@ use crate::build::{BUDGETED, Variant};
 use crate::program::Size;
 
 /// Bytes of code and constants, and bytes of RAM with all buffers, on the target [`BUDGETED`].
-const BUDGETS: [(Variant, u64, u64); 2] = [
+const BUDGETS: [(Variant, u64, u64); 3] = [
     (Variant::Voter, 96 * 1024, 26 * 1024),
     (Variant::Elector, 52 * 1024, 13 * 1024),
+    (Variant::VoterWithStore, 182 * 1024, 128 * 1024),
 ];
 /// These columns depend on the source alone, and not on the compiler.
 const DATA: [&str; 2] = ["mount", "RAM"];

@@ -45,6 +45,7 @@ pub struct Client<A, const LANES: usize> {
 
 /// The store refuses a change whose session has ended, because its kept result may be gone (S8).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
 enum Session {
     /// No change was sent yet.
     Unopened,

@@ -141,6 +141,7 @@ impl Notices {
 
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)]
+#[repr(u8)]
 enum Life {
     Off,
     Opening(Opening),

@@ -57,9 +57,10 @@ enum Stage {
 }
 
 #[derive(Clone, Debug, Default)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub(in crate::store) struct Decider {
     stage: Stage,
-    cursor: RowKey,
     succeeded: bool,
     changes: bool,
     /// The offset of the operation that makes the first change, and the keys that it deletes.
@@ -76,6 +77,7 @@ pub(in crate::store) struct Decider {
     advance: u64,
     /// The version that the private values must have.
     precondition: Option<u64>,
+    cursor: RowKey,
 }
 
 type Decided = Result<Option<Verdict>, Halt>;

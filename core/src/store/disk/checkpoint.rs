@@ -16,6 +16,7 @@ use crate::store::tree::Page;
 const WAVE_BLOCKS_MIN: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[repr(u8)]
 enum Stage {
     /// The newest root is settled.
     #[default]

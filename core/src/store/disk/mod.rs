@@ -138,6 +138,7 @@ pub(super) struct Reads {
 
 /// The meaning of a completed transfer for the rest of the store.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[repr(u8)]
 pub(super) enum News {
     /// The look has found no successor.
     Looked,

@@ -21,6 +21,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Debug, Default)]
+#[repr(u8)]
 enum Stage {
     #[default]
     Off,

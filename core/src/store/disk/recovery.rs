@@ -27,6 +27,7 @@ use crate::store::rules::{Rule, TURNS};
 use crate::store::tree::Link;
 
 #[derive(Clone, Debug)]
+#[repr(u8)]
 pub(super) enum Stage {
     Marker {
         is_issued: bool,

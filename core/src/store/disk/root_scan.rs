@@ -87,6 +87,7 @@ pub struct LostRoot {
 }
 
 #[derive(Clone, Debug)]
+#[repr(u8)]
 enum Stage {
     /// Reads the first block of this slot's map.
     Map(u64),

@@ -38,6 +38,8 @@ const QUEUES: usize = Queue::Held as usize + 1;
 
 /// The server's memory for one request and its answer.
 #[derive(Clone, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub struct CallSlot {
     queue: Queue,
     previous: u32,

@@ -28,6 +28,7 @@ pub(super) struct Record {
 /// The work on the first call that is due, or on a record of the replay.
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::large_enum_variant)]
+#[repr(u8)]
 pub(super) enum Job {
     #[default]
     None,

@@ -22,13 +22,15 @@ const RETURN_TIME: Duration = Duration::from_secs(10);
 const RECOUNT_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, Default)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub(super) struct Sweep {
-    sweeper: Sweeper,
     /// No answer needs the history below this revision.
     needed_from: u64,
     recount_after: Instant,
     /// Answers hold the sweep up, and it tries again at this time.
     pub(super) retry_at: Option<Instant>,
+    sweeper: Sweeper,
 }
 
 impl Sweep {

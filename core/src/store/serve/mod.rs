@@ -53,6 +53,7 @@ const DAMAGE_TIME: Duration = Duration::from_secs(10);
 const LOG_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
 enum Mode {
     Recovering,
     Serving,
@@ -70,6 +71,8 @@ enum Closing {
 }
 
 #[derive(Clone, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 struct Work {
     mode: Mode,
     closing: Closing,

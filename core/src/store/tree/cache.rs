@@ -97,6 +97,8 @@ struct Load {
 }
 
 #[derive(Clone, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub(in crate::store) struct CacheState {
     empty: u32,
     dirty: List,
@@ -105,7 +107,6 @@ pub(in crate::store) struct CacheState {
     unwritten: u32,
     /// Where the search for a frame to evict goes on.
     hand: usize,
-    loads: [Option<Load>; READS_LIMIT],
     loading: usize,
     reads_max: usize,
     /// A checkpoint would give room for a change or a read that waits.
@@ -114,6 +115,7 @@ pub(in crate::store) struct CacheState {
     pub(in crate::store) is_too_small: bool,
     /// The levels of the deepest tree that a page has shown.
     levels: u8,
+    loads: [Option<Load>; READS_LIMIT],
 }
 
 impl CacheState {

@@ -53,6 +53,8 @@ enum Stage {
 
 /// The position in an answer.
 #[derive(Clone, Debug)]
+// Large fields come last, because a short offset takes less code.
+#[repr(C)]
 pub(in crate::store) struct Answer {
     stage: Stage,
     place: Place,
