@@ -170,18 +170,6 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Tells a server that has just started that a write of a fenced predecessor may land until
-    /// this time.
-    pub fn expect_late_write(&mut self, now: Instant, until: Instant) {
-        #[cfg(feature = "store")]
-        if let Some(backend) = self.service.backend() {
-            backend.expect_late_writes(until);
-        }
-        if let Some(run) = self.run.as_mut().filter(|_| now < until) {
-            run.timers.set(Timer::PredecessorQuiet, until);
-        }
-    }
-
     /// Begins an orderly stop, and takes no more connections or requests. With `announce`, every
     /// client is told first. Set `announce` only while the leader has the right to act.
     pub fn stop(&mut self, now: Instant, announce: bool) {

@@ -3,7 +3,8 @@
 //! Clients and connections have no timers. Each notes when it was last heard, and a sweep looks at
 //! all of them.
 
-use super::State;
+use super::service::Service;
+use super::{Memory, Server, State};
 use crate::platform::time::Instant;
 
 /// The name of a deadline.
@@ -26,6 +27,20 @@ pub(super) enum Timer {
     /// The client table is written again, because a late or failed write may have changed it.
     /// Checked by the next sweep.
     TableRenewal,
+}
+
+impl<M: Memory, S: Service> Server<M, S> {
+    /// Tells a server that has just started that a write of a fenced predecessor may land until
+    /// this time.
+    pub fn expect_late_write(&mut self, now: Instant, until: Instant) {
+        #[cfg(feature = "store")]
+        if let Some(backend) = self.service.backend() {
+            backend.expect_late_writes(until);
+        }
+        if let Some(run) = self.run.as_mut().filter(|_| now < until) {
+            run.timers.set(Timer::PredecessorQuiet, until);
+        }
+    }
 }
 
 impl Timer {

@@ -141,7 +141,6 @@ impl Notices {
 
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)]
-#[repr(u8)]
 enum Life {
     Off,
     Opening(Opening),

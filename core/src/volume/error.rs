@@ -2,6 +2,7 @@
 
 use core::fmt;
 
+use crate::format::VERSION;
 use crate::{BlockNo, DiskError};
 
 /// Why a volume was not opened. Trying again with a new [`Opener`](super::Opener) is always safe.
@@ -13,7 +14,7 @@ pub enum OpenError {
     Blank,
     /// A format is under way, or was interrupted. Only an opener that may not write reports this.
     Unfinished,
-    /// This block holds other data, such as a partition table or a volume of another format version.
+    /// This block holds other data, such as a partition table.
     Foreign(BlockNo),
     /// The disk holds a volume, but neither copy of its super block is valid.
     Corrupt,
@@ -25,6 +26,8 @@ pub enum OpenError {
     FenceFailed,
     /// Another board uses the same slot.
     SlotInUse,
+    /// The volume has this format version, which this release cannot read. It is never erased.
+    Version(u16),
 }
 
 impl fmt::Display for OpenError {
@@ -37,7 +40,8 @@ impl fmt::Display for OpenError {
             Self::Unreadable(at, error) => write!(f, "cannot read block {at} ({error:?}): check the disk and its size, and try again"),
             Self::Unwritable(at, error) => write!(f, "cannot write block {at} ({error:?}): check the disk, and try again"),
             Self::FenceFailed => f.write_str("the other board may still write, and its fence has failed: restart that board, and try again"),
-            Self::SlotInUse => f.write_str("another board has the same slot: give each board its own"),
+            Self::Version(found) => write!(f, "the volume has format version {found}, expected {VERSION}: use the release that wrote it"),
+Self::SlotInUse => f.write_str("another board has the same slot: give each board its own"),
         }
     }
 }

@@ -12,7 +12,7 @@ use super::survey::{Survey, is_blank};
 use super::{OpenError, Slot, VolumePlan};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::Term;
-use crate::format::{LogEntry, SUPER_COPIES};
+use crate::format::{BlockError, LogEntry, SUPER_COPIES};
 use crate::platform::checksum::Checksum;
 use crate::platform::time::earliest;
 use crate::superblock::SuperReader;
@@ -338,6 +338,15 @@ impl Opener {
                     Some(Ok(reading)) => self.open(reading.state),
                     Some(Err(SuperError::Io(error))) => {
                         self.fail(OpenError::Unreadable(SUPER_COPIES[0], error))
+                    }
+                    Some(Err(SuperError::Invalid([one @ BlockError::Version { found }, other])))
+                        if one == other =>
+                    {
+                        self.fail(OpenError::Version(found))
+                    }
+                    // A copy was valid, so the disk has a volume.
+                    Some(Err(SuperError::Unsettled)) => {
+                        self.fail(OpenError::Unreadable(SUPER_COPIES[0], DiskError::Failed))
                     }
                     Some(Err(_)) if is_surveyed => self.follow_survey(now),
                     Some(Err(_)) => (self.stage, self.survey) = (Stage::Survey, Survey::default()),

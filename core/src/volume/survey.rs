@@ -62,16 +62,18 @@ impl Survey {
             END_BLOCKS => end.saturating_sub(END_BLOCKS).max(END_BLOCKS),
             next => next,
         };
-        if is_blank(bytes) || Slot::owns(at) {
+        if is_blank(bytes) {
             return;
         }
         match <&[u8; BLOCK_BYTES]>::try_from(bytes).map(claimed_kind) {
+            // A power cut may leave a lock block unreadable, but not with foreign bytes.
+            Ok(Some(_)) | Err(_) if Slot::owns(at) => return,
             Ok(Some(kind)) => return self.take_own(kind, bytes),
             Ok(None) => self.foreign = self.foreign.or(Some(at)),
             Err(_) => self.unreadable = self.unreadable.or(Some(at)),
         }
         self.strange_blocks += 1;
-        self.has_strange_start |= at < geometry.region && !SUPER_COPIES.contains(&at);
+        self.has_strange_start |= at < geometry.region && !SUPER_COPIES.contains(&at) && !Slot::owns(at);
     }
 
     /// All other kinds begin with a writer, a generation or a birth, which a format leaves zero.
@@ -86,7 +88,7 @@ impl Survey {
     pub(super) fn verdict(&self) -> OpenError {
         let is_only_torn = self.strange_blocks <= TORN_BLOCKS_MAX
             && !self.has_strange_start
-            && (self.has_own_blocks || self.foreign.is_none());
+            && (self.has_own_blocks || self.foreign.is_none() && self.strange_blocks <= 1);
         match (self.unreadable, self.foreign) {
             _ if self.locks.contains(&true) && !self.was_used && is_only_torn => OpenError::Unfinished,
             (Some(at), _) => OpenError::Unreadable(at, DiskError::Medium),

@@ -153,6 +153,17 @@ fn each_state_of_a_disk_has_its_name_and_data_is_never_formatted() {
         OpenError::Unreadable(BlockNo(16), DiskError::TimedOut)
     );
 
+    assert_eq!(
+        after(&blank, &|disk| disk.block(24)[510] = 0x55),
+        OpenError::Foreign(BlockNo(24))
+    );
+    assert_eq!(
+        after(&used, &|disk| [16, 32]
+            .into_iter()
+            .for_each(|at| disk.block(at)[8] = 9)),
+        OpenError::Version(9)
+    );
+
     // The lock of the first boot is left, and all blocks of the election are gone.
     let locks = [24, 25].map(|at| (at, unfinished.block(at).to_vec()));
     let ruin = |disk: &mut Disk| {

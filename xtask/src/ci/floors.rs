@@ -73,6 +73,7 @@ const HOUSES: [House; 4] = [
             &["client", "disk"],
             &["data"],
             &["serve"],
+            &["maintenance"],
         ],
     },
 ];

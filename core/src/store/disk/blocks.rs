@@ -288,6 +288,9 @@ impl Root {
     /// The value of `damaged` while a leader's repair is unfinished. The map may have leaves that no
     /// link reaches, and rows may rely on lost ones.
     pub const UNDER_REPAIR: u32 = u32::MAX;
+
+    /// The term in the intent of an unfinished factory reset. No election has it.
+    pub const RESET_TERM: u64 = u64::MAX;
 }
 
 /// A block of the log. Records run from one block into the next.

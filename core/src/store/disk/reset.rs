@@ -18,9 +18,6 @@ use crate::store::limits::{Block, LOG_RECORDS_MAX};
 use crate::store::rules::{Generation, RootName};
 use crate::store::tree::Link;
 
-/// The term of an intent. No election has it.
-const INTENT_TERM: u64 = u64::MAX;
-
 /// Each step has the copy or the block that is next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
@@ -51,7 +48,7 @@ pub(in crate::store) struct Reset {
 impl Disk<'_> {
     /// Whether the newest root is the intent of an unfinished reset.
     pub(in crate::store) const fn has_reset_intent(&self) -> bool {
-        self.checkpoint.root.name.generation.term == INTENT_TERM
+        self.checkpoint.root.name.generation.term == Root::RESET_TERM
     }
 
     /// Whether this generation has its turn (S1), and a free slot for its next root (S4).
@@ -103,7 +100,7 @@ impl Disk<'_> {
 
 fn intent_of(root: &Root) -> Root {
     let generation = Generation {
-        term: INTENT_TERM,
+        term: Root::RESET_TERM,
         ..root.name.generation
     };
     Root {
@@ -172,7 +169,8 @@ impl Reset {
             at += 1;
         }
         match &self.store.layout {
-            layout if at >= layout.blocks() => Step::Flush,
+            // A store whose label is lost may have been larger than this one.
+            _ if at >= self.store.reserved_blocks => Step::Flush,
             layout if layout.labels().any(|label| label == at) => Step::ReadLabel(at),
             _ => Step::Overwrite(at),
         }

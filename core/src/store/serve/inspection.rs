@@ -24,6 +24,8 @@ const CANDIDATES: usize = 16;
 /// A repair that meets new damage begins again, so many times.
 const RESTARTS_MAX: u8 = 3;
 
+const DOOMED_MAX: usize = 8;
+
 const ALL_KEYS: Finding<'static> = Finding::Keys {
     from: &[],
     below: None,
@@ -95,8 +97,8 @@ pub(in crate::store) struct Inspection {
     has_orphans: bool,
     restarts: u8,
     lost: LostTables,
-    /// The pages that the check has reported as lost, and that are still in the tree.
-    doomed: u32,
+    /// The first places that the check has reported as lost. Any other is reported when it is pruned.
+    doomed: heapless::Vec<u32, DOOMED_MAX>,
     /// No write of an earlier leader can land from then on.
     quiet_at: Instant,
     pub(in crate::store) probe: Probe,
@@ -129,7 +131,7 @@ impl Inspection {
             } else {
                 LostTables::NONE
             },
-            doomed: 0,
+            doomed: heapless::Vec::new(),
             quiet_at,
             probe: Probe::new(reserved_blocks, is_valid_row),
             reached: [0; _],
@@ -275,7 +277,7 @@ impl Inspection {
             return self.give_up(block);
         }
         parts.pause(parts.work.times.now);
-        (self.restarts, self.doomed, self.walk) = (self.restarts + 1, 0, Walk::default());
+        (self.restarts, self.doomed, self.walk) = (self.restarts + 1, heapless::Vec::new(), Walk::default());
         Stage::Rest
     }
 
@@ -307,7 +309,7 @@ impl Inspection {
                 Ok(link) if disk.is_written(link) => return Ok(then(Visit::Read(link))),
                 Ok(_) => {}
                 // The page above was reported on its own level.
-                Err(Stall::Damaged(_)) if self.doomed > 0 => {}
+                Err(Stall::Damaged(_)) if !self.doomed.is_empty() => {}
                 Err(stall) => return Err(stall),
             },
             (_, Visit::Read(link)) => {
@@ -330,11 +332,19 @@ impl Inspection {
             {
                 return Ok(self.give_up(disk.context.page_block(link.place)));
             }
-            (Purpose::Check, Visit::Damaged(_)) => {
-                self.doomed += 1;
+            (Purpose::Check, Visit::Damaged(link)) => {
+                let _ = self.doomed.push(link.place);
                 self.report = self.walk.is_at_leaf(&disk.tree).then_some(Report::Keys);
             }
-            (Purpose::Prune, _) => self.prune(parts)?,
+            (Purpose::Prune, Visit::Find) => {
+                let link = self.walk.link(&mut disk.tree)?;
+                if !disk.tree.has_page(&self.walk, is_valid_row)? {
+                    let may_be_leaf = self.walk.is_at_leaf(&disk.tree) || self.walk.level.is_none();
+                    self.report = (may_be_leaf && !self.doomed.contains(&link.place)).then_some(Report::Keys);
+                    return Ok(then(Visit::Damaged(link)));
+                }
+            }
+            (Purpose::Prune, Visit::Damaged(link)) => self.prune(parts, link)?,
             (Purpose::RebuildMap | Purpose::Reach(_), _) => {
                 // A walk that ended at a damaged top page would miss all other pages.
                 disk.tree.depth()?;
@@ -351,20 +361,16 @@ impl Inspection {
         Ok(then(Visit::Leave))
     }
 
-    fn prune(&mut self, parts: &mut Parts<'_>) -> Result<(), Stall> {
+    fn prune(&mut self, parts: &mut Parts<'_>, link: Link) -> Result<(), Stall> {
         let tree = &mut parts.disk.tree;
-        let (link, is_leaf) = (self.walk.link(tree)?, self.walk.is_at_leaf(tree));
-        if tree.has_page(&self.walk, is_valid_row)? {
-            return Ok(());
-        }
-        let doomed = self.doomed.checked_sub(1).ok_or(Stall::Damaged(link.place))?;
+        let is_leaf = self.walk.is_at_leaf(tree);
         tree.prune(&self.walk, link)?;
         parts.disk.set_under_repair(true);
         if self.walk.level.is_none() && self.has_orphans {
             // Orphans count as used, so this top page may have been a leaf.
             self.lost = LostTables::ALL;
         }
-        (self.doomed, self.has_orphans) = (doomed, self.has_orphans || !is_leaf);
+        self.has_orphans |= !is_leaf;
         if is_leaf {
             self.lost.add(&self.walk.from, self.walk.below());
         }
@@ -379,7 +385,7 @@ impl Inspection {
                 Stage::Rest
             }
             Purpose::Check if self.has_findings && !self.repairs => Stage::Done { succeeded: false },
-            Purpose::Check if self.doomed > 0 => Stage::Walk(Purpose::Prune, Visit::Find),
+            Purpose::Check if !self.doomed.is_empty() => Stage::Walk(Purpose::Prune, Visit::Find),
             Purpose::Check | Purpose::Prune if self.has_orphans => self.begin_window(0),
             Purpose::Check | Purpose::Prune => Stage::Apply,
             Purpose::Reach(first) => {

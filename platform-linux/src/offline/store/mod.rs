@@ -56,6 +56,7 @@ pub(crate) enum StoreError {
     NoFreePages,
     MayBePaused,
     OnWitness,
+    UnfinishedReset,
 }
 
 impl fmt::Display for StoreError {
@@ -74,6 +75,7 @@ impl fmt::Display for StoreError {
             Self::GrownTooLittle(bytes) => write!(f, "the store changes only if it gains room, and its log must move for that: enlarge the device to at least {} MiB", bytes.div_ceil(1 << 20)),
             Self::MayBePaused => f.write_str("the volume has no fence, so a paused voter could write over the change. End the voter on the hosts of both seats, or switch them off. Then give --voters-are-stopped"),
             Self::OnWitness => f.write_str("this is a witness, which holds no data of the store. Name the copy of this host instead"),
+            Self::UnfinishedReset => f.write_str("a factory reset of this store is unfinished: start the firmware, which completes it"),
             Self::NoFreePages => f.write_str("the store has too few free pages to be rewritten: run `ostrakon kv export --salvage`, and import that into a larger volume"),
         }
     }

@@ -137,6 +137,8 @@ fn judge_roots(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> 
     let next = source.highest_generation()? + 1;
     match source.codec.judge_roots(next, |at| source.read(at))? {
         Some((root, _)) if root.has_mirror => Err(StoreError::Beyond(source.number(Codec::ROOTS.start))),
+        // The old pages must not come back.
+        Some((root, _)) if root.name.generation.term == Root::RESET_TERM => Err(StoreError::UnfinishedReset),
         // The maps and rings of a closed store mean nothing.
         found => Ok(found.map(|(root, lost)| (root, lost.filter(|_| !source.is_closed)))),
     }

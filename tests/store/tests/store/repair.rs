@@ -350,3 +350,16 @@ fn requests_that_meet_an_inspection_are_carried_out_once() {
         assert_eq!(world.finish(0, call).outcome, Some((first + round, true)));
     }
 }
+
+#[test]
+fn a_leaf_that_fails_after_its_check_is_reported_too() {
+    let (mut world, content) = filled(150, 0);
+    world.stop_cleanly();
+    damage_leaves_with(&mut world, b"\x02key000120");
+    world.elect();
+    let call = begin(&mut world, Maintenance::Repair);
+    world.run_until(|world| world.call(1, call).findings.name(&key(120)));
+    damage_leaves_with(&mut world, b"\x02key000040");
+    let (repair, lost) = (world.finish(1, call), lost_keys(&mut world, &content));
+    assert!(lost.contains(&key(40)) && lost.iter().all(|key| repair.findings.name(key)));
+}
