@@ -960,6 +960,8 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_FENCE_FAILED = 225,
     // The `peer` of a reformat is all zeros, or this controller itself.
     OSTRAKON_KV_ERROR_PEER_PARAM = 226,
+    // The volume has a format version that this release does not know.
+    OSTRAKON_KV_ERROR_DISK_VERSION = 227,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L

@@ -67,6 +67,8 @@ pub enum ostrakon_kv_error {
     FenceFailed = 225,
     /// The `peer` of a reformat is all zeros, or this controller itself.
     PeerParam = 226,
+    /// The volume has a format version that this release does not know.
+    DiskVersion = 227,
 }
 
 impl ostrakon_kv_error {
@@ -99,6 +101,7 @@ impl ostrakon_kv_error {
             224 => c"the disk cannot be written: check its write protection",
             225 => c"the format cannot fence the other controller: check the fence",
             226 => c"peer is empty or this controller, expected the other's fence_param",
+            227 => c"the volume has another format version: run the firmware that wrote it",
             _ => return None,
         })
     }
@@ -131,6 +134,7 @@ impl From<Error> for Code {
             Error::DiskTooSmall => Kv::DiskTooSmall,
             Error::VolumeMismatch => Kv::VolumeMismatch,
             Error::Volume(OpenError::Foreign(_)) => Kv::DiskForeign,
+            Error::Volume(OpenError::Version { .. }) => Kv::DiskVersion,
             Error::Volume(OpenError::Corrupt) => Kv::DiskCorrupt,
             Error::Volume(OpenError::Unreadable(..)) => Kv::DiskUnreadable,
             Error::Volume(OpenError::Unwritable(..)) => Kv::DiskUnwritable,
