@@ -435,7 +435,13 @@ impl Task {
                 Repair::Give | Repair::Leave => {}
             }
         }
-        if takes != 0 && rules.reads_again(peer.is_in_sync) && self.stage == Stage::Fetching(wanted) {
+        // A misread block must neither be replaced, nor reach the peer.
+        let has_corrupt: bool =
+            indices(wanted).any(|index| self.own_condition(io, index) == Condition::Invalid);
+        if (takes != 0 || has_corrupt)
+            && rules.reads_again(peer.is_in_sync)
+            && self.stage == Stage::Fetching(wanted)
+        {
             (self.stage, self.theirs) = (Stage::Rereading(wanted), Found::Blocks(theirs));
             return self.read(context);
         }

@@ -386,3 +386,11 @@ fn a_link_that_delivers_parts_of_a_message_is_alive() {
     }
     assert_eq!(rig.report(1).replicas, Redundancy::Two);
 }
+
+#[test]
+fn a_misread_block_is_read_again_before_it_reaches_the_peer() {
+    let mut rig = before_resync(Rules::ALL);
+    rig.hosts[1].replica.durable.insert(place(), [0xAA; _]);
+    rig.hosts[0].replica.garbles = true;
+    assert!(both_have(&resync(rig), version(2)));
+}
