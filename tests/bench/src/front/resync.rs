@@ -66,12 +66,17 @@ fn time_until_in_sync(
 ) -> Result<Duration> {
     let (mark, begun): (Mark, Instant) = (hosts.cluster.log().mark(), Instant::now());
     act(hosts)?;
-    hosts
-        .cluster
-        .wait(mark, RESYNC_TIME_MAX, "in-sync replicas", |record: &Record| {
-            (record.event.text("event") == Some("copies") && record.event.object["count"] == 2)
-                .then(|| record.seen - begun)
-        })
+    let wait = |from: Instant, holds: fn(&Record) -> bool| {
+        hosts
+            .cluster
+            .wait(mark, RESYNC_TIME_MAX, "the resync", |record: &Record| {
+                (record.seen >= from && record.event.text("event") == Some("copies") && holds(record))
+                    .then_some(record.seen)
+            })
+    };
+    // Hosts that were killed together count as in sync until one of them leads.
+    let resyncing: Instant = wait(begun, |record| record.event.object["swept_percent"].is_number())?;
+    Ok(wait(resyncing, |record| record.event.object["count"] == 2)? - begun)
 }
 
 /// Acts after the first second of the load.
