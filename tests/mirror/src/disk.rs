@@ -156,7 +156,8 @@ impl World {
                 && self.dice.one_in(3)
         };
         let drops: bool = self.hosts[flight.host].drops_write.take_if(is_due).is_some();
-        if drops {
+        if drops && let DiskRequest::Write { first, .. } = flight.request {
+            self.stale_block = Some((first.0, *self.hosts[flight.host].copy.block(first.0)));
             note!(
                 self,
                 "FAULT: host {} drops {:?} of {origin:?}",

@@ -114,14 +114,16 @@ impl World {
 
     /// One disk drops a write. The leader may change before the scrub finds that.
     pub(crate) fn lose_write(&mut self, host: usize) {
-        self.pass(200 * MS);
+        // Until then, most writes go to empty blocks.
+        self.pass(2 * SECOND);
         let spares_log: bool = !self.dice.one_in(4);
         (self.hosts[host].drops_write, self.has_damage) = (Some(spares_log), true);
         self.run_until(15 * SECOND, |world| world.hosts[host].drops_write.is_none());
         self.hosts[host].drops_write = None;
         let time = self.dice.scattered(10 * MS, 2 * SECOND);
         self.pass(time);
-        match self.dice.below(4) {
+        let sequel: u64 = self.dice.below(4);
+        match sequel {
             0 => {}
             1 => (0..2).for_each(|host| {
                 self.strike(Fault::Crash {
@@ -142,6 +144,16 @@ impl World {
         // The store remembers a corrupt page for 10 s.
         self.pass(100 * MS);
         self.pass(if self.has_store_met_damage { 11 * SECOND } else { 0 });
+        // A resync may revert a write that the store no longer needs, but the scrub never does.
+        let is_on_both =
+            |(at, old): &(u64, Block)| (0..2).all(|host| self.hosts[host].copy.block(*at) == old);
+        if sequel == 0 && self.stale_block.as_ref().is_some_and(is_on_both) {
+            self.violate("the stale block has replaced the good one".to_owned());
+        }
+        // The next leader has no cache, and must find each page.
+        (self.has_damage, self.has_store_met_damage, self.stale_block) = (false, false, None);
+        self.begin(Fault::Move);
+        self.pass(100 * MS);
     }
 
     /// Both hosts restart in turn, and the second one does not wait for the resync.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ostrakon_core::Instant;
-use ostrakon_core::store::{Failure, Lane, Notice};
+use ostrakon_core::store::{Block, Failure, Lane, Notice};
 use ostrakon_mirror::blocks::Label;
 use ostrakon_mirror::rules::{Head, Rules, Standing, WitnessId};
 use ostrakon_mirror::{Device, Report};
@@ -94,6 +94,8 @@ pub(crate) struct World {
     /// A leader may have met damage before it could heal.
     pub(crate) has_damage: bool,
     pub(crate) has_store_met_damage: bool,
+    /// The first block that a dropped write should have replaced.
+    pub(crate) stale_block: Option<(u64, Block)>,
     /// A copy was restored, and has not paired again.
     pub(crate) has_old_copy: bool,
     /// Split brain has two histories, and the ledger only one.
@@ -150,6 +152,7 @@ impl World {
             has_work: true,
             has_damage: false,
             has_store_met_damage: false,
+            stale_block: None,
             has_old_copy: false,
             checks_answers: true,
             latency: dice.scattered(500, 8 * MS),

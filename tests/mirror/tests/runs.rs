@@ -13,10 +13,10 @@ const RULES: [(Rule, Episode); 13] = [
     (Rule::ConsentDurable, Episode::Storm),
     (Rule::ForwardInResync, Episode::LostHost),
     (Rule::RangeLock, Episode::LostHost),
-    (Rule::FlushResync, Episode::Storm),
+    (Rule::FlushSyncPoint, Episode::InterruptedResync),
     (Rule::HealReads, Episode::Damage),
     (Rule::KeepIntact, Episode::Damage),
-    (Rule::BothBitmaps, Episode::Storm),
+    (Rule::BothBitmaps, Episode::Cut),
     (Rule::SharedPoint, Episode::LostHost),
     (Rule::SaveFirst, Episode::InterruptedResync),
     (Rule::NewerWins, Episode::LostWrite),
@@ -63,4 +63,14 @@ fn the_store_fails_without_a_rule() {
         let fails = |seed| run(&plan(seed, episode, Rules::ALL.without(rule))).is_err();
         assert!((0..SEEDS_MAX).any(fails), "{rule:?}");
     }
+}
+
+/// The sync point after a resync flushes too, and would hide nearly all of these failures.
+#[test]
+fn the_store_fails_without_the_flush_that_ends_a_resync() {
+    let rules: Rules = Rules::ALL.without(Rule::FlushSyncPoint);
+    let passes = |seed: u64, rules: Rules| run(&plan(seed, Episode::InterruptedResync, rules)).is_ok();
+    assert!(
+        (0..SEEDS_MAX).any(|seed| !passes(seed, rules.without(Rule::FlushResync)) && passes(seed, rules))
+    );
 }
