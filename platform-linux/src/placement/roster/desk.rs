@@ -60,6 +60,7 @@ impl Desk {
         let voters = &mut self.roster.voters;
         match message {
             Message::Voter(voter) if voters.len() < HOSTS_MAX || voters.contains_key(&from) => {
+                let voter = *voter;
                 // A voter that has started again is here before its old mount is found absent.
                 voters.retain(|&id, old| old.addr != voter.addr || id == self.roster.leader);
                 voters.insert(from, voter);
@@ -119,7 +120,7 @@ mod tests {
     fn desk() -> Desk {
         let mut desk = Desk::of(1);
         for (id, voter) in roster(&["a", "b"]).voters {
-            desk.take(NOW, id, Message::Voter(voter));
+            desk.take(NOW, id, Message::Voter(Box::new(voter)));
         }
         desk
     }
@@ -139,7 +140,7 @@ mod tests {
         assert_eq!(desk.take_heir().as_deref(), Some("b"));
         let mut voter = desk.roster.voters[&2].clone();
         voter.impaired.insert(Part::Disk, String::new());
-        desk.take(NOW, 2, Message::Voter(voter));
+        desk.take(NOW, 2, Message::Voter(Box::new(voter)));
         assert_eq!(desk.roster.target, None);
     }
 

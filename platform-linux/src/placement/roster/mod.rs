@@ -65,7 +65,7 @@ pub(crate) struct Voter {
 /// A message to the server.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Message {
-    Voter(Voter),
+    Voter(Box<Voter>),
     HandOver(MountId),
 }
 

@@ -278,8 +278,9 @@ impl Vitals {
             notices.extend(self.obey(now, mount));
         }
         if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {
-            self.exchange
-                .post(&Message::Voter(self.posted.insert(self.own.clone()).clone()));
+            self.exchange.post(&Message::Voter(Box::new(
+                self.posted.insert(self.own.clone()).clone(),
+            )));
         }
         let is_asked = mount.connected_to().is_some() && !self.exchange.is_unknown();
         Steering {
