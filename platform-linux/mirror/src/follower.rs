@@ -81,6 +81,10 @@ impl Follower {
                 && blocks.contains(&first)
                 && first + u64::from(count) <= blocks.end
         };
+        let mut read = |first: u64, count: u32| {
+            let end: u64 = first + u64::from(count);
+            replica.read(now, io, own, first..end, Effort::SkipKnownBad);
+        };
         let wanted = match (self.opening, self.stage, work) {
             (Opening::AskConsent { .. }, ..) | (_, Stage::Opening, _) => return None,
             (.., Work::Confirm) => {
@@ -109,23 +113,11 @@ impl Follower {
                 Wanted::Nothing
             }
             (.., Work::Hash { first, count, seed }) if fits(first, count) => {
-                replica.read(
-                    now,
-                    io,
-                    own,
-                    first..first + u64::from(count),
-                    Effort::SkipKnownBad,
-                );
+                read(first, count);
                 Wanted::Hashes { count, seed }
             }
             (.., Work::Digest { first, count, seed }) if fits(first, count) => {
-                replica.read(
-                    now,
-                    io,
-                    own,
-                    first..first + u64::from(count),
-                    Effort::SkipKnownBad,
-                );
+                read(first, count);
                 Wanted::Digests { count, seed }
             }
             (.., Work::SyncPoint(point)) => {
@@ -133,13 +125,7 @@ impl Follower {
                 Wanted::Nothing
             }
             (.., Work::Fetch { first, count }) if fits(first, count) => {
-                replica.read(
-                    now,
-                    io,
-                    own,
-                    first..first + u64::from(count),
-                    Effort::SkipKnownBad,
-                );
+                read(first, count);
                 Wanted::Blocks { count }
             }
             _ => return None,
