@@ -137,6 +137,10 @@ pub(crate) const UNAUTHENTICATED_GRACE_MAX: Duration = Duration::from_secs(1);
 /// An authenticated connection is closed if it neither greets nor hangs up within this time.
 pub(crate) const AUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// No connection is given up after a shorter silence. A short failure-detection time only makes a voter
+/// ask sooner, because a new handshake costs a small processor more than the wait.
+pub(crate) const DISCONNECT_MIN: Duration = Duration::from_millis(500);
+
 /// A connect that takes longer has failed.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -257,10 +261,11 @@ pub(crate) const CROWDED_ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A leader looks at the doorbell this often. Without a lease, that is nearly all the I/O of an
 /// idle volume. The network does not change this interval. Otherwise an attacker who delays packets
-/// could have a living leader fenced.
+/// could have a living leader fenced. A `silence_max` below 500 ms shortens it.
 pub const BELL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Pause between two heartbeats of an elector that leads, and between two readings of them.
+/// Pause between two heartbeats of an elector that leads, and between two readings of them. A
+/// `silence_max` below 600 ms shortens it.
 pub const BEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The fewest readings without a new heartbeat after which an elector takes its leader for dead.
@@ -290,10 +295,19 @@ pub const DEAD_AFTER_MIN: Duration = Duration::from_millis(1_200);
 /// Replaces [`DEAD_AFTER_MIN`] for a leader that has answered before. Its disk may only stall.
 pub(crate) const STALLED_MIN: Duration = Duration::from_millis(5_600);
 
-/// Replaces [`STALLED_MIN`] if one vote elects, and the leader has written lately. Such an asker
-/// keeps ringing, and its leader keeps writing. So the wait needs to outlast only a stall of the
-/// default W.
+/// If one vote elects, a leader that has answered lately may stall for W and this long.
+pub(crate) const STALL_MARGIN: Duration = Duration::from_millis(700);
+
+/// The shortest wait for such a leader, however short W is.
 pub(crate) const ANSWERING_STALLED_MIN: Duration = Duration::from_millis(4_200);
+
+/// Pause between two cycles of a standby that reaches its leader only through the doorbell. It is
+/// below [`ASKING_TIME`], so the standby still counts as asking.
+pub(crate) const STANDBY_PAUSE: Duration = Duration::from_millis(750);
+
+/// After a peer signal has raised an alarm, it raises none for this long. So a loose wire costs at
+/// most one election a minute.
+pub(crate) const ALARM_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The longest turn that a leader without a quorum gives each other voter. A turn follows the cycle
 /// time, and a freeze looks like one very long cycle.

@@ -175,6 +175,7 @@ pub use elector::{Elector, ElectorPlatform};
 pub use format::ids::{Ballot, BlockNo, Rid, VolumeId, VolumeKey};
 pub use format::{FenceParam, Geometry, NewVolume, SuperBlock};
 pub use platform::config::{Config, ConfigError, VoterConfig};
+pub use platform::detection::PeerSignal;
 pub use platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 pub use platform::event::{DiskTrouble, Event, Spares, Unmounted};
 pub use platform::fence::{FenceOutcome, FenceRequest};

@@ -4,6 +4,7 @@ use core::net::SocketAddr;
 
 use crate::bounds::RECONNECT_WAIT_MIN;
 use crate::format::ids::{Ballot, Rid};
+use crate::platform::detection::Detection;
 use crate::platform::net::ConnId;
 use crate::platform::time::Instant;
 use crate::superblock::SuperView;
@@ -20,6 +21,8 @@ pub(super) struct Target {
 
 /// Chooses the server, from the mount's view of the super block.
 pub(super) struct Directory {
+    /// The own setting of a voter, and the server's for a plain client.
+    pub(super) detection: Detection,
     /// When the election of this mount last shared a reading.
     pub(super) shared_at: Instant,
     /// The client has asked the mount for a reading of the super block.
@@ -29,8 +32,9 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    pub(super) const fn new(now: Instant) -> Self {
+    pub(super) const fn new(now: Instant, detection: Detection) -> Self {
         Self {
+            detection,
             shared_at: now,
             awaits_reading: false,
             local: None,
@@ -39,12 +43,12 @@ impl Directory {
 
     /// Whether the election has just shared a reading, so that the client needs none of its own.
     pub(super) fn is_fresh(&self, now: Instant) -> bool {
-        now.since(self.shared_at) <= RECONNECT_WAIT_MIN
+        now.since(self.shared_at) <= self.detection.scale(RECONNECT_WAIT_MIN)
     }
 
     /// Asks for a reading, unless the election has just shared one.
     pub(super) fn refresh(&mut self, now: Instant) {
-        self.awaits_reading |= now.since(self.shared_at) > RECONNECT_WAIT_MIN;
+        self.awaits_reading |= !self.is_fresh(now);
     }
 
     /// The server that the mount `own` should connect to.

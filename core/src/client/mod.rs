@@ -35,10 +35,11 @@ use seek::Seek;
 use talk::{StreamSink, Talk};
 use timers::Timer;
 
-use crate::bounds::{EVENTS_MAX, WELCOME_LOOKS_MAX, WELCOME_TIMEOUT};
+use crate::bounds::{DISCONNECT_MIN, EVENTS_MAX, WELCOME_LOOKS_MAX, WELCOME_TIMEOUT};
 use crate::format::ids::{Ballot, Fingerprint};
 use crate::format::wire::{Command, Readiness, RequestId, Welcome};
 use crate::platform::config::Config;
+use crate::platform::detection::Detection;
 use crate::platform::event::{Event, Fault, Unmounted};
 use crate::platform::net::{ConnId, NetRequest};
 use crate::platform::time::{Duration, Instant};
@@ -144,7 +145,7 @@ impl Client {
             config,
             entropy,
             identity: None,
-            directory: Directory::new(now),
+            directory: Directory::new(now, Detection::of(config.silence_max)),
             admission: Admission::default(),
             phase: Phase::Seeking,
             wires: Wires::default(),
@@ -444,7 +445,7 @@ impl Client {
     }
 
     fn look_interval(&self) -> Duration {
-        self.config.silence_max.min(WELCOME_TIMEOUT)
+        self.config.silence_max.clamp(DISCONNECT_MIN, WELCOME_TIMEOUT)
     }
 
     /// The next network request.

@@ -1,13 +1,14 @@
 //! Messages between the client and a server.
 
 use super::{Client, Parting, Phase, Timer};
-use crate::bounds::LOST_WAIT_MAX;
+use crate::bounds::{LOST_WAIT_MAX, PINGS_PER_SILENCE};
 use crate::format::VERSION;
 use crate::format::hello::Offer;
 use crate::format::ids::VolumeId;
 use crate::format::wire::{
     BODY_BYTES_MAX, Command, Greeting, Message, RequestId, Status, Welcome, decode_pong,
 };
+use crate::platform::detection::Detection;
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::{Duration, Instant};
 use crate::session::Violation;
@@ -87,7 +88,10 @@ impl Client {
     pub(super) fn keep_alive(&mut self, now: Instant, remote: bool) {
         let late = now.since(self.due_at(Timer::Ping).min(self.due_at(Timer::Doubt)));
         // Only one pause counts, or a host that is always late would never find its server dead.
-        if late > PAUSE_MIN && !self.talk.is_doubted && self.talk.paused == Duration::ZERO {
+        if late > self.directory.detection.scale(PAUSE_MIN)
+            && !self.talk.is_doubted
+            && self.talk.paused == Duration::ZERO
+        {
             // The answer to an earlier ping may still be on its way.
             self.talk.paused = now
                 .since(self.talk.heard)
@@ -103,7 +107,7 @@ impl Client {
             // Many clients must not read the device all at once. The ping interval grows with their
             // number, so the pause follows it.
             let pause = Duration::from_millis(self.admission.ping_ms().into()).divided(4);
-            self.talk.look_at = now + pause.max(LOST_WAIT_MAX);
+            self.talk.look_at = now + pause.max(self.directory.detection.scale(LOST_WAIT_MAX));
             if remote {
                 self.directory.refresh(now);
             }
@@ -164,6 +168,12 @@ impl Client {
                 let ping_ms = decode_pong(message.body).map_err(|_| Violation)?;
                 (self.talk.heard, self.talk.paused) = (now, Duration::ZERO);
                 self.admission.set_ping_ms(ping_ms);
+                if self.config.voter.is_none() {
+                    // A plain client's doubt only makes it look for a successor, so it follows its server.
+                    let silence_max =
+                        Duration::from_millis(u64::from(ping_ms) * u64::from(PINGS_PER_SILENCE));
+                    self.directory.detection = Detection::of(silence_max);
+                }
             }
             (_, Command::PING, false) => self.talk.pong_due = true,
             (_, Command::RESIGNING, false) => {

@@ -37,7 +37,15 @@ impl Client {
             (Phase::Connected { .. }, Timer::Ping) if talk.heard >= talk.pinged => {
                 talk.pinged + Duration::from_millis(ping_ms.into())
             }
-            (Phase::Connected { .. }, Timer::Doubt) => silent_from + ping_times::doubt(silence_max, ping_ms),
+            (Phase::Connected { .. }, Timer::Doubt) => {
+                let detection = self.directory.detection;
+                let setting = if detection.is_short() {
+                    Duration(detection.micros().into())
+                } else {
+                    silence_max
+                };
+                silent_from + ping_times::doubt(setting, ping_ms)
+            }
             (Phase::Connected { .. }, Timer::Look) => talk.look_at,
             (Phase::Connected { .. }, Timer::Silence) => {
                 silent_from + ping_times::patience(silence_max, ping_ms)

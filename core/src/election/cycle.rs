@@ -2,7 +2,7 @@
 
 use crate::bounds::{
     ASKING_TIME, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, HELPERS_MAX, LEFT_OUT_MAX, LONELY_PAUSE_MAX,
-    MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, SEAL_BLOCKS, VOTERS_MAX,
+    MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, SEAL_BLOCKS, STANDBY_PAUSE, VOTERS_MAX,
 };
 use crate::election::rules::seal::Blocks;
 use crate::election::rules::votes::{CYCLES_MAX, Peer};
@@ -20,7 +20,7 @@ use super::stages::{Next, Stage, Transition};
 use super::voter::Voter;
 
 /// The disk operation of this voter that is due or under way. At most one write is outstanding. The
-/// next write rests on a collect that began after that write had completed (rule R2).
+/// next write rests on a collect or probe that began after that write had completed (rule R2).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Step {
     /// Waits until this time.
@@ -35,6 +35,10 @@ pub(super) enum Step {
     Collect,
     /// Reads the invalid blocks of the region again at this time.
     Reread(Instant),
+    /// A probe of this block of the region is due.
+    ProbeDue(usize),
+    /// Probes this block.
+    Probe(IoId, usize),
     /// A write to this block of the region is due.
     WriteDue(usize),
     /// Writes a block of the region.
@@ -120,7 +124,10 @@ impl Election {
             Stage::Off | Stage::Abandoned(_) => (None, Next::Sleep),
             Stage::Lead(lead) => (None, lead.next_look(now, &mut self.voter)),
             Stage::Stop(stop) => stop.next_try(now, &mut self.voter),
-            stage if self.voter.reads_only_the_region(now, stage) => (None, Next::Collect),
+            stage if self.voter.reads_only_the_region(now, stage) => match self.block_to_probe(now) {
+                Some(index) => return self.step = Step::ProbeDue(index),
+                None => (None, Next::Collect),
+            },
             // The seal has shown all predecessors, so the claim needs no further collect. Under a
             // lease the right counts from the newest collect, which must have completed.
             Stage::Silence(silence)
@@ -133,7 +140,7 @@ impl Election {
         self.go_on(now, &turn);
     }
 
-    fn begin_collect(&mut self, now: Instant) {
+    pub(super) fn begin_collect(&mut self, now: Instant) {
         let seen = &mut self.voter.seen;
         seen.collect_began = now;
         seen.may_write = false;
@@ -183,9 +190,15 @@ impl Election {
                 let (first, count) = self.collect.request(now, id, transfer)?;
                 Some(read(id, self.voter.seen.region_block(first)?, count as u32))
             }
+            Step::ProbeDue(index) => {
+                let id = self.ids.draw();
+                self.step = Step::Probe(id, index);
+                Some(read(id, self.voter.seen.region_block(index)?, 1))
+            }
             // This voter was frozen since its collect, and may have lost its place (A5).
             Step::WriteDue(_) if now.since(self.voter.seen.collect_began) >= COLLECT_AGE_MAX => {
                 self.voter.seen.may_write = false;
+                self.voter.seen.seal.fail();
                 self.pause(now, Duration::ZERO);
                 None
             }
@@ -235,6 +248,7 @@ impl Election {
                     Err(error) => self.read_failed(now, Some(error)),
                 }
             }
+            Step::Probe(issued, index) if issued == id => self.probed(now, index, outcome),
             Step::Write(issued) if issued == id => self.write_ended(now, outcome, took, false),
             Step::Ring(issued) if issued == id => self.write_ended(now, outcome, took, true),
             Step::Bell(issued) if issued == id => {
@@ -315,7 +329,10 @@ impl Election {
             if let Stage::Lead(lead) = &mut self.stage {
                 lead.plan_refresh(now, voter);
             }
-            voter.pace.cycle_took(now.since(self.cycle_began));
+            // Time-outs must allow for a collect, so a cycle with a probe is not measured.
+            if voter.seen.collect_began >= self.cycle_began {
+                voter.pace.cycle_took(now.since(self.cycle_began));
+            }
             voter.published.void_due = false;
             voter.published.wrote = true;
             self.mute_until = Instant(0);
@@ -482,6 +499,17 @@ impl Voter {
         let lonely = |since| Duration(now.since(since).0 / 64).clamp(short, LONELY_PAUSE_MAX);
         match stage {
             Stage::Claim(_) if self.failed_writes.may_outdate_reading() => short,
+            Stage::Seal(_)
+                if self.told.holds_back
+                    && self.seen.seal.target() == stage.ballot()
+                    && self.seen.seal.is_sealed() =>
+            {
+                if self.is_in_company(now) {
+                    short
+                } else {
+                    ASKING_TIME
+                }
+            }
             Stage::Seal(_) | Stage::Claim(_) => Duration::ZERO,
             Stage::Silence(silence) if silence.is_over(self) => Duration::ZERO,
             Stage::Stop(_) => RETRY_PAUSE,
@@ -490,8 +518,15 @@ impl Voter {
             }
             Stage::Candidate(_) if self.are_few(now) => Duration::ZERO,
             Stage::Ask(ask) if ask.is_in_haste(now, self) && self.are_few(now) => Duration::ZERO,
-            Stage::Ask(ask) if ask.is_alone(now, self) => lonely(ask.since).min(ask.until_dead(now, self)),
-            Stage::Ask(ask) => short.min(ask.until_dead(now, self)),
+            Stage::Ask(ask) => {
+                let pause = match ask.is_alone(now, self) {
+                    _ if ask.is_standing_by(now, self) => STANDBY_PAUSE,
+                    true if ask.awaits_only_the_leader(now, self) => LONELY_PAUSE_MAX,
+                    true => lonely(ask.since),
+                    false => short,
+                };
+                pause.min(ask.until_dead(now, self))
+            }
             // A lone follower may wait for a long time. A departing voter hurries to void its
             // ballot.
             Stage::Follow(timer) if self.told.wanted && !self.is_in_company(now) => lonely(timer.since),

@@ -11,7 +11,8 @@ impl Election {
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn encode_vote(&mut self, index: usize, block: &mut [u8]) -> Option<BlockNo> {
         let (at, volume) = (self.voter.seen.region_block(index)?, self.voter.seen.volume?.id);
-        let write_nr = WriteNr(self.voter.published.write_nr.0 + 1);
+        let write_nr =
+            WriteNr((self.voter.published.write_nr.0 + 1) | self.voter.detection.if_short().announcement());
         self.voter.published.write_nr = write_nr;
         self.voter.published.blocks.set(index, true);
         let head = self.head();
@@ -19,6 +20,9 @@ impl Election {
         let entries = seen.entries_to_write().copied();
         encode_entries(&head, entries, at, volume, config.checksum, block);
         seen.seal.wrote(index, config.rid, write_nr);
+        if matches!(self.stage, Stage::Seal(_)) {
+            seen.seal.spread_to(index);
+        }
         Some(at)
     }
 

@@ -4,6 +4,7 @@
 //! - `cycle`: the order of reads, writes and pauses.
 //! - `super_steps`: the steps of the cycle that read and write the super block.
 //! - `region_reader`: reads the region, and tells valid blocks from invalid ones.
+//! - `probe`: reads one block instead, during a seal.
 //! - `stages`: the stages of a voter, from taking no part to leading and stopping.
 //! - `seen`: what was read from the device.
 //! - `voter`: the state that all stages share.
@@ -18,6 +19,7 @@ mod cycle;
 mod disk_watch;
 mod encode;
 mod failed_writes;
+mod probe;
 mod purge;
 mod region_reader;
 mod right_to_act;
@@ -30,9 +32,10 @@ mod voter;
 #[cfg(test)]
 mod tests;
 
-use crate::bounds::Limits;
+use crate::bounds::{ALARM_INTERVAL, DEAD_AFTER_MIN, Limits};
 use crate::format::ids::{Ballot, Rid};
 use crate::platform::config::{Basics, Config, VoterConfig};
+use crate::platform::detection::PeerSignal;
 use crate::platform::event::Event;
 use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::request_ids::{IoIds, Owner};
@@ -196,6 +199,35 @@ impl Election {
             _ => {}
         }
         self.wake(now);
+    }
+
+    /// Takes the level of the peer signal. Returns whether that raises an alarm. Only a change from
+    /// alive to down does, so a stuck signal has no effect.
+    pub(crate) fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) -> bool {
+        let told = &mut self.voter.told;
+        told.peer_was_alive |= signal == PeerSignal::Alive;
+        let has_fallen = signal == PeerSignal::Down && core::mem::take(&mut told.peer_was_alive);
+        let is_armed = told.alarm_until == Instant(0) || now.since(told.alarm_until) >= ALARM_INTERVAL;
+        let raises = has_fallen && is_armed && !self.stage.has_won();
+        if raises {
+            // By then the usual detection has noticed a real failure.
+            told.alarm_until = now + self.voter.config.silence_max + DEAD_AFTER_MIN;
+            self.wake(now);
+        }
+        raises
+    }
+
+    /// Sets whether a candidate must neither fence nor make the leader yield.
+    pub(crate) fn hold_back(&mut self, now: Instant, holds_back: bool) {
+        if core::mem::replace(&mut self.voter.told.holds_back, holds_back) != holds_back {
+            self.wake(now);
+        }
+    }
+
+    /// Whether an alarm of the peer signal makes this voter ask, although it is connected.
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) fn is_alarmed(&self, now: Instant) -> bool {
+        self.voter.is_alarmed(now)
     }
 
     /// Whether this leader is cut off, and a voter that is not asks for votes.
@@ -398,10 +430,13 @@ impl Election {
     }
 
     /// Whether this voter could elect itself, and waits only because its leader answers the
-    /// doorbell.
+    /// doorbell. A voter that has yielded lately is left out: a remount would make it forget that,
+    /// and it would depose the leader again.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn stands_by_alone(&self) -> bool {
-        matches!(&self.stage, Stage::Ask(ask) if ask.is_outvoted()) && self.voter.seen.quorum_count() == 1
+        matches!(&self.stage, Stage::Ask(ask) if ask.is_outvoted())
+            && self.voter.seen.quorum_count() == 1
+            && self.voter.yielded.is_calm(self.cycle_began)
     }
 
     /// Takes the answer to a fence request.

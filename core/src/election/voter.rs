@@ -21,6 +21,7 @@ use crate::bounds::{
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
 use crate::format::{LogEntry, PackedEntry};
 use crate::platform::config::{Basics, VoterConfig};
+use crate::platform::detection::Detection;
 use crate::platform::event::{Event, GaveUp};
 use crate::platform::time::{Duration, Instant};
 
@@ -48,6 +49,12 @@ pub(super) struct Told {
     pub(super) is_cut_off: bool,
     /// This voter's disk is a copy of the leader's.
     pub(super) has_a_copy: bool,
+    /// The peer signal has said "alive" since it last said "down".
+    pub(super) peer_was_alive: bool,
+    /// The end of the last alarm that the peer signal has raised; zero before the first.
+    pub(super) alarm_until: Instant,
+    /// The leader's death is not confirmed yet, so a candidate goes no further than its seal.
+    pub(super) holds_back: bool,
     pub(super) lost: Option<Lost>,
     pub(super) facts: LeaderFacts,
     /// This mount's server is off and has no write outstanding, and its platform has stepped down.
@@ -118,6 +125,7 @@ pub(super) struct Voter {
     pub(super) disk_failing: bool,
     /// The device has this rid in a block or an entry that this mount has not written.
     pub(super) is_rid_in_use: bool,
+    pub(super) detection: Detection,
     pub(super) told: Told,
     pub(super) published: Published,
     pub(super) config: Basics,
@@ -154,6 +162,7 @@ impl Voter {
             config,
             settings,
             rng,
+            detection: Detection::of(config.silence_max),
             told: Told {
                 wanted: false,
                 leaves: false,
@@ -162,6 +171,9 @@ impl Voter {
                 eagerness: Eagerness::Usual,
                 is_cut_off: false,
                 has_a_copy: false,
+                peer_was_alive: false,
+                alarm_until: Instant(0),
+                holds_back: false,
                 lost: None,
                 facts: LeaderFacts::default(),
                 server_off: true,
@@ -273,6 +285,23 @@ impl Voter {
     pub(super) fn recently(&self, now: Instant) -> Instant {
         let recent = ASKING_TIME.max(self.pace.cycle().times(8));
         now.back(recent)
+    }
+
+    /// Whether the peer signal has just said that the leader is down.
+    pub(super) fn is_alarmed(&self, now: Instant) -> bool {
+        now < self.told.alarm_until
+    }
+
+    /// Whether the leader has fallen silent or is reported down, rather than having resigned.
+    pub(super) fn suspects(&self, now: Instant, leader: Ballot) -> bool {
+        let doubt = Duration(self.config.silence_max.0 / 4);
+        let is_silent = |lost: &Lost| lost.server == leader && now.since(lost.heard) >= doubt;
+        self.is_alarmed(now) || self.told.lost.as_ref().is_some_and(is_silent)
+    }
+
+    /// Whether one voter alone can fence the leader. It then keeps asking while it has no connection.
+    pub(super) const fn one_voter_fences(&self) -> bool {
+        self.seen.quorum_count() == 1 && !self.seen.has_seats()
     }
 
     /// Whether another voter takes part.
@@ -395,7 +424,7 @@ impl Yielded {
     }
 
     /// Whether this mount has not yielded for a long time, or never, or has led undisturbed since.
-    fn is_calm(&self, now: Instant) -> bool {
+    pub(super) fn is_calm(&self, now: Instant) -> bool {
         self.has_helped || now.since(self.at) >= self.memory().times(4) || self.at == Instant(0)
     }
 

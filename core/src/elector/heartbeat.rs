@@ -6,13 +6,35 @@
 use core::num::NonZeroU64;
 
 use super::roll::{self, Roll};
-use crate::bounds::{BEAT_INTERVAL, BEATS_MISSED_MIN, BLOCK_BYTES};
+use crate::bounds::{ALARM_INTERVAL, BEAT_INTERVAL, BEATS_MISSED_MIN, BLOCK_BYTES};
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::{Doorbell, SuperBlock};
 use crate::platform::config::Basics;
+use crate::platform::detection::Detection;
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Fault, Spares};
 use crate::platform::time::{Duration, Instant};
+
+/// This bit of a beat's number announces a slow heartbeat.
+const SLOW: u64 = 1 << 63;
+
+/// The time between two slow beats.
+const SLOW_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A leader with a slow heartbeat is dead after this many readings without a beat: 12 s.
+const SLOW_MISSED_MAX: u32 = 120;
+
+/// A follower of such a leader reports this many times less often.
+const SLOW_REPORT_FACTOR: u8 = 4;
+
+/// After an alarm and its rings, this many readings without a beat confirm the leader's death. A
+/// healthy leader rewrites both doorbells in the time of two.
+const ALARM_MISSED_MAX: u32 = 3;
+
+/// The pause between two beats or readings, in microseconds.
+fn interval_us(detection: Detection) -> u32 {
+    (detection.micros() / BEATS_MISSED_MIN).min(BEAT_INTERVAL.0 as u32)
+}
 
 /// The use that an elector makes of the doorbells.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,8 +63,13 @@ struct Watch {
     /// Readings in a row that showed no new beat. They are counted instead of time, so that a disk
     /// that stalls for all hosts makes no leader seem dead.
     missed: u32,
-    /// The next request writes the doorbell that was just read.
-    is_ring_due: bool,
+    /// So many of the next requests are rings.
+    rings_due: u8,
+    /// The failure-detection time in the newest beat, and whether that beat was a slow one.
+    announced: Detection,
+    is_slow: bool,
+    /// The peer signal says that the leader is down, and the disk has not decided yet.
+    is_alarmed: bool,
     /// New beats in the first doorbell until the next report to the leader. A report erases a beat
     /// in the second one, which other followers can spare only while the first one works.
     report_after: u8,
@@ -70,7 +97,7 @@ pub(super) struct Heartbeat {
     began: Instant,
     /// How long the leader's last read took. The pause before the next one is that much shorter.
     read_took: Duration,
-    /// The leader has read the second doorbell, and writes it next.
+    /// The leader has read a doorbell, and writes it next.
     has_called: bool,
     roll: Roll,
     /// Whether this follower would lead. `None` if its disk has trouble, so that it does not report.
@@ -80,8 +107,16 @@ pub(super) struct Heartbeat {
     watch: Watch,
     /// Writes of this elector so far.
     written: u64,
-    /// A leader is dead after this many readings without a new beat.
-    missed_max: u32,
+    detection: Detection,
+    /// The platform allows a slow heartbeat, and its peer signal says "alive".
+    pub(super) may_slow_down: bool,
+    pub(super) is_peer_alive: bool,
+    /// The heartbeat stays fast until this time, because a follower has doubted it.
+    fast_until: Instant,
+    /// When the next slow beat is due.
+    slow_beat_at: Instant,
+    /// Microseconds of beat intervals since the roll last aged.
+    round_us: u32,
     /// For reads and for writes, and for each doorbell: the last request has failed, and that was
     /// reported.
     is_failing: [[bool; 2]; 2],
@@ -91,9 +126,6 @@ pub(super) struct Heartbeat {
 
 impl Heartbeat {
     pub(super) fn new(silence_max: Duration) -> Self {
-        // Two short divisions, because a long one takes 1 KB of code on a small target.
-        const BEAT_MS: u16 = BEAT_INTERVAL.as_millis_ceil() as u16;
-        let intervals = u32::try_from(silence_max.divided(1_000).divided(BEAT_MS).0).unwrap_or(u32::MAX);
         Self {
             role: Role::Idle,
             step: Step::Pause(Instant(0)),
@@ -105,7 +137,12 @@ impl Heartbeat {
             bell: false,
             watch: Watch::default(),
             written: 0,
-            missed_max: intervals.clamp(BEATS_MISSED_MIN, u32::MAX - 1),
+            detection: Detection::of(silence_max),
+            may_slow_down: false,
+            is_peer_alive: false,
+            fast_until: Instant(0),
+            slow_beat_at: Instant(0),
+            round_us: 0,
             is_failing: [[false; 2]; 2],
             doubts_leader: false,
         }
@@ -114,16 +151,37 @@ impl Heartbeat {
     pub(super) fn set_role(&mut self, role: Role) {
         if core::mem::replace(&mut self.role, role) != role {
             (self.watch, self.roll, self.has_called) = Default::default();
-            if let Step::Pause(at) = &mut self.step {
-                *at = Instant(0);
-            }
+            self.wake();
         }
     }
 
-    /// The watched leader, if it is taken for dead.
+    const fn wake(&mut self) {
+        if let Step::Pause(at) = &mut self.step {
+            *at = Instant(0);
+        }
+    }
+
+    /// The peer signal says that the leader is down. Two rings erase its last beats, so that any beat
+    /// after them refutes the signal.
+    pub(super) const fn raise_alarm(&mut self) {
+        if self.living().is_some() {
+            let watch = &mut self.watch;
+            (watch.is_alarmed, watch.is_slow, watch.missed, watch.rings_due) = (true, false, 0, 2);
+            self.wake();
+        }
+    }
+
+    /// Whether only the peer signal says that the leader is dead. That allows an election, but no fence.
+    pub(super) const fn is_alarmed(&self) -> bool {
+        self.watch.is_alarmed
+    }
+
+    /// The watched leader, if it is taken for dead or reported down.
     pub(super) const fn dead(&self) -> Option<Ballot> {
         match self.role {
-            Role::Watches(leader) if matches!(self.watch.verdict, Verdict::Dead) => Some(leader),
+            Role::Watches(leader) if self.is_alarmed() || matches!(self.watch.verdict, Verdict::Dead) => {
+                Some(leader)
+            }
             _ => None,
         }
     }
@@ -170,8 +228,35 @@ impl Heartbeat {
 
     /// Whether a leader reads the next doorbell before it writes there. It leaves out a doorbell that
     /// refuses its writes, because an old report would stay there.
-    const fn calls_next(&self) -> bool {
-        self.bell && !self.has_called && !self.is_failing[1][1]
+    fn calls_next(&self, now: Instant) -> bool {
+        (self.bell || self.is_slow(now)) && !self.has_called && !self.is_failing[1][1]
+    }
+
+    /// Whether a leader skips the beats that would only replace its own.
+    fn is_slow(&self, now: Instant) -> bool {
+        self.may_slow_down
+            && self.is_peer_alive
+            && now >= self.fast_until
+            && self.is_failing == [[false; 2]; 2]
+    }
+
+    fn interval(&self) -> Duration {
+        match self.role {
+            Role::Watches(_) if self.watch.is_slow => BEAT_INTERVAL,
+            Role::Watches(_) => Duration(interval_us(self.detection.towards(self.watch.announced)).into()),
+            Role::Beats(_) | Role::Idle => Duration(interval_us(self.detection).into()),
+        }
+    }
+
+    /// The watched leader is dead after this many readings without a new beat.
+    fn missed_max(&self) -> u32 {
+        let detection = self.detection.towards(self.watch.announced);
+        let usual = detection.micros() / interval_us(detection);
+        match (self.watch.is_alarmed, self.watch.is_slow) {
+            (true, _) => ALARM_MISSED_MAX.max(usual / 2),
+            (false, true) => SLOW_MISSED_MAX + usual - BEATS_MISSED_MIN,
+            (false, false) => usual,
+        }
     }
 
     /// The next disk request; a write is put into `buffer`.
@@ -187,8 +272,11 @@ impl Heartbeat {
         self.began = now;
         let written = self.written + 1;
         let (term, ring) = match self.role {
-            Role::Beats(own) if !self.calls_next() => (own.term, written),
-            Role::Watches(leader) if self.watch.is_ring_due => (
+            Role::Beats(own) if !self.calls_next(now) => {
+                let slow = if self.is_slow(now) { SLOW } else { 0 };
+                (own.term, written | self.detection.announcement() | slow)
+            }
+            Role::Watches(leader) if self.watch.rings_due > 0 => (
                 leader.term,
                 roll::ring_number(written, self.would_lead == Some(true)),
             ),
@@ -232,7 +320,6 @@ impl Heartbeat {
         if !write && self.step != Step::Read(id) {
             return None;
         }
-        self.step = Step::Pause(now + BEAT_INTERVAL);
         let bell = usize::from(self.bell);
         let error = match outcome {
             _ if write => outcome.write_error(),
@@ -246,36 +333,69 @@ impl Heartbeat {
             _ => None,
         };
         self.has_called = false;
+        let mut pause_from = now;
         match self.role {
             Role::Watches(_) if write => {
-                let was_due = core::mem::take(&mut self.watch.is_ring_due);
-                self.watch.rung[bell] = was_due && error.is_none();
-                // The ring may have erased a beat. The next one takes as long as the ring took.
-                let more = took
-                    .times(2)
-                    .min(config.write_time_max)
-                    .times(error.is_none().into());
-                self.step = Step::Pause(now + BEAT_INTERVAL + more);
+                self.watch.rung[bell] = self.watch.rings_due > 0 && error.is_none();
+                self.watch.rings_due = self.watch.rings_due.saturating_sub(1);
+                if error.is_none() {
+                    // The ring may have erased a beat. The next one takes as long as the ring took.
+                    pause_from += took.times(2).min(config.write_time_max);
+                }
             }
-            Role::Watches(leader) => self.judge(leader, found, config.rid),
+            // A reading that began before an alarm may show the last beat of a dead leader.
+            Role::Watches(leader) if self.watch.rings_due == 0 => self.judge(leader, found, config.rid),
             Role::Beats(own) if !write => {
-                let ring = found.filter(|found| found.term == own.term && found.rid != Some(own.rid));
-                self.roll.call(ring.and_then(|ring| Some((ring.rid?, ring.ring))));
-                (self.has_called, self.read_took) = (true, took);
+                (self.has_called, self.read_took) = (self.take_call(now, own, found), took);
             }
-            Role::Beats(_) if self.bell && error.is_some() => self.roll.call(None),
             Role::Beats(_) if !self.bell => {
-                self.step = Step::Pause((now + BEAT_INTERVAL).back(self.read_took.min(BEAT_INTERVAL)));
+                self.slow_beat_at = now + SLOW_INTERVAL;
+                pause_from = now.back(self.read_took.min(self.interval()));
             }
-            Role::Beats(_) | Role::Idle => {}
+            Role::Watches(_) | Role::Beats(_) | Role::Idle => {}
         }
         let was_failing = core::mem::replace(&mut self.is_failing[usize::from(write)][bell], error.is_some());
-        match self.watch.is_ring_due || self.has_called {
-            true => self.step = Step::Pause(now),
-            false => self.bell = !self.bell,
+        let writes_next = self.watch.rings_due > 0 || self.has_called;
+        self.step = Step::Pause(if writes_next {
+            now
+        } else {
+            pause_from + self.interval()
+        });
+        if write || !writes_next {
+            self.next_bell();
         }
         let error = error.filter(|_| !was_failing)?;
         Some(Fault::Disk { first, write, error })
+    }
+
+    fn next_bell(&mut self) {
+        const ROUND_US: u32 = 2 * BEAT_INTERVAL.0 as u32;
+        self.bell = !self.bell;
+        // Followers with a longer setting report at the default rate, so the roll ages at that rate.
+        self.round_us += interval_us(self.detection);
+        if self.round_us >= ROUND_US {
+            self.round_us -= ROUND_US;
+            self.roll.age();
+        }
+    }
+
+    /// Takes the leader's reading of a doorbell. Returns whether a beat is due there.
+    fn take_call(&mut self, now: Instant, own: Ballot, found: Option<Doorbell>) -> bool {
+        let Some(Doorbell {
+            rid: Some(rid), ring, ..
+        }) = found.filter(|found| found.term == own.term)
+        else {
+            return true;
+        };
+        if rid == own.rid {
+            return !self.is_slow(now) || ring & SLOW == 0 || !self.bell && now >= self.slow_beat_at;
+        }
+        match self.bell {
+            true => self.roll.note(rid, ring),
+            // Only a follower that doubts rings the first doorbell. It ignores its signal for a while.
+            false => self.fast_until = now + ALARM_INTERVAL.times(2),
+        }
+        true
     }
 
     /// Takes a reading of a doorbell. `None` if the block was invalid or unreadable.
@@ -284,11 +404,13 @@ impl Heartbeat {
     /// the leader, they do so for the follower, and the leader gets time. If neither doorbell
     /// works, each successor would be fenced too, so the leader is never taken for dead.
     fn judge(&mut self, leader: Ballot, found: Option<Doorbell>, own: Rid) {
+        let missed_max = self.missed_max();
         let (watch, bell) = (&mut self.watch, usize::from(self.bell));
         let beat = found.filter(|found| (found.rid, found.term) == (Some(leader.rid), leader.term));
         // A leader counts its writes from 1.
         let ring = beat.and_then(|beat| NonZeroU64::new(beat.ring));
-        if let Some(ring) = ring.filter(|&ring| Some(ring) != watch.beats[bell]) {
+        let news = ring.filter(|&ring| Some(ring) != watch.beats[bell]);
+        if let Some(ring) = news {
             let has_changed = watch.beats[bell].replace(ring).is_some();
             watch.verdict = match (watch.verdict, has_changed) {
                 (Verdict::Lives | Verdict::LivesOn, true) => Verdict::LivesOn,
@@ -296,15 +418,25 @@ impl Heartbeat {
                 (Verdict::Dead, false) => Verdict::Unknown,
                 (verdict, false) => verdict,
             };
-            (watch.missed, watch.rung) = (0, [false; 2]);
+            (watch.missed, watch.rung, watch.is_alarmed) = (0, [false; 2], false);
+            (watch.announced, watch.is_slow) = (Detection::announced_in(ring.get()), ring.get() & SLOW != 0);
+        }
+        // A slow leader answers each report with a beat, so a new follower reports until it has seen two.
+        if news.is_some() || watch.is_slow && ring.is_some() {
+            let is_known = watch.verdict == Verdict::LivesOn;
             if !self.bell {
                 watch.report_after = watch.report_after.saturating_sub(1);
-            } else if watch.report_after == 0
-                && watch.verdict == Verdict::LivesOn
-                && self.would_lead.is_some()
-            {
-                (watch.is_ring_due, watch.report_after) = (true, roll::rounds_to_report(own, self.written));
+            } else if watch.report_after == 0 && (is_known || watch.is_slow) && self.would_lead.is_some() {
+                let factor = if watch.is_slow {
+                    SLOW_REPORT_FACTOR * u8::from(is_known)
+                } else {
+                    1
+                };
+                (watch.rings_due, watch.report_after) =
+                    (1, factor * roll::rounds_to_report(own, self.written));
             }
+        }
+        if news.is_some() {
             return;
         }
         self.doubts_leader = true;
@@ -313,10 +445,12 @@ impl Heartbeat {
         }
         watch.missed += 1;
         // One more reading is allowed, because the last one may be of a bad doorbell.
-        match (self.missed_max + 1).saturating_sub(watch.missed) {
-            0 | 1 if found.is_some() && watch.rung[bell] => watch.verdict = Verdict::Dead,
-            0 => (watch.missed, watch.verdict) = (0, Verdict::Unknown),
-            3 | 4 => watch.is_ring_due = true,
+        match (missed_max + 1).saturating_sub(watch.missed) {
+            0 | 1 if found.is_some() && watch.rung[bell] => {
+                (watch.verdict, watch.is_alarmed) = (Verdict::Dead, false)
+            }
+            0 => (watch.missed, watch.verdict, watch.is_alarmed) = (0, Verdict::Unknown, false),
+            3 | 4 if !watch.is_alarmed => watch.rings_due = 1,
             _ => {}
         }
     }

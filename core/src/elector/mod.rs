@@ -19,6 +19,7 @@ use crate::bounds::{BEAT_INTERVAL, BLOCK_BYTES, Limits, VOTERS_MAX};
 use crate::election::{Eagerness, Election, LeaderFacts, Lost};
 use crate::format::ids::{Ballot, Rid};
 use crate::platform::config::Config;
+use crate::platform::detection::PeerSignal;
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{DiskTrouble, Event, Fault, Spares, Unmounted};
 use crate::platform::fence::FenceOutcome;
@@ -169,6 +170,24 @@ impl Elector {
         self.election.set_others_write_time(time);
     }
 
+    /// Sets what the hardware says about the other board. When that changes from alive to down, a
+    /// standby starts its election at once. It fences only after half of `silence_max` without a beat.
+    pub fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) {
+        self.heartbeat.is_peer_alive = signal == PeerSignal::Alive;
+        if self.election.set_peer_signal(now, signal) {
+            self.heartbeat.raise_alarm();
+            self.has_input = true;
+        }
+    }
+
+    /// Lets this elector, as leader, write its heartbeat only every 5 s while its peer signal says
+    /// [`Alive`](PeerSignal::Alive). A failure that the standby's signal misses then takes 12 s to detect.
+    ///
+    /// Allow this only if all electors have release 0.6.0 or later. An older one may fence such a leader.
+    pub const fn allow_slow_heartbeat(&mut self, is_allowed: bool) {
+        self.heartbeat.may_slow_down = is_allowed;
+    }
+
     /// The ballot of another elector that leads, as long as its heartbeat is heard.
     pub const fn follows(&self) -> Option<Ballot> {
         self.heartbeat.living()
@@ -273,6 +292,7 @@ impl Elector {
             // The entry wait would delay the take-over. It is meant for hosts that start together.
             self.election.set_admitted(true);
         }
+        self.election.hold_back(now, self.heartbeat.is_alarmed());
         let dead = self.heartbeat.dead();
         let lost = dead.map(|server| Lost {
             server,

@@ -41,12 +41,15 @@ struct Follower {
 pub(super) struct Roll([Follower; ELECTORS_MAX - 1]);
 
 impl Roll {
-    /// One round has passed, and the doorbell may hold the ring of a follower.
-    pub(super) fn call(&mut self, ring: Option<(Rid, u64)>) {
+    /// One round of the default length has passed.
+    pub(super) fn age(&mut self) {
         for follower in &mut self.0 {
             follower.rounds_left = follower.rounds_left.saturating_sub(1);
         }
-        let Some((rid, number)) = ring else { return };
+    }
+
+    /// Takes the ring of a follower.
+    pub(super) fn note(&mut self, rid: Rid, number: u64) {
         let name = rid.value() as u32;
         let place = crate::least(self.0.iter_mut(), |follower| match follower.name == name {
             true => 0,

@@ -41,6 +41,7 @@ impl Election {
         only_vote(&mut self);
         tell(&mut self, Event);
         set_cut_off(&mut self, Instant, bool);
+        set_peer_signal(&mut self, Instant, crate::PeerSignal) -> bool;
         set_has_a_copy(&mut self, bool);
         disk_begun(&mut self, Instant, &DiskRequest);
         disk_ended(&mut self, Instant, IoId, DiskOutcome<'_>);
@@ -65,6 +66,7 @@ impl Election {
         is_rid_in_use(&self, &SuperStore) -> bool;
         is_off(&self) -> bool;
         stands_by_alone(&self) -> bool;
+        is_alarmed(&self, Instant) -> bool;
         has_heir(&self) -> bool;
         is_willing(&self, Instant) -> bool;
         may_use_seat(&self) -> bool;

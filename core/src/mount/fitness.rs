@@ -5,6 +5,7 @@ use super::Mount;
 use super::sharing::Sharing;
 use crate::format::ids::Ballot;
 use crate::format::wire::Readiness;
+use crate::platform::detection::PeerSignal;
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{DiskTrouble, Event, Spares};
 use crate::platform::spares::SpareCount;
@@ -58,6 +59,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
             (fitness.hand_over_at, fitness.hand_overs) = (Instant(0), 0);
             election.set_cut_off(now, !reachable);
             self.has_input = true;
+        }
+    }
+
+    /// Sets what the hardware says about the other board. When that changes from alive to down, a
+    /// standby rings the doorbell at once, and waits half as long for the answer.
+    pub fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) {
+        if let Some(election) = &mut self.election {
+            self.has_input |= election.set_peer_signal(now, signal);
         }
     }
 

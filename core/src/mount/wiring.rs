@@ -88,12 +88,18 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Whether this voter takes part in the election: it cannot reach a server, or it leads.
+    /// Whether this voter takes part in the election: it cannot reach a server, its peer is reported
+    /// down, or it leads.
     fn wants_election(&self, now: Instant) -> bool {
         if self.life != Life::Mounted {
             return false;
         }
-        if self.served.is_some() {
+        if self.served.is_some()
+            || self
+                .election
+                .as_ref()
+                .is_some_and(|election| election.is_alarmed(now))
+        {
             return true;
         }
         let Some(view) = self.supers.view() else {

@@ -25,9 +25,13 @@ pub struct Config {
     pub write_time_max: Duration,
     /// Blocks that one disk request may span, 1 to [`crate::bounds::TRANSFER_BLOCKS_MAX`].
     pub transfer_blocks: u32,
-    /// A peer that was not heard for this long is taken for disconnected. After a quarter of it a
-    /// voter begins to ask whether the leader is dead. An elector takes over after this time
-    /// without a heartbeat, but after 600 ms at the earliest.
+    /// The failure-detection time. An elector takes over after this time without a heartbeat. A voter
+    /// asks after a quarter of it whether the leader is dead. A connection is closed after this much
+    /// silence, but not before 500 ms.
+    ///
+    /// Below 600 ms an elector's heartbeat follows this time, and below 500 ms a voter's doorbell
+    /// does, down to 20 ms. A leader with a longer setting gets its own time. See
+    /// `docs/firmware/failover.md`.
     pub silence_max: Duration,
     /// A known client that does not connect within this time is evicted. The server waits for at
     /// least `silence_max` and a second.

@@ -5,6 +5,7 @@
 //! - [`disk`], [`net`], [`fence`]: requests of core, and how the platform answers them.
 //! - [`leadership`]: when the platform leads, and when it steps down.
 //! - [`time`], [`config`]: what the platform passes in.
+//! - `detection`: the failure-detection time, and hardware signals about the peer.
 //! - [`event`]: what core tells the platform; `logging` hands it to the crates `log` and `defmt`.
 //! - [`checksum`]: CRC-32C, which a platform can replace with a faster routine.
 //! - [`conformance`]: tests whether a disk meets the assumptions of the election.
@@ -12,6 +13,7 @@
 pub mod checksum;
 pub mod config;
 pub mod conformance;
+pub(crate) mod detection;
 pub mod disk;
 pub mod event;
 pub mod fence;

@@ -1,8 +1,10 @@
 //! How often a client pings, and how long each side accepts silence.
 
 use crate::bounds::{
-    PING_INTERVAL_MAX, PING_SHARE, PINGS_PER_SILENCE, RETURN_SHARE, ROUND_TRIP_MAX, VOTER_PINGS_PER_SILENCE,
+    DISCONNECT_MIN, PING_INTERVAL_MAX, PING_SHARE, PINGS_PER_SILENCE, PONG_TIME, RETURN_SHARE,
+    VOTER_PINGS_PER_SILENCE,
 };
+use crate::platform::detection::Detection;
 use crate::platform::time::Duration;
 
 /// The time between two pings of a plain client while there are few clients.
@@ -29,13 +31,19 @@ pub fn ping_ms(silence_max: Duration, crowd: u32, elector: bool) -> u16 {
 #[inline(never)]
 pub fn doubt(silence_max: Duration, ping_ms: u16) -> Duration {
     let late = silence_max.divided(VOTER_PINGS_PER_SILENCE);
-    Duration::from_millis(ping_ms.into()) + late.max(ROUND_TRIP_MAX + ROUND_TRIP_MAX.divided(4))
+    let ping = Duration::from_millis(ping_ms.into());
+    // A server with a longer setting asks for fewer pings, and gets more time for each.
+    let round_trip = Detection::of(silence_max)
+        .scale(PONG_TIME)
+        .max(ping.min(PONG_TIME));
+    ping + late.max(round_trip)
 }
 
 /// How long either side accepts silence. Where pings are rare, this is one ping interval and some
 /// time more, because a crowd delays answers.
 #[inline(never)]
 pub fn patience(silence_max: Duration, ping_ms: u16) -> Duration {
+    let silence_max = silence_max.max(DISCONNECT_MIN);
     // The difference is zero if `ping_ms` is below the shortest interval.
     let longer = Duration::from_millis(u64::from(ping_ms)) - shortest(silence_max);
     silence_max + longer + Duration(longer.0 / 4)
@@ -51,6 +59,7 @@ pub fn return_time(recovery_time: Duration, crowd: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bounds::ROUND_TRIP_MAX;
 
     const SILENCE: Duration = Duration::from_secs(3);
     const RECOVERY: Duration = Duration::from_secs(10);

@@ -134,11 +134,12 @@ pub(super) struct Args {
     /// An I/O that takes longer counts as failed.
     #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
     io_timeout_ms: u64,
-    /// Disconnect a peer after this much silence. With --seat the default is 1500.
+    /// Failure-detection time. With --seat the default is 1500.
     ///
-    /// Plain clients get more time if there are thousands of them. A leader may be fenced if it stalls
-    /// for 1.2 s plus an eighth of this time.
-    #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 3_000, value_parser = milliseconds(100))]
+    /// A leader may be fenced if it stalls for 1.2 s plus an eighth of this time. If both it and the
+    /// standby have less than 500, a stall of 0.6 times the longer setting is enough. A silent peer is
+    /// disconnected after this time, but not before 500 ms, or later with thousands of plain clients.
+    #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 3_000, value_parser = milliseconds(20))]
     #[arg(default_value_if("seat", ArgPredicate::IsPresent, "1500"))]
     silence_ms: u64,
     /// How long the leader waits before evicting absent clients.

@@ -10,6 +10,8 @@ pub enum Action {
     ReadSuper(u8, Option<(u8, bool)>),
     /// A process reads a block.
     Read(u8, u8),
+    /// A sealing candidate reads only the block that it overwrites next.
+    Probe(u8, u8),
     /// A process leaves an invalid block out of its collect.
     LeaveOut(u8, u8),
     /// A process takes an invalid block for empty.
@@ -91,6 +93,7 @@ impl fmt::Display for Action {
                 )
             }
             Self::Read(p, at) => write!(f, "{} reads block {at}", name(p)),
+            Self::Probe(p, at) => write!(f, "{} probes block {at}", name(p)),
             Self::LeaveOut(p, at) => write!(f, "{} leaves block {at} out", name(p)),
             Self::TakeForEmpty(p, at) => write!(f, "{} takes invalid block {at} for empty", name(p)),
             Self::Write(p, at, None) => write!(f, "{} writes block {at}", name(p)),

@@ -5,6 +5,8 @@ use std::fmt;
 /// The rules. Each can be switched off by name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rules {
+    /// R2: a write that follows a probe goes to the probed block.
+    pub probe_target: bool,
     /// R4: a block counts for the seal only if it was the same in two consecutive collects.
     pub second_collect: bool,
     /// R5: a higher live ballot ends a candidacy.
@@ -85,7 +87,7 @@ macro_rules! names {
 names! {
     second_collect, abort, abort_for_fenced, ballot_before_number, silence_named, check_silent, read_again, fence_stops_writes, fence_all, fence_confirmed, invalid_is_not_empty,
     one_ballot, wait_for_failed_claim, no_void_after_claim, copy_order, stop_in_both, two_passes, look_ends_with_super,
-    stop_within_right, merge_all_terms, count_blocks, void_before_highest, purge_waits,
+    stop_within_right, merge_all_terms, count_blocks, void_before_highest, purge_waits, probe_target,
 }
 
 /// A world: its size, its faults and its rules.
@@ -120,6 +122,9 @@ pub struct Config {
     /// Whether a process without a sealed ballot may skip the super block before a collect. It then
     /// assumes the oldest state.
     pub region_only: bool,
+    /// Whether a sealing candidate may probe one block instead of collecting (R2), and counts all
+    /// its own writes for the seal (R4). It may also collect each time, as release 0.5.0 does.
+    pub probes: bool,
     /// Whether the log names confirmed fences. A candidate that fences may then give up.
     pub confirmed: bool,
     /// Whether a process without a ballot may have others fenced, as a winner does while the log is
@@ -179,6 +184,7 @@ impl fmt::Display for Config {
             (self.overlap, "reads overlap writes"),
             (self.keeps_writing, "leaders go on writing"),
             (self.region_only, "who seals may read only the region"),
+            (self.probes, "candidates may probe"),
             (self.confirmed, "the log names confirmed fences"),
             (self.fences_first, "others are fenced before the seal"),
             (self.purges, "fenced ballots leave the log"),
@@ -218,6 +224,7 @@ impl Config {
         failing_updates: 0,
         keeps_writing: false,
         region_only: false,
+        probes: false,
         confirmed: false,
         fences_first: false,
         purges: false,

@@ -207,8 +207,11 @@ impl<'a> Real<'a> {
             blocks().for_each(|(at, seen)| seal.valid(at, other, WriteNr(1), seen & seen::BEFORE != 0));
             seal.complete();
         }
-        if let Some((at, _)) = blocks().find(|(_, seen)| *seen & seen::MINE_READ != 0) {
+        for (at, _) in blocks().filter(|(_, seen)| *seen & seen::MINE_READ != 0) {
             seal.wrote(at, me, WriteNr(1));
+            if self.config.probes {
+                seal.spread_to(at);
+            }
         }
         seal.begin(target);
         for (at, seen) in blocks() {

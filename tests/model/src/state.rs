@@ -102,9 +102,9 @@ pub mod seen {
     pub const SAME: u8 = 8;
     /// The block was written after it was last read.
     pub const CHANGED: u8 = 16;
-    /// The block holds the process's own last write.
+    /// The block holds the process's own last write, or with probes any write of its seal.
     pub const MINE: u8 = 32;
-    /// The block held the process's own last write when it was read.
+    /// The block held such a write when it was read.
     pub const MINE_READ: u8 = 64;
 }
 
@@ -162,7 +162,7 @@ pub struct Process {
     pub look_before: u8,
     /// Number of blocks left out of the current collect.
     pub left_out: u8,
-    /// The block that is being written, plus 1.
+    /// The block that was probed or is being written, plus 1.
     pub writing: u8,
     /// Number of region writes with the own ballot in the log. Only under the 2019 rules.
     pub cycles: u8,

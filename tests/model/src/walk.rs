@@ -69,6 +69,25 @@ impl World<'_> {
         }
     }
 
+    /// Reads one block instead of the region. The next write holds only this block's log and the own
+    /// ballot. That is the worst case: core also keeps its last collect, and collects after a change.
+    pub(crate) fn probe(&mut self, p: usize) {
+        let is_own = |at: usize| self.state.processes[p].seen[at] & seen::MINE != 0;
+        let targets = (0..self.config.blocks).filter(|&at| !self.config.calm || !is_own(at));
+        for at in targets.collect::<Vec<usize>>() {
+            let (mut next, block) = (*self.state, self.state.blocks[at]);
+            let me = &mut next.processes[p];
+            me.confirmed |= block.confirmed;
+            let voids = block.voids | self.real.own_voids(me);
+            let log = self.real.merge((block.log, me.confirmed), voids, 0, me.own);
+            (me.log, me.step) = (self.real.ballots(&log), Step::Collected);
+            if self.config.rules.probe_target {
+                me.writing = at as u8 + 1;
+            }
+            self.emit(Action::Probe(p as u8, at as u8), next);
+        }
+    }
+
     fn is_block_written(&self, reader: usize, at: usize) -> bool {
         let others = self
             .state
@@ -200,7 +219,7 @@ impl World<'_> {
     /// Writes a block, perhaps as newly elected, or gives up the ballot.
     pub(crate) fn write(&mut self, p: usize) {
         let me = self.state.processes[p];
-        if me.stage == Stage::Seal && !self.config.calm {
+        if me.stage == Stage::Seal && !self.config.calm && me.writing == 0 {
             let mut next = *self.state;
             give_up(&mut next.processes[p]);
             self.emit(Action::GiveUp(p as u8, me.own), next);
@@ -219,9 +238,12 @@ impl World<'_> {
         if self.config.blocks == 0 {
             return self.elect(p, None);
         }
-        for at in
-            (0..self.config.blocks).filter(|&at| !self.config.calm || is_picked(&me, at, self.config.blocks))
-        {
+        let config = self.config;
+        let is_target = |&at: &usize| match me.writing {
+            0 => !config.calm || is_picked(&me, at, config.blocks),
+            probed => usize::from(probed) == at + 1,
+        };
+        for at in (0..config.blocks).filter(is_target) {
             if me.own == 0 {
                 self.elect(p, Some(at));
             }
@@ -292,6 +314,12 @@ impl World<'_> {
     }
 
     fn complete(&self, p: usize, at: usize, next: &mut State) {
+        if !self.config.probes {
+            next.processes[p]
+                .seen
+                .iter_mut()
+                .for_each(|seen| *seen &= !seen::MINE);
+        }
         land(next, Some(p), at, self.block_of(&next.processes[p]));
         let me = &mut next.processes[p];
         me.writing = 0;

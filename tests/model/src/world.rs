@@ -57,6 +57,9 @@ impl<'a> World<'a> {
             self.begin(p, &self.real.atomic_view(oldest), &mut next);
             self.emit(Action::Cycle(p as u8), next);
         }
+        if seals && may_probe(self.config, me) {
+            self.probe(p);
+        }
         match me.step {
             Step::Begin | Step::AfterSeal | Step::BeforeClaim | Step::EndLook | Step::Stopping => {
                 self.read(p)
@@ -313,10 +316,15 @@ impl<'a> World<'a> {
     }
 }
 
+/// In a calm world, a candidate probes only before the first collect of its seal, or after a torn write.
+fn may_probe(config: &Config, process: &Process) -> bool {
+    config.probes && process.stage == Stage::Seal && !(config.calm && process.looked)
+}
+
 /// Makes processes that are about to begin a cycle read the super block at once.
 fn begin_at_once(config: &Config, next: &mut State) {
     for p in 0..config.processes {
-        if next.processes[p].step != Step::Begin {
+        if next.processes[p].step != Step::Begin || may_probe(config, &next.processes[p]) {
             continue;
         }
         let state = *next;
@@ -399,7 +407,6 @@ pub(crate) fn land(next: &mut State, writer: Option<usize>, at: usize, block: Bl
     next.blocks[at] = block;
     for (p, process) in next.processes.iter_mut().enumerate() {
         if writer == Some(p) {
-            process.seen.iter_mut().for_each(|seen| *seen &= !seen::MINE);
             process.seen[at] |= seen::MINE | seen::CHANGED;
         } else {
             process.seen[at] = (process.seen[at] | seen::CHANGED) & !seen::MINE;

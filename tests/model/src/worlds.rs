@@ -76,6 +76,22 @@ const LOST_REGION: Config = Config {
     ..TWO_BLOCKS
 };
 
+const PROBES: Config = Config {
+    name: "probes, two blocks, reads overlap writes",
+    probes: true,
+    overlap: true,
+    watch_seals: true,
+    ..TWO_BLOCKS
+};
+
+const PROBES_CALM: Config = Config {
+    blocks: 3,
+    seal: 3,
+    overlap: false,
+    calm: true,
+    ..PROBES
+};
+
 /// Largest number of states of the only quick world that is not explored to the end.
 pub const QUICK_STATES_MAX: u64 = 10_000_000;
 
@@ -162,6 +178,26 @@ pub const QUICK: &[Config] = &[
         calm: true,
         ..Config::BASE
     },
+    PROBES,
+    Config {
+        name: "probes, two blocks, fenced ballots leave the log",
+        overlap: false,
+        confirmed: true,
+        fences_first: true,
+        purges: true,
+        ..PROBES
+    },
+    Config {
+        name: "probes, lease",
+        probes: true,
+        ..LEASE
+    },
+    Config {
+        name: "probes, three blocks, calm, a torn write",
+        torn: 1,
+        states_max: QUICK_STATES_MAX,
+        ..PROBES_CALM
+    },
     // Only three processes show why two collects are needed. The search goes as far as it needs to
     // find this.
     Config {
@@ -177,6 +213,22 @@ pub const QUICK: &[Config] = &[
 
 /// Larger worlds.
 pub const FULL: &[Config] = &[
+    Config {
+        name: "probes, three blocks, calm, a late write",
+        late: 1,
+        ..PROBES_CALM
+    },
+    Config {
+        name: "probes, three blocks, calm, a block left out",
+        left_out: 1,
+        ..PROBES_CALM
+    },
+    Config {
+        name: "probes, two blocks, three ballots",
+        ballots: 3,
+        overlap: false,
+        ..PROBES
+    },
     Config {
         name: "three blocks",
         watch_seals: true,
@@ -264,6 +316,7 @@ pub fn rows() -> Vec<Row> {
             }
             .without("second_collect"),
         ),
+        row("r2-probe-target", "-", PROBES.without("probe_target")),
         row("r5-abort", "46", TWO_BLOCKS.without("abort")),
         row(
             "r5-abort-for-fenced",

@@ -46,6 +46,7 @@ rules_off! {
     rule_off_r4_second_collect "r4-second-collect"
     rule_off_r4_n_one_too_small_for_two "r4-n-one-too-small-for-two"
     rule_off_r4_n_one_too_small_for_three "r4-n-one-too-small-for-three"
+    rule_off_r2_probe_target "r2-probe-target"
     rule_off_r5_abort "r5-abort"
     rule_off_r5_abort_for_fenced "r5-abort-for-fenced"
     rule_off_r7_silence_named "r7-silence-named"

@@ -474,6 +474,7 @@ impl World {
         }
         let after = self.options.chaos.every.draw(&mut self.dice);
         self.after(after, Happening::Chaos);
+        self.scramble_signals();
         if let Some(index) = self.dice.weighted(&self.options.chaos.weights) {
             let mischief = Mischief::ALL[index];
             if !mischief.kills() || !self.options.silence.has_lease() || self.log_has_room() {

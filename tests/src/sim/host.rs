@@ -348,7 +348,7 @@ impl World {
             voter: machine.voter.then_some(voter),
             write_time_max: Duration::from_millis(options.write_time_max_ms),
             transfer_blocks: options.transfer_blocks,
-            silence_max: Duration::from_millis(options.silence_max_ms),
+            silence_max: Duration::from_millis(options.tuning(host).silence_max_ms),
             recovery_time: Duration::from_millis(options.recovery_ms),
             step_down_time: Duration::from_millis(STEP_DOWN_MS),
             unmount_time_max: options.unmount_time_max_ms.map(Duration::from_millis),

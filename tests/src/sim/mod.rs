@@ -23,6 +23,7 @@
 //! - [`faults`], [`losses`]: all faults and repairs.
 //! - [`options`], [`run`], [`core_first`], `leaving`, [`patience`]: random runs in two phases, and
 //!   their time limits.
+//! - [`stability`]: mixed settings and wrong signals; bounded elections and no needless fence.
 //! - [`half_dead`]: runs with one lasting fault of one host, and the three promises about it.
 //! - [`runner`], [`course`]: many runs on all cores, and their summary.
 //! - [`scenario`], [`stories`], [`power_cut`]: scripted runs, those that show what each rule is
@@ -63,6 +64,7 @@ pub mod runner;
 pub mod scenario;
 pub mod seats;
 pub mod service;
+pub mod stability;
 pub mod store;
 pub mod stories;
 pub mod trace;

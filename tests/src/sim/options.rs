@@ -14,6 +14,7 @@ use super::handicap::Handicap;
 use super::machine::Rules;
 use super::program::ProgramProfile;
 use super::seats::OverdueProfile;
+use super::stability::Tuning;
 use super::store::StoreProfile;
 
 /// A range of times in microseconds.
@@ -269,6 +270,8 @@ pub struct Options {
     pub transfer_blocks: u32,
     /// A peer that is silent for this long is disconnected.
     pub silence_max_ms: u64,
+    /// The settings of each voter, if they differ. A random run then also has wrong peer signals.
+    pub tunings: Vec<Tuning>,
     /// A known client that does not return within this time is evicted.
     pub recovery_ms: u64,
     /// An unmount that waits longer than this for a quorum leaves its record behind. `None` to wait
@@ -365,6 +368,7 @@ impl Options {
             write_time_max_ms,
             transfer_blocks,
             silence_max_ms: dice.between(1_000, 5_000),
+            tunings: Vec::new(),
             recovery_ms: dice.between(4_000, 12_000),
             unmount_time_max_ms: None,
             fence_time_max_ms: dice.between(2_000, 20_000),
@@ -409,7 +413,7 @@ impl Options {
     pub(super) const BAD_BLOCK: &'static str = "a block takes no write";
 
     /// The other conditions, by name.
-    const CONDITIONS: [(&'static str, Applies); 11] = [
+    const CONDITIONS: [(&'static str, Applies); 12] = [
         ("all", |_| true),
         ("writes outlive fences", |run| run.fence.late_ppm > 0),
         ("the region is lost", |run| run.strikes(Mischief::LoseRegion)),
@@ -424,6 +428,7 @@ impl Options {
         }),
         ("links stay cut", |run| !run.parted.is_empty()),
         ("a core first", |run| run.core_first.is_some()),
+        ("mixed settings", |run| !run.tunings.is_empty()),
         ("leases", |run| run.silence.has_lease()),
     ];
 

@@ -133,6 +133,7 @@ fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
     if rules == Rules::Electors {
         options.draw_for_electors(seed, &mut dice);
     }
+    options.draw_tunings(seed);
     (options, dice)
 }
 
@@ -223,6 +224,7 @@ impl World {
             }
             self.expect_calm();
             self.expect_store_answers();
+            self.expect_false_alarms_to_pass();
             self.expect_everybody_leaves();
         }
     }
@@ -496,7 +498,14 @@ impl World {
             let outside = Some(proc.host) == server || self.is_parted_from_the_server(proc.host);
             // An elector reads the heartbeat, and the super block after a beat that it has missed.
             let allowed = match self.is_of_electors() {
-                true => 3 * WATCH / BEAT_INTERVAL.0,
+                true if self.options.tunings.is_empty() => 3 * WATCH / BEAT_INTERVAL.0,
+                // Most readings of a slow heartbeat are missed beats, and a damaged copy takes two passes.
+                true => {
+                    6 * WATCH
+                        / BEAT_INTERVAL
+                            .0
+                            .min(self.options.tuning(proc.host).silence_max_ms * 1_000 / 6)
+                }
                 false => u64::from(proc.voter) * self.idle_reads_max(),
             };
             if !outside && proc.requests > before + allowed {

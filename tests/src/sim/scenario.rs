@@ -57,6 +57,7 @@ pub fn voters(voters: usize) -> Scenario {
             write_time_max_ms: 1_000,
             transfer_blocks: 64,
             silence_max_ms: 1_000,
+            tunings: Vec::new(),
             recovery_ms: 3_000,
             unmount_time_max_ms: None,
             fence_time_max_ms: 3_000,

@@ -23,6 +23,7 @@ use super::net::{Net, NetStep};
 use super::options::Options;
 use super::power_cut::Supply;
 use super::seats::Seats;
+use super::stability::Stability;
 use super::store::{self, Users};
 use super::trace::{Listen, Trace, note};
 
@@ -170,6 +171,7 @@ pub struct World {
     pub(crate) seats: Seats,
     /// The fault of a run with a half-dead host.
     pub case: Option<Case>,
+    pub(crate) stability: Option<Stability>,
     budget: Budget,
     queue: BinaryHeap<Reverse<Queued>>,
     /// Whether the first event of the queue has already happened. The next new event then takes its
@@ -219,6 +221,7 @@ impl World {
             users: Users::default(),
             seats: Seats::default(),
             case: None,
+            stability: None,
             budget: Budget::default(),
             queue: BinaryHeap::new(),
             spent: false,

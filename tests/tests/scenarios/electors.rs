@@ -229,8 +229,9 @@ fn a_frozen_follower_does_not_take_its_leader_for_dead() {
 
 #[test]
 fn a_candidate_gives_up_when_the_heartbeat_returns() {
-    // With one block in a request, the seal takes two seconds.
+    // With one block in a request, the seal takes a second on this disk.
     electors(2)
+        .disk_latency(8_000, 8_000)
         .with(|options| options.transfer_blocks = 1)
         .play(|world| {
             let leader = settled(world);

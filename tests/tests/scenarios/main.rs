@@ -22,4 +22,5 @@ mod random;
 mod rules;
 mod seats;
 mod specification;
+mod stability;
 mod store_mounts;

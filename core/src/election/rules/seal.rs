@@ -127,6 +127,8 @@ pub struct SealCheck {
     unchanged: Blocks,
     damaged: Blocks,
     refused: Blocks,
+    /// Blocks that this mount wrote for its seal, and that no collect has found overwritten.
+    spread: Blocks,
     /// The previous collect completed, and had the same target.
     follows: bool,
     completed: bool,
@@ -146,6 +148,7 @@ impl SealCheck {
             unchanged: Blocks::NONE,
             damaged: Blocks::NONE,
             refused: Blocks::NONE,
+            spread: Blocks::NONE,
             follows: false,
             completed: false,
             own: None,
@@ -186,6 +189,9 @@ impl SealCheck {
         self.unchanged
             .set(index, self.seen.is_written(index, writer, write_nr));
         self.carries.set(index, carries);
+        if self.own.is_some_and(|(_, own, _)| own != writer) {
+            self.spread.set(index, false);
+        }
         self.seen.write(index, writer, write_nr);
     }
 
@@ -215,6 +221,7 @@ impl SealCheck {
     /// The collect completed.
     pub const fn complete(&mut self) {
         self.completed = true;
+        self.spread = self.spread.and(self.carries);
     }
 
     /// Whether the newest collect completed, and no write of this mount has failed since.
@@ -226,6 +233,7 @@ impl SealCheck {
     pub const fn fail(&mut self) {
         self.completed = false;
         self.own = None;
+        self.begin_spreading();
     }
 
     /// Records that the newest write failed, so that later writes avoid its block. If more than T
@@ -244,15 +252,43 @@ impl SealCheck {
         self.own = Some((index, writer, write_nr));
     }
 
+    /// Forgets the writes of an earlier seal.
+    pub const fn begin_spreading(&mut self) {
+        self.spread = Blocks::NONE;
+    }
+
+    /// The write to block `index` is part of this mount's seal. It must complete or
+    /// [`fail`](Self::fail) before the next collect begins.
+    pub const fn spread_to(&mut self, index: usize) {
+        self.spread.set(index, true);
+    }
+
+    /// The blocks that the next collect should find with this mount's ballot `own`.
+    pub(crate) fn expected_carriers(&self, own: Ballot) -> Blocks {
+        match self.target == Some(own) {
+            true => self.spread.or(self.carries),
+            false => self.spread,
+        }
+    }
+
+    /// Whether the last collect found this write in block `index`.
+    pub(crate) fn has_seen(&self, index: usize, writer: Rid, write_nr: WriteNr) -> bool {
+        self.seen.is_written(index, writer, write_nr)
+    }
+
     /// The blocks that count for the seal of the target:
     ///
     /// - each block that carried the target in both collects and did not change between them;
-    /// - the block of this mount's newest write, if it still holds that write.
+    /// - the block of this mount's newest write, if it still holds that write;
+    /// - each block that still holds a write of this mount's seal. One collect confirms these.
     pub fn sealing(&self) -> Blocks {
-        if !self.completed || !self.follows {
+        if !self.completed {
             return Blocks::NONE;
         }
-        let mut blocks = self.carries.and(self.carried).and(self.unchanged);
+        if !self.follows {
+            return self.spread;
+        }
+        let mut blocks = self.carries.and(self.carried).and(self.unchanged).or(self.spread);
         if let Some((index, writer, write_nr)) = self.own
             && self.carries.has(index)
             && self.seen.is_written(index, writer, write_nr)

@@ -83,6 +83,11 @@ impl Peer {
         self.flags & flag != 0
     }
 
+    /// Whether no earlier collect has shown this voter.
+    pub(crate) const fn is_new(&self) -> bool {
+        !self.is(KNOWN)
+    }
+
     /// The voter's own ballot won the votes.
     pub const fn won(&self) -> bool {
         self.is(WON)

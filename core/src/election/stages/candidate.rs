@@ -76,6 +76,7 @@ impl Voter {
     pub(super) fn begin_seal(&mut self, ballot: Ballot) -> Stage {
         let entry = PackedEntry::from(&self.entry(ballot));
         self.seen.add_own(&entry);
+        self.seen.seal.begin_spreading();
         self.tell(Event::Elected(ballot));
         Stage::Seal(ballot)
     }

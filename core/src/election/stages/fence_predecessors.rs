@@ -200,7 +200,8 @@ impl Stage {
 
     /// The next predecessor to fence.
     pub(in crate::election) fn next_fence(&self, now: Instant, voter: &mut Voter) -> Option<FenceRequest> {
-        if !matches!(self, Self::Silence(_)) {
+        // A candidate whose leader is back gives up after its next collect.
+        if !matches!(self, Self::Silence(_)) || !voter.told.wanted || voter.told.holds_back {
             return None;
         }
         // A fence is repeated only after a new collect. Another leader may have silenced the victim

@@ -9,8 +9,9 @@ use crate::election::Eagerness;
 use crate::election::rules::votes::Peer;
 use crate::election::voter::Voter;
 use crate::format::ids::{Ballot, Rid, Term};
+use crate::platform::detection::Detection;
 use crate::platform::event::{Event, Fault};
-use crate::platform::time::Instant;
+use crate::platform::time::{Duration, Instant};
 
 /// The entry wait. A voter that no server has admitted makes two collects before its first write,
 /// with a random wait between them.
@@ -160,7 +161,8 @@ impl Voter {
     /// for a lease or a slow fence, and its successor would begin again. So it gets as long as a
     /// leader without a heartbeat.
     fn awaits_sealed(&self, now: Instant) -> bool {
-        let (seen, lately) = (&self.seen, now.back(self.config.silence_max));
+        let patience = self.detection.towards(Detection::default()).micros();
+        let (seen, lately) = (&self.seen, now.back(Duration(patience.into())));
         let is_above = |ballot| {
             !seen.silent_up_to().covers(ballot) && seen.server().is_none_or(|server| ballot > server)
         };
@@ -168,12 +170,12 @@ impl Voter {
         self.told.has_heartbeat && seen.peers.active(lately).any(waits)
     }
 
-    /// Whether this voter may ask without waiting: the server's process has died or has handed over
+    /// Whether this voter may ask without waiting: the server has died, is silent or has handed over
     /// to this voter, and this is the first timer since. All voters may ask at once, because
     /// [`Ask`] lets one of them go first.
     fn may_ask_at_once(&self, now: Instant, timer: Timer) -> bool {
         let is_gone = match self.seen.live_server() {
-            Some(server) => self.has_died(server),
+            Some(server) => self.has_died(server) || self.suspects(now, server),
             None => self.eagerness() == Eagerness::Invited || self.told.lost.is_some_and(|lost| lost.died),
         };
         timer.kind == TimerKind::Fresh && is_gone && !self.yielded.is_fresh(now)

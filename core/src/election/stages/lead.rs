@@ -3,7 +3,7 @@
 
 use super::{Next, Stage, Transition};
 use crate::bounds::{
-    ASKING_TIME, BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX,
+    ASKING_TIME, BACKOFF_MAX, BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX,
     LOOK_INTERVAL, PONG_TIME, RESEAL_INTERVAL, RINGING_TIME, SEAT_BELL_INTERVAL, SEAT_LOOK_INTERVAL,
     STALLED_MIN, TURN_MAX, UNREACHABLE_AFTER, UNREACHABLE_FORGOTTEN,
 };
@@ -23,6 +23,9 @@ const LOOKS_PER_LEASE: u16 = 3;
 /// A leader that has published stretched times measures again after this time. If they are still
 /// stretched, it repeats that once in each [`LOOK_INTERVAL`].
 const REFRESH_AFTER: Duration = Duration::from_secs(10);
+
+/// By this time the other voters have connected, and overwrite no more blocks.
+const ANNOUNCE_AFTER: Duration = Duration::from_secs(2);
 
 /// How far a leader is in replacing its published times.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -47,6 +50,10 @@ pub(in crate::election) struct Lead {
     pub(in crate::election) bell_since: Option<Instant>,
     /// The doorbell counts as ringing until this time.
     ringing_until: Instant,
+    /// Since when one asker has kept the doorbell ringing.
+    asker_since: Instant,
+    /// No write has followed the last ring yet.
+    owes_answer: bool,
     /// When the bell was last looked at.
     bell_looked: Instant,
     /// When the last cycle began.
@@ -73,7 +80,7 @@ impl Lead {
         voter.yielded.has_helped = false;
         let refresh_at = match voter.told.is_cut_off {
             true => now,
-            false => voter.refresh_at(now, REFRESH_AFTER),
+            false => voter.first_refresh_at(now),
         };
         Stage::Lead(Self {
             ballot,
@@ -85,6 +92,8 @@ impl Lead {
             bell: None,
             bell_since: None,
             ringing_until: now,
+            asker_since: now,
+            owes_answer: false,
             bell_looked: now,
             looked: now,
             reseal_at: now + RESEAL_INTERVAL,
@@ -135,8 +144,9 @@ impl Lead {
     /// A write to the region has completed. The others judge this leader by the times in that block
     /// until the next one, so times from a stall must not stay there.
     pub(in crate::election) fn plan_refresh(&mut self, now: Instant, voter: &Voter) {
+        self.owes_answer = false;
         (self.refresh, self.refresh_at) = match self.refresh {
-            Refresh::Waits => (Refresh::Waits, voter.refresh_at(now, REFRESH_AFTER)),
+            Refresh::Waits => (Refresh::Waits, voter.first_refresh_at(now)),
             Refresh::Measures => (Refresh::Publishes, now),
             Refresh::Publishes => (Refresh::Waits, voter.refresh_at(now, LOOK_INTERVAL)),
         };
@@ -145,8 +155,14 @@ impl Lead {
     /// Whether this leader writes to the region: while it starts, answers the bell, or renews its
     /// seal or its times.
     fn shows_itself(&self, now: Instant, voter: &Voter) -> bool {
-        let starting = !voter.told.facts.serving && now.since(self.since) < voter.settings.fence_time_max;
-        starting || now < self.ringing_until || self.reseal_at.min(self.refresh_at) <= now
+        let age = now.since(self.since);
+        // Collects would delay the server's start, so a leader that nobody watches puts them off.
+        let is_watched = age >= BELL_INTERVAL || voter.settings.lease.is_some() || voter.is_in_company(now);
+        let starting = !voter.told.facts.serving && age < voter.settings.fence_time_max && is_watched;
+        // A standby without a network rings for as long as the fault lasts. It gets one write a ring.
+        let is_routine = voter.one_voter_fences() && now.since(self.asker_since) >= STALLED_MIN;
+        let answers = now < self.ringing_until && (self.owes_answer || !is_routine);
+        starting || answers || self.reseal_at.min(self.refresh_at) <= now
     }
 
     /// The pause until this leader looks again.
@@ -166,6 +182,11 @@ impl Lead {
             unhurried.min(SEAT_BELL_INTERVAL)
         } else {
             unhurried
+        };
+        // Electors judge their leader by its heartbeat.
+        let pause = match voter.told.has_heartbeat {
+            true => pause,
+            false => pause.min(voter.detection.scale(BELL_INTERVAL)),
         };
         let look = voter.settings.lease.map(|lease| {
             let look_at = self.looked + lease.divided(LOOKS_PER_LEASE);
@@ -308,14 +329,19 @@ impl Lead {
         let ring = bell.ok().and_then(|bell| Some((bell.rid?, bell.ring)));
         let ring = ring.filter(|&(rid, _)| rid != voter.config.rid);
         if ring.is_some() && ring != self.bell {
-            self.bell = ring;
+            if self.ringing_until <= now || ring.map(|(rid, _)| rid) != self.bell.map(|(rid, _)| rid) {
+                self.asker_since = now;
+            }
+            (self.bell, self.owes_answer) = (ring, true);
             self.bell_since.get_or_insert(now);
             self.ringing_until = now + RINGING_TIME;
             // Show at once that this leader lives. The number of voters follows when they have had
             // time to answer.
             return Next::AT_ONCE;
         }
-        if self.ringing_until <= now {
+        // A lone leader keeps its count while the standby remounts, so each block has an answer.
+        let is_alone = voter.one_voter_fences() && voter.told.facts.in_reach <= 1;
+        if self.ringing_until + BACKOFF_MAX.times(is_alone.into()) <= now {
             self.bell_since = None;
         }
         self.pause(now, voter)
@@ -344,9 +370,19 @@ impl Lead {
 }
 
 impl Voter {
+    /// A short setting is announced once more, because voters may have overwritten the leader's blocks.
+    fn first_refresh_at(&self, now: Instant) -> Instant {
+        match self.detection.is_short() && !self.told.has_heartbeat {
+            true => now + ANNOUNCE_AFTER,
+            false => self.refresh_at(now, REFRESH_AFTER),
+        }
+    }
+
     /// The time after `wait`, if the published times are stretched. Electors do not use these times.
     fn refresh_at(&self, now: Instant, wait: Duration) -> Instant {
-        match self.pace.is_stretched() && !self.told.has_heartbeat {
+        let is_stretched =
+            self.pace.is_stretched() || self.pace.cycle() > self.detection.scale(BELL_INTERVAL);
+        match is_stretched && !self.told.has_heartbeat {
             true => now + wait,
             false => Instant::NEVER,
         }

@@ -193,6 +193,7 @@ impl Stage {
         }
         match self {
             Self::Candidate(candidate) => (candidate.count_votes(now, voter), Next::Vote),
+            Self::Seal(_) if voter.told.holds_back => (None, Next::Vote),
             Self::Seal(_) if voter.seen.seal.is_sealed() || safety::left_out(Rule::Seal) => {
                 (None, Next::ReadSuperAgain)
             }

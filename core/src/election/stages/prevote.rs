@@ -4,8 +4,9 @@
 use super::candidate::Candidate;
 use super::{Next, Stage, Transition};
 use crate::bounds::{
-    ANSWERING_STALLED_MIN, BACKOFF_MAX, BACKOFF_MIN, BELL_INTERVAL, DEAD_AFTER_MIN, MUCH_SLOWER,
-    OUTVOTED_TIME, RING_PAUSE, RINGING_TIME, SEAT_DEAD_AFTER_MIN, SEAT_STALLED_MIN, STALLED_MIN,
+    ANSWER_INTERVAL_MIN, ANSWERING_STALLED_MIN, BACKOFF_MAX, BACKOFF_MIN, BELL_INTERVAL, DEAD_AFTER_MIN,
+    ELECTION_TIMEOUT_MIN, MUCH_SLOWER, OUTVOTED_TIME, RING_PAUSE, RINGING_TIME, SEAT_DEAD_AFTER_MIN,
+    SEAT_STALLED_MIN, STALL_MARGIN, STALLED_MIN,
 };
 use crate::election::rules::prevote::{LeaderSeen, Verdict, judge};
 use crate::election::rules::votes::Peer;
@@ -13,6 +14,7 @@ use crate::election::voter::Voter;
 use crate::election::{Eagerness, Lost};
 use crate::format::ids::Ballot;
 use crate::format::{Answer, VoteKind};
+use crate::platform::detection::Detection;
 use crate::platform::event::Event;
 use crate::platform::time::{Duration, Instant};
 
@@ -28,6 +30,10 @@ pub(in crate::election) struct Ask {
     pub(in crate::election) leader: Option<Ballot>,
     /// The times of the first and the last ring.
     rang: Option<(Instant, Instant)>,
+    /// The leader has answered the last ring, and owes no write before the next one.
+    is_answered: bool,
+    /// A block of the leader has appeared in a region that had none.
+    has_appeared: bool,
     /// When the verdict became `Outvoted`.
     outvoted: Option<Instant>,
     /// When the pre-vote first passed.
@@ -57,6 +63,8 @@ impl Ask {
             since: now,
             leader,
             rang: None,
+            is_answered: false,
+            has_appeared: false,
             outvoted: None,
             passed: None,
             backoff,
@@ -67,6 +75,25 @@ impl Ask {
     /// Whether a leader answers, and stays.
     pub(in crate::election) const fn is_outvoted(&self) -> bool {
         self.outvoted.is_some()
+    }
+
+    /// Whether this asker has settled down beside a leader that it cannot reach. It then asks
+    /// seldom, to spare the flash.
+    pub(in crate::election) fn is_standing_by(&self, now: Instant, voter: &Voter) -> bool {
+        let is_settled = self
+            .outvoted
+            .is_some_and(|since| now.since(since) >= OUTVOTED_TIME);
+        is_settled && voter.one_voter_fences() && !voter.is_alarmed(now)
+    }
+
+    /// Whether this asker needs no votes, and has rung for a silent leader. One collect at the end of
+    /// the wait is then enough.
+    pub(in crate::election) fn awaits_only_the_leader(&self, now: Instant, voter: &Voter) -> bool {
+        let is_silent =
+            |leader: Ballot| voter.suspects(now, leader) && !voter.seen.wrote_since(leader.rid, self.since);
+        voter.seen.quorum_count() == 1
+            && self.leader.is_some_and(is_silent)
+            && self.until_dead(now, voter) != Duration(u64::MAX)
     }
 
     /// Counts and judges a pre-vote.
@@ -98,7 +125,11 @@ impl Ask {
         };
         let verdict = judge(votes, likely, needed, seen);
         self.outvoted = (verdict == Verdict::Outvoted).then(|| self.outvoted.unwrap_or(now));
-        if verdict == Verdict::Stand && !self.lets_another_first(now, voter) {
+        // If one vote elects, askers that begin together would all win before they see each other.
+        let is_early = needed == 1
+            && matches!(seen, LeaderSeen::Answers(_))
+            && now.since(self.since) < ELECTION_TIMEOUT_MIN;
+        if verdict == Verdict::Stand && !is_early && !self.lets_another_first(now, voter) {
             return match Candidate::begin(now, voter) {
                 // The candidate's own vote may be enough.
                 Some(candidate) => {
@@ -152,7 +183,7 @@ impl Ask {
 
     /// Judges the leader that the super block names. It is dead if that is proven, or if it does
     /// not answer the doorbell in time.
-    fn look_at_leader(&self, now: Instant, voter: &mut Voter) -> LeaderSeen {
+    fn look_at_leader(&mut self, now: Instant, voter: &mut Voter) -> LeaderSeen {
         let Some(leader) = self.leader else {
             return LeaderSeen::None;
         };
@@ -160,7 +191,16 @@ impl Ask {
             voter.dead = Some((leader, now));
             return LeaderSeen::Dead;
         }
-        let (answer, patience) = voter.patience(leader, self.since);
+        // This counts once, because a full list of writers may drop and meet a dead leader again.
+        if voter.seen.peers.owner(leader).is_some_and(Peer::is_new)
+            && !core::mem::replace(&mut self.has_appeared, true)
+        {
+            self.leader_wrote(now);
+        }
+        let (answer, patience) = voter.patience(now, leader, self.since);
+        self.is_answered |= answer.is_some()
+            && voter.one_voter_fences()
+            && voter.seen.wrote_since(leader.rid, voter.seen.collect_began);
         let lately = self.since.max(now.back(patience));
         if let (Some(answer), true) = (answer, voter.seen.wrote_since(leader.rid, lately)) {
             voter.dead = None;
@@ -174,7 +214,7 @@ impl Ask {
             };
         }
         match self.rang {
-            Some((first, _)) if now.since(first) > patience => {
+            Some((first, _)) if now.since(first) > patience && !self.is_answered => {
                 // A leader that steps down still writes, but does not answer. It gets time to stop.
                 let writes = voter.seen.wrote_since(leader.rid, voter.recently(now));
                 voter.dead = Some((leader, now)).filter(|_| !writes);
@@ -188,7 +228,7 @@ impl Ask {
     /// such wait is running.
     pub(in crate::election) fn until_dead(&self, now: Instant, voter: &Voter) -> Duration {
         let over = self.leader.zip(self.rang).map(|(leader, (first, _))| {
-            let (_, patience) = voter.patience(leader, self.since);
+            let (_, patience) = voter.patience(now, leader, self.since);
             first + patience + Duration(1)
         });
         match over.map_or(Duration::ZERO, |over| over.since(now)) {
@@ -215,7 +255,9 @@ impl Ask {
 
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
         self.leader.is_some_and(|leader| !voter.has_died(leader))
-            && self.rang.is_none_or(|(_, last)| now.since(last) >= RING_PAUSE)
+            && self
+                .rang
+                .is_none_or(|(_, last)| now.since(last) >= voter.detection.scale(RING_PAUSE))
     }
 
     /// The leader has written, but has not counted its voters yet. The wait for its answer begins
@@ -227,6 +269,9 @@ impl Ask {
     }
 
     pub(super) fn has_rung(&mut self, now: Instant) {
+        if core::mem::take(&mut self.is_answered) {
+            self.rang = None;
+        }
         self.rang = Some((self.rang.map_or(now, |(first, _)| first), now));
     }
 }
@@ -254,21 +299,36 @@ impl BackOff {
 impl Voter {
     /// The newest answer of a leader, and how long it may leave the bell unanswered in a pre-vote
     /// that began at `since`.
-    fn patience(&self, leader: Ballot, since: Instant) -> (Option<Answer>, Duration) {
+    fn patience(&self, now: Instant, leader: Ballot, since: Instant) -> (Option<Answer>, Duration) {
         let peer = self.seen.peers.owner(leader);
         let answer = peer.and_then(Peer::answer);
         let wrote = peer.and_then(Peer::advanced);
-        let interval = answer.map(|answer| answer.interval);
+        let announced = Detection::announced_in(peer.map_or(0, |peer| peer.write_nr.0));
+        let detection = self.detection.towards(announced);
+        // Only an interval above the floor tells of a slow disk.
+        let interval = answer
+            .map(|answer| answer.interval)
+            .filter(|&interval| interval > ANSWER_INTERVAL_MIN);
         // If the leader has answered before, a stalled disk is more likely than its death.
         let stalls = wrote.is_some() && answer.is_some();
-        let is_answering = self.seen.quorum_count() == 1
-            && peer.is_some_and(|peer| peer.is_active(since.back(RINGING_TIME)));
-        let least = match (self.seen.has_seats(), stalls) {
-            (false, false) => DEAD_AFTER_MIN,
-            (false, true) if is_answering => ANSWERING_STALLED_MIN,
-            (false, true) => STALLED_MIN,
-            (true, false) => SEAT_DEAD_AFTER_MIN,
-            (true, true) => SEAT_STALLED_MIN,
+        // A standby that has just remounted finds the answer that its previous mount got.
+        let is_remount = self.told.lost.is_none() && answer.is_some_and(|answer| answer.voters == 1);
+        let is_answering =
+            is_remount || stalls && peer.is_some_and(|peer| peer.is_active(since.back(RINGING_TIME)));
+        let (usual, with_seats) = match (stalls, self.is_alarmed(now)) {
+            (false, true) => (Duration(DEAD_AFTER_MIN.0 / 2), SEAT_DEAD_AFTER_MIN),
+            (false, false) => (DEAD_AFTER_MIN, SEAT_DEAD_AFTER_MIN),
+            (true, true) => (DEAD_AFTER_MIN, SEAT_STALLED_MIN),
+            (true, false) => (STALLED_MIN, SEAT_STALLED_MIN),
+        };
+        let least = if self.seen.has_seats() {
+            detection.scale(usual).min(with_seats)
+        } else if is_answering && self.one_voter_fences() && !self.is_alarmed(now) {
+            detection
+                .scale(ANSWERING_STALLED_MIN)
+                .max(self.victims_write_time + STALL_MARGIN)
+        } else {
+            detection.scale(usual)
         };
         let cycle = peer.map_or(Duration::ZERO, Peer::cycle);
         (answer, self.pace.dead_after(least, cycle, interval))

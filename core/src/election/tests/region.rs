@@ -214,3 +214,42 @@ fn a_voter_that_froze_between_its_collect_and_its_write_reads_again() {
         assert_eq!(reads, !writes);
     }
 }
+
+#[test]
+fn r2_a_probe_that_finds_a_changed_or_invalid_block_leads_to_a_collect() {
+    for is_valid in [true, false] {
+        let mut world = World::voters(1, 1);
+        let step = |world: &World| world.nodes[0].election.step;
+        world.expect(SECOND, |world| matches!(step(world), Step::Probe(..)));
+        let Step::Probe(_, index) = step(&world) else {
+            unreachable!()
+        };
+        let theirs = ballot(9, 40);
+        world.write_as(index as u64, theirs.rid, |_| (), &[theirs]);
+        world.disk.block(in_region(index as u64))[100] ^= u8::from(!is_valid);
+        world.expect(SECOND, |world| !matches!(step(world), Step::Probe(..)));
+        assert_eq!(step(&world), Step::Collect);
+    }
+}
+
+#[test]
+fn r4_one_collect_confirms_only_own_writes_that_still_stand() {
+    use crate::election::rules::seal::SealCheck;
+    let own = ballot(1, 1);
+    for (has_failed, confirmed) in [(false, 1), (true, 0)] {
+        let mut seal = SealCheck::new();
+        for index in 0..3 {
+            seal.wrote(index, own.rid, WriteNr(index as u64));
+            seal.spread_to(index);
+        }
+        if has_failed {
+            seal.fail();
+        }
+        seal.begin(Some(own));
+        seal.valid(0, own.rid, WriteNr(0), true);
+        // A helper's block may have lacked the ballot when the collect began. Block 2 is left out.
+        seal.valid(1, rid(7), WriteNr(1), true);
+        seal.complete();
+        assert_eq!(seal.sealing().count(), confirmed);
+    }
+}

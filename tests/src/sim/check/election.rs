@@ -198,6 +198,7 @@ impl World {
 
     pub(crate) fn elected(&mut self, proc: ProcId, ballot: Ballot) {
         self.check.counts.elected += 1;
+        self.check_elections_are_bounded();
         if ballot.rid != self.procs[proc].rid {
             violate!(
                 self,
@@ -286,6 +287,7 @@ impl World {
     /// A candidate must not fence a leader that stopped cleanly, or declared its ballot void,
     /// before the candidate was elected.
     pub(crate) fn check_victim(&mut self, by: ProcId, victim: Ballot) {
+        self.check_fence_is_needed(victim);
         let elected = self.check.leaders.values().filter(|leader| leader.proc == by);
         let elected_at = elected.map(|leader| leader.elected_at).max().unwrap_or(0);
         // A clean stop counts only if the candidate could read it in both copies (R7).

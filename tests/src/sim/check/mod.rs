@@ -338,9 +338,12 @@ impl World {
         } else if self.options.has_seats() {
             return self.check_submission_with_seats(proc, area, bytes);
         }
-        if matches!(area, Area::Region(_)) {
-            let read = std::mem::take(&mut self.procs[proc].region_read).count_ones() as usize;
-            if read < REGION_BLOCKS - LEFT_OUT_MAX {
+        if let Area::Region(index) = area {
+            let blocks = std::mem::take(&mut self.procs[proc].region_read);
+            let read = blocks.count_ones() as usize;
+            let is_candidate = |leader: &Leader| leader.proc == proc && !leader.gave_up && !leader.issued;
+            let has_probed = blocks == 1 << index && self.check.leaders.values().any(is_candidate);
+            if read < REGION_BLOCKS - LEFT_OUT_MAX && !has_probed {
                 let name = &self.procs[proc].name;
                 violate!(
                     self,

@@ -178,6 +178,14 @@ impl Display for Options {
             several(self.transfer_blocks.into(), "block"),
             several(self.clients_max.into(), "mount")
         )?;
+        for (voter, tuning) in self.tunings.iter().enumerate() {
+            let slow = if tuning.slow_heartbeat {
+                ", may beat slowly"
+            } else {
+                ""
+            };
+            writeln!(f, "v{voter}: silence {} ms{slow}", tuning.silence_max_ms)?;
+        }
         writeln!(f, "{}\n{}\n{}", self.disk, self.net, self.fence)?;
         write!(
             f,

@@ -1,0 +1,58 @@
+//! The probe: between two writes, a sealing candidate reads only the block that it overwrites (R2).
+//!
+//! A probe merges nothing. If the block has changed since the last collect, a collect follows.
+
+use super::Election;
+use super::cycle::Step;
+use super::rules::block_choice;
+use super::rules::seal::Blocks;
+use super::stages::Stage;
+use crate::bounds::{REGION_BLOCKS, SEAL_BLOCKS};
+use crate::format::RegionBlock;
+use crate::platform::disk::DiskOutcome;
+use crate::platform::time::Instant;
+use crate::safety::{self, Rule};
+
+impl Election {
+    /// The block to probe, unless this cycle needs a collect.
+    pub(super) fn block_to_probe(&mut self, now: Instant) -> Option<usize> {
+        let (&Stage::Seal(ballot), voter) = (&self.stage, &mut self.voter) else {
+            return None;
+        };
+        // A collect shows the blocks that helpers have written, which saves more than one request.
+        let collect_pays = voter.config.transfer_blocks as usize >= REGION_BLOCKS && voter.is_in_company(now);
+        let done = voter.seen.seal.expected_carriers(ballot);
+        let spreads = done.count() < SEAL_BLOCKS && voter.told.wanted && safety::holds(Rule::Seal);
+        if !spreads || collect_pays || voter.seen.blocks_to_purge().is_some() {
+            return None;
+        }
+        let (random, seal) = (voter.random(), &voter.seen.seal);
+        Some(block_choice::choose(
+            done.or(seal.invalid_blocks()),
+            Blocks::NONE,
+            seal.refused(),
+            random,
+        ))
+    }
+
+    /// Takes the outcome of the probe of block `index`.
+    pub(super) fn probed(&mut self, now: Instant, index: usize, outcome: DiskOutcome<'_>) {
+        match outcome {
+            DiskOutcome::Read(bytes) if self.is_merged(index, bytes) => self.step = Step::WriteDue(index),
+            _ => self.begin_collect(now),
+        }
+    }
+
+    /// Whether the block is valid, and holds nothing that the last collect did not merge.
+    fn is_merged(&self, index: usize, bytes: &[u8]) -> bool {
+        let (seen, config) = (&self.voter.seen, &self.voter.config);
+        let (Some(at), Some(volume)) = (seen.region_block(index), &seen.volume) else {
+            return false;
+        };
+        match &RegionBlock::decode_after(bytes, at, volume.id, config.checksum, config.padded, None) {
+            Ok(RegionBlock::Empty) => true,
+            Ok(RegionBlock::Written(head, _)) => seen.seal.has_seen(index, head.writer, head.write_nr),
+            Err(_) => false,
+        }
+    }
+}

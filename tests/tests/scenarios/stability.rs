@@ -1,0 +1,183 @@
+//! Lasting network faults, tolerable disk stalls and wrong signals cause few elections and no fence.
+
+use ostrakon_core::PeerSignal;
+use ostrakon_tests::sim::options::{Options, Span};
+use ostrakon_tests::sim::stability::Tuning;
+use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::{Scenario, World, voters};
+
+/// Voters with the default times, which remount after an eviction. One vote elects.
+fn cluster(count: usize) -> Scenario {
+    voters(count).quorum(1).with(|options| {
+        (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
+        options.write_time_max_ms = 4_000;
+        options.restart_after = Some(Span(100_000, 1_000_000));
+    })
+}
+
+/// Plays 20 seeds without power cuts, which would multiply these long runs.
+fn play(scenario: &Scenario, elections_max: u64, story: impl Fn(&mut World, u64)) {
+    let counts = std::cell::RefCell::new(Vec::new());
+    for seed in 0..20 {
+        let wrong = scenario.play_seed(seed, Listen::Nobody, |world| {
+            story(world, seed);
+            // The first leader's election is not the fault's.
+            let found = world.check.counts;
+            counts.borrow_mut().push((found.elected - 1, found.fences));
+        });
+        assert_eq!(wrong, None, "seed {seed}");
+    }
+    let counts: Vec<(u64, u64)> = counts.into_inner();
+    println!("elections and fences: {counts:?}");
+    assert_eq!(counts.len(), 20, "a story did not reach its end");
+    assert!(
+        counts
+            .iter()
+            .all(|&(elections, fences)| elections <= elections_max && fences == 0)
+    );
+}
+
+/// Returns the leader.
+fn settle(world: &mut World) -> usize {
+    world.expect_connected_all();
+    world.run_for(6_000);
+    world.demand_stability();
+    world.expect_server()
+}
+
+fn stall(world: &mut World, host: usize, ms: u64) {
+    world.hosts[host].stalled_until = world.now + ms * 1_000;
+}
+
+#[test]
+fn a_dead_switch_causes_few_elections() {
+    for (count, quorum, elections_max) in [(3, 1, 6), (3, 2, 6), (5, 1, 12), (5, 3, 12)] {
+        play(&cluster(count).quorum(quorum), elections_max, |world, _| {
+            settle(world);
+            (0..count).for_each(|host| _ = world.isolate(host));
+            world.run_for(120_000);
+        });
+    }
+}
+
+#[test]
+fn two_voters_that_refuse_connections_cause_few_elections() {
+    play(&cluster(2), 12, |world, _| {
+        world.hosts.iter_mut().for_each(|host| host.unreachable = true);
+        world.demand_stability();
+        world.run_for(300_000);
+    });
+}
+
+#[test]
+fn a_leader_without_a_link_is_not_fenced_for_repeated_stalls_below_w() {
+    play(&cluster(2), 0, |world, seed| {
+        let leader = settle(world);
+        world.cut_link(0, 1);
+        // The first stalls cover the standby's eviction and remount.
+        world.run_for(10_000 + 450 * seed);
+        for _ in 0..5 {
+            stall(world, leader, 3_900);
+            world.run_for(30_000);
+        }
+    });
+}
+
+#[test]
+fn a_leader_without_a_link_is_not_fenced_for_a_stall_below_a_long_w() {
+    let scenario = cluster(2).with(|options| options.write_time_max_ms = 30_000);
+    play(&scenario, 0, |world, seed| {
+        let leader = settle(world);
+        world.cut_link(0, 1);
+        world.run_for(5_000 + 1_500 * seed);
+        stall(world, leader, 6_000);
+        world.run_for(40_000);
+    });
+}
+
+/// A pair of voters and a pair of electors with these settings.
+fn pairs(settings_ms: [u64; 2], slow_heartbeat: bool) -> [Scenario; 2] {
+    let tunings = settings_ms.map(|silence_max_ms| Tuning {
+        silence_max_ms,
+        slow_heartbeat,
+    });
+    let pair = cluster(2)
+        .nobody_started()
+        .with(|options| options.tunings = tunings.into());
+    [pair.clone(), pair.with(Options::for_electors)]
+}
+
+/// Host 0 leads.
+fn start_in_order(world: &mut World) {
+    world.restart(0);
+    world.expect_server();
+    world.restart(1);
+    world.expect_connected_all();
+    (0..2).for_each(|host| world.signal(host, PeerSignal::Alive));
+    world.run_for(6_000);
+}
+
+#[test]
+fn a_standby_with_a_short_setting_gives_the_leader_its_longer_one() {
+    for (leader_ms, pause_ms) in [(3_000, 1_000), (450, 180)] {
+        for pair in pairs([leader_ms, 40], false) {
+            play(&pair, 0, |world, seed| {
+                start_in_order(world);
+                world.demand_stability();
+                world.run_for(37 * seed);
+                world.pause(0);
+                world.run_for(pause_ms);
+                world.resume(0);
+                world.run_for(4_000);
+            });
+        }
+    }
+}
+
+#[test]
+fn a_loose_signal_wire_causes_no_fence_and_at_most_one_election_a_minute() {
+    for pair in [pairs([200, 200], true), pairs([600, 200], false)].concat() {
+        play(&pair, 3, |world, _| {
+            start_in_order(world);
+            world.demand_stability();
+            for _ in 0..300 {
+                world.scramble_signals();
+                world.run_for(230);
+            }
+        });
+    }
+}
+
+#[test]
+fn a_stuck_signal_delays_the_failover_from_a_slow_heartbeat_by_at_most_13_s() {
+    for stuck in [PeerSignal::Alive, PeerSignal::Down, PeerSignal::Unknown] {
+        let [_, electors] = pairs([200, 200], true);
+        electors.seeds(3).play(|world| {
+            start_in_order(world);
+            world.signal(1, stuck);
+            world.run_for(10_000);
+            let leader = world.expect_server();
+            world.pause(leader);
+            world.expect_within(13_000, "a successor", |world| world.server() == Some(1 - leader));
+        });
+    }
+}
+
+#[test]
+fn the_simulator_notices_a_needless_fence_and_too_many_elections() {
+    let failure = |fault: fn(&mut World, usize) -> bool| {
+        let wrong = cluster(2).seeds(1).find(|world| {
+            settle(world);
+            for _ in 0..5 {
+                let leader = world.expect_server();
+                fault(world, leader);
+                world.run_for(4_000);
+                world.restart(leader);
+                world.expect_connected_all();
+            }
+        });
+        wrong.expect("a violation").to_string()
+    };
+    assert!(failure(World::pause).contains("although all hosts are healthy"));
+    assert!(failure(World::unmount).contains("5 elections among healthy hosts"));
+}
