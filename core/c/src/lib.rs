@@ -32,6 +32,7 @@
 
 mod conformance;
 mod convert;
+mod detection;
 mod elector;
 mod error;
 mod event;
@@ -59,6 +60,7 @@ const _: () = assert!(
 );
 
 pub use conformance::*;
+pub use detection::*;
 pub use elector::*;
 pub use error::{ostrakon_error, ostrakon_error_text};
 pub use event::*;

@@ -49,7 +49,8 @@ pub struct ostrakon_config {
     pub boot: [u8; 16],
     /// W: the longest time that a write of a living process may take.
     pub write_time_max_us: u64,
-    /// A peer that was not heard for this long is taken for disconnected.
+    /// The failure-detection time, which the heartbeat and the doorbell follow. See
+    /// docs/firmware/failover.md.
     pub silence_max_us: u64,
     /// A client that is known and does not return within this time is evicted.
     pub recovery_time_us: u64,

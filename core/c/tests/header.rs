@@ -127,7 +127,7 @@ fn small_enums_do_not_change_the_interface() {
 fn the_c_code_of_the_porting_guide_compiles() {
     let guide = std::fs::read_to_string(folder().join("../../docs/firmware/c.md")).expect("the guide");
     let blocks = Vec::from_iter(guide.split("\n```").filter_map(|block| block.strip_prefix("c\n")));
-    assert_eq!(blocks.len(), 5, "three with the kit, and two without it");
+    assert_eq!(blocks.len(), 6, "four with the kit, and two without it");
     for code in blocks {
         compiles(&format!("{code}\n"), "gcc", &["-std=c99", "-DOSTRAKON_KIT"]);
     }

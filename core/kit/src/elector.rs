@@ -85,6 +85,9 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         let clock = &self.clock;
         self.disk
             .complete(clock, |id, outcome| elector.handle_disk(clock.now(), id, outcome));
+        if let Some(signal) = self.board.peer_signal() {
+            elector.set_peer_signal(clock.now(), signal);
+        }
         loop {
             let now = clock.now();
             match self.board.next_order(now) {

@@ -45,6 +45,7 @@ pub mod sdmmc;
 mod sectors;
 #[cfg(feature = "tcp")]
 pub mod tcp;
+mod ticks;
 #[cfg(feature = "virtio")]
 pub mod virtio;
 
@@ -62,6 +63,7 @@ pub use parts::{Board, Clock, Disk, LinkState, Order};
 pub use rand_core;
 #[cfg(feature = "rand_core")]
 pub use rng::WithRng;
+pub use ticks::TickRate;
 
 /// The guide's examples are compiled with the other documentation tests.
 #[cfg(doctest)]
@@ -79,3 +81,7 @@ struct Store;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/firmware/fitting-in.md")]
 struct FittingIn;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/firmware/failover.md")]
+struct Failover;

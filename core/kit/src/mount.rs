@@ -193,6 +193,9 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         // The disk goes first. It may block, and the other input must be fresh in the next turn.
         self.disk
             .complete(clock, |id, outcome| mount.handle_disk(clock.now(), id, outcome));
+        if let Some(signal) = self.board.peer_signal() {
+            mount.set_peer_signal(clock.now(), signal);
+        }
         loop {
             let now = clock.now();
             match self.board.next_order(now) {

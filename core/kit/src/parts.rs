@@ -2,7 +2,7 @@
 
 use ostrakon_core::{
     Ballot, DiskOutcome, DiskRequest, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, IoId,
-    Leadership, Remains,
+    Leadership, PeerSignal, Remains,
 };
 
 use crate::Error;
@@ -32,11 +32,18 @@ pub trait Board {
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains>;
 
     /// Sleeps until a device has input, but for at most `time_max`, which may be zero. The clock
-    /// must go on meanwhile. The default returns at once, so the kit polls.
+    /// must go on meanwhile. The default returns at once, so the kit polls. Under a scheduler with
+    /// ticks, use [`TickRate::wait`](crate::TickRate::wait).
     fn sleep(&mut self, _time_max: Duration) {}
 
     /// The next order. The kit asks after each sleep, until the answer is `None`.
     fn next_order(&mut self, _now: Instant) -> Option<Order> {
+        None
+    }
+
+    /// Reads the hardware signal about the other controller, if the board has one. The kit asks after
+    /// each sleep, so let a change of the signal end the sleep.
+    fn peer_signal(&mut self) -> Option<PeerSignal> {
         None
     }
 

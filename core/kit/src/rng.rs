@@ -1,7 +1,7 @@
 //! A board whose random bytes come from a generator of `rand_core`.
 
 use ostrakon_core::{
-    Ballot, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Remains,
+    Ballot, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, PeerSignal, Remains,
 };
 use rand_core::TryCryptoRng;
 
@@ -51,6 +51,10 @@ impl<B: Board, R: TryCryptoRng> Board for WithRng<B, R> {
 
     fn next_order(&mut self, now: Instant) -> Option<Order> {
         self.board.next_order(now)
+    }
+
+    fn peer_signal(&mut self) -> Option<PeerSignal> {
+        self.board.peer_signal()
     }
 
     fn guard(&mut self, now: Instant, until: Option<Instant>) {

@@ -49,7 +49,10 @@ impl Opaque for ostrakon_elector {
 
 /// # Safety
 /// As for [`enter_body`].
-unsafe fn enter(elector: *mut ostrakon_elector, act: impl FnOnce(&mut Elector) -> Outcome) -> ostrakon_error {
+pub(crate) unsafe fn enter(
+    elector: *mut ostrakon_elector,
+    act: impl FnOnce(&mut Elector) -> Outcome,
+) -> ostrakon_error {
     // SAFETY: the caller guarantees the pointers.
     let outcome = unsafe { enter_body(elector, |body| act(&mut body.elector)) };
     outcome.flatten().err().unwrap_or(ostrakon_error::None)

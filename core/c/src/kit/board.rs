@@ -6,7 +6,7 @@ use core::mem::offset_of;
 use ::ostrakon_kit::{BlockingDisk, Board, Clock, CounterClock, Driver, Error, Kit, LinkState, Order};
 use ostrakon_core::{
     Ballot, DiskError, DiskOutcome, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant,
-    Leadership, Remains,
+    Leadership, PeerSignal, Remains,
 };
 
 use super::error::{Code, KitOutcome};
@@ -152,6 +152,7 @@ impl ostrakon_board {
             board: self,
             link_changed: link.and_then(|link| Some((link.changed?, link.context))),
             order: None,
+            peer_signal: None,
         };
         Ok(Kit::new(
             clock,
@@ -216,6 +217,7 @@ pub(super) struct BoardCalls {
     )>,
     /// The order for the next turn.
     pub(super) order: Option<Order>,
+    pub(super) peer_signal: Option<PeerSignal>,
 }
 
 impl Board for BoardCalls {
@@ -240,6 +242,10 @@ impl Board for BoardCalls {
 
     fn next_order(&mut self, _now: Instant) -> Option<Order> {
         self.order.take()
+    }
+
+    fn peer_signal(&mut self) -> Option<PeerSignal> {
+        self.peer_signal
     }
 
     fn guard(&mut self, now: Instant, until: Option<Instant>) {

@@ -5,7 +5,7 @@ use core::ffi::c_void;
 use ::ostrakon_kit::Clock;
 use ostrakon_core::{Ballot, FenceOutcome, Instant};
 
-use super::board::BoardKit;
+use super::board::{BoardCalls, BoardKit};
 use super::error::{KitOutcome, code};
 use super::{Controller, OSTRAKON_KIT_BASE_BYTES, Polled, adjust, completed, enter, init};
 use crate::convert::{Outcome, put};
@@ -28,6 +28,10 @@ struct ElectorKit<C> {
 impl<C: Clock> Controller for ElectorKit<C> {
     fn now(&self) -> Instant {
         self.kit.now()
+    }
+
+    fn board(&mut self) -> &mut BoardCalls {
+        self.kit.board()
     }
 
     unsafe fn start(&mut self, config: &ostrakon_config) -> KitOutcome {

@@ -19,9 +19,11 @@ mod mount;
 use core::ffi::c_void;
 use core::ops::ControlFlow;
 
+use ::ostrakon_kit::TickRate;
 use ostrakon_core::{Ballot, Config, Duration, FenceOutcome, Instant, Unmounted};
 
 use crate::convert::{Outcome, check_pointer, put};
+use crate::detection::read_signal;
 use crate::guard::{self, Inside, Opaque, enter_body};
 use crate::input::fence_outcome;
 use crate::{OSTRAKON_MOUNT_ALIGN, ostrakon_ballot, ostrakon_config, ostrakon_detail, ostrakon_error};
@@ -59,6 +61,7 @@ type Polled = ControlFlow<Result<Unmounted, ::ostrakon_kit::Error>, Duration>;
 /// The calls that differ between the kit of an elector and that of a mount.
 trait Controller {
     fn now(&self) -> Instant;
+    fn board(&mut self) -> &mut board::BoardCalls;
     /// Replaces the last elector or mount.
     ///
     /// # Safety
@@ -316,4 +319,26 @@ pub unsafe extern "C" fn ostrakon_kit_unmount(kit: *mut ostrakon_kit) -> i32 {
 pub unsafe extern "C" fn ostrakon_kit_now(kit: *mut ostrakon_kit, now_us: *mut u64) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     code(unsafe { enter(kit, |body| Ok(put(now_us, body.controller.now().0)?)) })
+}
+
+/// Sets the `ostrakon_peer_signal` for the next turns, and for later starts. Call it between turns or
+/// from `sleep`, never from an interrupt.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kit_init_...` or `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kit_set_peer_signal(kit: *mut ostrakon_kit, level: u32) -> i32 {
+    let set = |body: &mut KitBody| {
+        body.controller.board().peer_signal = Some(read_signal(level)?);
+        Ok(())
+    };
+    // SAFETY: the caller guarantees the pointer.
+    code(unsafe { enter(kit, set) })
+}
+
+/// The scheduler ticks to block for a sleep of `time_max_us`, at most 65,534. Do not block for 0, and do
+/// not add a tick, which would delay every disk request. Returns 0 if `tick_hz` is 0.
+#[unsafe(no_mangle)]
+pub extern "C" fn ostrakon_kit_ticks(time_max_us: u64, tick_hz: u32) -> u32 {
+    TickRate::new(tick_hz).map_or(0, |rate| rate.ticks(Duration(time_max_us)))
 }

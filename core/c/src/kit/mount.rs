@@ -6,7 +6,7 @@ use ::ostrakon_kit::link::{Link, LinkMemory};
 use ::ostrakon_kit::{Clock, Order};
 use ostrakon_core::{Ballot, FenceOutcome, Instant};
 
-use super::board::BoardKit;
+use super::board::{BoardCalls, BoardKit};
 use super::error::{KitOutcome, code};
 use super::link::PortCalls;
 use super::{Controller, OSTRAKON_KIT_BASE_BYTES, Polled, adjust, completed, enter, init};
@@ -37,6 +37,10 @@ struct MountKit<C> {
 impl<C: Clock> Controller for MountKit<C> {
     fn now(&self) -> Instant {
         self.kit.now()
+    }
+
+    fn board(&mut self) -> &mut BoardCalls {
+        self.kit.board()
     }
 
     unsafe fn start(&mut self, config: &ostrakon_config) -> KitOutcome {

@@ -163,3 +163,50 @@ fn a_run_sleeps_in_the_board_which_may_call_the_kit_only_there() {
         assert_eq!(a.hardware.reentry.get(), ostrakon_error::Reentered as i32);
     }
 }
+
+#[test]
+fn a_peer_signal_brings_the_fence_forward_and_a_slow_heartbeat_without_one_delays_it() {
+    use ostrakon_peer_signal::{Alive, Down};
+    let time_to_fence = |kind: Kind, is_slow: bool, level: ostrakon_peer_signal| -> u64 {
+        let (mut pair, mut elector) = (Pair::running(kind), null_mut());
+        // SAFETY: the kits are alive.
+        unsafe {
+            for kit in [pair.a.kit(), pair.b.kit()] {
+                assert_eq!(ostrakon_kit_set_peer_signal(kit, Alive as u32), 0);
+                assert_eq!(
+                    ostrakon_kit_set_peer_signal(kit, 3),
+                    ostrakon_error::UnknownValue as i32
+                );
+            }
+            if is_slow {
+                assert_eq!(ostrakon_kit_elector(pair.a.kit(), &mut elector), 0);
+                assert_eq!(
+                    ostrakon_elector_allow_slow_heartbeat(elector, 1),
+                    ostrakon_error::None
+                );
+            }
+            pair.run_for(10 * SECOND);
+            assert_eq!(ostrakon_kit_set_peer_signal(pair.b.kit(), level as u32), 0);
+        }
+        let cut_at = pair.world.now_us.get();
+        pair.a.is_on = false;
+        pair.b.turn();
+        pair.run_until(|pair| pair.b.hardware.fence.get().is_some());
+        pair.world.now_us.get() - cut_at
+    };
+    for kind in KINDS {
+        assert!(time_to_fence(kind, false, Down) < time_to_fence(kind, false, Alive));
+    }
+    assert!(
+        time_to_fence(Kind::Elector, true, Down) + 5 * SECOND < time_to_fence(Kind::Elector, true, Alive)
+    );
+}
+
+#[test]
+fn ticks_are_rounded_up_and_none_is_added() {
+    assert_eq!(
+        [0, 1, 10_000, 10_001].map(|time_us| ostrakon_kit_ticks(time_us, 100)),
+        [0, 1, 1, 2]
+    );
+    assert_eq!(ostrakon_kit_ticks(5, 0), 0);
+}

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use ostrakon_core::{Duration, Instant};
-use ostrakon_kit::{Clock, CounterClock, Error};
+use ostrakon_kit::{Clock, CounterClock, Error, TickRate};
 
 #[test]
 fn a_counter_of_any_width_keeps_time_across_its_wraps() {
@@ -58,4 +58,22 @@ fn a_counter_that_cannot_work_is_refused() {
         error(32, 99).unwrap().to_string(),
         "a counter of 99 Hz, expected at least 100"
     );
+}
+
+#[test]
+fn a_tick_wait_rounds_up_and_does_not_block_when_a_turn_is_due() {
+    assert_eq!(TickRate::new(0), None);
+    let rate = TickRate::new(100).unwrap();
+    for (time_us, ticks) in [
+        (0, None),
+        (1, Some(1)),
+        (10_000, Some(1)),
+        (10_001, Some(2)),
+        (u64::MAX, Some(0xfffe)),
+    ] {
+        let (mut blocked, mut awaited) = (None, None);
+        rate.wait(Duration(time_us), |ticks| blocked = Some(ticks));
+        embassy_futures::block_on(rate.wait_async(Duration(time_us), async |ticks| awaited = Some(ticks)));
+        assert_eq!((blocked, awaited), (ticks, ticks), "{time_us} us");
+    }
 }

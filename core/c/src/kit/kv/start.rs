@@ -12,7 +12,7 @@ use ostrakon_core::{Ballot, Config, FenceOutcome, Instant};
 
 use super::tcp::Sockets;
 use crate::convert::{ANY_RID, Outcome, check_pointer};
-use crate::kit::board::BoardKit;
+use crate::kit::board::{BoardCalls, BoardKit};
 use crate::kit::error::{KitOutcome, code};
 use crate::kit::link::PortCalls;
 use crate::kit::{Controller, Polled, Stage, adjust, completed, enter, init};
@@ -134,6 +134,10 @@ impl<C: Clock, N: NodeNetwork> Controller for NodeKit<C, N> {
         self.kit.now()
     }
 
+    fn board(&mut self) -> &mut BoardCalls {
+        self.kit.board()
+    }
+
     unsafe fn start(&mut self, _: &ostrakon_config) -> KitOutcome {
         Err(ostrakon_kv_error::Stopped.into())
     }
@@ -239,7 +243,7 @@ unsafe fn start<N: NodeNetwork>(
 /// from `ostrakon_config_default`. Its `voter` and `service` are ignored.
 ///
 /// The kit takes the calls `ostrakon_kv_...`, and `ostrakon_kit_turn`, `_run`, `_handle_fence`,
-/// `_unmount`, `_now` and `_link_counters`.
+/// `_unmount`, `_now`, `_set_peer_signal` and `_link_counters`.
 ///
 /// # Safety
 /// The pointers are null or valid.

@@ -1,0 +1,88 @@
+//! Hardware signals about the other board of a pair.
+
+use ostrakon_core::{Instant, PeerSignal};
+
+use crate::convert::{Outcome, flag};
+use crate::{elector, memory, ostrakon_elector, ostrakon_error, ostrakon_mount};
+
+/// What a power-good pin or a heartbeat wire says about the other board. See docs/firmware/failover.md.
+#[repr(u32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ostrakon_peer_signal {
+    /// There is no signal. This is the default.
+    Unknown = 0,
+    /// The peer runs.
+    Alive = 1,
+    /// The peer has failed. After ALIVE, this starts a failover at once. A leader that still responds
+    /// on the disk is not fenced.
+    Down = 2,
+}
+
+pub(crate) fn read_signal(signal: u32) -> Outcome<PeerSignal> {
+    match signal {
+        unknown if unknown == ostrakon_peer_signal::Unknown as u32 => Ok(PeerSignal::Unknown),
+        alive if alive == ostrakon_peer_signal::Alive as u32 => Ok(PeerSignal::Alive),
+        down if down == ostrakon_peer_signal::Down as u32 => Ok(PeerSignal::Down),
+        _ => Err(ostrakon_error::UnknownValue),
+    }
+}
+
+/// Sets the `ostrakon_peer_signal` of a voter. With a kit, use `ostrakon_kit_set_peer_signal`.
+///
+/// # Safety
+/// `mount` is null or comes from `ostrakon_start`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_set_peer_signal(
+    mount: *mut ostrakon_mount,
+    now_us: u64,
+    level: u32,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        memory::enter(mount, |mount| {
+            mount.set_peer_signal(Instant(now_us), read_signal(level)?);
+            Ok(())
+        })
+    }
+}
+
+/// Like `ostrakon_set_peer_signal`.
+///
+/// # Safety
+/// `elector` is null or comes from `ostrakon_elector_start`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_elector_set_peer_signal(
+    elector: *mut ostrakon_elector,
+    now_us: u64,
+    level: u32,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        elector::enter(elector, |elector| {
+            elector.set_peer_signal(Instant(now_us), read_signal(level)?);
+            Ok(())
+        })
+    }
+}
+
+/// With 1, a leader writes its heartbeat only every 5 s while its peer signal is ALIVE. A failure that
+/// the standby's signal misses then takes 12 s to detect. Each start resets this to 0.
+///
+/// Allow this only if all electors have release 0.6.0 or later. An older one may fence such a leader.
+///
+/// # Safety
+/// `elector` is null or comes from `ostrakon_elector_start`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_elector_allow_slow_heartbeat(
+    elector: *mut ostrakon_elector,
+    allowed: u8,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        elector::enter(elector, |elector| {
+            elector.allow_slow_heartbeat(flag(allowed)?);
+            Ok(())
+        })
+    }
+}
