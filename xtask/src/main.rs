@@ -35,6 +35,7 @@ Search for faults, for as long as you like:
 
 Measure:
   bench     failover, idle cost and scale, beside etcd and sanlock
+  failover  failover time and flash wear of a pair of boards, in virtual time
   counts    instruction counts of core operations
   size      code, RAM and stack on small targets
 
@@ -90,6 +91,7 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
         "bench" => Command::new(build("ostrakon-bench", !wants_help)?),
         // In the build of the tests: what has grown there has grown in every build.
         "counts" | "size" => Command::new(build(&format!("ostrakon-{name}"), false)?),
+        "failover" => Command::new(build("ostrakon-boards", false)?),
         "etcd" => Command::new(build("ostrakon-etcd-tests", false)?),
         "release" => Command::new(build("ostrakon-released", false)?),
         "fuzz" => script("tests/fuzz/search.sh"),

@@ -7,6 +7,7 @@ use std::fmt::Write;
 use std::hint::black_box;
 use std::process::{Command, ExitCode};
 
+use ostrakon_boards::{Pair, Role, Setup};
 use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS};
 use ostrakon_core::election::Election;
 use ostrakon_core::format::ids::{Ballot, BlockNo, BootId, HostId, Rid, Term, VolumeId, VolumeKey, WriteNr};
@@ -43,7 +44,7 @@ const AT: BlockNo = BlockNo(70);
 /// An operation. Its argument is the function whose instructions are counted.
 type Task = (&'static str, fn(fn(&mut dyn FnMut())));
 
-const TASKS: [Task; 7] = [
+const TASKS: [Task; 8] = [
     ("checksum of a block", |measured| checksums(measured, 1)),
     ("checksum of 64 blocks", |measured| {
         checksums(measured, REGION_BLOCKS)
@@ -68,6 +69,10 @@ const TASKS: [Task; 7] = [
         let records = (1..=CLIENTS_PER_BLOCK as u64).map(|number| Some(record(number)));
         let mut block = [0; BLOCK_BYTES];
         measured(&mut || encode_table_block(5, records.clone(), AT, VOLUME, portable, black_box(&mut block)));
+    }),
+    ("takeover of an elector, 32 KiB buffer", |measured| {
+        let mut pair = Pair::settled(Setup::new(Role::Electors, None, 32), 0);
+        measured(&mut || _ = black_box(pair.fail_over()));
     }),
 ];
 

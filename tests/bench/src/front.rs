@@ -5,6 +5,7 @@ mod go;
 mod pauses;
 pub(crate) mod resync;
 mod system;
+pub(super) mod tuned;
 
 use std::time::Duration;
 

@@ -25,7 +25,7 @@ use report::Report;
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 11] = [
+const PARTS: [Part; 12] = [
     ("failover", failover::run),
     ("frozen", frozen::run),
     ("idle", idle::run),
@@ -34,6 +34,7 @@ const PARTS: [Part; 11] = [
     ("store", store::run),
     ("kills", store::kills::run),
     ("etcd", front::run),
+    ("tuned", front::tuned::run),
     ("copies", front::copies::run),
     ("sweep", front::resync::run),
     ("one-writer", service::overlap),
@@ -63,7 +64,7 @@ struct Bench {
     /// Number of fail-overs in the parts one-writer and kills [default: 1000, or 20 with --quick]
     #[arg(long, value_name = "N")]
     fail_overs: Option<usize>,
-    /// Minutes of full load on each store in the part store [default: 1, or 3 s with --quick]
+    /// Minutes of load in the parts store and tuned [default: 1, or 3 s with --quick]
     #[arg(long, value_name = "N")]
     soak_minutes: Option<u64>,
     /// Measure this build, and do not build the program. The file must have the name ostrakon

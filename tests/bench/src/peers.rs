@@ -144,6 +144,11 @@ impl Etcd {
         })
     }
 
+    pub(crate) fn term(&self) -> Option<u64> {
+        let status = post(self.addrs[self.leader()?], "/v3/maintenance/status", "{}")?;
+        status["raftTerm"].as_str()?.parse().ok()
+    }
+
     /// Starts a killed member again. Returns the time until it answers.
     pub(crate) fn restart(&mut self, number: usize) -> Result<Duration> {
         self.cluster.kill(self.members[number])?;

@@ -23,13 +23,23 @@ const VALUE_BYTES: usize = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 pub(super) fn measure(system: &mut System, fault: Fault, kills: usize) -> Result<Column> {
+    measure_with(system, fault, kills, HASTE)
+}
+
+/// The second client gives each put up after `haste`.
+pub(super) fn measure_with(
+    system: &mut System,
+    fault: Fault,
+    kills: usize,
+    haste: Duration,
+) -> Result<Column> {
     let (mut patient, mut hasty, mut failed) = (Vec::new(), Vec::new(), 0);
     for _ in 0..kills {
         let leader = system.leader()?;
         let (addr, killed) = (system.addr((leader + 1) % system.hosts()), &OnceLock::new());
         let (signal, [first, second]) = std::thread::scope(|scope| {
             let clients =
-                [PATIENCE, HASTE].map(|patience| scope.spawn(move || put_through(addr, patience, killed)));
+                [PATIENCE, haste].map(|patience| scope.spawn(move || put_through(addr, patience, killed)));
             std::thread::sleep(Duration::from_millis(fastrand::u64(500..1000)));
             let signal = system.strike(leader, fault);
             killed.get_or_init(Instant::now);
@@ -49,7 +59,7 @@ pub(super) fn measure(system: &mut System, fault: Fault, kills: usize) -> Result
         ("longest wait, ms".to_owned(), spread(&patient)),
         (format!("failed puts in {kills} rounds"), failed.to_string()),
         (
-            format!("longest wait with a new put after {HASTE:?}, ms"),
+            format!("longest wait with a new put after {haste:?}, ms"),
             spread(&hasty),
         ),
     ];
@@ -101,7 +111,7 @@ fn put_through(
     Ok((longest, failed))
 }
 
-fn open(addr: SocketAddr, patience: Duration) -> std::io::Result<Connection> {
+pub(super) fn open(addr: SocketAddr, patience: Duration) -> std::io::Result<Connection> {
     let mut connection = Connection::open(addr)?;
     connection.set_patience(patience)?;
     Ok(connection)

@@ -31,6 +31,11 @@ pub(super) enum System {
 
 impl System {
     pub(super) fn fronts(bench: &Bench, volume: Volume) -> Result<Self> {
+        Self::fronts_with(bench, volume, &[])
+    }
+
+    /// Each host gets these further arguments.
+    pub(super) fn fronts_with(bench: &Bench, volume: Volume, arguments: &[&str]) -> Result<Self> {
         let cluster = bench.sandbox("front")?;
         // A write to a hole of a file also waits for the journal of its filesystem.
         fill(cluster.image(), if bench.quick { 256 } else { 1024 })?;
@@ -42,7 +47,7 @@ impl System {
             Volume::Unfenced => Fronts::with_seats(cluster),
         };
         for _ in 0..FRONT_HOSTS {
-            fronts.add(Role::Both, &[])?;
+            fronts.add(Role::Both, arguments)?;
         }
         Ok(Self::Fronts(fronts))
     }
@@ -77,6 +82,16 @@ impl System {
             Self::Copies(hosts) => hosts.wait_for_two_copies(),
             Self::Etcd(etcd) => until("etcd to have a leader", || etcd.leader()),
         }
+    }
+
+    /// The leader's term. Each election raises it.
+    pub(super) fn term(&self) -> Result<u64> {
+        until("a leader's term", || match self {
+            Self::Fronts(Fronts { cluster, .. }) | Self::Copies(Mirrored { cluster, .. }) => {
+                Some(cluster.status().ok()?.server?.term)
+            }
+            Self::Etcd(etcd) => etcd.term(),
+        })
     }
 
     pub(super) fn strike(&mut self, host: usize, fault: Fault) -> Result<()> {

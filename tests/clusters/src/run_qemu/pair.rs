@@ -65,7 +65,9 @@ fn take_over(story: &mut Story, fault: Fault) -> Result<Lost> {
     let mount = mount.ok_or_else(|| Failure::new("the leader is off"))?;
     let leading = wait_for(story, "leading", from)?;
     tell_since(story, from);
-    story.took(&format!("take-over after {fault:?}"), leading.seen - moment);
+    let failover: Duration = leading.seen - moment;
+    println!("      failover time: {} ms, with {TIMES}", failover.as_millis());
+    story.took(&format!("failover after {fault:?}"), failover);
     verify_leader(story, Some(&ballot))?;
     Ok(Lost { host, mount, ballot })
 }

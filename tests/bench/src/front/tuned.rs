@@ -1,0 +1,87 @@
+//! A frozen leader with short failure-detection times on both sides, and what these cost in spurious
+//! elections.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use ostrakon_harness::cargo::build;
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::fronts::Fault;
+
+use super::system::{System, Volume};
+use super::{Column, pauses, rows};
+use crate::Bench;
+use crate::peers::{Etcd, etcd_version};
+use crate::store::etcd::Connection;
+
+const SILENCE_MS: &str = "50";
+const FREEZES: usize = 9;
+
+/// A longer wait would round etcd's failover time up.
+const HASTE: Duration = Duration::from_millis(25);
+
+/// Both systems get the same offered load, so neither takes the processors from the other.
+const PUT_INTERVAL: Duration = Duration::from_millis(10);
+
+pub(crate) fn run(bench: &mut Bench) -> Result<()> {
+    if bench.program.is_none() {
+        build("ostrakon-etcd", !cfg!(debug_assertions))?;
+    }
+    let mut systems = [
+        System::fronts_with(bench, Volume::Unfenced, &["--silence-ms", SILENCE_MS])?,
+        System::Etcd(Etcd::start(bench, true)?),
+    ];
+    let seconds = bench
+        .soak_minutes
+        .map_or(if bench.quick { 3 } else { 60 }, |minutes| 60 * minutes);
+    let terms: [u64; 2] = [systems[0].term()?, systems[1].term()?];
+    let end = Instant::now() + Duration::from_secs(seconds);
+    let puts: [u64; 2] = std::thread::scope(|scope| {
+        let addrs = systems.each_ref().map(|system| system.addr(0));
+        let clients = addrs.map(|addr| scope.spawn(move || put_until(addr, end)));
+        clients.map(|client| client.join().expect("no client panics"))
+    });
+    let mut columns: [Column; 2] = Default::default();
+    for (at, column) in columns.iter_mut().enumerate() {
+        let elections = systems[at].term()? - terms[at];
+        column.push((
+            format!("spurious elections in {seconds} s"),
+            elections.to_string(),
+        ));
+        column.push(("acknowledged puts in that time".to_owned(), puts[at].to_string()));
+    }
+    for (system, column) in systems.iter_mut().zip(&mut columns) {
+        let measured = pauses::measure_with(system, Fault::Freeze, FREEZES, HASTE);
+        column.extend(
+            bench
+                .report
+                .optional("a frozen, tuned leader", measured)
+                .unwrap_or_default(),
+        );
+    }
+    let text = format!(
+        "Two hosts without a fence and with `--silence-ms {SILENCE_MS}`, beside three members of etcd {} with a\n\
+         heartbeat of 10 ms and an election timeout of 100 ms. Both run at the same time.",
+        etcd_version()
+    );
+    bench.report.table(
+        "Tuned failover",
+        &text,
+        &["", "ostrakon", "etcd"],
+        &rows(&columns),
+    );
+    Ok(())
+}
+
+/// Returns the number of acknowledged puts.
+fn put_until(addr: SocketAddr, end: Instant) -> u64 {
+    let (mut connection, mut acknowledged): (Option<Connection>, u64) = (None, 0);
+    while Instant::now() < end {
+        let began = Instant::now();
+        connection = connection.or_else(|| pauses::open(addr, Duration::from_secs(1)).ok());
+        connection.take_if(|open| open.put("load", &[b'v'; 100]).is_err());
+        acknowledged += u64::from(connection.is_some());
+        std::thread::sleep(PUT_INTERVAL.saturating_sub(began.elapsed()));
+    }
+    acknowledged
+}

@@ -1,0 +1,195 @@
+//! The parts of a simulated board. Each board has its own time, which its blocking disk advances.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::rc::Rc;
+
+use embedded_io::{ErrorType, Read, ReadReady, Write, WriteReady};
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::{
+    DiskError, Duration, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, PeerSignal, Remains,
+};
+use ostrakon_kit::{Board, Clock, Driver, TickRate};
+
+use crate::{Scheduler, Setup, Signal};
+
+pub(crate) const VOLUME_BYTES: usize = 4 << 20;
+pub(crate) const BITS_PER_SECOND: u32 = 1_000_000;
+const BYTE_TIME: Duration = Duration(10_000_000 / BITS_PER_SECOND as u64);
+const REQUEST_TIME: Duration = Duration::from_millis(1);
+const TICK_HZ: u32 = 100;
+const TICK_US: u64 = 1_000_000 / TICK_HZ as u64;
+
+#[derive(Default)]
+pub(crate) struct Side {
+    pub(crate) now: Cell<Instant>,
+    pub(crate) is_on: Cell<bool>,
+    pub(crate) leads: Cell<bool>,
+    /// The bytes on the serial line to this board, each with its arrival.
+    pub(crate) incoming: RefCell<VecDeque<(Instant, u8)>>,
+}
+
+/// What the two boards share.
+#[derive(Default)]
+pub(crate) struct Chassis {
+    pub(crate) sides: [Side; 2],
+    pub(crate) disk: RefCell<Vec<u8>>,
+    pub(crate) is_cable_dead: Cell<bool>,
+    pub(crate) blocks_read: Cell<u64>,
+    pub(crate) blocks_written: Cell<u64>,
+}
+
+/// The clock, disk, serial port and pins of one board.
+#[derive(Clone)]
+pub(crate) struct Hardware {
+    pub(crate) chassis: Rc<Chassis>,
+    pub(crate) slot: usize,
+    pub(crate) setup: Setup,
+    pub(crate) random: fastrand::Rng,
+}
+
+impl Hardware {
+    pub(crate) fn own(&self) -> &Side {
+        &self.chassis.sides[self.slot]
+    }
+
+    fn peer(&self) -> &Side {
+        &self.chassis.sides[1 - self.slot]
+    }
+
+    /// When a sleep that begins now ends, unless an interrupt comes.
+    pub(crate) fn sleep_end(&self, time_max: Duration) -> Instant {
+        let mut end = self.now() + Duration(1);
+        let mut block = |ticks: u32| end = Instant((self.now().0 / TICK_US + u64::from(ticks)) * TICK_US);
+        match self.setup.scheduler {
+            Scheduler::Tickless => end += time_max,
+            Scheduler::TickRate => TickRate::new(TICK_HZ).expect("not 0").wait(time_max, block),
+            Scheduler::ExtraTick => block((time_max.0 / TICK_US) as u32 + 1),
+        }
+        end
+    }
+
+    fn transfer(&self, counter: &Cell<u64>, bytes: usize) {
+        counter.set(counter.get() + (bytes / BLOCK_BYTES) as u64);
+        self.own().now.set(self.now() + REQUEST_TIME);
+    }
+}
+
+impl Clock for Hardware {
+    fn now(&self) -> Instant {
+        self.own().now.get()
+    }
+}
+
+impl Driver for Hardware {
+    fn sector_bytes(&self) -> u32 {
+        BLOCK_BYTES as u32
+    }
+
+    fn sectors(&self) -> u64 {
+        (VOLUME_BYTES / BLOCK_BYTES) as u64
+    }
+
+    fn read(&mut self, sector: u64, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
+        self.transfer(&self.chassis.blocks_read, bytes.len());
+        bytes.copy_from_slice(&self.chassis.disk.borrow()[sector as usize * BLOCK_BYTES..][..bytes.len()]);
+        Ok(())
+    }
+
+    fn write(&mut self, sector: u64, bytes: &[u8], _: Duration) -> Result<(), DiskError> {
+        self.transfer(&self.chassis.blocks_written, bytes.len());
+        self.chassis.disk.borrow_mut()[sector as usize * BLOCK_BYTES..][..bytes.len()].copy_from_slice(bytes);
+        Ok(())
+    }
+
+    /// The disk has no write cache.
+    fn flush(&mut self, _: Duration) -> Result<(), DiskError> {
+        Ok(())
+    }
+}
+
+impl Board for Hardware {
+    fn random(&mut self, bytes: &mut [u8]) -> bool {
+        self.random.fill(bytes);
+        true
+    }
+
+    fn fence_param(&self) -> FenceParam {
+        FenceParam([self.slot as u8 + 1; _])
+    }
+
+    fn fence(&mut self, _: Instant, _: &FenceRequest) -> Option<FenceOutcome> {
+        assert!(!self.peer().is_on.get(), "a healthy board is fenced");
+        Some(self.setup.fence)
+    }
+
+    fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
+        self.own()
+            .leads
+            .set(matches!(leadership, Leadership::Lead { .. }));
+        Some(Remains::Nothing)
+    }
+
+    /// Only a store call sleeps here, and only while the other board is off.
+    fn sleep(&mut self, time_max: Duration) {
+        self.own().now.set(self.sleep_end(time_max));
+    }
+
+    fn peer_signal(&mut self) -> Option<PeerSignal> {
+        let level = if self.peer().is_on.get() {
+            PeerSignal::Alive
+        } else {
+            PeerSignal::Down
+        };
+        (self.setup.signal != Signal::None).then_some(level)
+    }
+}
+
+impl ErrorType for Hardware {
+    type Error = Infallible;
+}
+
+impl ReadReady for Hardware {
+    fn read_ready(&mut self) -> Result<bool, Infallible> {
+        Ok(self
+            .own()
+            .incoming
+            .borrow()
+            .front()
+            .is_some_and(|&(at, _)| at <= self.now()))
+    }
+}
+
+impl Read for Hardware {
+    fn read(&mut self, bytes: &mut [u8]) -> Result<usize, Infallible> {
+        let mut line = self.own().incoming.borrow_mut();
+        let length = line.partition_point(|&(at, _)| at <= self.now()).min(bytes.len());
+        for (place, (_, byte)) in bytes.iter_mut().zip(line.drain(..length)) {
+            *place = byte;
+        }
+        Ok(length)
+    }
+}
+
+impl WriteReady for Hardware {
+    fn write_ready(&mut self) -> Result<bool, Infallible> {
+        Ok(true)
+    }
+}
+
+impl Write for Hardware {
+    fn write(&mut self, bytes: &[u8]) -> Result<usize, Infallible> {
+        if self.peer().is_on.get() && !self.chassis.is_cable_dead.get() {
+            let mut line = self.peer().incoming.borrow_mut();
+            let free_at = line.back().map_or(self.now(), |&(at, _)| at.max(self.now()));
+            let arrival = free_at + BYTE_TIME.times(bytes.len() as u64);
+            line.extend(bytes.iter().map(|&byte| (arrival, byte)));
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> Result<(), Infallible> {
+        Ok(())
+    }
+}
