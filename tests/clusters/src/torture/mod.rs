@@ -148,6 +148,10 @@ struct Field {
     reaper: Reaper,
     sandbox: Sandbox,
     dice: Dice,
+    /// Apart from `dice`, because the number of draws depends on the machine's speed.
+    restart_dice: Dice,
+    /// Each fault so far, and its host.
+    struck: Vec<(Fault, usize)>,
 }
 
 /// What this machine lacks for a run: root, network namespaces or loop devices. `None` if it has
@@ -215,6 +219,8 @@ impl Field {
         }
         Ok(Self {
             dice: Dice::new(options.seed),
+            restart_dice: Dice::new(!options.seed),
+            struck: Vec::new(),
             hosts: (0..HOSTS).map(|host| Host::new(host, folder, &reaper)).collect(),
             disks,
             lan,
@@ -227,7 +233,7 @@ impl Field {
     }
 
     fn play(&mut self) -> Result<()> {
-        let (mut faults, mut waited) = (0, Vec::new());
+        let mut waited: Vec<Duration> = Vec::new();
         self.set_mood("works")?;
         self.wait_written()?;
         let begun = Instant::now();
@@ -236,7 +242,6 @@ impl Field {
             self.set_mood(mood)?;
             for _ in 0..=self.dice.below(FAULTS_MAX) {
                 self.strike()?;
-                faults += 1;
                 let pause = self.dice.below(PAUSE_ROOT).pow(2);
                 self.go_on(Duration::from_millis(pause))?;
             }
@@ -249,6 +254,7 @@ impl Field {
         }
         self.stop()?;
         waited.sort();
+        let faults: usize = self.struck.len();
         let (rounds, programs, records) = (waited.len(), self.witness.programs(), self.witness.records());
         let at = |part: usize| waited.get(rounds.saturating_sub(1) * part / 100);
         let [median, most, all] = [50, 95, 100].map(|part| at(part).map_or(0.0, Duration::as_secs_f64));
@@ -279,7 +285,9 @@ impl Field {
         };
         let service = self.hosts[host].service().map(Pid::from_child);
         let service = Vec::from_iter(service);
-        match self.options.faults[self.dice.index(self.options.faults.len())] {
+        let fault: Fault = self.options.faults[self.dice.index(self.options.faults.len())];
+        self.struck.push((fault, host));
+        match fault {
             Fault::Kill => lan::signal(&service, Signal::KILL),
             Fault::Restart => lan::signal(&service, Signal::TERM),
             Fault::Freeze => lan::signal(&service, Signal::STOP),
@@ -319,7 +327,7 @@ impl Field {
     /// Starts what has ended, and judges what was written.
     fn tend(&mut self) -> Result<()> {
         for host in 0..HOSTS {
-            let pause = Duration::from_millis(self.dice.below(RESTART_MS_MAX));
+            let pause = Duration::from_millis(self.restart_dice.below(RESTART_MS_MAX));
             if self.hosts[host].has_ended(pause)? {
                 let command = self.command(host);
                 self.hosts[host].tend(&self.lan, &command)?;
@@ -401,6 +409,11 @@ impl Field {
         self.reaper.keep_folder();
         let folder = self.sandbox.folder().display();
         let mut text = format!("{error}\nseed {}, all logs are in {folder}\n", self.options.seed);
+        let errors: String = self.witness.program_errors();
+        text += &format!(
+            "faults and hosts: {:?}\nthe programs' errors: {errors:?}\n",
+            self.struck
+        );
         for host in &self.hosts {
             text += &format!("host {}:\n{}\n", host.number, host.last_words());
         }

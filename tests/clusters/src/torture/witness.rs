@@ -13,13 +13,15 @@ use ostrakon_harness::failure::{During, Failure, Result, ensure};
 /// all programs. The last program may have died within a record, so a record ends with a dot.
 ///
 /// Each program also leaves data that is not durable, which the kernel writes some time later.
+///
+/// A fault may kill any child, so there is no pipeline, which would hide that failure.
 pub(super) const SCRIPT: &str = r#"
 exec 2>>$W.err
 echo "$OSTRAKON_TERM begins on $HOST" >>$W
 if [ "$DISK" ]; then mount $DISK $FOLDER || exit 9; fi
 log=$FOLDER/log
 echo >>$log || exit 8
-n=$(grep '\.$' $log | tail -n 1 | cut -d ' ' -f 2)
+n=$(sed -n '/\.$/h; ${x; s/^[0-9]* //; s/ \.$//p}' $log) || exit 5
 while n=$((n + 1)); do
     echo "$OSTRAKON_TERM $n ." >>$log && sync $log && echo "$OSTRAKON_TERM $n ." >>$W || exit 7
     head -c 100000 /dev/zero >$FOLDER/$((n % 100)) || exit 6
@@ -77,6 +79,11 @@ impl Witness {
         self.leader
     }
 
+    /// What the programs wrote to their standard error.
+    pub(super) fn program_errors(&self) -> String {
+        std::fs::read_to_string(self.path.with_extension("err")).unwrap_or_default()
+    }
+
     /// Judges the new lines.
     pub(super) fn judge(&mut self) -> Result<()> {
         self.file
@@ -127,6 +134,9 @@ fn parse(line: &str) -> Option<Record> {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
+    use std::process::Command;
+
+    use ostrakon_harness::cluster::sandbox::Sandbox;
 
     use super::*;
 
@@ -158,6 +168,41 @@ mod tests {
         "7 begins on 1",
         "7 4 .",
     ];
+
+    /// Runs the program on a log with 29 records, until it has acknowledged one more. Its child
+    /// number `victim` is killed.
+    fn run_with_killed_child(victim: usize) -> Result<Witness> {
+        // Functions replace the commands. `mkdir` numbers them, also within a pipeline.
+        const KILLER: &str = r#"
+            child() {
+                number=0
+                until mkdir $FOLDER/child$number 2>/dev/null; do number=$((number + 1)); done
+                [ $number != $VICTIM ] && command "$@" || return 137
+            }
+            for name in cut grep sed sync tail; do eval "$name() { child $name \"\$@\"; }"; done
+            head() { exit; }"#;
+        let sandbox: Sandbox = Sandbox::create(&std::env::temp_dir(), "witness")?;
+        let mut witness: Witness = Witness::create(sandbox.folder())?;
+        std::fs::write(witness.path(), "3 begins on 0\n3 29 .\n").during("writing the witness")?;
+        std::fs::write(sandbox.folder().join("log"), "3 28 .\n3 29 .\n3 3").during("writing the log")?;
+        Command::new("sh")
+            .args(["-c", &format!("{KILLER}{SCRIPT}")])
+            .envs([("OSTRAKON_TERM", "4"), ("HOST", "1"), ("DISK", "")])
+            .envs([("W", witness.path()), ("FOLDER", sandbox.folder())])
+            .env("VICTIM", victim.to_string())
+            .status()
+            .during("running the program")?;
+        witness.judge().map(|()| witness)
+    }
+
+    #[test]
+    fn a_killed_child_of_the_program_is_not_taken_for_a_lost_write() {
+        let last_numbers: [u64; 3] = [0, 1, 2].map(|victim: usize| {
+            let witness: Witness = run_with_killed_child(victim).expect("no false alarm");
+            witness.last.1
+        });
+        assert_eq!(last_numbers, [29, 29, 30]);
+    }
 
     #[test]
     fn one_writer_after_the_other_is_fine() {

@@ -13,7 +13,7 @@ fn torture(method: &str) {
     if let Some(reason) = torture::is_missing(parent) {
         return skipped::note("hosts that are restarted while they fail", &reason);
     }
-    let options = Options::parse_from(["torture", "--seconds", "15", "--method", method]);
+    let options = Options::parse_from(["torture", "--seconds=15", "--seed=1", "--method", method]);
     torture::run(binary_under_test(), parent, options).unwrap();
 }
 
