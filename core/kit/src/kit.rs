@@ -1,6 +1,8 @@
 //! The kit, and the rules that electors and mounts share.
 
 use ostrakon_core::platform::checksum;
+#[cfg(feature = "client")]
+use ostrakon_core::platform::debounce::LinkDebouncer;
 use ostrakon_core::{
     Ballot, Config, DiskRequest, Duration, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership,
     Remains, Rid, Unmounted,
@@ -23,6 +25,8 @@ pub struct Kit<C, D, B, N = ()> {
     /// The last [`Order::Reachable`](crate::Order::Reachable).
     #[cfg(feature = "client")]
     pub(crate) is_reachable: bool,
+    #[cfg(feature = "client")]
+    pub(crate) debouncer: LinkDebouncer,
     /// The last state of the link that the board was told.
     #[cfg(feature = "client")]
     pub(crate) link: Option<crate::LinkState>,
@@ -43,6 +47,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             heard: None,
             #[cfg(feature = "client")]
             is_reachable: true,
+            #[cfg(feature = "client")]
+            debouncer: LinkDebouncer::new(),
             #[cfg(feature = "client")]
             link: None,
             #[cfg(feature = "kv")]

@@ -13,9 +13,8 @@ use ostrakon_core::{
 use crate::kit::Random;
 use crate::{Board, Clock, Disk, Error, Kit, LinkState, Order};
 
-/// A leader counts as unreachable this long after its link is gone, and other voters at once. So a
-/// cut that hits both controllers moves nothing.
-const LEADER_CUT_GRACE: Duration = Duration::from_secs(2);
+/// A leader counts as unreachable once its link's recent drops add up to this.
+const LINK_GRACE: Duration = Duration::from_secs(2);
 
 /// The connections of a mount, with the guarantees of `docs/firmware/porting.md#network`. No method
 /// may wait for the peer. Implement this trait if you have a TCP stack other than smoltcp.
@@ -201,13 +200,14 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                 Some(Order::Force) => mount.force(),
                 Some(Order::Reachable(is_reachable)) => self.is_reachable = is_reachable,
                 None => {
-                    let grace = || LEADER_CUT_GRACE.times(mount.writes_until(now).is_some().into());
-                    let is_cut = self
-                        .network
-                        .cut_since()
-                        .is_some_and(|since| now >= since + grace());
-                    mount.set_reachable(now, self.is_reachable && !is_cut);
                     self.network.receive(now, mount);
+                    if cfg!(feature = "voter") {
+                        let is_up = self.is_reachable && self.network.cut_since().is_none();
+                        let health = self.debouncer.sample(now, is_up, LINK_GRACE);
+                        // The board's own report of a loss gets no grace period.
+                        let has_grace = self.is_reachable && mount.writes_until(now).is_some();
+                        mount.set_reachable(now, health.is_reachable(has_grace));
+                    }
                     return self.tell_of_link();
                 }
             }

@@ -7,11 +7,13 @@
 //! - [`time`], [`config`]: what the platform passes in.
 //! - [`event`]: what core tells the platform; `logging` hands it to the crates `log` and `defmt`.
 //! - [`checksum`]: CRC-32C, which a platform can replace with a faster routine.
+//! - [`debounce`]: decides when a dead or flapping link counts as lost.
 //! - [`conformance`]: tests whether a disk meets the assumptions of the election.
 
 pub mod checksum;
 pub mod config;
 pub mod conformance;
+pub mod debounce;
 pub mod disk;
 pub mod event;
 pub mod fence;

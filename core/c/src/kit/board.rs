@@ -151,7 +151,7 @@ impl ostrakon_board {
         let calls = BoardCalls {
             board: self,
             link_changed: link.and_then(|link| Some((link.changed?, link.context))),
-            order: None,
+            reachable: None,
         };
         Ok(Kit::new(
             clock,
@@ -214,8 +214,8 @@ pub(super) struct BoardCalls {
         unsafe extern "C" fn(*mut c_void, ostrakon_link_state),
         *mut c_void,
     )>,
-    /// The order for the next turn.
-    pub(super) order: Option<Order>,
+    /// For the next turn. A whole `Order` would not fit into `OSTRAKON_KIT_BASE_BYTES`.
+    pub(super) reachable: Option<bool>,
 }
 
 impl Board for BoardCalls {
@@ -239,7 +239,7 @@ impl Board for BoardCalls {
     }
 
     fn next_order(&mut self, _now: Instant) -> Option<Order> {
-        self.order.take()
+        self.reachable.take().map(Order::Reachable)
     }
 
     fn guard(&mut self, now: Instant, until: Option<Instant>) {

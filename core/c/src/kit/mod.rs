@@ -80,9 +80,9 @@ trait Controller {
     fn engine(&mut self) -> Option<&mut ::ostrakon_kit::kv::raw::Engine> {
         None
     }
-    /// Gives an order to the next turn of the engine.
+    /// Takes effect in the next turn of the engine.
     #[cfg(feature = "store")]
-    fn order(&mut self, _order: ::ostrakon_kit::Order) {}
+    fn set_reachable(&mut self, _is_reachable: bool) {}
 }
 
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 use core::ffi::c_void;
 
 use ::ostrakon_kit::link::{Link, LinkMemory};
-use ::ostrakon_kit::{Clock, Order};
+use ::ostrakon_kit::Clock;
 use ostrakon_core::{Ballot, FenceOutcome, Instant};
 
 use super::board::BoardKit;
@@ -57,7 +57,7 @@ impl<C: Clock> Controller for MountKit<C> {
         unsafe {
             enter_body(self.mount, |body| {
                 // The kit sets this in each turn, and would undo `ostrakon_set_reachable`.
-                self.kit.board().order = Some(Order::Reachable(body.is_reachable));
+                self.kit.board().reachable = Some(body.is_reachable);
                 self.kit.poll_mount(&mut body.mount)
             })
         }

@@ -95,6 +95,32 @@ fn a_management_connection_outlives_the_start_of_a_mount() {
 }
 
 #[test]
+fn a_flapping_link_causes_a_handover_only_to_a_steady_controller() {
+    // Milliseconds down in every 1.5 s, the number of drops, and how many controllers they hit.
+    for (down_ms, drops, victims, moves) in [(1_200, 6, 1, true), (300, 3, 1, false), (1_200, 6, 2, false)] {
+        let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
+        let start = |number: u8| {
+            let network = network(firmware(&medium.time, &cable, number));
+            Voter::start(&medium, number, number.into(), network)
+        };
+        let mut first = start(1);
+        run(&medium, 3, &mut [&mut first]);
+        let mut voters = [&mut first, &mut start(2)];
+        run(&medium, 3, &mut voters);
+        let begun = medium.time.now();
+        while let ms @ ..22_000 = medium.time.now().since(begun).as_millis_ceil() {
+            for voter in &mut voters[..victims] {
+                voter.kit.network().stack().has_carrier = ms / 1_500 >= drops || ms % 1_500 >= down_ms;
+            }
+            crate::mounts::step(&medium, &mut voters);
+            assert!(moves || voters[0].leads(), "{down_ms} {victims} at {ms}");
+        }
+        assert_eq!(voters[1].leads(), moves, "{down_ms} {victims}");
+        assert!(voters[1].kit.board().fenced.is_empty());
+    }
+}
+
+#[test]
 fn a_leader_without_its_address_or_its_carrier_is_told_and_hands_over() {
     for loses_address in [true, false] {
         let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());

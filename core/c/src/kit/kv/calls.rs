@@ -3,7 +3,6 @@
 use core::ffi::{c_char, c_void};
 use core::ops::ControlFlow;
 
-use ::ostrakon_kit::Order;
 use ::ostrakon_kit::kv::raw::{Call, Engine, Progress};
 use ::ostrakon_kit::kv::{Change, KEY_BYTES_MAX};
 use ostrakon_core::Duration;
@@ -356,7 +355,7 @@ pub unsafe extern "C" fn ostrakon_kv_set_reachable(kit: *mut ostrakon_kit, is_re
     code(unsafe {
         enter(kit, |body| {
             engine(body)?;
-            body.controller.order(Order::Reachable(flag(is_reachable)?));
+            body.controller.set_reachable(flag(is_reachable)?);
             Ok(())
         })
     })

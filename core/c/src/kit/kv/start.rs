@@ -6,7 +6,7 @@ use core::slice;
 use ::ostrakon_kit::kv::raw::{Engine, Fixed, Parts, Sizes};
 use ::ostrakon_kit::kv::{Node, Options, Slot};
 use ::ostrakon_kit::link::{Link, LinkMemory};
-use ::ostrakon_kit::{Clock, Network, Order};
+use ::ostrakon_kit::{Clock, Network};
 use ostrakon_core::store::{CallSlot, Frame};
 use ostrakon_core::{Ballot, Config, FenceOutcome, Instant};
 
@@ -160,8 +160,8 @@ impl<C: Clock, N: NodeNetwork> Controller for NodeKit<C, N> {
         Some(self.engine)
     }
 
-    fn order(&mut self, order: Order) {
-        self.kit.board().order = Some(order);
+    fn set_reachable(&mut self, is_reachable: bool) {
+        self.kit.board().reachable = Some(is_reachable);
     }
 }
 
