@@ -296,7 +296,7 @@ pub const DEAD_AFTER_MIN: Duration = Duration::from_millis(1_200);
 pub(crate) const STALLED_MIN: Duration = Duration::from_millis(5_600);
 
 /// If one vote elects, a leader that has answered lately may stall for W and this long.
-pub(crate) const STALL_MARGIN: Duration = Duration::from_millis(700);
+pub(crate) const STALL_MARGIN: Duration = Duration::from_millis(600);
 
 /// The shortest wait for such a leader, however short W is.
 pub(crate) const ANSWERING_STALLED_MIN: Duration = Duration::from_millis(4_200);

@@ -235,7 +235,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if defined(OSTRAKON_POINTERS_OF_64_BITS)
 // Bytes of a mount without clients where pointers have 64 bits. See `OSTRAKON_MOUNT_BYTES`.
-#define OSTRAKON_MOUNT_BASE_BYTES (16384 + OSTRAKON_MOUNT_STORE_BYTES)
+#define OSTRAKON_MOUNT_BASE_BYTES (16448 + OSTRAKON_MOUNT_STORE_BYTES)
 #endif
 
 #if !defined(OSTRAKON_POINTERS_OF_64_BITS)
@@ -972,6 +972,28 @@ typedef int32_t ostrakon_kv_error;
 #endif // __cplusplus
 #endif
 
+// What a power-good pin or a heartbeat wire says about the other board. See docs/firmware/failover.md.
+enum ostrakon_peer_signal
+#if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+  : uint32_t
+#endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
+ {
+    // There is no signal. This is the default.
+    OSTRAKON_PEER_SIGNAL_UNKNOWN = 0,
+    // The peer runs.
+    OSTRAKON_PEER_SIGNAL_ALIVE = 1,
+    // The peer has failed. After ALIVE, this starts a failover at once. A leader that still responds
+    // on the disk is not fenced.
+    OSTRAKON_PEER_SIGNAL_DOWN = 2,
+};
+#ifndef __cplusplus
+#if __STDC_VERSION__ >= 202311L
+typedef enum ostrakon_peer_signal ostrakon_peer_signal;
+#else
+typedef uint32_t ostrakon_peer_signal;
+#endif // __STDC_VERSION__ >= 202311L
+#endif // __cplusplus
+
 #if defined(OSTRAKON_STORE)
 // A request about a lease, or about the whole store. Each takes one number.
 enum ostrakon_store_control
@@ -1247,7 +1269,8 @@ typedef struct ostrakon_config {
     uint8_t boot[16];
     // W: the longest time that a write of a living process may take.
     uint64_t write_time_max_us;
-    // A peer that was not heard for this long is taken for disconnected.
+    // The failure-detection time, which the heartbeat and the doorbell follow. See
+    // docs/firmware/failover.md.
     uint64_t silence_max_us;
     // A client that is known and does not return within this time is evicted.
     uint64_t recovery_time_us;
@@ -1776,6 +1799,29 @@ extern "C" {
 ostrakon_error ostrakon_test_disk(const struct ostrakon_disk_test *test,
                                   struct ostrakon_disk_violation *found);
 
+// Sets the `ostrakon_peer_signal` of a voter. With a kit, use `ostrakon_kit_set_peer_signal`.
+//
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_set_peer_signal(struct ostrakon_mount *mount,
+                                        uint64_t now_us,
+                                        uint32_t level);
+
+// Like `ostrakon_set_peer_signal`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_set_peer_signal(struct ostrakon_elector *elector,
+                                                uint64_t now_us,
+                                                uint32_t level);
+
+// With 1, a leader writes its heartbeat only every 5 s while its peer signal is ALIVE. A failure that
+// the standby's signal misses then takes 12 s to detect. Each start resets this to 0.
+//
+// Allow this only if all electors have release 0.6.0 or later. An older one may fence such a leader.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_allow_slow_heartbeat(struct ostrakon_elector *elector,
+                                                     uint8_t allowed);
+
 // Fills `config` with the default times of an elector that can fence, without a rid and a seed.
 //
 // `config` is null or points to an `ostrakon_config`.
@@ -2016,6 +2062,22 @@ int32_t ostrakon_kit_now(struct ostrakon_kit *kit, uint64_t *now_us);
 #endif
 
 #if defined(OSTRAKON_KIT)
+// Sets the `ostrakon_peer_signal` for the next turns, and for later starts. Call it between turns or
+// from `sleep`, never from an interrupt.
+//
+// `kit` is null or comes from `ostrakon_kit_init_...` or `ostrakon_kv_start_...`.
+int32_t ostrakon_kit_set_peer_signal(struct ostrakon_kit *kit,
+                                     uint32_t level);
+#endif
+
+#if defined(OSTRAKON_KIT)
+// The scheduler ticks to block for a sleep of `time_max_us`, at most 65,534. Do not block for 0, and do
+// not add a tick, which would delay every disk request. Returns 0 if `tick_hz` is 0.
+uint32_t ostrakon_kit_ticks(uint64_t time_max_us,
+                            uint32_t tick_hz);
+#endif
+
+#if defined(OSTRAKON_KIT)
 // Makes the kit of an elector in `bytes` bytes of `memory`, and sets `*kit` to the same address.
 // The memory has `OSTRAKON_KIT_ELECTOR_BYTES` bytes, and must not move.
 //
@@ -2205,7 +2267,7 @@ int32_t ostrakon_kv_reformat(struct ostrakon_kit *kit,
 // from `ostrakon_config_default`. Its `voter` and `service` are ignored.
 //
 // The kit takes the calls `ostrakon_kv_...`, and `ostrakon_kit_turn`, `_run`, `_handle_fence`,
-// `_unmount`, `_now` and `_link_counters`.
+// `_unmount`, `_now`, `_set_peer_signal` and `_link_counters`.
 //
 // The pointers are null or valid.
 int32_t ostrakon_kv_start_serial(const struct ostrakon_kv_memory *memory,

@@ -41,7 +41,7 @@ pub const OSTRAKON_MOUNT_STORE_BYTES: usize = 0;
 
 /// Bytes of a mount without clients where pointers have 64 bits. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(target_pointer_width = "64")]
-pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16384 + OSTRAKON_MOUNT_STORE_BYTES;
+pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16448 + OSTRAKON_MOUNT_STORE_BYTES;
 
 /// Bytes of a mount without clients where pointers are shorter. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(not(target_pointer_width = "64"))]

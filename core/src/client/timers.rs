@@ -4,6 +4,7 @@
 //! deadline behind.
 
 use super::{Client, Phase};
+use crate::bounds::VOTER_PINGS_PER_SILENCE;
 use crate::platform::time::{Duration, Instant};
 use crate::session::ping_times;
 use crate::superblock::SuperView;
@@ -29,7 +30,16 @@ pub(super) enum Timer {
 impl Client {
     /// [`Instant::NEVER`] for a timer that does not run.
     pub(super) fn due_at(&self, timer: Timer) -> Instant {
-        let (talk, ping_ms, silence_max) = (&self.talk, self.admission.ping_ms(), self.config.silence_max);
+        let (talk, ping_ms) = (&self.talk, self.admission.ping_ms());
+        // A voter's ping interval shows the server's setting. The longer of the two counts.
+        let votes = self.leaving.is_none()
+            && self
+                .admission
+                .welcome
+                .as_ref()
+                .is_some_and(|welcome| welcome.voter);
+        let servers_us = u32::from(ping_ms) * 1_000 * u32::from(VOTER_PINGS_PER_SILENCE) * u32::from(votes);
+        let silence_max = self.config.silence_max.max(Duration(servers_us.into()));
         let silent_from = talk.heard + talk.paused;
         match (&self.phase, timer) {
             (Phase::Seeking, Timer::Try) => self.seek.next_try,
@@ -39,7 +49,7 @@ impl Client {
             }
             (Phase::Connected { .. }, Timer::Doubt) => {
                 let detection = self.directory.detection;
-                let setting = if detection.is_short() {
+                let setting = if detection.is_short() && !votes {
                     Duration(detection.micros().into())
                 } else {
                     silence_max

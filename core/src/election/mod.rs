@@ -210,8 +210,7 @@ impl Election {
         let is_armed = told.alarm_until == Instant(0) || now.since(told.alarm_until) >= ALARM_INTERVAL;
         let raises = has_fallen && is_armed && !self.stage.has_won();
         if raises {
-            // By then the usual detection has noticed a real failure.
-            told.alarm_until = now + self.voter.config.silence_max + DEAD_AFTER_MIN;
+            self.voter.told.alarm_until = self.alarm_end(now);
             self.wake(now);
         }
         raises
@@ -224,10 +223,16 @@ impl Election {
         }
     }
 
-    /// Whether an alarm of the peer signal makes this voter ask, although it is connected.
+    /// Whether an alarm of the peer signal makes this voter ask, although it is connected. The alarm
+    /// is refuted if the server was `heard` after it.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
-    pub(crate) fn is_alarmed(&self, now: Instant) -> bool {
-        self.voter.is_alarmed(now)
+    pub(crate) fn is_alarmed(&self, now: Instant, heard: Instant) -> bool {
+        self.voter.is_alarmed(now) && self.alarm_end(heard) <= self.voter.told.alarm_until
+    }
+
+    /// By then the usual detection has noticed a real failure.
+    fn alarm_end(&self, raised: Instant) -> Instant {
+        raised + self.voter.config.silence_max + DEAD_AFTER_MIN
     }
 
     /// Whether this leader is cut off, and a voter that is not asks for votes.
@@ -430,13 +435,26 @@ impl Election {
     }
 
     /// Whether this voter could elect itself, and waits only because its leader answers the
-    /// doorbell. A voter that has yielded lately is left out: a remount would make it forget that,
-    /// and it would depose the leader again.
+    /// doorbell.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn stands_by_alone(&self) -> bool {
-        matches!(&self.stage, Stage::Ask(ask) if ask.is_outvoted())
-            && self.voter.seen.quorum_count() == 1
-            && self.voter.yielded.is_calm(self.cycle_began)
+        matches!(&self.stage, Stage::Ask(ask) if ask.is_outvoted()) && self.voter.seen.quorum_count() == 1
+    }
+
+    /// This voter has read in the client table that it was evicted.
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) const fn note_eviction(&mut self) {
+        self.voter.told.is_evicted = true;
+    }
+
+    /// Whether this evicted voter should remount now; true only once. After a recent yield it waits,
+    /// because a new mount would forget the yield, and depose the leader again.
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) fn take_eviction(&mut self, now: Instant) -> bool {
+        let voter = &mut self.voter;
+        let is_due = voter.told.is_evicted && (voter.skips_candidacy || voter.yielded.is_calm(now));
+        voter.told.is_evicted &= !is_due;
+        is_due
     }
 
     /// Takes the answer to a fence request.

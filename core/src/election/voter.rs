@@ -55,6 +55,8 @@ pub(super) struct Told {
     pub(super) alarm_until: Instant,
     /// The leader's death is not confirmed yet, so a candidate goes no further than its seal.
     pub(super) holds_back: bool,
+    /// The client table says that this mount was evicted.
+    pub(super) is_evicted: bool,
     pub(super) lost: Option<Lost>,
     pub(super) facts: LeaderFacts,
     /// This mount's server is off and has no write outstanding, and its platform has stepped down.
@@ -125,6 +127,8 @@ pub(super) struct Voter {
     pub(super) disk_failing: bool,
     /// The device has this rid in a block or an entry that this mount has not written.
     pub(super) is_rid_in_use: bool,
+    /// This evicted voter could have become a candidate, and remounts instead.
+    pub(super) skips_candidacy: bool,
     pub(super) detection: Detection,
     pub(super) told: Told,
     pub(super) published: Published,
@@ -162,6 +166,7 @@ impl Voter {
             config,
             settings,
             rng,
+            skips_candidacy: false,
             detection: Detection::of(config.silence_max),
             told: Told {
                 wanted: false,
@@ -174,6 +179,7 @@ impl Voter {
                 peer_was_alive: false,
                 alarm_until: Instant(0),
                 holds_back: false,
+                is_evicted: false,
                 lost: None,
                 facts: LeaderFacts::default(),
                 server_off: true,

@@ -27,10 +27,6 @@ const SLOW_MISSED_MAX: u32 = 120;
 /// A follower of such a leader reports this many times less often.
 const SLOW_REPORT_FACTOR: u8 = 4;
 
-/// After an alarm and its rings, this many readings without a beat confirm the leader's death. A
-/// healthy leader rewrites both doorbells in the time of two.
-const ALARM_MISSED_MAX: u32 = 3;
-
 /// The pause between two beats or readings, in microseconds.
 fn interval_us(detection: Detection) -> u32 {
     (detection.micros() / BEATS_MISSED_MIN).min(BEAT_INTERVAL.0 as u32)
@@ -253,9 +249,14 @@ impl Heartbeat {
         let detection = self.detection.towards(self.watch.announced);
         let usual = detection.micros() / interval_us(detection);
         match (self.watch.is_alarmed, self.watch.is_slow) {
-            (true, _) => ALARM_MISSED_MAX.max(usual / 2),
-            (false, true) => SLOW_MISSED_MAX + usual - BEATS_MISSED_MIN,
-            (false, false) => usual,
+            // At least three. A healthy leader rewrites both doorbells in the time of two.
+            (true, _) if detection == self.detection && self.watch.announced != Detection::default() => {
+                usual / 2
+            }
+            (false, true) if self.living().is_some() => SLOW_MISSED_MAX + usual - BEATS_MISSED_MIN,
+            // After a cold start the beats may be old. A live leader answers the first report at once.
+            (false, true) => usual + BEATS_MISSED_MIN,
+            _ => usual,
         }
     }
 

@@ -38,6 +38,8 @@ impl Election {
         leave(&mut self, Instant);
         resign(&mut self, Instant);
         leave_to_others(&mut self, Instant);
+        note_eviction(&mut self);
+        take_eviction(&mut self, Instant) -> bool;
         only_vote(&mut self);
         tell(&mut self, Event);
         set_cut_off(&mut self, Instant, bool);
@@ -66,7 +68,7 @@ impl Election {
         is_rid_in_use(&self, &SuperStore) -> bool;
         is_off(&self) -> bool;
         stands_by_alone(&self) -> bool;
-        is_alarmed(&self, Instant) -> bool;
+        is_alarmed(&self, Instant, Instant) -> bool;
         has_heir(&self) -> bool;
         is_willing(&self, Instant) -> bool;
         may_use_seat(&self) -> bool;

@@ -63,7 +63,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// Sets what the hardware says about the other board. When that changes from alive to down, a
-    /// standby rings the doorbell at once, and waits half as long for the answer.
+    /// standby rings the doorbell without waiting for a ping to time out.
     pub fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) {
         if let Some(election) = &mut self.election {
             self.has_input |= election.set_peer_signal(now, signal);
@@ -125,6 +125,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let Some(election) = &mut self.election else {
             return;
         };
+        if election.take_eviction(now) && !self.client.is_leaving() && self.client.ended().is_none() {
+            self.client.end_evicted();
+        }
         if election.watch_disk(now) {
             self.client.look(now);
         }
@@ -217,7 +220,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             match event {
                 // A connected or leaving mount has other ways to end.
                 Event::Evicted if server.is_some() || self.client.is_leaving() => {}
-                Event::Evicted => self.client.end_evicted(),
+                Event::Evicted => election.note_eviction(),
                 event => election.tell(event),
             }
         }

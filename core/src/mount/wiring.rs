@@ -98,7 +98,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             || self
                 .election
                 .as_ref()
-                .is_some_and(|election| election.is_alarmed(now))
+                .is_some_and(|election| election.is_alarmed(now, self.client.heard()))
         {
             return true;
         }

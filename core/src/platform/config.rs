@@ -95,7 +95,9 @@ impl From<&Config> for Basics {
             host: config.host,
             boot: config.boot,
             write_time_max: config.write_time_max,
-            silence_max: config.silence_max,
+            silence_max: config
+                .silence_max
+                .max(Duration::from_millis(super::detection::MIN_MS.into())),
             recovery_time,
             transfer_blocks: config.transfer_blocks,
             checksum: config.checksum,

@@ -20,7 +20,7 @@ pub enum PeerSignal {
 }
 
 /// A shorter setting counts as this one.
-const MIN_MS: u32 = 20;
+pub(super) const MIN_MS: u32 = 20;
 
 /// The longest setting that can be announced: 70 minutes. Its microseconds fit in 32 bits.
 const MAX_MS: u32 = (1 << 22) - 1;

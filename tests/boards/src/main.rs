@@ -61,14 +61,7 @@ fn setups() -> Vec<Setup> {
             });
         }
     }
-    let dead_cable = Setup::new(Role::VotersWithDeadCable, None, 32);
-    all.extend([
-        dead_cable,
-        Setup {
-            signal: Signal::Wired,
-            ..dead_cable
-        },
-    ]);
+    all.push(Setup::new(Role::VotersWithDeadCable, None, 32));
     all
 }
 

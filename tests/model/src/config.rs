@@ -7,7 +7,7 @@ use std::fmt;
 pub struct Rules {
     /// R2: a write that follows a probe goes to the probed block.
     pub probe_target: bool,
-    /// R4: a block counts for the seal only if it was the same in two consecutive collects.
+    /// R4: another's block counts for the seal only if it was the same in two consecutive collects.
     pub second_collect: bool,
     /// R5: a higher live ballot ends a candidacy.
     pub abort: bool,

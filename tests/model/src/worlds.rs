@@ -214,6 +214,11 @@ pub const QUICK: &[Config] = &[
 /// Larger worlds.
 pub const FULL: &[Config] = &[
     Config {
+        name: "probes, three processes, three blocks, calm",
+        processes: 3,
+        ..PROBES_CALM
+    },
+    Config {
         name: "probes, three blocks, calm, a late write",
         late: 1,
         ..PROBES_CALM

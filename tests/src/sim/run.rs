@@ -498,14 +498,7 @@ impl World {
             let outside = Some(proc.host) == server || self.is_parted_from_the_server(proc.host);
             // An elector reads the heartbeat, and the super block after a beat that it has missed.
             let allowed = match self.is_of_electors() {
-                true if self.options.tunings.is_empty() => 3 * WATCH / BEAT_INTERVAL.0,
-                // Most readings of a slow heartbeat are missed beats, and a damaged copy takes two passes.
-                true => {
-                    6 * WATCH
-                        / BEAT_INTERVAL
-                            .0
-                            .min(self.options.tuning(proc.host).silence_max_ms * 1_000 / 6)
-                }
+                true => self.elector_reads_max(proc.host),
                 false => u64::from(proc.voter) * self.idle_reads_max(),
             };
             if !outside && proc.requests > before + allowed {
@@ -524,6 +517,17 @@ impl World {
             let name = proc.name.clone();
             stall!(self, "{name} was not answered");
         }
+    }
+
+    /// Most readings of a slow heartbeat are missed beats, and a damaged copy takes two passes.
+    fn elector_reads_max(&self, host: usize) -> u64 {
+        let interval = BEAT_INTERVAL
+            .0
+            .min(self.options.tuning(host).silence_max_ms * 1_000 / 6);
+        let is_slow = self
+            .server()
+            .is_some_and(|leader| self.options.tuning(leader).slow_heartbeat);
+        (3 * WATCH / interval).max(u64::from(is_slow) * 6 * WATCH / BEAT_INTERVAL.0)
     }
 
     /// The reads of an idle voter during [`WATCH`]. It tries its disk, once a second after trouble,

@@ -45,8 +45,12 @@ fn settle(world: &mut World) -> usize {
     world.expect_server()
 }
 
+/// A heartbeat wire stops with a blocking disk, so the standby also gets an alarm.
 fn stall(world: &mut World, host: usize, ms: u64) {
     world.hosts[host].stalled_until = world.now + ms * 1_000;
+    world.signal(1 - host, PeerSignal::Alive);
+    world.run_for(1_500);
+    world.signal(1 - host, PeerSignal::Down);
 }
 
 #[test]
@@ -78,7 +82,7 @@ fn a_leader_without_a_link_is_not_fenced_for_repeated_stalls_below_w() {
         world.run_for(10_000 + 450 * seed);
         for _ in 0..5 {
             stall(world, leader, 3_900);
-            world.run_for(30_000);
+            world.run_for(28_500);
         }
     });
 }
@@ -119,7 +123,7 @@ fn start_in_order(world: &mut World) {
 
 #[test]
 fn a_standby_with_a_short_setting_gives_the_leader_its_longer_one() {
-    for (leader_ms, pause_ms) in [(3_000, 1_000), (450, 180)] {
+    for (leader_ms, pause_ms) in [(30_000, 4_000), (3_000, 1_000), (450, 180)] {
         for pair in pairs([leader_ms, 40], false) {
             play(&pair, 0, |world, seed| {
                 start_in_order(world);
@@ -161,6 +165,18 @@ fn a_stuck_signal_delays_the_failover_from_a_slow_heartbeat_by_at_most_13_s() {
             world.expect_within(13_000, "a successor", |world| world.server() == Some(1 - leader));
         });
     }
+}
+
+#[test]
+fn the_slow_beats_of_a_dead_leader_do_not_delay_a_cold_start_by_12_s() {
+    let [_, electors] = pairs([200, 200], true);
+    electors.seeds(3).play(|world| {
+        start_in_order(world);
+        (0..2).for_each(|host| _ = world.pause(host));
+        world.crash(1);
+        world.restart(1);
+        world.expect_within(3_000, "a successor", |world| world.server() == Some(1));
+    });
 }
 
 #[test]

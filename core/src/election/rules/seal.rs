@@ -229,7 +229,7 @@ impl SealCheck {
         self.completed
     }
 
-    /// A collect or a write failed, so a seal needs two new collects.
+    /// A collect or a write failed, so no earlier collect or write counts for the seal.
     pub const fn fail(&mut self) {
         self.completed = false;
         self.own = None;

@@ -5,8 +5,8 @@ use super::candidate::Candidate;
 use super::{Next, Stage, Transition};
 use crate::bounds::{
     ANSWER_INTERVAL_MIN, ANSWERING_STALLED_MIN, BACKOFF_MAX, BACKOFF_MIN, BELL_INTERVAL, DEAD_AFTER_MIN,
-    ELECTION_TIMEOUT_MIN, MUCH_SLOWER, OUTVOTED_TIME, RING_PAUSE, RINGING_TIME, SEAT_DEAD_AFTER_MIN,
-    SEAT_STALLED_MIN, STALL_MARGIN, STALLED_MIN,
+    MUCH_SLOWER, OUTVOTED_TIME, RING_PAUSE, RINGING_TIME, SEAT_DEAD_AFTER_MIN, SEAT_STALLED_MIN,
+    STALL_MARGIN, STALLED_MIN,
 };
 use crate::election::rules::prevote::{LeaderSeen, Verdict, judge};
 use crate::election::rules::votes::Peer;
@@ -83,7 +83,7 @@ impl Ask {
         let is_settled = self
             .outvoted
             .is_some_and(|since| now.since(since) >= OUTVOTED_TIME);
-        is_settled && voter.one_voter_fences() && !voter.is_alarmed(now)
+        is_settled && voter.one_voter_fences()
     }
 
     /// Whether this asker needs no votes, and has rung for a silent leader. One collect at the end of
@@ -125,11 +125,12 @@ impl Ask {
         };
         let verdict = judge(votes, likely, needed, seen);
         self.outvoted = (verdict == Verdict::Outvoted).then(|| self.outvoted.unwrap_or(now));
-        // If one vote elects, askers that begin together would all win before they see each other.
-        let is_early = needed == 1
-            && matches!(seen, LeaderSeen::Answers(_))
-            && now.since(self.since) < ELECTION_TIMEOUT_MIN;
-        if verdict == Verdict::Stand && !is_early && !self.lets_another_first(now, voter) {
+        if verdict == Verdict::Stand && !self.lets_another_first(now, voter) {
+            if voter.told.is_evicted && leader.is_none() {
+                // As leader it would only stop again.
+                voter.skips_candidacy = true;
+                return (None, Next::Pause(BELL_INTERVAL));
+            }
             return match Candidate::begin(now, voter) {
                 // The candidate's own vote may be enough.
                 Some(candidate) => {
@@ -197,7 +198,7 @@ impl Ask {
         {
             self.leader_wrote(now);
         }
-        let (answer, patience) = voter.patience(now, leader, self.since);
+        let (answer, patience) = voter.patience(leader, self.since);
         self.is_answered |= answer.is_some()
             && voter.one_voter_fences()
             && voter.seen.wrote_since(leader.rid, voter.seen.collect_began);
@@ -228,7 +229,7 @@ impl Ask {
     /// such wait is running.
     pub(in crate::election) fn until_dead(&self, now: Instant, voter: &Voter) -> Duration {
         let over = self.leader.zip(self.rang).map(|(leader, (first, _))| {
-            let (_, patience) = voter.patience(now, leader, self.since);
+            let (_, patience) = voter.patience(leader, self.since);
             first + patience + Duration(1)
         });
         match over.map_or(Duration::ZERO, |over| over.since(now)) {
@@ -299,7 +300,7 @@ impl BackOff {
 impl Voter {
     /// The newest answer of a leader, and how long it may leave the bell unanswered in a pre-vote
     /// that began at `since`.
-    fn patience(&self, now: Instant, leader: Ballot, since: Instant) -> (Option<Answer>, Duration) {
+    fn patience(&self, leader: Ballot, since: Instant) -> (Option<Answer>, Duration) {
         let peer = self.seen.peers.owner(leader);
         let answer = peer.and_then(Peer::answer);
         let wrote = peer.and_then(Peer::advanced);
@@ -315,15 +316,13 @@ impl Voter {
         let is_remount = self.told.lost.is_none() && answer.is_some_and(|answer| answer.voters == 1);
         let is_answering =
             is_remount || stalls && peer.is_some_and(|peer| peer.is_active(since.back(RINGING_TIME)));
-        let (usual, with_seats) = match (stalls, self.is_alarmed(now)) {
-            (false, true) => (Duration(DEAD_AFTER_MIN.0 / 2), SEAT_DEAD_AFTER_MIN),
-            (false, false) => (DEAD_AFTER_MIN, SEAT_DEAD_AFTER_MIN),
-            (true, true) => (DEAD_AFTER_MIN, SEAT_STALLED_MIN),
-            (true, false) => (STALLED_MIN, SEAT_STALLED_MIN),
+        let (usual, with_seats) = match stalls {
+            false => (DEAD_AFTER_MIN, SEAT_DEAD_AFTER_MIN),
+            true => (STALLED_MIN, SEAT_STALLED_MIN),
         };
         let least = if self.seen.has_seats() {
             detection.scale(usual).min(with_seats)
-        } else if is_answering && self.one_voter_fences() && !self.is_alarmed(now) {
+        } else if is_answering && self.one_voter_fences() {
             detection
                 .scale(ANSWERING_STALLED_MIN)
                 .max(self.victims_write_time + STALL_MARGIN)
