@@ -240,7 +240,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 
 #if !defined(OSTRAKON_POINTERS_OF_64_BITS)
 // Bytes of a mount without clients where pointers are shorter. See `OSTRAKON_MOUNT_BYTES`.
-#define OSTRAKON_MOUNT_BASE_BYTES (16128 + OSTRAKON_MOUNT_STORE_BYTES)
+#define OSTRAKON_MOUNT_BASE_BYTES (16192 + OSTRAKON_MOUNT_STORE_BYTES)
 #endif
 
 // Bytes that each client of the volume adds.

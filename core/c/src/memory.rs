@@ -45,7 +45,7 @@ pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16448 + OSTRAKON_MOUNT_STORE_BYTES;
 
 /// Bytes of a mount without clients where pointers are shorter. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(not(target_pointer_width = "64"))]
-pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16128 + OSTRAKON_MOUNT_STORE_BYTES;
+pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16192 + OSTRAKON_MOUNT_STORE_BYTES;
 
 /// Bytes that each client of the volume adds.
 pub const OSTRAKON_MOUNT_CLIENT_BYTES: usize = 512;

@@ -434,11 +434,12 @@ impl Election {
         }
     }
 
-    /// Whether this voter could elect itself, and waits only because its leader answers the
-    /// doorbell.
+    /// Whether this voter waits only because its leader answers the doorbell, and is likely to be the
+    /// next candidate: it can elect itself, or it takes turns with others while the network is down.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn stands_by_alone(&self) -> bool {
-        matches!(&self.stage, Stage::Ask(ask) if ask.is_outvoted()) && self.voter.seen.quorum_count() == 1
+        matches!(&self.stage, Stage::Ask(ask) if ask.is_outvoted())
+            && (self.voter.seen.quorum_count() == 1 || self.voter.yielded.was_alone())
     }
 
     /// This voter has read in the client table that it was evicted.

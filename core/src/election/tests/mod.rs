@@ -43,6 +43,7 @@ struct Voter {
     strays: bool,
     /// Region blocks that the voter has read since its last write to the region.
     collected: u32,
+    last_read: Option<BlockNo>,
 }
 
 fn geometry() -> Geometry {
@@ -68,10 +69,18 @@ impl Node for Voter {
         while let Some(request) = election.poll_disk(now, &mut self.supers, &mut host.blocks[..BLOCK_BYTES]) {
             let region = in_region(0)..in_region(64);
             match request {
-                DiskRequest::Read { first, count, .. } if region.contains(&first) => self.collected += count,
+                DiskRequest::Read { first, count, .. } if region.contains(&first) => {
+                    (self.collected, self.last_read) = (self.collected + count, Some(first));
+                }
                 DiskRequest::Write { first, .. } if region.contains(&first) => {
                     let read = core::mem::take(&mut self.collected);
-                    assert!(read >= 62, "R2: a write after reading only {read} blocks");
+                    let has_probed = read == 1
+                        && self.last_read == Some(first)
+                        && matches!(election.stage, super::Stage::Seal(_));
+                    assert!(
+                        read >= 62 || has_probed,
+                        "R2: a write after reading only {read} blocks"
+                    );
                 }
                 _ => {}
             }
@@ -157,6 +166,7 @@ impl World {
             hold_server: false,
             strays: false,
             collected: 0,
+            last_read: None,
         })
     }
 

@@ -23,15 +23,16 @@ const VALUE_BYTES: usize = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 pub(super) fn measure(system: &mut System, fault: Fault, kills: usize) -> Result<Column> {
-    measure_with(system, fault, kills, HASTE)
+    measure_with(system, fault, kills, HASTE, Duration::ZERO)
 }
 
-/// The second client gives each put up after `haste`.
+/// The second client gives each put up after `haste`. The system gets `rest` after each round.
 pub(super) fn measure_with(
     system: &mut System,
     fault: Fault,
     kills: usize,
     haste: Duration,
+    rest: Duration,
 ) -> Result<Column> {
     let (mut patient, mut hasty, mut failed) = (Vec::new(), Vec::new(), 0);
     for _ in 0..kills {
@@ -54,6 +55,7 @@ pub(super) fn measure_with(
         failed += errors;
         hasty.push(second?.0);
         system.restart(leader, fault)?;
+        std::thread::sleep(rest);
     }
     let rows = [
         ("longest wait, ms".to_owned(), spread(&patient)),

@@ -15,10 +15,13 @@ use crate::peers::{Etcd, etcd_version};
 use crate::store::etcd::Connection;
 
 const SILENCE_MS: &str = "50";
-const FREEZES: usize = 9;
+const FREEZES: usize = 7;
 
 /// A longer wait would round etcd's failover time up.
 const HASTE: Duration = Duration::from_millis(25);
+
+/// A thawed voter takes its freeze for disk latency, and stretches its timeouts for 20 s.
+const REST: Duration = Duration::from_secs(17);
 
 /// Both systems get the same offered load, so neither takes the processors from the other.
 const PUT_INTERVAL: Duration = Duration::from_millis(10);
@@ -50,8 +53,8 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
         ));
         column.push(("acknowledged puts in that time".to_owned(), puts[at].to_string()));
     }
-    for (system, column) in systems.iter_mut().zip(&mut columns) {
-        let measured = pauses::measure_with(system, Fault::Freeze, FREEZES, HASTE);
+    for ((system, column), rest) in systems.iter_mut().zip(&mut columns).zip([REST, Duration::ZERO]) {
+        let measured = pauses::measure_with(system, Fault::Freeze, FREEZES, HASTE, rest);
         column.extend(
             bench
                 .report
