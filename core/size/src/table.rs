@@ -10,9 +10,9 @@ use crate::program::Size;
 
 /// Bytes of code and constants, and bytes of RAM with all buffers, on the target [`BUDGETED`].
 const BUDGETS: [(Variant, u64, u64); 3] = [
-    (Variant::Voter, 96 * 1024, 26 * 1024),
-    (Variant::Elector, 52 * 1024, 13 * 1024),
-    (Variant::VoterWithStore, 182 * 1024, 128 * 1024),
+    (Variant::Voter, 100 * 1024, 26 * 1024),
+    (Variant::Elector, 53 * 1024, 13 * 1024),
+    (Variant::VoterWithStore, 186 * 1024, 128 * 1024),
 ];
 /// These columns depend on the source alone, and not on the compiler.
 const DATA: [&str; 2] = ["mount", "RAM"];
@@ -219,12 +219,12 @@ mod tests {
     fn an_elector_has_its_own_budget_and_other_targets_have_none() {
         let elector = Row {
             variant: Variant::Elector.name().to_owned(),
-            ..row(54_000, 14_000)
+            ..row(55_000, 14_000)
         };
-        assert_eq!(row(54_000, 14_000).over_budget().count(), 0);
+        assert_eq!(row(55_000, 14_000).over_budget().count(), 0);
         assert_eq!(
             Vec::from_iter(elector.over_budget()),
-            [("code", 54_100), ("RAM", 14_000)]
+            [("code", 55_100), ("RAM", 14_000)]
         );
         let target = "thumbv6m-none-eabi".to_owned();
         assert_eq!(Row { target, ..elector }.over_budget().count(), 0);

@@ -521,6 +521,14 @@ impl World {
 
     /// Most readings of a slow heartbeat are missed beats, and a damaged copy takes two passes.
     fn elector_reads_max(&self, host: usize) -> u64 {
+        // An elector reads without a pause just before a 32-bit clock would wrap.
+        let now = self.hosts[host].clock.local(self.now).0;
+        if [1_u64 << 32, 1_000 << 32]
+            .iter()
+            .any(|wrap| wrap.abs_diff(now) <= WATCH)
+        {
+            return u64::from(u32::MAX);
+        }
         let interval = BEAT_INTERVAL
             .0
             .min(self.options.tuning(host).silence_max_ms * 1_000 / 6);
