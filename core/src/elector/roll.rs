@@ -59,7 +59,7 @@ impl Roll {
             *place = Follower {
                 name,
                 rounds_left: FORGET_ROUNDS,
-                would_lead: number % 2 == 0,
+                would_lead: number.is_multiple_of(2),
             };
         }
     }

@@ -195,7 +195,6 @@ pub const QUICK: &[Config] = &[
     Config {
         name: "probes, three blocks, calm, a torn write",
         torn: 1,
-        states_max: QUICK_STATES_MAX,
         ..PROBES_CALM
     },
     // Only three processes show why two collects are needed. The search goes as far as it needs to

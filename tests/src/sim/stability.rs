@@ -12,7 +12,7 @@ use super::trace::note;
 use super::world::{World, stall};
 
 /// Makes a further seed from the seed of a run.
-const MIXED: u64 = 0x6d_69_78_65_64;
+const MIXED: u64 = 0x6d_6978_6564;
 
 /// One random run in this many mixes settings and has wrong signals.
 const MIXED_ONE_IN: u64 = 4;
