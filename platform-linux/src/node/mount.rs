@@ -23,7 +23,7 @@ use crate::host::{
 };
 use crate::offline::Volume;
 use crate::placement::roster::rival;
-use crate::placement::{Board, Member, Standing, StateDir, Vitals, WriteTimes};
+use crate::placement::{Board, Member, Network, Standing, StateDir, Vitals, WriteTimes};
 use crate::report::{Notify, notify};
 use crate::runtime::{MountLock, RuntimeDir};
 use crate::setup::{Cause, Failure, leader};
@@ -164,31 +164,24 @@ impl Node {
         }
         if let (Some(addr), None) = (options.server_addr, &self.lasting.vitals) {
             let examination = examination(self.setup.clone(), param);
-            let vitals = Vitals::watch(
-                volume,
-                voter(options, addr),
-                &needs(options, addr),
-                examination,
-                &self.orders,
-            );
-            let vitals = self
-                .lasting
-                .vitals
-                .insert(vitals.map_err(failed("cannot watch the network"))?);
+            let network = Network::watch(needs(options, addr), self.orders.clone());
+            let network = network.map_err(failed("cannot watch the network"))?;
+            let vitals = Vitals::watch(volume, voter(options, addr), network, examination, &self.orders);
+            let vitals = self.lasting.vitals.insert(vitals);
             if options.copy.is_some() {
                 vitals.watch_mirror(Arc::clone(&self.lasting.liaison));
             } else if rival(&options.device, Some(addr)).is_some() {
                 vitals.distrust_disk();
             }
         }
-        if let (Some(service), None) = (&self.setup.options.service, &self.lasting.member) {
-            let state = StateDir::of(volume, &service.policy.node);
-            let member = Member::new(service.policy.clone(), &service.parts, state, self.orders.clone());
-            let member = self
-                .lasting
-                .member
-                .insert(member.map_err(failed("cannot watch the links"))?);
-            member.introduce(profile(options), examination(self.setup.clone(), param));
+        if let (Some(service), Some(vitals), None) =
+            (&options.service, &self.lasting.vitals, &self.lasting.member)
+        {
+            let (policy, state) = (service.policy.clone(), StateDir::of(volume, &service.policy.node));
+            let (orders, network) = (self.orders.clone(), vitals.network.clone());
+            let member =
+                Member::with_network(policy, &service.parts, state, orders, network, profile(options));
+            self.lasting.member = Some(member.map_err(failed("cannot monitor the service"))?);
         }
         if let Some(member) = &mut self.lasting.member {
             for notice in notices {

@@ -9,9 +9,9 @@ use crate::disk::Access;
 use crate::fence::published;
 use crate::offline::Volume;
 use crate::placement::roster::{Role, Voter};
-use crate::placement::{Examination, Needs, Profile, Scope};
+use crate::placement::{Examination, Needs, Profile, Reason, Scope};
 use crate::program::service::Address;
-use crate::setup::{Options, Setup, leader};
+use crate::setup::{Options, Setup, Topic, leader};
 use crate::{clock, machine};
 
 pub(super) fn profile(options: &Options) -> Profile {
@@ -54,6 +54,7 @@ pub(super) fn needs(options: &Options, addr: SocketAddr) -> Needs {
             .service
             .as_ref()
             .map_or(Address::CARRIER_DELAY, |service| service.carrier_delay),
+        floating: Vec::from_iter(options.service.iter().flat_map(|it| it.parts.addresses.clone())),
     }
 }
 
@@ -64,18 +65,28 @@ pub(super) fn examination(setup: Setup, param: FenceParam) -> Examination {
         let volume = has_fence.then(|| Volume::open(&setup.options.device, Access::Read));
         let volume = match volume.transpose() {
             Ok(volume) => volume,
-            Err(error) => return vec![error.to_string()],
+            Err(error) => return vec![error.to_string().into()],
         };
         // A leader with a lease needs no fence.
         let leader = volume
             .as_ref()
             .and_then(leader)
             .filter(|leader| leader.quiet_ms == 0);
-        setup
-            .obstacles(leader.as_ref())
+        let findings = match scope {
+            Scope::Vote => setup.vote_obstacles(),
+            Scope::Host | Scope::HostAndFence => setup.obstacles(leader.as_ref()),
+        };
+        findings
             .into_iter()
-            .map(|finding| finding.text)
-            .chain(leader.and_then(|leader| lacks_means(&setup.options, param, &leader)))
+            .map(|finding| Reason {
+                blocks_vote: finding.topic == Topic::Volume,
+                text: finding.text,
+            })
+            .chain(
+                leader
+                    .and_then(|leader| lacks_means(&setup.options, param, &leader))
+                    .map(Reason::from),
+            )
             .collect()
     }))
 }

@@ -142,6 +142,10 @@ impl Bulletin {
         self.hosts.get(&self.leader)
     }
 
+    pub(crate) fn works(&self) -> bool {
+        self.leading().is_some_and(|host| host.activity.works())
+    }
+
     /// A host that has mounted a filesystem of the service outside the service.
     pub fn mounted_by_hand(&self) -> Option<&HostReport> {
         self.hosts.values().find(|host| host.mounted_by_hand)

@@ -1,4 +1,4 @@
-//! The bulletin with its annex, and what follows from both: who could take over.
+//! The bulletin with its annex.
 //!
 //! The annex travels as further fields of the same JSON objects. A host or a server of release
 //! 0.1.0 ignores them, so any part may be missing.
@@ -83,50 +83,6 @@ impl Edition {
         })
     }
 
-    /// Why this host could not take over, by its own examination.
-    pub(crate) fn unfit(&self, host: MountId) -> Option<&str> {
-        self.annex.profiles.get(&host)?.unfit.as_deref()
-    }
-
-    /// The first part of this host that does not work.
-    pub(crate) fn impaired(&self, host: MountId) -> Option<&str> {
-        self.annex.profiles.get(&host)?.impaired.as_deref()
-    }
-
-    /// Why the service would not start on this host.
-    pub(crate) fn cannot_run(&self, host: MountId) -> Option<&str> {
-        self.unfit(host).filter(|_| self.annex.profiles[&host].cannot_run)
-    }
-
-    /// The votes that are left if the leader dies.
-    pub(crate) fn other_votes(&self) -> usize {
-        self.bulletin
-            .hosts
-            .len()
-            .saturating_sub(1)
-            .saturating_add(self.annex.mere_voters)
-    }
-
-    /// The names of the hosts that would run the service if the leader died now.
-    pub(crate) fn successors(&self, quorum: usize) -> Vec<String> {
-        let bulletin = &self.bulletin;
-        if self.other_votes() < quorum || bulletin.directives.maintenance || !bulletin.has_successor() {
-            return Vec::new();
-        }
-        let is_fit = |id| {
-            self.annex
-                .profiles
-                .get(id)
-                .is_none_or(|host| host.unfit.is_none() && !host.examines)
-        };
-        let hosts = bulletin.hosts.iter();
-        let hosts =
-            hosts.filter(|&(id, host)| *id != bulletin.leader && host.obstacle.is_none() && is_fit(id));
-        let mut names = Vec::from_iter(hosts.map(|(_, host)| host.node.clone()));
-        names.sort();
-        names
-    }
-
     /// Each key on which the hosts disagree, with the value of each host by its name.
     pub(crate) fn disagreements(&self) -> BTreeMap<&str, BTreeSet<(&str, &str)>> {
         let mut keys = BTreeMap::<&str, BTreeSet<(&str, &str)>>::new();
@@ -149,7 +105,7 @@ impl Edition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::{Message, Obstacle};
+    use crate::placement::{ClusterView, Message};
 
     /// Host a leads.
     fn pair() -> Edition {
@@ -169,36 +125,12 @@ mod tests {
             edition
         );
         let old = Edition::parse(&serde_json::to_vec(&edition.bulletin).unwrap()).unwrap();
-        assert_eq!(old.successors(1), ["b"]);
+        assert_eq!(ClusterView::new(1, None, Some(&old)).successors(), ["b"]);
         let (report, profile) = Default::default();
         let text = serde_json::to_vec(&AnnexMessage::Report { report, profile }).unwrap();
         assert_eq!(
             serde_json::from_slice::<Message>(&text).unwrap(),
             Message::Report(HostReport::default())
         );
-    }
-
-    #[test]
-    fn each_hindrance_leaves_no_successor() {
-        let hindrances: [fn(&mut Edition); 5] = [
-            |edition| edition.annex.profiles.entry(1).or_default().unfit = Some("no disk".to_owned()),
-            |edition| edition.annex.profiles.entry(1).or_default().examines = true,
-            |edition| edition.bulletin.hosts.entry(1).or_default().obstacle = Some(Obstacle::Standby),
-            |edition| edition.bulletin.hosts.entry(1).or_default().mounted_by_hand = true,
-            |edition| edition.bulletin.directives.maintenance = true,
-        ];
-        for hinder in hindrances {
-            let mut edition = pair();
-            hinder(&mut edition);
-            assert!(edition.successors(1).is_empty(), "{edition:?}");
-        }
-    }
-
-    #[test]
-    fn a_voter_without_the_service_counts_for_the_quorum() {
-        let mut edition = pair();
-        assert!(edition.successors(2).is_empty());
-        edition.annex.mere_voters = 1;
-        assert_eq!(edition.successors(2), ["b"]);
     }
 }

@@ -16,10 +16,36 @@ use crate::host::Orders;
 /// An examination of the host that takes longer waits for a disk or a filesystem.
 const HANGS_AFTER: Duration = Duration::from_secs(30);
 
+/// A reason is cut to this many characters for other hosts. The host's own log has all of it.
+const REASON_CHARS_MAX: usize = 240;
+
+pub(super) fn short(why: &str) -> String {
+    why.chars().take(REASON_CHARS_MAX).collect()
+}
+
+/// Why this host could not take over.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Reason {
+    pub(crate) text: String,
+    /// Whether the host cannot write to the volume.
+    pub(crate) blocks_vote: bool,
+}
+
+impl From<String> for Reason {
+    fn from(text: String) -> Self {
+        Self {
+            text,
+            blocks_vote: false,
+        }
+    }
+}
+
 /// How much an examination covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
-    /// The files, users and disks of this host.
+    /// A test write to the volume, for a host that only votes.
+    Vote,
+    /// That, and the files, users and disks of this host.
     Host,
     /// Those, and the fence of the leader. Each time, an agent logs in at its device.
     HostAndFence,
@@ -28,7 +54,7 @@ pub(crate) enum Scope {
 impl Scope {
     const fn interval(self) -> Duration {
         Duration::from_secs(match self {
-            Self::Host => 10,
+            Self::Vote | Self::Host => 10,
             Self::HostAndFence => 60,
         })
     }
@@ -36,7 +62,7 @@ impl Scope {
 
 /// Returns the reasons why this host could not take over. It may block.
 #[derive(Clone)]
-pub(crate) struct Examination(pub(crate) Arc<dyn Fn(Scope) -> Vec<String> + Send + Sync + RefUnwindSafe>);
+pub(crate) struct Examination(pub(crate) Arc<dyn Fn(Scope) -> Vec<Reason> + Send + Sync + RefUnwindSafe>);
 
 impl fmt::Debug for Examination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -48,20 +74,20 @@ impl fmt::Debug for Examination {
 #[derive(Debug)]
 struct Series {
     scope: Scope,
-    running: Background<(MountId, Vec<String>)>,
+    running: Background<((MountId, Scope), Vec<Reason>)>,
     /// When the last examination began. `None` if the next one is due at once.
     began: Option<Instant>,
-    found: Option<Vec<String>>,
+    found: Option<Vec<Reason>>,
 }
 
 impl Series {
     /// Returns whether an earlier result has changed.
     fn turn(&mut self, now: Instant, leader: MountId, examination: &Examination) -> bool {
-        let result = self.running.take().filter(|(of, _)| *of == leader);
+        let result = self.running.take().filter(|(of, _)| *of == (leader, self.scope));
         let before = result.and_then(|(_, found)| self.found.replace(found));
         if !self.running.is_busy() && self.began.is_none_or(|at| now.since(at) >= self.scope.interval()) {
             let (scope, examine) = (self.scope, Arc::clone(&examination.0));
-            self.running.begin(move || (leader, examine(scope)));
+            self.running.begin(move || ((leader, scope), examine(scope)));
             self.began = Some(now);
         }
         before.is_some() && before != self.found
@@ -100,15 +126,21 @@ impl Fitness {
         self.host.found.as_ref().is_some_and(|found| !found.is_empty())
     }
 
+    /// Why the last test write failed, if it did. `None` while there is no result.
+    pub(super) fn write_fault(&self) -> Option<Option<&Reason>> {
+        Some(self.host.found.as_ref()?.iter().find(|reason| reason.blocks_vote))
+    }
+
     /// Forgets all results, and examines again.
     pub(super) fn forget(&mut self) {
         self.leader = None;
     }
 
     /// The reasons why this host could not succeed that leader. `None` while they are not known.
-    pub(super) fn turn(&mut self, now: Instant, leader: MountId) -> Option<Vec<String>> {
-        if self.leader.replace(leader) != Some(leader) {
-            self.idle_at = now;
+    pub(super) fn turn(&mut self, now: Instant, leader: MountId, is_standby: bool) -> Option<Vec<String>> {
+        let scope = if is_standby { Scope::Host } else { Scope::Vote };
+        if self.leader.replace(leader) != Some(leader) || self.host.scope != scope {
+            (self.idle_at, self.host.scope) = (now, scope);
             for series in [&mut self.host, &mut self.fence] {
                 (series.began, series.found) = (None, None);
             }
@@ -117,16 +149,19 @@ impl Fitness {
         if self.host.turn(now, leader, &self.examination) {
             self.fence.began = None;
         }
-        self.fence.turn(now, leader, &self.examination);
+        if is_standby {
+            self.fence.turn(now, leader, &self.examination);
+        }
         if !self.host.running.is_busy() || self.host.began != began {
             self.idle_at = now;
         }
+        let texts = |found: &[Reason]| found.iter().map(|reason| reason.text.clone()).collect();
         match &self.host.found {
             _ if now.since(self.idle_at) >= HANGS_AFTER => {
                 Some(vec!["a disk or a filesystem does not answer".to_owned()])
             }
-            Some(found) if !found.is_empty() => Some(found.clone()),
-            _ => self.fence.found.clone(),
+            Some(found) if !found.is_empty() => Some(texts(found)),
+            _ => self.fence.found.as_deref().map(texts),
         }
     }
 }
@@ -137,7 +172,7 @@ mod tests {
 
     use super::*;
 
-    fn finding(reasons: &Arc<Mutex<Vec<String>>>) -> Fitness {
+    fn finding(reasons: &Arc<Mutex<Vec<Reason>>>) -> Fitness {
         let reasons = Arc::clone(reasons);
         Fitness::new(
             Examination(Arc::new(move |_| reasons.lock().unwrap().clone())),
@@ -147,7 +182,7 @@ mod tests {
 
     fn reasons_at(fitness: &mut Fitness, seconds: u64) -> usize {
         for _ in 0..20_000 {
-            let found = fitness.turn(Instant(seconds * 1_000_000), 1);
+            let found = fitness.turn(Instant(seconds * 1_000_000), 1, true);
             if !fitness.host.running.is_busy() && !fitness.fence.running.is_busy() {
                 return found.unwrap().len();
             }
@@ -161,18 +196,18 @@ mod tests {
         let reasons = Arc::default();
         let mut fitness = finding(&reasons);
         assert_eq!(reasons_at(&mut fitness, 0), 0);
-        reasons.lock().unwrap().push("no mount point".to_owned());
+        reasons.lock().unwrap().push("no mount point".to_owned().into());
         assert_eq!([9, 10].map(|at| reasons_at(&mut fitness, at)), [0, 1]);
         reasons.lock().unwrap().clear();
         assert_eq!(reasons_at(&mut fitness, 20), 0);
-        assert_eq!(fitness.turn(Instant(20_000_000), 2), None);
+        assert_eq!(fitness.turn(Instant(20_000_000), 2, true), None);
     }
 
     #[test]
     fn an_examination_that_hangs_is_a_reason() {
         let reasons = Arc::default();
         let (mut fitness, _hangs) = (finding(&reasons), reasons.lock().unwrap());
-        assert_eq!(fitness.turn(Instant(1), 1), None);
-        assert!(fitness.turn(Instant(1) + HANGS_AFTER, 1).unwrap()[0].contains("does not answer"));
+        assert_eq!(fitness.turn(Instant(1), 1, true), None);
+        assert!(fitness.turn(Instant(1) + HANGS_AFTER, 1, true).unwrap()[0].contains("does not answer"));
     }
 }

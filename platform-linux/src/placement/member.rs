@@ -4,16 +4,22 @@ use std::io;
 
 use ostrakon_core::mount::{Leadership, Mount};
 use ostrakon_core::platform::event::Event;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
 
+use super::annex::AnnexClient;
 use super::bulletin::eagerness;
 use super::clients::Clients;
 use super::edition::AnnexMessage;
 use super::exchange::Exchange;
-use super::outlook::Outlook;
+use super::network::{Loss, Network};
 use super::pieces::MESSAGE_BYTES_MAX;
+use super::roster::Roster;
+use super::successors::SuccessorWatch;
 use super::surroundings::Surroundings;
-use super::{Activity, Board, Bulletin, Examination, HostReport, Message, Obstacle, Profile, StateDir};
+use super::{
+    Activity, Board, Bulletin, ClusterView, Edition, HostReport, Message, Obstacle, Profile, StateDir,
+    VoterMount,
+};
 use crate::clock;
 use crate::host::{Course, HeapMemory, HostEvent, Notice, Orders, Steer, Steering, WithStore};
 use crate::program::service::Service;
@@ -49,14 +55,20 @@ pub struct Member {
     exchange: Exchange,
     clients: Option<Clients>,
     own: HostReport,
-    outlook: Outlook,
+    pub(super) annex: AnnexClient,
+    network: Network,
+    /// Only for a member that runs without [`Vitals`](super::Vitals).
+    successors: SuccessorWatch,
+    /// Set by `ostrakon cleanup`, which repeats the self-check.
+    pub(super) wants_recheck: bool,
+    has_asked_to_move: bool,
     /// The state of the program. Hooks run before and after it.
     program: Activity,
     /// Whether the start of an OCF agent is under way, and cannot be interrupted.
     agent_starts: bool,
     /// The last report to the present server.
     posted: Option<(HostReport, Profile)>,
-    bulletin: Option<Bulletin>,
+    pub(super) edition: Option<Edition>,
     /// The time of this host's last failure, or of a later start on any host.
     failed_at: Instant,
 }
@@ -67,9 +79,26 @@ impl Member {
     /// # Errors
     /// An error of the system, if it grants no thread or socket.
     pub fn new(policy: Policy, service: &Service, state: StateDir, orders: Orders) -> io::Result<Self> {
+        let network = Network::watch_floating(service.addresses.clone(), orders.clone())?;
+        Self::with_network(policy, service, state, orders, network, Profile::default())
+    }
+
+    /// Shares the voter's network monitor. `profile` has the settings for the other hosts to compare.
+    pub(crate) fn with_network(
+        policy: Policy,
+        service: &Service,
+        state: StateDir,
+        orders: Orders,
+        network: Network,
+        profile: Profile,
+    ) -> io::Result<Self> {
         let rank = policy.preferred.iter().position(|node| *node == policy.node);
         Ok(Self {
-            outlook: Outlook::new(state.clone(), orders.clone()),
+            annex: AnnexClient::new(profile, state.clone(), orders.clone()),
+            network,
+            successors: SuccessorWatch::default(),
+            wants_recheck: false,
+            has_asked_to_move: false,
             service: service.clone(),
             surroundings: Surroundings::watch(state, service, orders)?,
             clients: Clients::watch(&service.addresses)?,
@@ -83,48 +112,42 @@ impl Member {
             program: Activity::Idle,
             agent_starts: false,
             posted: None,
-            bulletin: None,
+            edition: None,
             failed_at: Instant(0),
             policy,
         })
     }
 
-    /// Gives this host its settings for the others to compare, and a way to examine itself.
-    pub(crate) fn introduce(&mut self, profile: Profile, examination: Examination) {
-        self.outlook.introduce(profile, examination);
+    /// Whether this host is meant to take over. An operator may be working on the disks of a host
+    /// that is on standby or in maintenance.
+    pub(super) const fn is_eligible(&self) -> bool {
+        self.own.obstacle.is_none() && !self.own.directives.maintenance
     }
 
-    /// Takes the first part of this host that does not work.
-    pub(super) fn set_impairment(&mut self, why: Option<&String>) {
-        if self.outlook.profile.impaired.as_ref() != why {
-            self.outlook.profile.impaired = why.cloned();
-        }
+    fn bulletin(&self) -> Option<&Bulletin> {
+        Some(&self.edition.as_ref()?.bulletin)
     }
 
     /// Whether this host would start the service if it were elected.
     pub(super) fn may_run(&self) -> bool {
-        self.own.obstacle.is_none() && !self.own.mounted_by_hand && !self.outlook.profile.cannot_run
+        self.own.obstacle.is_none() && !self.own.mounted_by_hand && !self.annex.profile.cannot_run
     }
 
     /// Whether this host keeps the service even if it loses its network.
     pub(super) fn must_stay(&self) -> bool {
-        let is_mounted = self
-            .bulletin
-            .as_ref()
-            .and_then(Bulletin::mounted_by_hand)
-            .is_some();
+        let is_mounted = self.bulletin().and_then(Bulletin::mounted_by_hand).is_some();
         self.own.directives.maintenance || self.agent_starts || is_mounted
     }
 
     /// Sends the state of this host, if it has changed.
     fn post(&mut self) {
-        let is_known = |(report, profile): &(_, _)| *report == self.own && *profile == self.outlook.profile;
+        let is_known = |(report, profile): &(_, _)| *report == self.own && *profile == self.annex.profile;
         if !self.exchange.is_free() || self.posted.as_ref().is_some_and(is_known) {
             return;
         }
         let (report, profile) = self
             .posted
-            .insert((self.own.clone(), self.outlook.profile.clone()))
+            .insert((self.own.clone(), self.annex.profile.clone()))
             .clone();
         let whole = AnnexMessage::Report {
             report: Box::new(report),
@@ -172,7 +195,8 @@ impl Member {
         (self.own.failures, self.own.last_failure) = (0, None);
     }
 
-    fn take(&mut self, bulletin: Bulletin, id: u64, term: u64) {
+    fn take(&mut self, edition: Edition, id: u64, term: u64) {
+        let bulletin = &edition.bulletin;
         // A directive from a later term than the server's is forged, and would outrank all others.
         let version = bulletin.directives.version;
         if version > self.own.directives.version && version.0 <= term {
@@ -180,7 +204,7 @@ impl Member {
         }
         // The server has left this host out, because it was away.
         self.posted.take_if(|_| !bulletin.hosts.contains_key(&id));
-        self.bulletin = Some(bulletin);
+        (self.edition, self.has_asked_to_move) = (Some(edition), false);
     }
 
     fn follow_directives(&mut self, notices: &mut Vec<Notice>) {
@@ -189,13 +213,13 @@ impl Member {
         let old = std::mem::replace(&mut self.own.directives, new);
         notices.extend((new.maintenance != old.maintenance).then_some(Notice::Maintenance(new.maintenance)));
         if new.cleaned != old.cleaned {
-            self.outlook.examine_again();
+            self.wants_recheck = true;
             self.forget_failures();
         }
     }
 
     fn course(&self, board: &Board) -> Course {
-        let has_heir = self.bulletin.as_ref().is_some_and(Bulletin::has_successor);
+        let has_heir = self.bulletin().is_some_and(Bulletin::has_successor);
         match &self.own.obstacle {
             _ if self.own.directives.maintenance => Course::Keep,
             Some(_) if self.agent_starts => Course::Run,
@@ -215,7 +239,7 @@ impl Member {
 
     fn look_for_obstacle(&mut self, now: Instant, notices: &mut Vec<Notice>) {
         // Starts that fail slowly must reach the limit too.
-        let leader = self.bulletin.as_ref().and_then(Bulletin::leading);
+        let leader = self.bulletin().and_then(Bulletin::leading);
         if leader
             .into_iter()
             .chain([&self.own])
@@ -230,9 +254,13 @@ impl Member {
             .policy
             .failure_limit
             .is_some_and(|limit| self.own.failures >= limit);
-        let sight = self.surroundings.sight();
-        self.own.mounted_by_hand = sight.mounted_by_hand;
-        let obstacle = sight.obstacle.or(is_at_limit.then_some(Obstacle::Failures));
+        let local = self.surroundings.local();
+        self.own.mounted_by_hand = local.mounted_by_hand;
+        let obstacle = match self.network.state().floating {
+            Some((Loss::Dead, nic)) => Some(Obstacle::NoLink(nic)),
+            _ if local.is_on_standby => Some(Obstacle::Standby),
+            _ => is_at_limit.then_some(Obstacle::Failures),
+        };
         if obstacle != self.own.obstacle {
             notices.push(Notice::Eligibility(obstacle.as_ref().map(Obstacle::to_string)));
             self.own.obstacle = obstacle;
@@ -251,6 +279,73 @@ impl Member {
         let notice = Notice::HandOver(heir.to_owned());
         mount.resign(now);
         Some(notice)
+    }
+
+    /// Moves the service off a flapping link. Without a healthy host it stays, because intermittent
+    /// service is better than none.
+    fn leave_flapping_link(&mut self, mount: &VoterMount, roster: Option<&Roster>) -> Option<()> {
+        self.network
+            .state()
+            .floating
+            .filter(|(loss, _)| *loss == Loss::Flapping)?;
+        let quorum = mount.super_view()?.state.quorum_count;
+        let view = ClusterView::new(quorum.into(), roster, self.edition.as_ref());
+        let target = view.move_target(None).ok().filter(|host| !host.is_checking())?;
+        let is_due = view.leader()?.id == mount.rid().value() && view.target().is_none();
+        // Only once per bulletin, which will show the target.
+        (is_due && self.exchange.is_free() && !std::mem::replace(&mut self.has_asked_to_move, true))
+            .then(|| self.exchange.post(&Message::Move(target.id)))
+    }
+
+    /// The first half of a turn: acts on the bulletin.
+    pub(super) fn steer(
+        &mut self,
+        now: Instant,
+        mount: &mut VoterMount,
+        acts: bool,
+        roster: Option<&Roster>,
+    ) -> Steering {
+        let (id, mut notices) = (mount.rid().value(), Vec::new());
+        if let Some(clients) = &mut self.clients {
+            clients.receive(now, mount);
+            mount.service().service.clients = Some(clients.known());
+        }
+        if let Some(edition) = self.exchange.receive(now, mount) {
+            let term = mount.connected_to().map_or(0, |(server, _)| server.term.0);
+            self.annex.read(&edition, id, &mut notices);
+            self.take(edition, id, term);
+        }
+        self.follow_directives(&mut notices);
+        self.look_for_obstacle(now, &mut notices);
+        mount.set_eagerness(eagerness(id, &self.own, self.bulletin()));
+        let course = self.course(&mount.service().service);
+        let leads = matches!(mount.leadership(now), Leadership::Lead { .. });
+        if leads && course != Course::Run && self.program == Activity::Settling {
+            self.program = Activity::Idle;
+        }
+        self.note_activity(acts, leads && course == Course::Run);
+        // Otherwise a host that is cut off beyond its link could take a healthy service away.
+        mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
+        if leads && !self.own.directives.maintenance && !self.agent_starts {
+            self.leave_flapping_link(mount, roster);
+            notices.extend(self.hand_over(now, mount));
+        }
+        let for_clients = self
+            .clients
+            .as_mut()
+            .and_then(|clients| clients.send(now, mount, self.own.pid.is_some()));
+        Steering {
+            course,
+            notices,
+            next_turn: for_clients,
+        }
+    }
+
+    /// The second half. Returns when the next turn is due.
+    pub(super) fn send_report(&mut self, now: Instant, mount: &mut VoterMount) -> Option<Instant> {
+        self.annex.collect_result();
+        self.post();
+        self.exchange.send(now, mount)
     }
 }
 
@@ -302,53 +397,11 @@ impl Steer<WithStore<Board>> for Member {
         mount: &mut Mount<HeapMemory, WithStore<Board>>,
         acts: bool,
     ) -> Steering {
-        let (id, mut notices) = (mount.rid().value(), Vec::new());
-        if let Some(clients) = &mut self.clients {
-            clients.receive(now, mount);
-            mount.service().service.clients = Some(clients.known());
-        }
-        if let Some(edition) = self.exchange.receive(now, mount) {
-            let term = mount.connected_to().map_or(0, |(server, _)| server.term.0);
-            let quorum = mount.super_view().map_or(0, |view| view.state.quorum_count);
-            self.outlook.read(&edition, id, quorum.into(), &mut notices);
-            self.take(edition.bulletin, id, term);
-        }
-        self.follow_directives(&mut notices);
-        self.look_for_obstacle(now, &mut notices);
-        mount.set_eagerness(eagerness(id, &self.own, self.bulletin.as_ref()));
-        let course = self.course(&mount.service().service);
-        let leads = matches!(mount.leadership(now), Leadership::Lead { .. });
-        if leads && course != Course::Run && self.program == Activity::Settling {
-            self.program = Activity::Idle;
-        }
-        self.note_activity(acts, leads && course == Course::Run);
-        // Otherwise a host that is cut off beyond its link could take a healthy service away.
-        mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
-        if leads && !self.own.directives.maintenance && !self.agent_starts {
-            notices.extend(self.hand_over(now, mount));
-        }
-        let for_clients = self
-            .clients
-            .as_mut()
-            .and_then(|clients| clients.send(now, mount, self.own.pid.is_some()));
-        // An operator may be working on the disks of a host that is on standby or in maintenance.
-        let stands_by = !acts && self.own.obstacle.is_none() && !self.own.directives.maintenance;
-        let leader = mount.connected_to().map(|(server, _)| server.rid.value());
-        self.outlook.turn(
-            now,
-            leader.filter(|&leader| stands_by && leader != id),
-            &mut notices,
-        );
-        self.post();
-        Steering {
-            course,
-            notices,
-            next_turn: self
-                .exchange
-                .send(now, mount)
-                .into_iter()
-                .chain(for_clients)
-                .min(),
-        }
+        let mut steering = self.steer(now, mount, acts, None);
+        steering
+            .notices
+            .extend(self.successors.turn(now, mount, None, self.edition.as_ref()));
+        steering.next_turn = earliest(&[steering.next_turn, self.send_report(now, mount)]);
+        steering
     }
 }

@@ -1,15 +1,18 @@
-//! A command of the operator. It joins the cluster as a plain client, and leaves when it is done.
+//! An operator's command. It joins the cluster as a plain client, polls the roster and the bulletin
+//! over one connection, and leaves when it is done.
 
+use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::server::service::NoService;
 
 use super::edition::AnnexMessage;
 use super::exchange::Exchange;
-use super::{Bulletin, Edition, Message, StandbyOrder};
+use super::roster::{self, Role, Roster};
+use super::{Bulletin, ClusterView, Edition, Message, StandbyOrder};
 use crate::host::{HeapMemory, HostEvent, Steer, Steering};
 
-/// Pause between two questions for a new bulletin.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The next step of a command, after a bulletin.
@@ -26,11 +29,7 @@ pub enum Progress<T> {
 /// Shows each new bulletin to a function, until that is done.
 pub struct Visitor<F, T> {
     decide: F,
-    exchange: Exchange,
-    /// When the visit ends without a result. Never, once the mount leaves.
-    until: Instant,
-    /// How long the visit may take after the first bulletin.
-    patience: Option<Duration>,
+    poller: Poller,
     /// `None` if the time is over.
     pub result: Option<T>,
 }
@@ -38,84 +37,177 @@ pub struct Visitor<F, T> {
 impl<F: FnMut(&Bulletin) -> Progress<T>, T> Visitor<F, T> {
     /// The first bulletin must come before `until`, and the result within `patience` after it.
     pub const fn new(decide: F, until: Instant, patience: Duration) -> Self {
-        Self::with(decide, until, patience)
+        Self {
+            decide,
+            poller: Poller::new(Subject::Bulletin, until, patience),
+            result: None,
+        }
     }
 }
 
 impl<F: FnMut(&Bulletin) -> Progress<T>, T> Steer<NoService> for Visitor<F, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
-        self.exchange.hear(event)
+        self.poller.hear(event)
     }
 
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
-        self.visit(now, mount, |decide, edition| decide(&edition.bulletin))
+        let decide = |view: &ClusterView<'_>| view.bulletin().map_or(Progress::Wait, &mut self.decide);
+        self.poller.turn(now, mount, decide, &mut self.result)
     }
 }
 
-/// A visitor that also sees the annex.
-pub(crate) struct Visit<F, T>(pub(crate) Visitor<F, T>);
+/// What a command asks the leader about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Subject {
+    /// The roster, and the bulletin only if the roster shows a service. The leader may be firmware,
+    /// to which the bulletin's commands mean something else.
+    Voters,
+    /// Both, from a leader that runs the service.
+    Service,
+    /// The same without the roster.
+    Bulletin,
+}
 
-impl<F: FnMut(&Edition) -> Progress<T>, T> Visit<F, T> {
-    /// Like [`Visitor::new`]. The first edition is from after the arrival of the order.
-    pub(crate) fn new(order: Option<StandbyOrder>, decide: F, until: Instant, patience: Duration) -> Self {
-        let mut visitor = Visitor::with(decide, until, patience);
-        if let Some(order) = order {
-            visitor.exchange.post(&AnnexMessage::Standby(order));
-        }
-        Self(visitor)
+/// What a leader has reported.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaderReply {
+    pub(crate) server: Ballot,
+    quorum: usize,
+    pub(crate) roster: Option<Roster>,
+    pub(crate) edition: Option<Edition>,
+    /// Whether this host's device shows the client record that the leader has written for the
+    /// command. `None` if that is unknown.
+    pub(crate) shares_disk: Option<bool>,
+}
+
+impl LeaderReply {
+    pub(crate) fn view(&self) -> ClusterView<'_> {
+        ClusterView::new(self.quorum, self.roster.as_ref(), self.edition.as_ref())
     }
 }
 
-impl<F: FnMut(&Edition) -> Progress<T>, T> Steer<NoService> for Visit<F, T> {
-    fn hear(&mut self, event: &HostEvent) -> bool {
-        self.0.exchange.hear(event)
-    }
-
-    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
-        self.0.visit(now, mount, |decide, edition| decide(edition))
-    }
+pub(super) struct Poller {
+    subject: Subject,
+    roster: Exchange,
+    bulletin: Exchange,
+    /// A message that waits for the request in flight.
+    outbox: Option<Message>,
+    /// Whether the reply has changed since the command last saw it.
+    has_news: bool,
+    pub(super) reply: Option<LeaderReply>,
+    /// When the visit ends without a result. Never, once the mount leaves.
+    pub(super) until: Instant,
+    /// How long the visit may take after the first complete reply.
+    patience: Option<Duration>,
 }
 
-impl<F, T> Visitor<F, T> {
-    const fn with(decide: F, until: Instant, patience: Duration) -> Self {
+impl Poller {
+    pub(super) const fn new(subject: Subject, until: Instant, patience: Duration) -> Self {
         Self {
-            decide,
-            exchange: Exchange::new(POLL_INTERVAL),
+            subject,
+            roster: Exchange::of(roster::COMMANDS, POLL_INTERVAL),
+            bulletin: Exchange::new(POLL_INTERVAL),
+            outbox: None,
+            has_news: false,
+            reply: None,
             until,
             patience: Some(patience),
-            result: None,
         }
     }
 
-    fn visit(
+    /// Sends this before the first poll.
+    pub(super) fn begin_with(&mut self, order: StandbyOrder) {
+        self.bulletin.post(&AnnexMessage::Standby(order));
+    }
+
+    pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
+        if let HostEvent::Mount(Event::Connected { .. }) = event {
+            self.roster.meet_new_server();
+        }
+        self.roster.hear(event) || self.bulletin.hear(event)
+    }
+
+    /// Takes the responses, and returns whether the reply is complete.
+    fn receive(&mut self, now: Instant, mount: &Mount<HeapMemory, NoService>) -> Option<bool> {
+        let text = self.roster.receive_text(now, mount);
+        let roster = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok());
+        let edition = self.bulletin.receive(now, mount);
+        if let Some((server, _)) = mount.connected_to() {
+            self.reply.take_if(|reply| reply.server != server);
+            let quorum = mount.super_view()?.state.quorum_count.into();
+            self.reply.get_or_insert(LeaderReply {
+                server,
+                quorum,
+                roster: None,
+                edition: None,
+                shares_disk: None,
+            });
+        }
+        let reply = self.reply.as_mut()?;
+        self.has_news |= roster.is_some() || edition.is_some();
+        reply.roster = roster.or(reply.roster.take());
+        // A new leader first has to hear from its own host.
+        let edition = edition.filter(|edition| edition.bulletin.leading().is_some());
+        reply.edition = edition.or(reply.edition.take());
+        let is_free = self.roster.is_free() && self.bulletin.is_free();
+        match self.outbox.take_if(|_| is_free) {
+            Some(Message::Move(to)) if self.subject == Subject::Voters => {
+                self.roster.post(&roster::Message::HandOver(to));
+                reply.roster = None;
+            }
+            Some(message) => {
+                self.bulletin.post(&message);
+                reply.edition = None;
+            }
+            None => {}
+        }
+        Some(match self.subject {
+            Subject::Voters => {
+                reply.roster.as_ref()?.leading()?.role != Role::Service || reply.edition.is_some()
+            }
+            Subject::Service => {
+                reply.edition.is_some() && (reply.roster.is_some() || self.roster.is_unknown())
+            }
+            Subject::Bulletin => reply.edition.is_some(),
+        })
+    }
+
+    /// Shows each new view to `decide`.
+    pub(super) fn turn<T>(
         &mut self,
         now: Instant,
         mount: &mut Mount<HeapMemory, NoService>,
-        show: impl FnOnce(&mut F, &Edition) -> Progress<T>,
+        decide: impl FnOnce(&ClusterView<'_>) -> Progress<T>,
+        result: &mut Option<T>,
     ) -> Steering {
         if self.until == Instant::NEVER {
             return Steering::default();
         }
-        // A new server first has to hear from its own host.
-        let edition = self.exchange.receive(now, mount);
-        if let Some(edition) = edition.filter(|edition| edition.bulletin.leading().is_some()) {
+        let is_due = self.receive(now, mount) == Some(true) && self.has_news && self.outbox.is_none();
+        if let Some(reply) = self.reply.as_ref().filter(|_| is_due) {
+            self.has_news = false;
             self.until = self.patience.take().map_or(self.until, |patience| now + patience);
-            match show(&mut self.decide, &edition) {
-                Progress::Send(message) => self.exchange.post(&message),
+            match decide(&reply.view()) {
+                Progress::Send(message) => self.outbox = Some(message),
                 Progress::Wait => {}
-                Progress::Done(result) => (self.result, self.until) = (Some(result), now),
+                Progress::Done(done) => (*result, self.until) = (Some(done), now),
             }
         }
-        if now >= self.until {
+        let next_turn = if now >= self.until || self.subject == Subject::Voters && self.roster.is_unknown() {
             self.until = Instant::NEVER;
             mount.unmount(now);
-            return Steering {
-                next_turn: Some(now),
-                ..Steering::default()
-            };
-        }
+            Some(now)
+        } else if self.outbox.is_some() {
+            Some(if is_due { now } else { self.until })
+        } else {
+            let roster = self.reply.as_ref().and_then(|reply| reply.roster.as_ref());
+            let has_service = self.subject != Subject::Voters || roster.is_some_and(Roster::has_service);
+            let bulletin = has_service.then(|| self.bulletin.send(now, mount));
+            let roster = (self.subject != Subject::Bulletin).then(|| self.roster.send(now, mount));
+            earliest(&[bulletin.flatten(), roster.flatten(), Some(self.until)])
+        };
         Steering {
-            next_turn: earliest(&[self.exchange.send(now, mount), Some(self.until)]),
+            next_turn,
             ..Steering::default()
         }
     }

@@ -21,6 +21,17 @@ const BLOCK: BlockNo = BlockNo(48);
 #[derive(Clone, Default)]
 pub(crate) struct TrialWrite(Arc<Mutex<Option<Volume>>>);
 
+impl super::Setup {
+    /// The part of [`obstacles`](Self::obstacles) that also keeps this host from voting.
+    pub(crate) fn vote_obstacles(&self) -> Vec<super::Finding> {
+        let mut findings = Findings::default();
+        if self.options.copy.is_none() {
+            self.trial_write.examine(&self.options, &mut findings);
+        }
+        findings.iter().cloned().collect()
+    }
+}
+
 impl TrialWrite {
     pub(super) fn examine(&self, options: &Options, findings: &mut Findings) {
         let (mut about, path) = (findings.about(Topic::Volume), options.device.display());

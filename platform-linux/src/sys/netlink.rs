@@ -117,13 +117,6 @@ impl Link {
         let head = [0, self.index, 0, 0].map(u32::to_ne_bytes);
         change(SET_LINK, 0, &[head.concat(), nested].concat())
     }
-
-    /// A socket that becomes readable when any link changes.
-    pub(crate) fn changes() -> io::Result<OwnedFd> {
-        let socket = open(ROUTE)?;
-        rustix::net::bind(&socket, &SocketAddrNetlink::new(0, LINK_CHANGES))?;
-        Ok(socket)
-    }
 }
 
 /// A socket that becomes readable when any link or address changes.

@@ -1,25 +1,26 @@
 //! Joins the cluster of a service as a plain client, for one command.
 
-use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
-use ostrakon_core::NoService;
 use ostrakon_core::platform::time::Duration;
 
 use super::file::ServiceFile;
+use super::health::Health;
 use super::unit_file::UnitFile;
 use crate::cli::Exit;
-use crate::clock;
 use crate::disk::Access;
-use crate::host::{Host, HostOptions, Orders};
+use crate::host::Orders;
 use crate::node;
 use crate::offline::Volume;
 use crate::placement::roster::Caller;
-use crate::placement::{Edition, Progress, StandbyOrder, Visit};
+use crate::placement::{ClusterView, Edition, Progress, StandbyOrder, Subject};
 
-/// How long a command waits for a server, and how long it then tries to leave cleanly.
+/// How long a command waits for a server.
 const SERVER_TIME: Duration = Duration::from_secs(3);
-const LEAVE_TIME: Duration = Duration::from_secs(1);
+
+fn failed(why: String) -> Exit {
+    Exit::Failed.because(why)
+}
 
 /// The cluster of a service.
 pub(super) struct Cluster {
@@ -29,8 +30,6 @@ pub(super) struct Cluster {
     pub(super) file: ServiceFile,
     /// Whether the voters run a service. Otherwise only their roster tells about them.
     pub(super) has_service: bool,
-    /// The votes that elect a leader, once the volume was opened.
-    pub(super) quorum: Cell<usize>,
     orders: Orders,
 }
 
@@ -72,7 +71,6 @@ impl Cluster {
             device,
             file: file.unwrap_or_default(),
             has_service,
-            quorum: Cell::new(0),
             orders,
         })
     }
@@ -81,6 +79,11 @@ impl Cluster {
         Caller {
             orders: self.orders.clone(),
             wait: SERVER_TIME,
+            subject: if self.has_service {
+                Subject::Service
+            } else {
+                Subject::Voters
+            },
             ..Caller::of(&self.device)
         }
     }
@@ -94,19 +97,19 @@ impl Cluster {
     }
 
     pub(super) fn open(&self, access: Access) -> Result<Volume, Exit> {
-        let volume = Volume::open(&self.device, access).map_err(|error| Exit::of(&error).because(error))?;
-        self.quorum.set(volume.state().quorum_count.into());
-        Ok(volume)
+        Volume::open(&self.device, access).map_err(|error| Exit::of(&error).because(error))
     }
 
-    /// Shows each new bulletin to `decide`. `None` if no server answers, if `decide` is not done
-    /// within `patience`, or after a signal.
+    /// Sends the order, and shows each new bulletin to `decide`. `None` if no server answers, if
+    /// `decide` is not done within `patience`, or after a signal.
     pub(super) fn visit<T>(
         &self,
+        order: Option<StandbyOrder>,
         patience: Duration,
-        decide: impl FnMut(&Edition) -> Progress<T>,
+        mut decide: impl FnMut(&Edition) -> Progress<T>,
     ) -> Result<Option<T>, Exit> {
-        self.visit_with(None, patience, decide)
+        let decide = |view: &ClusterView<'_>| view.edition.map_or(Progress::Wait, &mut decide);
+        Ok(self.caller().visit(order, patience, decide).map_err(failed)?.1)
     }
 
     /// The first edition for which the condition holds, or the last one within `patience`.
@@ -115,31 +118,30 @@ impl Cluster {
         patience: Duration,
         holds: impl Fn(&Edition) -> bool,
     ) -> Result<Option<Edition>, Exit> {
-        let mut last = None;
-        self.visit(patience, |edition| match holds(last.insert(edition.clone())) {
-            true => Progress::Done(()),
-            false => Progress::Wait,
-        })?;
-        Ok(last)
+        let reply = self
+            .caller()
+            .await_view(patience, |view| view.edition.is_some_and(&holds));
+        Ok(reply.map_err(failed)?.and_then(|reply| reply.edition))
     }
 
-    /// Like [`visit`](Self::visit), but sends an order first.
-    pub(super) fn visit_with<T>(
-        &self,
-        order: Option<StandbyOrder>,
-        patience: Duration,
-        decide: impl FnMut(&Edition) -> Progress<T>,
-    ) -> Result<Option<T>, Exit> {
-        let failed =
-            |error: &dyn std::fmt::Display| Exit::Failed.because(format_args!("{}: {error}", self.name));
-        let options = HostOptions::client(self.open(Access::ReadWrite)?, self.orders.clone());
-        let mut options = options.map_err(|error| failed(&error))?;
-        options.config.unmount_time_max = Some(LEAVE_TIME);
-        let mut visitor = Visit::new(order, decide, clock::now() + SERVER_TIME, patience);
-        let mut host = Host::start(options, NoService).map_err(|error| failed(&error))?;
-        host.run_steered(&mut visitor, drop)
-            .map_err(|error| failed(&error))?;
-        Ok(visitor.0.result)
+    /// Opens the volume for a command that changes the cluster. Steering a service needs write access.
+    pub(super) fn open_to_steer(&self) -> Result<Volume, Exit> {
+        self.open(if self.has_service {
+            Access::ReadWrite
+        } else {
+            Access::Read
+        })
+    }
+
+    pub(super) fn health(&self) -> Result<Health<'_>, Exit> {
+        Health::check(&self.name, &self.file, self.open(Access::Read)?, &self.caller()).map_err(failed)
+    }
+
+    pub(super) fn fail_if_interrupted(&self) -> Result<(), Exit> {
+        match self.was_interrupted() {
+            true => Err(Exit::Failed.because("interrupted. `ostrakon status` shows the current state")),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn was_interrupted(&self) -> bool {

@@ -6,16 +6,13 @@ use ostrakon_core::platform::time::Duration;
 
 use super::args::parse_node;
 use super::cluster::Cluster;
-use super::{standby, status, voters};
+use super::{replicas, standby};
 use crate::cli::{Exit, show};
+use crate::placement::roster::{ARRIVAL_TIME, MoveError};
 use crate::placement::{
-    Activity, Bulletin, Directives, Edition, HostReport, Message, MountId, Obstacle, Progress, Saving,
+    Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, Saving,
 };
 use crate::untrusted::printable;
-
-/// How long a command waits for a host that the server does not hear. Right after an election,
-/// the server has not heard every host yet.
-pub(super) const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
 /// The commands that change where and whether a service runs.
 #[derive(clap::Subcommand, Debug)]
@@ -26,6 +23,9 @@ pub(in crate::cli) enum Command {
     ///
     /// Without a service, as for `ostrakon etcd`, the leader hands over to the other host, which you
     /// can identify by name or by --server-addr.
+    ///
+    /// In replicated mode, the command first waits for a running resync, and after the switchover
+    /// until both replicas are in sync again. It fails after --wait-ms without resync progress.
     Move {
         #[command(flatten)]
         common: Common,
@@ -75,7 +75,8 @@ pub(in crate::cli) struct Common {
 }
 
 /// The end of a command: the exit code, and the reason if it failed.
-type Step = Progress<Result<(), (Exit, String)>>;
+type Outcome = Result<(), (Exit, String)>;
+type Step = Progress<Outcome>;
 
 pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     let (Command::Move { common, .. }
@@ -83,36 +84,32 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     | Command::Maintenance { common, .. }
     | Command::Cleanup { common }) = command;
     let cluster = Cluster::of(&common.service)?;
-    match command {
-        _ if cluster.has_service => {}
-        Command::Move { host, .. } => {
-            return voters::move_leader(&cluster, host.as_deref(), Duration::from_millis(common.wait_ms));
-        }
-        _ => {
-            return Err(Exit::Usage.because(format_args!(
-                "{} runs no service, and this command is for services. `ostrakon move` lets another host lead",
-                cluster.name
-            )));
-        }
+    if !cluster.has_service && !matches!(command, Command::Move { .. }) {
+        return Err(Exit::Usage.because(format_args!(
+            "{} runs no service, and this command is for services. `ostrakon move` lets another host lead",
+            cluster.name
+        )));
     }
+    let is_replicated = cluster.open_to_steer()?.mirror().is_some();
+    let patience = Duration::from_millis(common.wait_ms);
     let steer = |decide: &mut dyn FnMut(&Bulletin) -> Step| {
-        follow(&cluster, common, &mut |edition| decide(&edition.bulletin))
+        let mut timeout = (Exit::Down, "no server answers");
+        let result = cluster.visit(None, patience, |edition| {
+            timeout = (
+                Exit::Failed,
+                "the result has not come yet. The order stays in force: see `ostrakon status`",
+            );
+            decide(&edition.bulletin)
+        })?;
+        finish(&cluster, result.unwrap_or(Err((timeout.0, timeout.1.to_owned()))))
     };
     match command {
-        Command::Move { host, .. } => {
-            cluster.await_edition(ARRIVAL_TIME, |edition| choose(edition, host.as_deref()).is_ok())?;
-            let mut order = None;
-            follow(&cluster, common, &mut |edition| {
-                move_service(edition, host.as_deref(), &mut order)
-            })
-        }
+        Command::Move { host, .. } => finish(
+            &cluster,
+            switch_over(&cluster, host.as_deref(), patience, is_replicated),
+        ),
         Command::Standby { off, node, .. } => {
-            let (node, was_heard) = standby::order(
-                &cluster,
-                node.as_deref(),
-                !off,
-                Duration::from_millis(common.wait_ms),
-            )?;
+            let (node, was_heard) = standby::order(&cluster, node.as_deref(), !off, patience)?;
             steer(&mut |bulletin| await_standby(bulletin, &node, !off, was_heard))
         }
         Command::Maintenance { off, .. } => steer(&mut direct(Message::Maintenance(!off), |now| {
@@ -127,30 +124,35 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     }
 }
 
-/// Runs a command to its end, and prints the status.
-fn follow(
-    cluster: &Cluster,
-    common: &Common,
-    decide: &mut dyn FnMut(&Edition) -> Step,
-) -> Result<Exit, Exit> {
-    let mut last = None;
-    let result = cluster.visit(Duration::from_millis(common.wait_ms), |edition| {
-        decide(last.insert(edition.clone()))
-    })?;
-    let Some(last) = last else {
-        if cluster.was_interrupted() {
-            return Err(Exit::Failed.because("interrupted before the leader had answered"));
-        }
-        let why = status::without_server(cluster)?;
-        return Err(Exit::Down.because(format_args!("no server answers. The service is {why}")));
-    };
-    let printed = show::print_line(&status::text(cluster, &status::summary(&last), Some(&last)));
-    match result {
-        Some(Ok(())) => Ok(printed),
-        Some(Err((exit, why))) => Err(exit.because(why)),
-        None => Err(Exit::Failed
-            .because("the result has not come yet. The order stays in force: see `ostrakon status`")),
+/// Prints the status after a command, and then the command's error.
+fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
+    cluster.fail_if_interrupted()?;
+    let health = cluster.health()?;
+    cluster.fail_if_interrupted()?;
+    let printed = show::print_line(&health.text());
+    outcome.map(|()| printed).map_err(|(exit, why)| {
+        // A service's command that was accepted stays in effect, and has merely timed out.
+        let is_down = !(health.answers() || cluster.has_service && exit == Exit::Failed);
+        if is_down { Exit::Down } else { exit }.because(printable(why))
+    })
+}
+
+/// On a replicated volume, success means that both replicas are in sync under the chosen leader.
+fn switch_over(cluster: &Cluster, host: Option<&str>, patience: Duration, is_replicated: bool) -> Outcome {
+    let resynced = is_replicated.then(|| replicas::await_running_resync(cluster, patience));
+    // A refusal of the target is more specific than a failed resync, so it goes first.
+    match (
+        cluster.caller().switch_over(host, ARRIVAL_TIME, patience),
+        resynced,
+    ) {
+        (Err(MoveError::Refused(why)), _) => return Err((Exit::Refused, why)),
+        (Err(error), _) => Err(error.into()),
+        (Ok(_), None) => Ok(()),
+        (Ok(None), Some(resynced)) => resynced.map_err(|why| format!("that host already leads, but {why}")),
+        (Ok(Some(_)), Some(_)) => replicas::await_in_sync(cluster, patience)
+            .map_err(|why| format!("the leader has moved, but {why}")),
     }
+    .map_err(|why| (Exit::Failed, why))
 }
 
 /// Sends a directive, and waits until every host has it on its disk. A server that dies may lose
@@ -190,62 +192,7 @@ fn await_saving(bulletin: &Bulletin) -> Step {
         "the order is in force, but {} cannot save it, and forgets it at a restart. The log of that host says why",
         host.node
     );
-    Progress::Done(Err((Exit::Failed, printable(why))))
-}
-
-/// `order` is the old leader and the target, once the order was sent.
-pub(super) fn move_service(
-    edition: &Edition,
-    name: Option<&str>,
-    order: &mut Option<(MountId, MountId)>,
-) -> Step {
-    let failed = |why: &str| Progress::Done(Err((Exit::Failed, why.to_owned())));
-    let bulletin = &edition.bulletin;
-    match *order {
-        None => match choose(edition, name) {
-            Ok(to) if to == bulletin.leader => Progress::Done(Ok(())),
-            Ok(to) => {
-                *order = Some((bulletin.leader, to));
-                Progress::Send(Message::Move(to))
-            }
-            Err(why) => Progress::Done(Err((Exit::Refused, why))),
-        },
-        Some((_, to)) if bulletin.leader == to && status::works(bulletin) => Progress::Done(Ok(())),
-        Some((_, to)) if bulletin.leader == to || bulletin.target == Some(to) => Progress::Wait,
-        Some((from, _)) if bulletin.leader == from => {
-            failed("the service did not move. The log of each host says why")
-        }
-        Some(_) => failed("another host has taken over. The log of the chosen host says why"),
-    }
-}
-
-/// The target of a move. A move needs no fence, so a host that only cannot fence will do.
-pub(super) fn choose(edition: &Edition, name: Option<&str>) -> Result<MountId, String> {
-    let bulletin = &edition.bulletin;
-    if bulletin.directives.maintenance {
-        return Err(
-            "the service is in maintenance. End that first, with `ostrakon maintenance SERVICE --off`"
-                .to_owned(),
-        );
-    }
-    if let Some(host) = bulletin.mounted_by_hand() {
-        return Err(status::hand_mount(host));
-    }
-    let Some(name) = name else {
-        let mut able = bulletin.clone();
-        able.hosts.retain(|&id, _| edition.cannot_run(id).is_none());
-        return able
-            .best_other()
-            .ok_or("no other host may run the service".to_owned());
-    };
-    let (id, host) = find(bulletin, name)?;
-    if let Some(why) = edition.cannot_run(id) {
-        return Err(printable(format!(
-            "{name} cannot run the service: {why}. Fix that, and run `ostrakon cleanup SERVICE`"
-        )));
-    }
-    let refusal = |obstacle| Err(printable(format!("{name} may not run the service: {obstacle}")));
-    host.obstacle.as_ref().map_or(Ok(id), refusal)
+    Progress::Done(Err((Exit::Failed, why)))
 }
 
 pub(super) fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &'a HostReport), String> {
@@ -265,7 +212,7 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_heard: bool) -> 
     let host = match find(bulletin, node) {
         Ok((_, host)) => host,
         // The host has handed over, and has not reported to the new server yet.
-        Err(_) if was_heard && !status::works(bulletin) => return Progress::Wait,
+        Err(_) if was_heard && !bulletin.works() => return Progress::Wait,
         Err(_) if was_heard => return Progress::Done(Ok(())),
         Err(why) => {
             let why = format!(
@@ -284,7 +231,7 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_heard: bool) -> 
     };
     let can_run =
         bulletin.hosts.values().any(|host| host.obstacle.is_none()) && bulletin.mounted_by_hand().is_none();
-    match bulletin.directives.maintenance || has_noticed && (status::works(bulletin) || !can_run) {
+    match bulletin.directives.maintenance || has_noticed && (bulletin.works() || !can_run) {
         true => Progress::Done(Ok(())),
         false => Progress::Wait,
     }
@@ -303,25 +250,6 @@ mod tests {
         let mut command = direct(Message::Maintenance(true), |now| now.maintenance);
         assert!(matches!(command(&of(1)), Progress::Send(_)));
         command(&of(leader))
-    }
-
-    #[test]
-    fn a_move_avoids_a_host_that_cannot_run_the_service() {
-        let mut edition = Edition::default();
-        for id in 0..3 {
-            edition.bulletin.hosts.entry(id).or_default().node = format!("h{id}");
-        }
-        for id in [1, 2] {
-            let name = format!("h{id}");
-            edition.annex.profiles.entry(id).or_default().unfit = Some("a fault".to_owned());
-            assert_eq!(
-                [None, Some(&*name)].map(|name| choose(&edition, name)),
-                [Ok(id), Ok(id)]
-            );
-            edition.annex.profiles.entry(id).or_default().cannot_run = true;
-            assert!(choose(&edition, Some(&name)).unwrap_err().contains("a fault"));
-        }
-        assert!(choose(&edition, None).is_err());
     }
 
     #[test]

@@ -3,10 +3,11 @@
 use ostrakon_core::platform::time::Duration;
 
 use super::cluster::Cluster;
-use super::commands::{ARRIVAL_TIME, find};
+use super::commands::find;
 use crate::cli::{Exit, show};
 use crate::disk::Access;
 use crate::entropy;
+use crate::placement::roster::ARRIVAL_TIME;
 use crate::placement::{Edition, MountId, Obstacle, Progress, StandbyOrder, StateDir};
 use crate::untrusted::printable;
 
@@ -54,7 +55,7 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, patience: Du
         host,
         on,
     };
-    let result = cluster.visit_with(Some(order), patience, |edition| {
+    let result = cluster.visit(Some(order), patience, |edition| {
         match edition
             .annex
             .profiles

@@ -1,6 +1,7 @@
 //! `ostrakon status`.
 
 pub(super) mod copies;
+pub(super) mod damage;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,26 +11,26 @@ use ostrakon_core::store::SeatNumber;
 use serde_json::{Value, json};
 
 use super::service::file::ServiceFile;
+use super::service::health::{Health, Verdict};
 use super::service::unit_file::UnitFile;
-use super::service::voters::Outlook;
 use super::{Exit, service, show};
 use crate::disk::Access;
 use crate::host::Fill;
 use crate::offline::first_layout::FenceRing;
 use crate::offline::seats::Seats;
-use crate::offline::store::{Scope, Source, Survey};
 use crate::offline::{Region, StoreHead, Table, Volume};
 use crate::placement::roster::Caller;
 use crate::untrusted::{printable, printable_json};
 
 /// Show the state of a service or volume.
 ///
-/// For a SERVICE, the leader reports where it runs, since when, whether it is healthy, and what it is
-/// waiting for. The exit code is 6 unless it is healthy. A unit such as ostrakon-etcd@NAME is healthy
-/// while its leader and store are serving.
+/// The first line is the verdict: healthy, degraded (serving, but something needs attention), down, or
+/// unknown (it could not be checked). A table of hosts and what to do follow.
 ///
-/// For a DEVICE, the command shows the on-disk state, then asks the leader whether it is alive and who
-/// could take over. The response does not affect the exit code.
+/// For a SERVICE, the exit code is 0 while it is ready and passes its check, and otherwise 6. For a unit
+/// such as ostrakon-etcd@NAME, it is 0 while the leader and its store are serving.
+///
+/// For a DEVICE, the on-disk state follows, and the verdict does not affect the exit code.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// The name of a service or unit in /etc/ostrakon, or its file. Or a block device or image
@@ -86,14 +87,12 @@ pub(super) fn run(args: &Args) -> Exit {
             }
         };
         let mut status = gather(&volume, begun);
-        let names_leader = status["server"]["live"] == true && status["server_addr"].is_string();
-        if !args.offline && (names_leader || volume.mirror().is_some()) {
-            status["leader"] = ask_leader(&volume, device);
-        }
+        let health = add_health(&mut status, volume, device, args.offline);
+        let text = format!("{health}\n\nOn disk:\n{}", text(&status));
         let words = match (args.json, args.watch) {
             (true, _) => printable_json(&status.to_string()),
-            (false, false) => text(&status),
-            (false, true) => show::whole_screen(&text(&status)),
+            (false, false) => text,
+            (false, true) => show::whole_screen(&text),
         };
         match show::print_line(&words) {
             Exit::Done if args.watch && !show::reader_is_gone() => {}
@@ -103,15 +102,35 @@ pub(super) fn run(args: &Args) -> Exit {
     }
 }
 
-fn ask_leader(volume: &Volume, device: &Path) -> Value {
-    match Outlook::of(volume, &Caller::of(device)) {
-        Ok(outlook) => {
-            let mut document = outlook.document();
-            document["details"] = json!(outlook.details());
-            document
+/// Adds the verdict and the leader's report to the document, and returns them as text.
+fn add_health(status: &mut Value, volume: Volume, device: &Path, is_offline: bool) -> String {
+    let (name, file) = (device.display().to_string(), ServiceFile::default());
+    let is_live = status["server"]["live"] == true;
+    let has_leader = is_live && status["server_addr"].is_string() || volume.mirror().is_some();
+    let health = match is_offline {
+        true => Err("the leader was not asked (--offline)".to_owned()),
+        false if is_live && status["clients_max"] == 0 => {
+            Err("electors have no network, and cannot be asked".to_owned())
         }
-        Err(why) => json!({ "summary": format!("the leader cannot be asked: {}", printable(why)) }),
+        false => Health::check(&name, &file, volume, &Caller::of(device))
+            .map_err(|why| format!("the leader cannot be asked: {}", printable(why))),
+    };
+    let (verdict, text, leader) = match health {
+        Ok(health) => {
+            let mut document = health.document();
+            document["details"] = json!(health.details());
+            (health.verdict(), health.text(), document)
+        }
+        Err(why) => {
+            let text = format!("{}: {}\nCluster: {why}", printable(&name), Verdict::Unknown);
+            (Verdict::Unknown, text, json!({ "summary": why }))
+        }
+    };
+    status["verdict"] = json!(verdict.to_string());
+    if has_leader && !is_offline {
+        status["leader"] = leader;
     }
+    text
 }
 
 /// The status as a JSON document. The text is made from it, so the two cannot differ.
@@ -130,7 +149,7 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
         .chain(store.iter().flat_map(StoreHead::damaged))
         .map(|(at, damage)| json!({ "block": at.0, "reason": damage.to_string() }))
         .collect();
-    damaged.extend(store.iter().flat_map(|head| store_damage(volume, head)));
+    damaged.extend(store.iter().flat_map(|head| damage::store_damage(volume, head)));
     json!({
         "device": volume.device().path().display().to_string(),
         "volume": state.volume.to_string(),
@@ -163,19 +182,6 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
         "damaged": damaged,
         "read_ms": begun.elapsed().as_secs_f64() * 1_000.0,
     })
-}
-
-/// What a glance at the store shows, besides the damage in its `head`, and what its leaders have noted.
-fn store_damage(volume: &Volume, head: &StoreHead) -> Vec<Value> {
-    let survey =
-        Source::open(volume).and_then(|source| Survey::settled(&source, Scope::Glance, &mut |_, _| {}));
-    let flaws = survey
-        .into_iter()
-        .flat_map(|survey| survey.flaws)
-        .filter(|flaw| head.damaged().all(|(at, _)| at != flaw.block));
-    flaws
-        .map(|flaw| json!({ "block": flaw.block.0, "reason": flaw.part.to_string() }))
-        .collect()
 }
 
 fn text(status: &Value) -> String {
@@ -260,10 +266,6 @@ fn text(status: &Value) -> String {
             "lost          {} blocks of the client table have no valid copy: their clients are unknown",
             status["clients_lost_blocks"]
         ));
-    }
-    if let Some(leader) = status.get("leader") {
-        lines.push(format!("now           {}", word(&leader["summary"])));
-        lines.extend(items(&leader["details"]).iter().map(|line| word(line).to_owned()));
     }
     lines.join("\n")
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use ostrakon_core::format::wire::Command;
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use super::{Message, Roster, Voter};
-use crate::placement::MountId;
+use super::{Message, Roster};
 use crate::placement::pieces::{Arrival, Commands, HOSTS_MAX, Inbox, Published, Question};
+use crate::placement::{ClusterView, MountId};
 
 /// Far from the first commands, because the server may be a firmware with a service of its own.
 pub(in crate::placement) const COMMANDS: Commands = Commands {
@@ -96,15 +96,11 @@ impl Desk {
     }
 
     fn publish(&mut self) {
-        // A service has its own rules for a move.
-        let has_service = self.roster.has_service();
-        let Roster {
-            leader,
-            target,
-            voters,
-        } = &mut self.roster;
-        let may_lead = |voter: &Voter| voter.refusal().is_none();
-        target.take_if(|id| has_service || id == leader || !voters.get(id).is_some_and(may_lead));
+        let view = ClusterView::new(0, Some(&self.roster), None);
+        let target = view.standbys().find(|host| Some(host.id) == self.roster.target);
+        let target = target.filter(|&host| !view.host_blocker(host).is_some_and(|it| it.blocks_move()));
+        // A service moves through the bulletin.
+        self.roster.target = target.filter(|_| !view.has_service()).map(|host| host.id);
         self.published.set(&self.roster);
     }
 }
@@ -113,13 +109,14 @@ impl Desk {
 mod tests {
     use super::*;
     use crate::host::Part;
-    use crate::placement::roster::tests::roster;
+    use crate::placement::roster::{Role, Voter};
 
     const NOW: Instant = Instant(1);
 
     fn desk() -> Desk {
         let mut desk = Desk::of(1);
-        for (id, voter) in roster(&["a", "b"]).voters {
+        for (id, node) in [(1, "a"), (2, "b")] {
+            let voter = Voter::new(node.to_owned(), ([10, 0, 0, id as u8], 340).into(), Role::Server);
             desk.take(NOW, id, Message::Voter(Box::new(voter)));
         }
         desk
@@ -147,8 +144,13 @@ mod tests {
     #[test]
     fn a_voter_that_asks_no_more_is_no_successor() {
         let mut desk = desk();
-        assert_eq!(desk.roster.successors(1), ["b"]);
+        assert_eq!(ClusterView::new(1, Some(&desk.roster), None).successors(), ["b"]);
         confirm(&mut desk, NOW + ABSENT_TIME, 1);
-        assert!(desk.roster.leading().is_some() && desk.roster.successors(1).is_empty());
+        assert!(
+            desk.roster.leading().is_some()
+                && ClusterView::new(1, Some(&desk.roster), None)
+                    .successors()
+                    .is_empty()
+        );
     }
 }

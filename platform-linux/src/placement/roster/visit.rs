@@ -1,44 +1,29 @@
-//! Joins a cluster as a plain client, to read its roster or to order a hand-over.
+//! Runs a command's visit to the cluster of a device.
 
 use std::cell::Cell;
-use std::net::SocketAddr;
 use std::path::Path;
 
 use ostrakon_core::NoService;
-use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::format::wire::Status;
 use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::platform::time::{Duration, Instant};
 
-use super::{COMMANDS, Message, Roster};
+use super::Roster;
 use crate::clock;
 use crate::disk::Access;
 use crate::host::{HeapMemory, Host, HostEvent, HostOptions, Orders, Steer, Steering};
 use crate::offline::{Table, Volume};
-use crate::placement::MountId;
-use crate::placement::exchange::Exchange;
+use crate::placement::visitor::Poller;
+use crate::placement::{ClusterView, LeaderReply, MountId, Progress, StandbyOrder, Subject};
 
 /// A leader that has not answered after this time counts as silent.
 const ANSWER_TIME: Duration = Duration::from_millis(1_500);
 
 /// Right after an election, the server has not heard every voter yet.
-const ARRIVAL_TIME: Duration = Duration::from_secs(1);
+pub(crate) const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
-const HAND_OVER_TIME: Duration = Duration::from_secs(30);
 const LEAVE_TIME: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// What a visit has seen of a leader that answers.
-#[derive(Clone, Debug)]
-pub(crate) struct Sighting {
-    pub(crate) server: Ballot,
-    /// `None` if the leader keeps none.
-    pub(crate) roster: Option<Roster>,
-    /// Whether the device of this host shows the record that the leader has written for the visit.
-    /// `None` if the record's place cannot be read.
-    pub(crate) shares_disk: Option<bool>,
-}
 
 /// What is known of a leader that has not admitted a visit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -60,6 +45,7 @@ impl Silence {
 #[derive(Debug)]
 pub(crate) struct Caller<'a> {
     pub(crate) device: &'a Path,
+    pub(crate) subject: Subject,
     /// End a visit early.
     pub(crate) orders: Orders,
     /// How long to wait for a leader.
@@ -72,6 +58,7 @@ impl<'a> Caller<'a> {
     pub(crate) fn of(device: &'a Path) -> Self {
         Self {
             device,
+            subject: Subject::Voters,
             orders: Orders::default(),
             wait: ANSWER_TIME,
             silence: Cell::default(),
@@ -79,7 +66,7 @@ impl<'a> Caller<'a> {
     }
 
     /// `None` if no leader answers.
-    pub(crate) fn look(&self) -> Result<Option<Sighting>, String> {
+    pub(crate) fn look(&self) -> Result<Option<LeaderReply>, String> {
         self.look_until(ARRIVAL_TIME, |_| true)
     }
 
@@ -88,66 +75,46 @@ impl<'a> Caller<'a> {
         &self,
         patience: Duration,
         holds: impl Fn(&Roster) -> bool,
-    ) -> Result<Option<Sighting>, String> {
-        self.visit(None, patience, &holds)
+    ) -> Result<Option<LeaderReply>, String> {
+        self.await_view(patience, |view| view.roster.is_some_and(&holds))
     }
 
-    /// The voter that [`Roster::choose`] gives. The error says why the leader cannot hand over.
-    pub(crate) fn choose(&self, name: Option<&str>) -> Result<(Roster, MountId), String> {
-        let seen = self.look_until(ARRIVAL_TIME, |roster| roster.choose(name).is_ok())?;
-        if seen.is_none() && self.silence.get() == Silence::TableFull {
-            return Err(format!(
-                "the leader cannot be asked, because {}",
-                Silence::TABLE_FULL
-            ));
-        }
-        let roster = seen.ok_or("no leader answers")?.roster.ok_or(
-            "the leader runs a release before 0.4.0, which cannot hand over. Restart its voter instead",
-        )?;
-        if roster.has_service() {
-            return Err("this volume has a service. Run `ostrakon move` with its name".to_owned());
-        }
-        let target = roster.choose(name)?;
-        Ok((roster, target))
-    }
-
-    /// Makes the leader of `before` hand over, and returns the first roster of the new leader.
-    pub(crate) fn hand_over(
+    /// The same for the whole view.
+    pub(crate) fn await_view(
         &self,
-        before: &Roster,
-        target: MountId,
         patience: Duration,
-    ) -> Result<Roster, String> {
-        let has_ended = |roster: &Roster| roster.target != Some(target);
-        let seen = self.visit(Some(Message::HandOver(target)), patience, &has_ended)?;
-        let why = match seen.and_then(|seen| seen.roster) {
-            Some(roster) if roster.leader == target => return Ok(roster),
-            Some(roster) if roster.leader != before.leader => "another host has taken over",
-            Some(roster) if has_ended(&roster) => "the leader has stayed",
-            _ => "the chosen host does not lead yet",
+        holds: impl Fn(&ClusterView<'_>) -> bool,
+    ) -> Result<Option<LeaderReply>, String> {
+        let decide = |view: &ClusterView<'_>| {
+            if holds(view) {
+                Progress::Done(())
+            } else {
+                Progress::Wait
+            }
         };
-        Err(format!("{why}. See `ostrakon status`, and the log of each host"))
+        Ok(self.visit(None, patience, decide)?.0)
     }
 
-    fn visit(
+    /// Sends the order, and shows each new view to `decide`. Returns the last reply, and the result
+    /// unless `patience` ran out or a signal came.
+    pub(crate) fn visit<T>(
         &self,
-        order: Option<Message>,
+        order: Option<StandbyOrder>,
         patience: Duration,
-        holds: &dyn Fn(&Roster) -> bool,
-    ) -> Result<Option<Sighting>, String> {
+        mut decide: impl FnMut(&ClusterView<'_>) -> Progress<T>,
+    ) -> Result<(Option<LeaderReply>, Option<T>), String> {
         let volume = Volume::open(self.device, Access::Read).map_err(|error| error.to_string())?;
         let mut options =
             HostOptions::client(volume, self.orders.clone()).map_err(|error| error.to_string())?;
         options.config.unmount_time_max = Some(LEAVE_TIME);
         let mut visit = Visit {
             device: self.device,
-            holds,
-            exchange: Exchange::of(COMMANDS, POLL_INTERVAL),
-            until: clock::now() + self.wait,
-            patience,
-            seen: None,
+            poller: Poller::new(self.subject, clock::now() + self.wait, patience),
+            decide: &mut decide,
+            result: None,
+            shares_disk: None,
         };
-        order.iter().for_each(|order| visit.exchange.post(order));
+        order.into_iter().for_each(|order| visit.poller.begin_with(order));
         let mut host = Host::start(options, NoService).map_err(|error| error.to_string())?;
         self.silence.take();
         let ended = host.run_unprivileged(&mut visit, |event| match event {
@@ -157,31 +124,21 @@ impl<'a> Caller<'a> {
             HostEvent::Mount(Event::Fault(Fault::Unproven(_))) => self.silence.set(Silence::Unproven),
             _ => {}
         });
-        ended.map(|_| visit.seen).map_err(|error| error.to_string())
+        ended.map_err(|error| error.to_string())?;
+        if let Some(reply) = &mut visit.poller.reply {
+            reply.shares_disk = visit.shares_disk.flatten();
+        }
+        Ok((visit.poller.reply, visit.result))
     }
 }
 
-/// Makes the voter with this server address lead, and waits for that.
-///
-/// # Errors
-/// Why that voter does not lead, for the operator.
-pub fn hand_over(device: &Path, to: SocketAddr) -> Result<(), String> {
-    let caller = Caller::of(device);
-    match caller.choose(Some(&to.to_string()))? {
-        (roster, target) if target == roster.leader => Ok(()),
-        (roster, target) => caller.hand_over(&roster, target, HAND_OVER_TIME).map(drop),
-    }
-}
-
-struct Visit<'a> {
+struct Visit<'a, T> {
     device: &'a Path,
-    holds: &'a dyn Fn(&Roster) -> bool,
-    exchange: Exchange,
-    /// When the visit ends. Never, once the mount leaves.
-    until: Instant,
-    /// How long the visit may take after the leader's first answer.
-    patience: Duration,
-    seen: Option<Sighting>,
+    poller: Poller,
+    decide: &'a mut dyn FnMut(&ClusterView<'_>) -> Progress<T>,
+    result: Option<T>,
+    /// `None` until a leader has admitted the visit.
+    shares_disk: Option<Option<bool>>,
 }
 
 /// A leader answers a client only when its record is durable, and the client's rid is new.
@@ -193,49 +150,16 @@ fn has_record(device: &Path, own: MountId) -> Option<bool> {
     (is_there || table.damaged().next().is_none()).then_some(is_there)
 }
 
-impl Steer<NoService> for Visit<'_> {
+impl<T> Steer<NoService> for Visit<'_, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
-        self.exchange.hear(event)
+        self.poller.hear(event)
     }
 
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
-        if self.until == Instant::NEVER {
-            return Steering::default();
+        if self.shares_disk.is_none() && mount.connected_to().is_some() {
+            self.shares_disk = Some(has_record(self.device, mount.rid().value()));
+            self.poller.until = self.poller.until.max(clock::now() + ARRIVAL_TIME);
         }
-        let text = self.exchange.receive_text(now, mount);
-        if let Some((server, _)) = mount.connected_to() {
-            let seen = self.seen.get_or_insert_with(|| {
-                let shares_disk = has_record(self.device, mount.rid().value());
-                self.until = clock::now() + self.patience;
-                Sighting {
-                    server,
-                    roster: None,
-                    shares_disk,
-                }
-            });
-            // A new server first has to hear from its own host.
-            let roster = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok());
-            if let Some(roster) = roster.filter(|roster| roster.leading().is_some()) {
-                if (self.holds)(&roster) {
-                    self.until = now;
-                }
-                (seen.server, seen.roster) = (server, Some(roster));
-            }
-            if self.exchange.is_unknown() {
-                (seen.server, seen.roster, self.until) = (server, None, now);
-            }
-        }
-        let next_turn = match now >= self.until {
-            true => {
-                self.until = Instant::NEVER;
-                mount.unmount(now);
-                Some(now)
-            }
-            false => earliest(&[self.exchange.send(now, mount), Some(self.until)]),
-        };
-        Steering {
-            next_turn,
-            ..Steering::default()
-        }
+        self.poller.turn(now, mount, &mut *self.decide, &mut self.result)
     }
 }

@@ -6,103 +6,100 @@
 //!
 //! | source | parts |
 //! |---|---|
-//! | `network`, with `outage` | link, address, route |
-//! | core | disk |
+//! | `network` | link, address, route |
+//! | core, and `fitness` | disk |
 //! | core, with `copy` | shared disk |
 //! | `room` | room |
 //! | the mirror | copy, witness |
 
 mod copy;
-mod network;
-mod outage;
 mod room;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ostrakon_core::DiskTrouble;
 use ostrakon_core::format::ids::VolumeId;
-use ostrakon_core::mount::{Eagerness, Mount};
+use ostrakon_core::mount::Eagerness;
 use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_core::platform::time::{Duration, Instant};
-
-pub(crate) use network::Needs;
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
 
 use self::copy::CopiedDisk;
-use self::network::{Network, Sight};
 use self::room::Room;
 use super::exchange::Exchange;
-use super::fitness::Fitness;
+use super::fitness::{Fitness, short};
+use super::network::{Network, NetworkState, lost_link};
 use super::roster::{COMMANDS, Message, Role, Roster, Voter};
-use super::{Board, Examination, Member, StateDir};
-use crate::host::{Fill, HeapMemory, HostEvent, Liaison, Notice, Orders, Part, Steer, Steering, WithStore};
+use super::successors::SuccessorWatch;
+use super::{Board, Edition, Examination, Member, MountId, StateDir, VoterMount};
+use crate::host::{Fill, HostEvent, Liaison, Notice, Orders, Part, Steer, Steering, WithStore};
 
 /// Pause between two questions for a new roster.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The other voters get this long to reach a new leader, before it says that nobody could take over.
-const GATHERING_TIME: Duration = Duration::from_secs(10);
-
-/// The reason of an examination is cut to this many characters. The host's log has all of it.
-const REASON_CHARS_MAX: usize = 240;
-
-type OwnMount = Mount<HeapMemory, WithStore<Board>>;
+const DISK_REMEDY: &str = "Repair the path to it: `dmesg` has the kernel's errors";
 
 /// The health of one voter. It outlives the mounts of its host.
 #[derive(Debug)]
 pub(crate) struct Vitals {
     own: Voter,
-    network: Network,
+    pub(crate) network: Network,
     room: Room,
     copied_disk: CopiedDisk,
     /// `None` on a volume with one disk.
     mirror: Option<Arc<Liaison>>,
-    /// `None` on a host with a service, which its [`Member`] examines.
-    fitness: Option<Fitness>,
+    fitness: Fitness,
+    /// Why the last test write failed.
+    write_fault: Option<String>,
     exchange: Exchange,
     /// The last entry that the present server has got, and that server's last roster.
     posted: Option<Voter>,
     roster: Option<Roster>,
-    /// When this voter has reached the present server.
-    connected_at: Option<Instant>,
+    /// For a voter without the service, which has no [`Member`] to fetch the bulletin.
+    bulletin: Exchange,
+    edition: Option<Edition>,
+    /// Whether the view may have changed. Most turns only serve the store.
+    has_response: bool,
     /// Before this time, a voter with a seat does not become a candidate.
     ready_at: Instant,
     /// Whether no other voter had the service, when this host last heard any.
-    has_only_witnesses: bool,
+    others_only_vote: bool,
     /// Whether every voter had lost the route then. The named machine is off, and tells nothing.
     is_route_excused: bool,
     /// What was reported last.
     reasons: Vec<String>,
-    successors: Option<Vec<String>>,
+    successors: SuccessorWatch,
 }
 
 impl Vitals {
     pub(crate) fn watch(
         volume: VolumeId,
         own: Voter,
-        needs: &Needs,
+        network: Network,
         examination: Examination,
         orders: &Orders,
-    ) -> io::Result<Self> {
-        Ok(Self {
-            fitness: (own.role == Role::Server).then(|| Fitness::new(examination, orders)),
-            network: Network::watch(needs, orders.clone())?,
+    ) -> Self {
+        Self {
+            fitness: Fitness::new(examination, orders),
+            network,
             room: Room::default(),
             copied_disk: CopiedDisk::recall(StateDir::of(volume, &own.addr.to_string()), orders.clone()),
             mirror: None,
             exchange: Exchange::of(COMMANDS, POLL_INTERVAL),
             posted: None,
             roster: None,
-            connected_at: None,
+            bulletin: Exchange::new(POLL_INTERVAL),
+            edition: None,
+            has_response: false,
+            write_fault: None,
             ready_at: Instant(0),
-            has_only_witnesses: false,
+            others_only_vote: false,
             is_route_excused: false,
             reasons: Vec::new(),
-            successors: None,
+            successors: SuccessorWatch::default(),
             own,
-        })
+        }
     }
 
     pub(crate) fn watch_mirror(&mut self, liaison: Arc<Liaison>) {
@@ -121,10 +118,13 @@ impl Vitals {
 
     fn hear(&mut self, event: &HostEvent) -> bool {
         match event {
-            HostEvent::Mount(Event::Started) => self.exchange = Exchange::of(COMMANDS, POLL_INTERVAL),
+            HostEvent::Mount(Event::Started) => {
+                self.exchange = Exchange::of(COMMANDS, POLL_INTERVAL);
+                self.bulletin = Exchange::new(POLL_INTERVAL);
+            }
             HostEvent::Mount(Event::Connected { .. }) => {
                 self.exchange.meet_new_server();
-                (self.posted, self.roster, self.connected_at) = (None, None, None);
+                (self.posted, self.roster) = (None, None);
             }
             // The next turn reads the state behind these, and tells it like that of every part.
             HostEvent::Mount(
@@ -135,11 +135,12 @@ impl Vitals {
             ) => return true,
             _ => {}
         }
-        self.exchange.hear(event)
+        self.exchange.hear(event) || self.bulletin.hear(event)
     }
 
     /// Takes the answer that has come. This must happen before the mount gets any new request.
-    fn receive(&mut self, now: Instant, mount: &OwnMount) {
+    fn receive(&mut self, now: Instant, mount: &VoterMount) {
+        self.edition = self.bulletin.receive(now, mount).or(self.edition.take());
         let text = self.exchange.receive_text(now, mount);
         if let Some(roster) = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok()) {
             // The server has left this voter out, because it was away.
@@ -150,13 +151,23 @@ impl Vitals {
     }
 
     /// Asks each source, and tells what has changed.
-    fn look(&mut self, now: Instant, mount: &mut OwnMount, mut found: BTreeMap<Part, String>) -> Vec<Notice> {
+    fn look(&mut self, now: Instant, mount: &mut VoterMount, network: NetworkState) -> Vec<Notice> {
+        let mut found: BTreeMap<Part, String> = network.lost;
+        if let Some((_, nic)) = network.floating {
+            found
+                .entry(Part::Link)
+                .or_insert(lost_link(&nic, "a floating IP"));
+        }
+        let write_fault = self
+            .write_fault
+            .as_ref()
+            .map(|why| format!("{why}. {DISK_REMEDY}"));
         let store = &mount.service().backend;
         let fill = store.room().map(|(used, most)| Fill::new(used, most));
         self.room.see(now, fill, store.refusals());
         let is_copy = self.copied_disk.turn(mount);
         let more = [
-            (Part::Disk, mount.disk_trouble().map(disk_words)),
+            (Part::Disk, mount.disk_trouble().map(disk_words).or(write_fault)),
             (Part::SharedDisk, is_copy.then(|| Part::COPIED_DISK.to_owned())),
             (Part::Room, self.room.warning()),
         ];
@@ -183,42 +194,43 @@ impl Vitals {
         notices
     }
 
-    /// Examines whether this voter could succeed the leader of another host.
-    fn examine(&mut self, now: Instant, mount: &OwnMount) -> Option<Notice> {
-        let leader = mount.connected_to().map(|(server, _)| server.rid);
-        let fitness = self.fitness.as_mut()?;
-        let Some(leader) = leader.filter(|&leader| leader != mount.rid()) else {
-            (self.own.examines, self.own.cannot_lead, self.own.unfit) = (false, false, None);
-            fitness.forget();
+    /// Runs a follower's self-check. One that is not meant to take over only tests that it can vote.
+    fn examine(
+        &mut self,
+        now: Instant,
+        mount: &VoterMount,
+        leader: Option<MountId>,
+        is_standby: bool,
+    ) -> Option<Notice> {
+        (self.own.examines, self.own.cannot_lead, self.own.unfit) = (false, false, None);
+        let Some(leader) = leader else {
+            self.write_fault.take_if(|_| mount.writes_until(now).is_some());
+            self.fitness.forget();
             return None;
         };
-        let reasons = fitness.turn(now, leader.value());
+        let reasons = self.fitness.turn(now, leader, is_standby);
+        if let Some(fault) = self.fitness.write_fault() {
+            self.write_fault = fault.map(|reason| short(&reason.text));
+        }
+        if !is_standby {
+            return None;
+        }
         let lacks_report = self.mirror.is_some() && self.own.copies.is_none();
         self.own.examines =
             reasons.is_none() || lacks_report || now < self.ready_at || mount.shares_disk().is_none();
-        self.own.cannot_lead = fitness.has_own_fault();
-        let first = reasons.iter().flatten().next();
-        self.own.unfit = first.map(|why| why.chars().take(REASON_CHARS_MAX).collect());
+        self.own.cannot_lead = self.fitness.has_own_fault();
+        self.own.unfit = reasons.iter().flatten().next().map(|why| short(why));
         self.reasons = reasons.filter(|reasons| *reasons != self.reasons)?;
         Some(Notice::Fitness(self.reasons.clone()))
     }
 
-    fn tell_successors(&mut self, now: Instant, mount: &OwnMount) -> Option<Notice> {
-        let roster = self.roster.as_ref().filter(|_| mount.connected_to().is_some())?;
-        let successors = roster.successors(mount.super_view()?.state.quorum_count.into());
-        let is_early = now.since(*self.connected_at.get_or_insert(now)) < GATHERING_TIME;
-        let had_some = self.successors.as_ref().is_some_and(|names| !names.is_empty());
-        if self.successors.as_ref() == Some(&successors) || successors.is_empty() && is_early && !had_some {
-            return None;
-        }
-        Some(Notice::Successors(self.successors.insert(successors).clone()))
-    }
-
     /// Follows the operator's order to hand over.
-    fn obey(&self, now: Instant, mount: &mut OwnMount) -> Option<Notice> {
+    fn obey(&self, now: Instant, mount: &mut VoterMount) -> Option<Notice> {
         mount.set_eagerness(match self.roster.as_ref().and_then(|roster| roster.target) {
             Some(target) if target == mount.rid().value() => Eagerness::Invited,
             Some(_) => Eagerness::Reluctant,
+            // If this voter won, the service would run nowhere.
+            None if self.roster.as_ref().is_some_and(Roster::has_service) => Eagerness::Reluctant,
             None => Eagerness::Usual,
         });
         let heir = mount.service().service.desk().take_heir()?;
@@ -227,56 +239,84 @@ impl Vitals {
     }
 
     /// Notes what the roster says of the other voters, for the time when they are not heard.
-    fn compare_with_others(&mut self, sight: &Sight) {
-        self.is_route_excused &= sight.lost.contains_key(&Part::Route);
+    fn compare_with_others(&mut self, network: &NetworkState) {
+        self.is_route_excused &= network.lost.contains_key(&Part::Route);
         let Some(roster) = self.roster.as_ref().filter(|roster| roster.voters.len() > 1) else {
             return;
         };
-        if sight.lost.contains_key(&Part::Route) {
+        if network.lost.contains_key(&Part::Route) {
             self.is_route_excused = roster
                 .voters
                 .values()
                 .all(|voter| voter.impaired.contains_key(&Part::Route));
         }
-        if !sight.is_shaky && !sight.is_route_shaky {
-            self.has_only_witnesses = roster.others().all(|(_, voter)| voter.role != Role::Service);
+        if !network.is_unstable && !network.is_route_unstable {
+            self.others_only_vote = roster.others().all(|(_, voter)| voter.role != Role::Service);
         }
     }
 
     /// What core is told. A leader hands over only to a voter that is reachable, so a standby that
     /// would not serve says that it is not.
-    fn is_reachable(&self, sight: &Sight, leads: bool, member: Option<&Member>) -> bool {
+    fn is_reachable(&self, network: &NetworkState, leads: bool, member: Option<&Member>) -> bool {
         if leads {
-            let must_stay = member.is_some_and(|member| self.has_only_witnesses || member.must_stay());
+            let must_stay = member.is_some_and(|member| self.others_only_vote || member.must_stay());
             return must_stay
-                || sight
+                || network
                     .lost
                     .keys()
                     .all(|&part| part == Part::Route && self.is_route_excused);
         }
-        self.has_network(sight) && !self.own.cannot_lead && member.is_none_or(Member::may_run)
+        self.has_network(network) && !self.own.cannot_lead && member.is_none_or(Member::may_run)
     }
 
-    const fn has_network(&self, sight: &Sight) -> bool {
-        !sight.is_shaky && (!sight.is_route_shaky || self.is_route_excused)
+    const fn has_network(&self, network: &NetworkState) -> bool {
+        !network.is_unstable && (!network.is_route_unstable || self.is_route_excused)
     }
 
-    fn turn(&mut self, now: Instant, mount: &mut OwnMount, member: Option<&Member>) -> Steering {
-        let sight = self.network.sight();
-        self.compare_with_others(&sight);
+    fn turn(
+        &mut self,
+        now: Instant,
+        mount: &mut VoterMount,
+        mut member: Option<&mut Member>,
+        acts: bool,
+    ) -> Steering {
+        let network = self.network.state();
+        self.compare_with_others(&network);
         if let Some(mirror) = &self.mirror {
             mirror
                 .is_cut_off
-                .store(!self.has_network(&sight), Ordering::Relaxed);
+                .store(!self.has_network(&network), Ordering::Relaxed);
         }
         let leads = mount.writes_until(now).is_some();
-        mount.set_reachable(now, self.is_reachable(&sight, leads, member));
-        let mut notices = self.look(now, mount, sight.lost);
-        if member.is_none() {
-            notices.extend(self.examine(now, mount));
-            notices.extend(self.tell_successors(now, mount));
-            notices.extend(self.obey(now, mount));
+        mount.set_reachable(now, self.is_reachable(&network, leads, member.as_deref()));
+        let leader = mount.connected_to().map(|(server, _)| server.rid.value());
+        let leader = leader.filter(|&leader| leader != mount.rid().value());
+        let is_eligible = member.as_ref().is_none_or(|member| !acts && member.is_eligible());
+        let is_standby = leader.is_some() && is_eligible && self.own.role != Role::OnlyVotes;
+        let fitness = self.examine(now, mount, leader, is_standby);
+        let mut notices = self.look(now, mount, network);
+        notices.extend(fitness);
+        match &mut member {
+            Some(member) => member.annex.copy_health(&self.own, is_standby),
+            None => notices.extend(self.obey(now, mount)),
         }
+        let has_service = member.is_some()
+            || self
+                .roster
+                .as_ref()
+                .and_then(Roster::leading)
+                .is_some_and(|it| it.role == Role::Service);
+        let edition = member
+            .as_ref()
+            .map_or(&self.edition, |it| &it.edition)
+            .as_ref()
+            .filter(|_| has_service);
+        let is_complete =
+            (self.roster.is_some() || self.exchange.is_unknown()) && edition.is_some() == has_service;
+        if std::mem::take(&mut self.has_response) && is_complete {
+            notices.extend(self.successors.turn(now, mount, self.roster.as_ref(), edition));
+        }
+        let bulletin = (has_service && member.is_none()).then(|| self.bulletin.send(now, mount));
         if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {
             self.exchange.post(&Message::Voter(Box::new(
                 self.posted.insert(self.own.clone()).clone(),
@@ -285,7 +325,10 @@ impl Vitals {
         let is_asked = mount.connected_to().is_some() && !self.exchange.is_unknown();
         Steering {
             notices,
-            next_turn: is_asked.then(|| self.exchange.send(now, mount)).flatten(),
+            next_turn: earliest(&[
+                is_asked.then(|| self.exchange.send(now, mount)).flatten(),
+                bulletin.flatten(),
+            ]),
             ..Steering::default()
         }
     }
@@ -297,7 +340,7 @@ fn disk_words(trouble: DiskTrouble) -> String {
         DiskTrouble::Slow => "is slow",
         _ => "fails",
     };
-    format!("the shared disk {how} on this host. Repair the path to it: `dmesg` has the kernel's errors")
+    format!("the shared disk {how} on this host. {DISK_REMEDY}")
 }
 
 /// The vitals of a voter, and its part in the placement of a service if it has one.
@@ -308,19 +351,27 @@ pub(crate) struct Standing<'a> {
 
 impl Steer<WithStore<Board>> for Standing<'_> {
     fn hear(&mut self, event: &HostEvent) -> bool {
-        self.vitals.hear(event) || self.member.as_mut().is_some_and(|member| member.hear(event))
+        let is_own = self.vitals.hear(event) || self.member.as_mut().is_some_and(|member| member.hear(event));
+        self.vitals.has_response |= is_own;
+        is_own
     }
 
-    fn turn(&mut self, now: Instant, mount: &mut OwnMount, acts: bool) -> Steering {
+    fn turn(&mut self, now: Instant, mount: &mut VoterMount, acts: bool) -> Steering {
         self.vitals.receive(now, mount);
         let mut steering = Steering::default();
         if let Some(member) = &mut self.member {
-            member.set_impairment(self.vitals.own.impaired.values().next());
-            steering = member.turn(now, mount, acts);
+            steering = member.steer(now, mount, acts, self.vitals.roster.as_ref());
+            if std::mem::take(&mut member.wants_recheck) {
+                self.vitals.fitness.forget();
+            }
         }
-        let own = self.vitals.turn(now, mount, self.member.as_deref());
+        let own = self.vitals.turn(now, mount, self.member.as_deref_mut(), acts);
+        let report = self
+            .member
+            .as_mut()
+            .and_then(|member| member.send_report(now, mount));
         steering.notices.extend(own.notices);
-        steering.next_turn = steering.next_turn.into_iter().chain(own.next_turn).min();
+        steering.next_turn = earliest(&[steering.next_turn, own.next_turn, report]);
         steering
     }
 }

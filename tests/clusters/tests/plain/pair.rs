@@ -152,7 +152,12 @@ fn a_standby_reaches_another_host() {
     a.wait("successors");
     pair.expect("b", &["standby", "--node", "a"], 0, "on b for");
     pair.expect("b", &["status", "--require-successor"], 6, "No host is known");
-    pair.expect("b", &["standby", "--node", "a", "--off"], 0, "a  may take over");
+    pair.expect(
+        "b",
+        &["standby", "--node", "a", "--off"],
+        0,
+        "standby  may take over",
+    );
     pair.expect("b", &["standby", "--node", "c"], 1, "noted on this host only");
 }
 
@@ -169,9 +174,9 @@ fn all_hosts_learn_that_a_standby_cannot_fence_the_leader() {
             "unfit",
             " 0",
             6,
-            "b  cannot take over",
+            "standby  cannot take over",
         ),
-        (&map, "fit", " 1", 0, "b  may take over"),
+        (&map, "fit", " 1", 0, "standby  may take over"),
     ] {
         pair.write("map", map);
         pair.expect("a", &["cleanup"], 0, "");
@@ -179,6 +184,16 @@ fn all_hosts_learn_that_a_standby_cannot_fence_the_leader() {
         pair.await_gauge("ostrakon_successors", count);
         pair.expect("a", &["status", "--require-successor"], code, words);
         pair.expect("a", &["status"], 0, words);
+        pair.expect(
+            "a",
+            &["status"],
+            0,
+            if code == 0 {
+                "toml: healthy\n"
+            } else {
+                "toml: degraded\n"
+            },
+        );
     }
     assert!(pair.0.expect(0, &["status", "IMAGE"]).0.contains(": leads"));
 }

@@ -84,6 +84,7 @@ fn status_move_and_drill_take_the_file_of_a_unit() {
         seats.unit_file("--listen-client-urls http://127.0.0.1:2379"),
         seats.leader(),
     );
+    seats.says(0, &["status", &unit], ": degraded\n");
     seats.says(0, &["status", &unit], "no other host can take over");
     seats.says(6, &["status", &unit, "--require-successor"], "No host is known");
     seats.says(3, &["move", &unit], "hears no other host");
@@ -96,12 +97,14 @@ fn status_move_and_drill_take_the_file_of_a_unit() {
             .status
             .success()
     });
+    seats.says(0, &["status", &unit], ": healthy\n");
+    seats.says(0, &["status", "IMAGE", "--offline"], ": unknown\n");
     seats.says(3, &["move", &unit, "nobody"], "hears no host nobody");
     seats.says(2, &["standby", &unit], "runs no service");
     seats.says(
         0,
         &["move", &unit, &seats.1[1]],
-        &format!("{}  leads", seats.1[1]),
+        &format!("{}  leader", seats.1[1]),
     );
     assert_eq!(first.wait("stopped_serving")["clean"], true);
     second.wait("serving");
@@ -120,6 +123,7 @@ fn status_tells_a_frozen_leader_from_a_live_one_and_keeps_its_exit_code() {
     });
     leader.signal(Signal::STOP);
     seats.says(0, &["status", "IMAGE"], "has led, and does not answer");
+    seats.says(0, &["status", "IMAGE"], ": down\n");
     seats.says(6, &["status", &seats.unit_file("")], "does not answer");
     assert!(
         seats

@@ -7,14 +7,13 @@ use ostrakon_core::format::LogEntry;
 use ostrakon_core::platform::time::Duration;
 
 use super::{Drill, RETURN_TIME, say, seconds};
-use crate::cli::service::commands::{choose, find};
-use crate::cli::service::status;
+use crate::cli::service::commands::find;
 use crate::cli::{Exit, options_of};
 use crate::disk::Access;
 use crate::entropy;
 use crate::fence::{Means, Reach, fence_param, host_at};
 use crate::offline::{Table, Volume};
-use crate::placement::{Bulletin, Edition, MountId};
+use crate::placement::{Blocker, Bulletin, ClusterView, Edition, MountId};
 use crate::setup::Setup;
 use crate::untrusted::printable;
 
@@ -74,7 +73,7 @@ impl<'a> Target<'a> {
         Ok(Self { node, setup })
     }
 
-    pub(super) fn fence(&self, drill: &Drill, edition: &Edition) -> Result<(), Exit> {
+    pub(super) fn fence(&self, drill: &Drill, edition: &Edition, view: &ClusterView<'_>) -> Result<(), Exit> {
         let (node, volume) = (self.node, drill.cluster.open(Access::Read)?);
         let (id, _) = find(&edition.bulletin, node).map_err(refused)?;
         let victim = entry(&volume, edition, id).ok_or_else(|| {
@@ -88,10 +87,10 @@ impl<'a> Target<'a> {
         means.chain().can_fence(&means.own, &victim).map_err(refused)?;
         check_calm(&edition.bulletin).map_err(refused)?;
         if id == edition.bulletin.leader {
-            let heir = choose(edition, None).map_err(refused)?;
-            drill
-                .move_to(&edition.bulletin.hosts[&heir].node)?
-                .map_err(refused)?;
+            let heir = view.move_target(None).map_err(refused)?;
+            let moved = drill.move_to(&view.name_of(heir), None);
+            drill.cluster.fail_if_interrupted()?;
+            moved.map_err(refused)?;
         }
         let is_ready = |now: &Edition| {
             now.bulletin.leader != id && now.bulletin.hosts.keys().eq(edition.bulletin.hosts.keys())
@@ -100,7 +99,7 @@ impl<'a> Target<'a> {
             .cluster
             .await_edition(RETURN_TIME, is_ready)?
             .filter(is_ready);
-        drill.go_on()?;
+        drill.cluster.fail_if_interrupted()?;
         let before = before.ok_or_else(|| refused("a host has come or gone during the drill".to_owned()))?;
         check_calm(&before.bulletin).map_err(refused)?;
         let is_confirmed = switch_off(&means, victim, node);
@@ -110,7 +109,7 @@ impl<'a> Target<'a> {
             .cluster
             .await_edition(Duration::ZERO, |_| true)?
             .filter(|_| has_answered);
-        drill.go_on()?;
+        drill.cluster.fail_if_interrupted()?;
         let verdict = judge(
             &before.bulletin,
             after.as_ref().map(|after| &after.bulletin),
@@ -128,10 +127,10 @@ fn check_calm(bulletin: &Bulletin) -> Result<(), String> {
     if bulletin.directives.maintenance {
         Err("the service is in maintenance".to_owned())
     } else if let Some(host) = bulletin.mounted_by_hand() {
-        Err(status::hand_mount(host))
+        Err(Blocker::ManualMount(&host.node).to_string())
     } else if bulletin.heir().is_some() {
         Err("the service is about to move".to_owned())
-    } else if !status::works(bulletin) {
+    } else if !bulletin.works() {
         Err("the service does not work".to_owned())
     } else {
         Ok(())

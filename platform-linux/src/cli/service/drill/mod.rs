@@ -1,17 +1,20 @@
 //! `ostrakon drill`.
 
 mod fence;
+mod trial_key;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Instant;
 
 use ostrakon_core::platform::time::Duration;
 
+use self::trial_key::TrialKey;
 use super::cluster::Cluster;
-use super::commands::{ARRIVAL_TIME, choose, move_service};
-use super::{status, voters};
+use super::replicas::await_in_sync;
 use crate::cli::{Exit, show};
-use crate::placement::{Activity, Edition};
+use crate::placement::ClusterView;
+use crate::placement::roster::{ARRIVAL_TIME, Switchover};
 use crate::untrusted::printable;
 
 /// How long a host may need to report to a new leader.
@@ -46,6 +49,7 @@ pub(in crate::cli) struct Args {
 struct Drill {
     cluster: Cluster,
     patience: Duration,
+    is_replicated: bool,
 }
 
 pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
@@ -55,116 +59,120 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
         .as_deref()
         .map(|host| fence::Target::confirmed(&args.service, host, args.yes));
     let target = target.transpose()?;
+    let cluster = Cluster::of(&args.service)?;
     let drill = Drill {
-        cluster: Cluster::of(&args.service)?,
+        is_replicated: cluster.open_to_steer()?.mirror().is_some(),
         patience: Duration::from_millis(args.wait_ms),
+        cluster,
     };
-    if !drill.cluster.has_service {
-        return voters::drill::tour(&drill.cluster, drill.patience);
-    }
-    let edition = drill.begin()?;
-    match target {
-        Some(target) => target.fence(&drill, &edition),
-        None => drill.tour(&edition),
+    let health = drill.cluster.health()?;
+    drill.cluster.fail_if_interrupted()?;
+    show::print_line(&(health.text() + "\n"));
+    match (target, health.view().edition) {
+        _ if !health.works() => {
+            Err(Exit::Down.because("the cluster is not serving. Repair that before a drill"))
+        }
+        (Some(target), Some(edition)) => target.fence(&drill, edition, &health.view()),
+        (Some(_), None) => Err(Exit::Usage.because("--fence needs a service, and this cluster runs none")),
+        (None, _) => drill.tour(health.has_store && !drill.cluster.has_service),
     }
 }
 
-pub(super) fn say(text: String) {
+fn say(text: String) {
     show::print_line(&printable(text));
 }
 
-pub(super) fn seconds(from: Instant, to: Instant) -> String {
+fn seconds(from: Instant, to: Instant) -> String {
     format!("{:.2} s", (to - from).as_secs_f64())
 }
 
 impl Drill {
-    /// Prints the status. Refuses a service that does not work.
-    fn begin(&self) -> Result<Edition, Exit> {
-        let Some(edition) = self.cluster.await_edition(ARRIVAL_TIME, |_| false)? else {
-            let why = status::without_server(&self.cluster)?;
-            return Err(Exit::Down.because(format_args!("no server answers. The service is {why}")));
-        };
-        show::print_line(&status::text(
-            &self.cluster,
-            &status::summary(&edition),
-            Some(&edition),
-        ));
-        if !status::works(&edition.bulletin) {
-            return Err(Exit::Down.because("the service does not work. Repair it before a drill"));
-        }
-        Ok(edition)
-    }
-
-    fn tour(&self, edition: &Edition) -> Result<(), Exit> {
-        let bulletin = &edition.bulletin;
-        choose(edition, None).map_err(|why| Exit::Refused.because(why))?;
-        let home = bulletin.leading().map_or("", |host| &host.node);
-        choose(edition, Some(home)).map_err(|why| Exit::Refused.because(why))?;
-        let heard = bulletin.hosts.values().map(|host| &*host.node);
-        let nodes =
-            std::collections::BTreeSet::from_iter(heard.chain(self.cluster.file.values("preferred-nodes")));
-        let mut failed = Vec::new();
-        for node in nodes.into_iter().filter(|node| *node != home).chain([home]) {
-            let moved = match choose(edition, Some(node)) {
-                Ok(_) => self.move_to(node)?,
-                Err(why) => Err(why),
-            };
+    /// Moves to each standby, and back.
+    fn tour(&self, tests_store: bool) -> Result<(), Exit> {
+        let (cluster, refused) = (&self.cluster, |why: String| Exit::Refused.because(printable(why)));
+        self.await_replicas().map_err(refused)?;
+        let reply = cluster
+            .caller()
+            .await_target(None, ARRIVAL_TIME)
+            .map_err(|why| refused(why.into()))?;
+        let view = reply.view();
+        let home = view.leader().map(|host| view.name_of(host)).unwrap_or_default();
+        view.move_target(None)
+            .and(view.move_target(Some(&home)))
+            .map_err(refused)?;
+        let key = tests_store
+            .then(|| TrialKey::open(&cluster.device, self.patience))
+            .transpose()?;
+        let mut names = BTreeSet::from_iter(view.standbys().map(|host| view.name_of(host)));
+        names.extend(cluster.file.values("preferred-nodes").map(str::to_owned));
+        let mut failed = Vec::<&str>::new();
+        for name in names.iter().filter(|name| **name != home).chain([&home]) {
+            let moved = view
+                .move_target(Some(name))
+                .and_then(|_| self.move_to(name, key.as_ref()));
+            cluster.fail_if_interrupted()?;
             if let Err(why) = moved {
-                say(format!("move to {node}: failed: {why}"));
-                failed.push(node);
+                say(format!("move to {name}: failed: {why}"));
+                failed.push(name);
             }
         }
         if !failed.is_empty() {
             let why = format!(
-                "the service did not move to {}. See `ostrakon status`",
+                "the drill has failed on {}. See `ostrakon status`",
                 failed.join(", ")
             );
             return Err(Exit::Failed.because(printable(why)));
         }
-        say(format!(
-            "The service has worked on every host, and is back on {home}"
-        ));
+        say(match cluster.has_service {
+            true => format!("The service has worked on every host, and is back on {home}"),
+            false => format!("Each host that the leader hears has led, and {home} leads again"),
+        });
         Ok(())
     }
 
-    /// Moves the service, and prints the times. The outer error ends the drill.
-    fn move_to(&self, node: &str) -> Result<Result<(), String>, Exit> {
-        self.cluster
-            .await_edition(RETURN_TIME, |edition| choose(edition, Some(node)).is_ok())?;
-        let (mut order, mut begun, mut led, mut ended) = (None, None, None, Instant::now());
-        let result = self.cluster.visit(self.patience, |edition| {
-            let bulletin = &edition.bulletin;
-            ended = Instant::now();
-            begun.get_or_insert(ended);
-            if bulletin
-                .leading()
-                .is_some_and(|host| host.node == node && host.activity != Activity::Stopping)
-            {
-                led.get_or_insert(ended);
-                // A host that leads already must have a working service too.
-                order.get_or_insert((bulletin.leader, bulletin.leader));
-            }
-            move_service(edition, Some(node), &mut order)
-        })?;
-        self.go_on()?;
-        let (begun, led) = (begun.unwrap_or(ended), led.unwrap_or(ended));
-        Ok(match result {
-            Some(Ok(())) => {
-                let (all, stop, start) = (seconds(begun, ended), seconds(begun, led), seconds(led, ended));
-                say(format!(
-                    "move to {node}: {all} (stop and election {stop}, start {start})"
-                ));
-                Ok(())
-            }
-            Some(Err((_, why))) => Err(why),
-            None => Err("the service was not ready there within --wait-ms".to_owned()),
-        })
+    fn await_replicas(&self) -> Result<&str, String> {
+        match self.is_replicated {
+            true => await_in_sync(&self.cluster, self.patience).map(|()| ". Both replicas are in sync again"),
+            false => Ok(""),
+        }
     }
 
-    fn go_on(&self) -> Result<(), Exit> {
-        match self.cluster.was_interrupted() {
-            true => Err(Exit::Failed.because("interrupted. `ostrakon status` shows where the service is")),
-            false => Ok(()),
-        }
+    /// Moves to one host, and prints the times.
+    fn move_to(&self, name: &str, key: Option<&TrialKey>) -> Result<(), String> {
+        let (caller, value) = (self.cluster.caller(), key.map(TrialKey::write).transpose()?);
+        let times = match (
+            caller.switch_over(Some(name), RETURN_TIME, self.patience)?,
+            key.zip(value),
+        ) {
+            (None, _) => {
+                let works = |view: &ClusterView<'_>| view.service_works() || !view.has_service();
+                let reply = caller
+                    .await_view(self.patience, works)?
+                    .filter(|it| works(&it.view()));
+                reply.ok_or("the service was not ready there within --wait-ms")?;
+                "it already leads".to_owned()
+            }
+            (Some(moved), Some((key, value))) => {
+                key.read_back(&value)?;
+                seconds(moved.begun, Instant::now()) + ", and the key of the last leader was read back there"
+            }
+            (
+                Some(Switchover {
+                    begun,
+                    elected,
+                    ready,
+                }),
+                None,
+            ) if self.cluster.has_service => {
+                let (stop, start) = (seconds(begun, elected), seconds(elected, ready));
+                format!(
+                    "{} (stop and election {stop}, start {start})",
+                    seconds(begun, ready)
+                )
+            }
+            (Some(moved), None) => seconds(moved.begun, moved.ready),
+        };
+        say(format!("move to {name}: {times}{}", self.await_replicas()?));
+        Ok(())
     }
 }

@@ -3,9 +3,8 @@
 use ostrakon_core::platform::time::Duration;
 
 use crate::cli::service::cluster::Cluster;
-use crate::cli::service::commands::ARRIVAL_TIME;
 use crate::host::{Copies, Part};
-use crate::placement::roster::{Roster, Voter};
+use crate::placement::roster::{ARRIVAL_TIME, Roster, Voter};
 
 /// A leader pauses for up to 16 s before it retries a resync.
 const RESYNC_START_TIME: Duration = Duration::from_secs(20);

@@ -1,0 +1,72 @@
+//! The two JSON documents of `status`. Their fields are released interface.
+
+use serde_json::{Value, json};
+
+use super::{Health, Verdict};
+use crate::placement::{Activity, ClusterView, Subject};
+
+impl Health<'_> {
+    pub(in crate::cli) fn document(&self) -> Value {
+        let view = self.view();
+        if self.subject != Subject::Voters {
+            return service_document(self.verdict(), &self.service_summary(), &self.advice(), &view);
+        }
+        let hosts = view.hosts.iter().filter_map(|&host| {
+            let voter = host.voter?;
+            Some(json!({
+                "node": voter.node,
+                "addr": voter.addr,
+                "leads": host.leads,
+                "impaired": voter.impaired,
+                "copy": voter.copies.as_ref().and_then(|copies| copies.standing),
+                "unfit": view.host_blocker(host).filter(|_| !host.leads).map(|it| it.to_string()),
+            }))
+        });
+        json!({
+            "verdict": self.verdict().to_string(),
+            "advice": self.advice(),
+            "summary": self.leader_summary(),
+            "works": self.works(),
+            "leader_answers": self.answers(),
+            "node": view.leader().map(|leader| leader.node()),
+            "hosts": Vec::from_iter(hosts),
+            "not_heard": self.absent,
+            "successors": view.successors(),
+            "copies": view.replicas(),
+            "shares_disk": self.reply().and_then(|reply| reply.shares_disk),
+            "store": view.leader().and_then(|leader| leader.voter?.store),
+        })
+    }
+}
+
+pub(in crate::cli::service) fn service_document(
+    verdict: Verdict,
+    summary: &str,
+    advice: &[String],
+    view: &ClusterView<'_>,
+) -> Value {
+    let hosts = view.hosts.iter().filter_map(|host| {
+        let mut entry = json!(host.report?);
+        entry["unfit"] = json!(host.profile.map(|it| &it.unfit));
+        entry["impaired"] = json!(host.profile.map(|it| &it.impaired));
+        entry["settings"] = json!(host.profile.map(|it| &it.settings));
+        Some(entry)
+    });
+    let differing = view.edition.iter().flat_map(|it| it.disagreements().into_keys());
+    let running = view
+        .leader()
+        .and_then(|host| host.report)
+        .filter(|host| host.activity != Activity::Idle);
+    json!({
+        "verdict": verdict.to_string(),
+        "advice": advice,
+        "summary": summary,
+        "works": view.service_works(),
+        "node": running.map(|host| &host.node),
+        "since_ms": running.map(|host| host.since_ms),
+        "maintenance": view.bulletin().map(|bulletin| bulletin.directives.maintenance),
+        "hosts": Vec::from_iter(hosts),
+        "successors": view.successors(),
+        "differing_settings": Vec::from_iter(differing),
+    })
+}

@@ -1,0 +1,243 @@
+//! The text of `status`: the verdict, a table of hosts, and what to do.
+
+use std::fmt;
+
+use super::{Health, Leader};
+use crate::host::{CopyStanding, Part};
+use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
+use crate::untrusted::printable;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::cli) enum Verdict {
+    /// Serving, with a successor and without any known fault.
+    Healthy,
+    /// Serving, but something needs attention.
+    Degraded,
+    Down,
+    /// A leader may be serving, but its health could not be checked.
+    Unknown,
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Down => "down",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
+const HEADINGS: [&str; 5] = ["HOST", "ADDRESS", "ROLE", "REPLICA", "STATE"];
+const NO_VALUE: &str = "-";
+
+impl Health<'_> {
+    pub(in crate::cli) fn verdict(&self) -> Verdict {
+        let view = self.view();
+        match self.leader {
+            Leader::Unreachable(_) | Leader::TableFull(_) => Verdict::Unknown,
+            _ if !(if view.has_service() {
+                view.service_works()
+            } else {
+                self.works()
+            }) =>
+            {
+                Verdict::Down
+            }
+            _ if view.leader().is_none() => Verdict::Unknown,
+            _ if view.successors().is_empty() || !self.advice().is_empty() => Verdict::Degraded,
+            _ => Verdict::Healthy,
+        }
+    }
+
+    pub(in crate::cli) fn text(&self) -> String {
+        let summary = match self.is_about_service() {
+            true => format!("Service: {}", self.service_summary()),
+            false => format!("Cluster: {}", self.leader_summary()),
+        };
+        let head = vec![format!("{}: {}", printable(self.name), self.verdict()), summary];
+        [head, self.details()].concat().join("\n")
+    }
+
+    /// The table and the advice, each after an empty line.
+    pub(in crate::cli) fn details(&self) -> Vec<String> {
+        let (mut lines, advice) = (self.table(), self.advice());
+        if !advice.is_empty() {
+            lines.extend([String::new(), "What to do:".to_owned()]);
+            lines.extend(advice.iter().map(|line| format!("- {line}")));
+        }
+        lines
+    }
+
+    /// The name and address of each host that the leader should hear. Only one of the two is known.
+    fn missing_hosts(&self, view: &ClusterView<'_>) -> Vec<[String; 2]> {
+        let is_missing =
+            |node: &&str| view.edition.is_some() && view.hosts.iter().all(|it| it.node() != *node);
+        let names = self.file.values("preferred-nodes").filter(is_missing);
+        let mut hosts = Vec::from_iter(names.map(|node| [node.into(), NO_VALUE.into()]));
+        // Otherwise the same hosts would be listed twice.
+        if hosts.len() < self.absent.len() {
+            hosts.extend(self.absent.iter().map(|addr| [NO_VALUE.into(), addr.to_string()]));
+        }
+        hosts
+    }
+
+    fn table(&self) -> Vec<String> {
+        let view = self.view();
+        if view.hosts.is_empty() {
+            return Vec::new();
+        }
+        let mut rows = vec![Default::default(), HEADINGS.map(str::to_owned)];
+        rows.extend(view.hosts.iter().map(|&host| row(&view, host)));
+        for [node, addr] in self.missing_hosts(&view) {
+            rows.push([&*node, &addr, NO_VALUE, NO_VALUE, "not heard"].map(printable));
+        }
+        let line = |row: &[String; 5]| {
+            let columns =
+                (0..HEADINGS.len()).filter(|&at| HEADINGS[at] != "REPLICA" || view.replicas().is_some());
+            let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).fold(0, Ord::max);
+            let cells =
+                columns.map(|at| row[at].clone() + &" ".repeat(width(at) + 2 - row[at].chars().count()));
+            String::from_iter(cells).trim_end().to_owned()
+        };
+        rows.iter().map(line).collect()
+    }
+
+    /// Everything that needs the operator's attention, with its remedy.
+    pub(super) fn advice(&self) -> Vec<String> {
+        let (view, mut advice) = (self.view(), Vec::<String>::new());
+        for &host in &view.hosts {
+            let lines = self.host_advice(&view, host).into_iter();
+            advice.extend(lines.map(|line| format!("{}: {line}", view.name_of(host))));
+        }
+        let missing = self.missing_hosts(&view);
+        advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
+            format!("{host}: the leader does not hear it. Check its power and network, and that ostrakon 0.4.0 or later runs there")
+        }));
+        advice.extend(self.rivals.iter().map(|addr| {
+            format!("{addr} leads too. If that lasts, the hosts have different disks: see docs/faults.md#a-copied-disk")
+        }));
+        if view.leader().is_some() && view.standbys().next().is_none() && missing.is_empty() {
+            advice
+                .push("there is no standby. Start ostrakon on another host, or check its network".to_owned());
+        }
+        let is_implied = |it: &Blocker<'_>| matches!(it, Blocker::NoQuorum { quorum: 1, .. });
+        advice.extend(
+            view.cluster_blocker()
+                .filter(|it| !is_implied(it))
+                .map(|it| it.to_string()),
+        );
+        advice.extend(view.replicas().and_then(|replicas| replicas.resync_risk.clone()));
+        for (key, hosts) in view.edition.iter().flat_map(|edition| edition.disagreements()) {
+            let values = Vec::from_iter(hosts.iter().map(|(node, value)| format!("{node} has {value}")));
+            advice.push(format!(
+                "the hosts need the same {key}, but {}",
+                values.join(", ")
+            ));
+        }
+        let is_clone = self.reply().is_some_and(|reply| reply.shares_disk == Some(false));
+        advice.extend(is_clone.then(|| Part::COPIED_DISK.to_owned()));
+        advice
+            .iter()
+            .map(printable)
+            .chain(self.device_advice.clone())
+            .collect()
+    }
+
+    fn host_advice(&self, view: &ClusterView<'_>, host: HostView<'_>) -> Vec<String> {
+        let mut lines = Vec::from_iter(host.faults().map(|(_, why)| why.to_owned()));
+        let blocker = view.host_blocker(host).filter(|blocker| match blocker {
+            Blocker::NoSeat | Blocker::NoService => false,
+            Blocker::Ineligible(Obstacle::NoLink(_)) => lines.is_empty(),
+            Blocker::Ineligible(_) => true,
+            _ => !host.leads,
+        });
+        lines.extend(
+            blocker
+                .map(|it| it.to_string())
+                .filter(|why| !lines.contains(why)),
+        );
+        lines.extend(
+            self.store_fault()
+                .filter(|_| host.leads && lines.is_empty())
+                .map(str::to_owned),
+        );
+        let Some(report) = host.report else { return lines };
+        let namesakes = view
+            .hosts
+            .iter()
+            .filter(|it| it.report.is_some() && it.node() == report.node);
+        let differs = report
+            .file_hash
+            .zip(self.file.hash)
+            .is_some_and(|(theirs, ours)| theirs != ours);
+        let warnings = [
+            (
+                host.voter.is_none(),
+                "its disk and network are unchecked. That needs ostrakon 0.4.0 or later, there and on the leader",
+            ),
+            (
+                namesakes.count() > 1,
+                "its name is not unique. Set the key `node`",
+            ),
+            (
+                report.is_unfenceable,
+                "it could not be fenced when it started. See its log",
+            ),
+            (
+                differs,
+                "it started with another service file than this host has now. Sync the files, and restart ostrakon there",
+            ),
+            (
+                matches!(report.activity, Activity::Failing(_)),
+                "the service fails its check. See its log",
+            ),
+        ];
+        lines.extend(warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()));
+        lines
+    }
+}
+
+fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
+    let (role, state) = match view.why_not(host) {
+        _ if host.leads => ("leader", if host.report.is_some() { "" } else { "leads" }),
+        Some(Blocker::NoSeat | Blocker::NoService) if host.can_vote() => ("voter", "only votes"),
+        Some(Blocker::NoSeat | Blocker::NoService) => ("voter", "cannot vote"),
+        Some(Blocker::Checking | Blocker::Unreported) => ("standby", "checking"),
+        Some(_) => ("standby", "cannot take over"),
+        None => ("standby", "may take over"),
+    };
+    let mut state = Vec::from_iter((!state.is_empty()).then(|| state.to_owned()));
+    if let Some(report) = host.report {
+        state.extend((host.leads || report.activity != Activity::Idle).then(|| report.activity.to_string()));
+        state.extend(report.pid.map(|pid| format!("process {pid}")));
+        state.extend(
+            report
+                .last_failure
+                .iter()
+                .map(|why| format!("failures: {}, the last: {why}", report.failures)),
+        );
+    }
+    state.extend(
+        host.voter
+            .and_then(|it| it.store)
+            .map(|fill| format!("store {}% full", fill.percent())),
+    );
+    state.extend(host.faults().map(|(part, _)| format!("{} impaired", part.name())));
+    // A standby may not know yet that it has fallen behind, so the leader's report counts.
+    let replica = match (
+        view.replicas(),
+        host.voter.and_then(|it| it.copies.as_ref()?.standing),
+    ) {
+        (None, _) | (_, None) => NO_VALUE.to_owned(),
+        (Some(both), _) if both.count == 2 => "in sync".to_owned(),
+        (_, Some(CopyStanding::Alone)) => "standalone".to_owned(),
+        _ if host.leads => "current".to_owned(),
+        (Some(both), _) => both
+            .swept_percent
+            .map_or("out of date".to_owned(), |it| format!("resync {it}%")),
+    };
+    let addr = host.addr().map_or(NO_VALUE.to_owned(), |addr| addr.to_string());
+    [host.node(), &addr, role, &replica, &state.join("; ")].map(printable)
+}

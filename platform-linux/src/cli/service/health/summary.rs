@@ -1,0 +1,123 @@
+//! One sentence that says who serves, or why nobody does.
+
+use std::time::Duration;
+
+use super::{Health, Leader};
+use crate::clock;
+use crate::offline::Region;
+use crate::placement::roster::Silence;
+use crate::placement::{Activity, Blocker, ClusterView, Subject};
+use crate::runtime::RuntimeDir;
+use crate::untrusted::{printable, shell_word};
+
+fn successors(view: &ClusterView<'_>) -> String {
+    match &view.successors()[..] {
+        [] => "; no other host can take over".to_owned(),
+        names => format!("; {} could take over", names.join(", ")),
+    }
+}
+
+impl Health<'_> {
+    pub(super) fn is_about_service(&self) -> bool {
+        self.subject != Subject::Voters || self.view().has_service()
+    }
+
+    pub(super) fn leader_summary(&self) -> String {
+        let view = self.view();
+        printable(match (&self.leader, view.leader()) {
+            (Leader::Answers(_, reply), Some(leader)) => {
+                let mut text = format!("{} leads in term {}", view.name_of(leader), reply.server.term);
+                text.extend(self.store_fault().map(|fault| format!(", but {fault}")));
+                text.extend(view.replicas().map(|it| {
+                    if it.count == 2 {
+                        "; replicas in sync"
+                    } else {
+                        "; replicas DEGRADED"
+                    }
+                }));
+                text + &successors(&view)
+            }
+            (Leader::Answers(addr, reply), None) => format!(
+                "the leader at {addr} answers, in term {}. It does not report who could take over",
+                reply.server.term
+            ),
+            (Leader::Unreachable(addr), _) => {
+                format!("the leader at {addr} is alive, but does not answer this host. Check the network")
+            }
+            (Leader::TableFull(addr), _) => {
+                format!(
+                    "the leader at {addr} is alive, but cannot be asked, because {}",
+                    Silence::TABLE_FULL
+                )
+            }
+            (Leader::None | Leader::Silent(_), _) => self.why_leaderless(),
+        })
+    }
+
+    /// Only the device can tell why no leader answers.
+    fn why_leaderless(&self) -> String {
+        let state = self.volume.state();
+        let unsilenced = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
+        let mut victims = unsilenced.values().filter(|entry| !entry.fence_confirmed);
+        let failure =
+            victims.find_map(|it| Some((it, RuntimeDir::default_dir().unfenced(state.volume, it.ballot)?)));
+        match (failure, &self.leader) {
+            (Some((victim, why)), _) => format!(
+                "blocked, because this host cannot fence the leader at {}: {why}. Repair the fence. Or make sure that the \
+                 leader's host is off, and run `ostrakon fence {} {} --confirmed`",
+                victim.addr,
+                shell_word(self.name),
+                victim.ballot
+            ),
+            (None, Leader::Silent(addr)) if unsilenced.len() > 1 => format!(
+                "the leader at {addr} does not answer, and a failover is in progress. If that takes long, run \
+                 `ostrakon status` on each host"
+            ),
+            (None, Leader::Silent(addr)) => format!(
+                "the leader at {addr} does not answer. It is dead or cut off, and no other host has taken over. The \
+                 log of each host says why"
+            ),
+            _ if self.volume.mirror().is_some() => "no host leads".to_owned(),
+            _ => format!(
+                "no host leads. Start ostrakon on at least {} of the voters, or see their logs",
+                state.quorum_count
+            ),
+        }
+    }
+
+    /// Where the service runs, or why it does not.
+    pub(super) fn service_summary(&self) -> String {
+        let view = self.view();
+        let Some((bulletin, host)) = view.bulletin().and_then(|it| Some((it, it.leading()?))) else {
+            return match self.leader {
+                Leader::Answers(addr, _) => {
+                    format!(
+                        "stopped, because the leader at {addr} runs no service. Restart that voter, so that another host leads"
+                    )
+                }
+                _ => self.leader_summary(),
+            };
+        };
+        let heir = bulletin.heir().and_then(|heir| bulletin.hosts.get(&heir));
+        let by_hand = bulletin.mounted_by_hand();
+        let age = Duration::from_secs(clock::unix_ms().saturating_sub(host.since_ms) / 1000);
+        let mut text = match (&host.activity, &host.obstacle) {
+            (Activity::Idle, _) if bulletin.directives.maintenance || by_hand.is_some() => {
+                "stopped".to_owned()
+            }
+            (Activity::Idle, Some(_)) if heir.is_none() => "stopped, because no host may run it".to_owned(),
+            (Activity::Idle, _) => "about to start".to_owned(),
+            (Activity::Settling, _) => format!("about to start on {}, which {}", host.node, host.activity),
+            (activity, _) => format!(
+                "on {} for {}: {activity}",
+                host.node,
+                humantime::format_duration(age)
+            ),
+        };
+        text.extend((host.activity != Activity::Idle).then(|| successors(&view)));
+        text.extend(heir.map(|heir| format!("; moves to {}", heir.node)));
+        text.extend(bulletin.directives.maintenance.then_some("; in maintenance"));
+        text.extend(by_hand.map(|host| format!("; {}", Blocker::ManualMount(&host.node))));
+        printable(text)
+    }
+}

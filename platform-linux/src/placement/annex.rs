@@ -1,0 +1,72 @@
+//! A member's part in the annex: keeps its profile, and obeys standby orders.
+
+use std::collections::BTreeSet;
+
+use ostrakon_core::format::ids::Rid;
+
+use super::background::Background;
+use super::fitness::short;
+use super::roster::Voter;
+use super::{Edition, MountId, Profile, StateDir};
+use crate::host::{Notice, Orders};
+
+#[derive(Debug)]
+pub(super) struct AnnexClient {
+    pub(super) profile: Profile,
+    state: StateDir,
+    obeying: Background<(u64, Result<(), String>)>,
+    /// The hosts whose names were reported.
+    named: BTreeSet<MountId>,
+}
+
+impl AnnexClient {
+    pub(super) fn new(profile: Profile, state: StateDir, orders: Orders) -> Self {
+        Self {
+            profile,
+            state,
+            obeying: Background::new(orders),
+            named: BTreeSet::new(),
+        }
+    }
+
+    /// Takes a new edition.
+    pub(super) fn read(&mut self, edition: &Edition, own: MountId, notices: &mut Vec<Notice>) {
+        let hosts = &edition.bulletin.hosts;
+        let new = hosts.iter().filter(|(id, _)| !self.named.contains(id));
+        notices.extend(new.filter_map(|(&id, host)| Some(Notice::Host(Rid::new(id)?, host.node.clone()))));
+        self.named = hosts.keys().copied().collect();
+        let obeyed = self.profile.obeyed.as_ref().map(|&(number, _)| number);
+        if let Some(&order) = edition
+            .annex
+            .orders
+            .get(&own)
+            .filter(|order| Some(order.number) != obeyed)
+        {
+            let state = self.state.clone();
+            self.obeying.begin(move || {
+                (
+                    order.number,
+                    state
+                        .set_standby(order.on)
+                        .map_err(|error| short(&error.to_string())),
+                )
+            });
+        }
+    }
+
+    pub(super) fn collect_result(&mut self) {
+        if let Some(obeyed) = self.obeying.take() {
+            self.profile.obeyed = Some(obeyed);
+        }
+    }
+
+    /// Repeats this host's roster entry in its profile, where releases up to 0.5.0 look for it.
+    pub(super) fn copy_health(&mut self, voter: &Voter, is_standby: bool) {
+        let profile = &mut self.profile;
+        profile.impaired = voter.impaired.values().next().cloned();
+        let fault = profile.impaired.as_deref().filter(|_| is_standby);
+        profile.examines = voter.examines;
+        profile.cannot_run = voter.cannot_lead || fault.is_some();
+        profile.unfit = fault.or(voter.unfit.as_deref()).map(short);
+    }
+}

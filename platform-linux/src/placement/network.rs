@@ -1,0 +1,327 @@
+//! Monitors this voter's address, its link, its routes and the links of its floating IPs.
+//! A thread does this, because each of these calls may block.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::{io, thread};
+
+use ostrakon_core::platform::debounce::{LinkDebouncer, LinkHealth};
+use ostrakon_core::platform::time::{Duration, Instant};
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::fd::OwnedFd;
+use rustix::net::RecvFlags;
+
+use crate::clock;
+use crate::host::{Orders, Part};
+use crate::program::service::Address;
+use crate::sys::address::HostAddress;
+use crate::sys::echo::Echo;
+use crate::sys::netlink::{self, Link};
+
+/// Pause between two looks. A change of a link or an address is noticed at once.
+const LOOK_INTERVAL: Timespec = Timespec {
+    tv_sec: 0,
+    tv_nsec: 200_000_000,
+};
+
+const PING_INTERVAL: Duration = Duration::from_millis(390);
+
+/// An address does not answer when this many pings in a row are open.
+const OPEN_PINGS_MAX: u32 = 3;
+
+/// The longest time that one sample accounts for. After a longer gap, this host itself was paused.
+const STEP_MAX: Duration = Duration::from_millis(500);
+
+/// The time for the other hosts to report that their links flap too.
+const REPORT_TIME: Duration = Duration::from_secs(1);
+
+/// What a host needs of its network.
+#[derive(Clone, Debug)]
+pub(crate) struct Needs {
+    pub(crate) own: IpAddr,
+    pub(crate) must_reach: Vec<IpAddr>,
+    /// How long those may fail.
+    pub(crate) grace: std::time::Duration,
+    pub(crate) floating: Vec<Address>,
+}
+
+/// The result of the last sample.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct NetworkState {
+    /// The lost components of the cluster network, with cause and remedy.
+    pub(super) lost: BTreeMap<Part, String>,
+    /// Whether the link or the address is down, or has only just returned.
+    pub(super) is_unstable: bool,
+    /// The same for a route.
+    pub(super) is_route_unstable: bool,
+    /// The worst lost link of a floating IP, and its interface.
+    pub(super) floating: Option<(Loss, String)>,
+}
+
+/// What the lost link of a floating IP means for a running service.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Loss {
+    /// The link may be recovering, so the loss is only reported.
+    Recent,
+    /// The service moves if a healthy host can take it.
+    Flapping,
+    /// The link has been down for the whole grace period, or was never up. The service stops.
+    Dead,
+}
+
+/// The thread runs until the last clone is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct Network(Arc<Mutex<NetworkState>>);
+
+struct Route {
+    echo: Echo,
+    open_pings: u32,
+    debouncer: LinkDebouncer,
+}
+
+#[derive(Default)]
+struct FloatingLink {
+    has_carrier: bool,
+    debouncer: LinkDebouncer,
+    was_ever_up: bool,
+    down_since: Option<Instant>,
+    lost_since: Option<Instant>,
+}
+
+impl FloatingLink {
+    fn sample(&mut self, now: Instant, grace: Duration) -> Option<Loss> {
+        self.was_ever_up |= self.has_carrier;
+        if !self.was_ever_up {
+            return Some(Loss::Dead);
+        }
+        let is_lost = self.debouncer.sample(now, self.has_carrier, grace) == LinkHealth::Lost;
+        self.down_since = (!self.has_carrier).then(|| self.down_since.unwrap_or(now));
+        self.lost_since = is_lost.then(|| self.lost_since.unwrap_or(now));
+        Some(match (self.lost_since?, self.down_since) {
+            (_, Some(down)) if now.since(down) >= grace => Loss::Dead,
+            (lost, Some(_)) if now.since(lost) >= REPORT_TIME => Loss::Flapping,
+            _ => Loss::Recent,
+        })
+    }
+}
+
+/// A clock that stops while this host is paused.
+struct RunTime {
+    now: Instant,
+    read_at: Instant,
+}
+
+impl RunTime {
+    fn advance(&mut self, real: Instant) -> Instant {
+        self.now += real
+            .since(std::mem::replace(&mut self.read_at, real))
+            .min(STEP_MAX);
+        self.now
+    }
+}
+
+struct Watch {
+    own: IpAddr,
+    grace: Duration,
+    changes: OwnedFd,
+    /// Whether anything has changed since the kernel last listed it.
+    has_changed: bool,
+    /// The interface that has the address, or had it last.
+    interface: Option<(u32, String)>,
+    has_address: bool,
+    has_carrier: bool,
+    address: LinkDebouncer,
+    link: LinkDebouncer,
+    routes: Vec<Route>,
+    floating: Vec<(Address, FloatingLink)>,
+    time: RunTime,
+    ping_at: Instant,
+}
+
+const fn span(time: std::time::Duration) -> Duration {
+    Duration(time.as_micros() as u64)
+}
+
+impl Network {
+    /// Monitors only the links of these floating IPs.
+    pub(super) fn watch_floating(floating: Vec<Address>, orders: Orders) -> io::Result<Self> {
+        let (own, must_reach, grace) = (Ipv4Addr::LOCALHOST.into(), Vec::new(), Address::CARRIER_DELAY);
+        Self::watch(
+            Needs {
+                own,
+                must_reach,
+                grace,
+                floating,
+            },
+            orders,
+        )
+    }
+
+    /// `orders` wakes the loop after a change.
+    pub(crate) fn watch(needs: Needs, orders: Orders) -> io::Result<Self> {
+        if needs.own.is_loopback() && needs.must_reach.is_empty() && needs.floating.is_empty() {
+            return Ok(Self(Arc::default()));
+        }
+        let route = |&ip| {
+            Echo::open(ip).map(|echo| Route {
+                echo,
+                // Nothing is known before the first answer.
+                open_pings: OPEN_PINGS_MAX,
+                debouncer: LinkDebouncer::new(),
+            })
+        };
+        let now = clock::now();
+        let mut watch = Watch {
+            own: needs.own.to_canonical(),
+            grace: span(needs.grace),
+            changes: netlink::changes_of_links_and_addresses()?,
+            has_changed: true,
+            interface: None,
+            has_address: true,
+            has_carrier: true,
+            address: LinkDebouncer::new(),
+            link: LinkDebouncer::new(),
+            routes: needs.must_reach.iter().map(route).collect::<io::Result<_>>()?,
+            floating: Vec::from_iter(needs.floating.into_iter().map(|ip| (ip, FloatingLink::default()))),
+            time: RunTime { now, read_at: now },
+            ping_at: now,
+        };
+        let state = Arc::new(Mutex::new(watch.sample()));
+        let (shared, thread) = (Arc::downgrade(&state), thread::Builder::new());
+        thread
+            .name("ostrakon-network".to_owned())
+            .spawn(move || watch.run(&shared, &orders))?;
+        Ok(Self(state))
+    }
+
+    pub(super) fn state(&self) -> NetworkState {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl Watch {
+    fn run(mut self, shared: &Weak<Mutex<NetworkState>>, orders: &Orders) {
+        while let Some(shared) = shared.upgrade() {
+            self.wait();
+            let state = self.sample();
+            let mut known = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            let has_changed = std::mem::replace(&mut *known, state) != *known;
+            drop(known);
+            if has_changed {
+                orders.wake_up();
+            }
+        }
+    }
+
+    fn wait(&mut self) {
+        let mut watched = [PollFd::new(&self.changes, PollFlags::IN)];
+        if rustix::event::poll(&mut watched, Some(&LOOK_INTERVAL)) == Ok(1) {
+            // The messages themselves do not matter.
+            while rustix::net::recv(&self.changes, &mut [0; 1], RecvFlags::DONTWAIT).is_ok() {}
+            self.has_changed = true;
+        }
+    }
+
+    fn sample(&mut self) -> NetworkState {
+        let (now, own, mut state) = (self.time.advance(clock::now()), self.own, NetworkState::default());
+        // If the kernel does not answer, the last state stays until the next sample.
+        self.has_changed = self.has_changed && self.ask_kernel().is_err();
+        let link = self.link.sample(now, self.has_carrier, self.grace);
+        if let (LinkHealth::Lost, Some((_, name))) = (link, &self.interface) {
+            state.lost.insert(Part::Link, lost_link(name, own));
+        }
+        let address = self.address.sample(now, self.has_address, self.grace);
+        if address == LinkHealth::Lost {
+            let why = format!("this host has lost its address {own}. Check the link and the network manager");
+            state.lost.insert(Part::Address, why);
+        }
+        state.is_unstable = [link, address] != [LinkHealth::Stable; 2];
+        for (ip, link) in &mut self.floating {
+            let loss = link.sample(now, span(ip.carrier_delay));
+            state.floating = state.floating.max(loss.map(|loss| (loss, ip.nic.clone())));
+        }
+        self.ping(now, &mut state);
+        state
+    }
+
+    fn ping(&mut self, now: Instant, state: &mut NetworkState) {
+        let is_due = now >= self.ping_at;
+        for route in &mut self.routes {
+            if route.echo.has_answer() {
+                route.open_pings = 0;
+            }
+            let health = route
+                .debouncer
+                .sample(now, route.open_pings < OPEN_PINGS_MAX, self.grace);
+            state.is_route_unstable |= health != LinkHealth::Stable;
+            if health == LinkHealth::Lost {
+                let why = format!("{} answers no ping (must-reach). Check the route", route.echo.to);
+                state.lost.entry(Part::Route).or_insert(why);
+            }
+            if is_due {
+                route.echo.send();
+                route.open_pings = route.open_pings.saturating_add(1);
+                self.ping_at = now + PING_INTERVAL;
+            }
+        }
+    }
+
+    fn ask_kernel(&mut self) -> io::Result<()> {
+        let (mut addresses, mut links) = (HostAddress::all()?, Link::all()?);
+        for (ip, floating) in &mut self.floating {
+            floating.has_carrier = links.iter().any(|link| link.name == ip.nic && link.has_carrier);
+        }
+        if self.own.is_loopback() {
+            return Ok(());
+        }
+        addresses.retain(|address| address.ip == self.own);
+        self.has_address = !addresses.is_empty();
+        let last = self.interface.as_ref().map(|&(index, _)| index);
+        links.retain(|link| match self.has_address {
+            true => addresses.iter().any(|address| address.interface == link.index),
+            false => Some(link.index) == last,
+        });
+        let link = links.into_iter().max_by_key(|link| link.has_carrier);
+        self.has_carrier = link.as_ref().is_none_or(|link| link.has_carrier);
+        if let Some(link) = link {
+            self.interface = Some((link.index, link.name));
+        }
+        Ok(())
+    }
+}
+
+/// The cause and remedy of a lost link.
+pub(super) fn lost_link(nic: &str, user: impl std::fmt::Display) -> String {
+    format!(
+        "{nic}, the interface of {user}, has lost its link or is flapping. Check its cable and the switch"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One sample per letter, where `-` is down. The result has the initial of each loss.
+    fn losses(samples: &str, step: Duration) -> String {
+        let (mut link, now) = (FloatingLink::default(), Instant(0));
+        let mut time = RunTime { now, read_at: now };
+        let sample = |letter: char| {
+            link.has_carrier = letter != '-';
+            let loss = link.sample(time.advance(time.read_at + step), Duration::from_secs(2));
+            loss.map_or('.', |loss| ['R', 'F', 'D'][loss as usize])
+        };
+        samples.chars().map(sample).collect()
+    }
+
+    #[test]
+    fn a_dead_link_stops_a_service_and_a_flapping_one_only_moves_it() {
+        assert_eq!(losses("-..-----...", STEP_MAX), "D......DRR.");
+        assert_eq!(losses(".--.--.--.--.", STEP_MAX), "......RRFRFFR");
+    }
+
+    #[test]
+    fn a_pause_of_this_host_is_no_long_drop() {
+        assert_eq!(losses(".--.", Duration::from_secs(60)), "....");
+    }
+}

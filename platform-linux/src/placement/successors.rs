@@ -1,0 +1,40 @@
+//! Emits the `successors` event, from which the gauge of that name is derived.
+
+use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::platform::time::{Duration, Instant};
+
+use super::roster::Roster;
+use super::{ClusterView, Edition, VoterMount};
+use crate::host::Notice;
+
+/// The other voters get this long to reach a new leader before their absence is reported.
+const GATHERING_TIME: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct SuccessorWatch {
+    /// The current leader, and when this host first had its report.
+    leader: Option<(Ballot, Instant)>,
+    reported: Option<Vec<String>>,
+}
+
+impl SuccessorWatch {
+    pub(super) fn turn(
+        &mut self,
+        now: Instant,
+        mount: &VoterMount,
+        roster: Option<&Roster>,
+        edition: Option<&Edition>,
+    ) -> Option<Notice> {
+        let (leader, _) = mount.connected_to()?;
+        let view = ClusterView::new(mount.super_view()?.state.quorum_count.into(), roster, edition);
+        view.leader().filter(|host| host.id == leader.rid.value())?;
+        self.leader.take_if(|(known, _)| *known != leader);
+        let is_early = now.since(self.leader.get_or_insert((leader, now)).1) < GATHERING_TIME;
+        let names = view.successors();
+        let is_known = self
+            .reported
+            .as_ref()
+            .map_or(is_early && names.is_empty(), |it| *it == names);
+        (!is_known).then(|| Notice::Successors(self.reported.insert(names).clone()))
+    }
+}

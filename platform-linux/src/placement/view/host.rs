@@ -1,0 +1,145 @@
+//! One host of the view, and what can keep it from taking over.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use crate::host::{Copies, Part};
+use crate::placement::roster::{Role, Voter};
+use crate::placement::{HostReport, MountId, Obstacle, Profile};
+
+/// Everything that one host has reported to the leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HostView<'a> {
+    pub(crate) id: MountId,
+    pub(crate) leads: bool,
+    pub(crate) voter: Option<&'a Voter>,
+    pub(crate) report: Option<&'a HostReport>,
+    pub(crate) profile: Option<&'a Profile>,
+}
+
+/// Why a host would not take over from a dead leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Blocker<'a> {
+    NoSeat,
+    NoService,
+    Unreported,
+    Ineligible(&'a Obstacle),
+    /// A component or the host's setup is broken.
+    Faulty(&'a str),
+    /// The fence or the witness is broken. In a switchover, the leader's consent replaces both.
+    NeedsConsent(&'a str),
+    Checking,
+    Maintenance,
+    /// The host with this name has mounted the service's data.
+    ManualMount(&'a str),
+    Degraded(&'a Copies),
+    NoQuorum {
+        votes: usize,
+        quorum: usize,
+        blocks_move: bool,
+    },
+}
+
+impl<'a> HostView<'a> {
+    pub(crate) fn node(self) -> &'a str {
+        let node = self.voter.map(|it| &*it.node);
+        node.or(self.report.map(|it| &*it.node)).unwrap_or_default()
+    }
+
+    pub(crate) fn addr(self) -> Option<SocketAddr> {
+        Some(self.voter?.addr)
+    }
+
+    pub(super) fn is_called(self, name: &str) -> bool {
+        let matches = |addr: SocketAddr| name.parse() == Ok(addr) || name.parse() == Ok(addr.ip());
+        self.node() == name || self.addr().is_some_and(matches)
+    }
+
+    pub(super) fn role(self) -> Role {
+        self.voter.map_or(Role::Service, |voter| voter.role)
+    }
+
+    /// Each failed component, with cause and remedy.
+    pub(crate) fn faults(self) -> impl Iterator<Item = (Part, &'a str)> {
+        let impaired = self.voter.into_iter().flat_map(|voter| &voter.impaired);
+        impaired.map(|(&part, why)| (part, why.as_str()))
+    }
+
+    /// A vote is a write to the shared disk.
+    pub(crate) fn can_vote(self) -> bool {
+        let has_unnamed_fault = self.voter.is_none() && self.profile.is_some_and(|it| it.impaired.is_some());
+        !has_unnamed_fault
+            && !self
+                .faults()
+                .any(|(part, _)| matches!(part, Part::Disk | Part::SharedDisk))
+    }
+
+    /// Whether the host's self-check under this leader is still running.
+    pub(crate) fn is_checking(self) -> bool {
+        self.voter.is_some_and(|it| it.examines) || self.profile.is_some_and(|it| it.examines)
+    }
+
+    /// The most severe blocker among the host's own reports.
+    pub(super) fn blocker(self) -> Option<Blocker<'a>> {
+        let obstacle = self.report.and_then(|it| it.obstacle.as_ref());
+        let faults = self
+            .faults()
+            .map(|(part, why)| Some((why, part != Part::Witness)));
+        let replica = self.voter.and_then(|voter| {
+            let copies = voter.copies.as_ref()?;
+            let stale = (copies.count < 2).then_some(&copies.message);
+            Some((copies.obstacle.as_ref().or(stale)?.as_str(), true))
+        });
+        let of_voter = self
+            .voter
+            .and_then(|it| Some((it.unfit.as_deref()?, it.cannot_lead)));
+        let of_service = self
+            .profile
+            .and_then(|it| Some((it.unfit.as_deref()?, it.cannot_run)));
+        let reasons = faults.chain([replica, of_voter, of_service]).flatten();
+        match (obstacle, reasons.min_by_key(|&(_, blocks_move)| !blocks_move)) {
+            (Some(obstacle), _) => Some(Blocker::Ineligible(obstacle)),
+            (None, Some((why, true))) => Some(Blocker::Faulty(why)),
+            (None, Some((why, false))) => Some(Blocker::NeedsConsent(why)),
+            (None, None) => self.is_checking().then_some(Blocker::Checking),
+        }
+    }
+}
+
+impl Blocker<'_> {
+    /// Whether this also prevents a planned switchover.
+    pub(crate) const fn blocks_move(&self) -> bool {
+        match *self {
+            Self::NeedsConsent(_) | Self::Checking | Self::Degraded(_) => false,
+            Self::NoQuorum { blocks_move, .. } => blocks_move,
+            _ => true,
+        }
+    }
+}
+
+impl fmt::Display for Blocker<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoSeat => f.write_str("it has no seat"),
+            Self::NoService => f.write_str("it is a voter without the service"),
+            Self::Unreported | Self::Checking => {
+                f.write_str("its self-check is still running. Retry in a few seconds")
+            }
+            Self::Ineligible(Obstacle::Standby) => {
+                f.write_str("on standby. To end that, run `ostrakon standby SERVICE --off` there")
+            }
+            Self::Ineligible(obstacle) => obstacle.fmt(f),
+            Self::Faulty(why) | Self::NeedsConsent(why) => f.write_str(why),
+            Self::Maintenance => f.write_str(
+                "the service is in maintenance. To end that, run `ostrakon maintenance SERVICE --off`",
+            ),
+            Self::ManualMount(node) => write!(f, "{node} has mounted the data by hand: unmount it there"),
+            Self::Degraded(replicas) => replicas.fmt(f),
+            Self::NoQuorum { votes, quorum, .. } => write!(
+                f,
+                "nobody can be elected after this leader: the quorum is {quorum}, and {votes} of the other hosts can \
+                 vote. Repair or add a voter"
+            ),
+        }
+    }
+}

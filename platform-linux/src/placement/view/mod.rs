@@ -1,0 +1,195 @@
+//! Decides which hosts can take over, and why the others cannot. No I/O happens here.
+//!
+//! The view joins the roster, which lists all voters, with the bulletin, which lists the hosts of a
+//! service. Either may be missing: there may be no service, and a leader before 0.4.0 has no roster.
+
+mod host;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+pub(crate) use host::{Blocker, HostView};
+
+use super::roster::{Role, Roster};
+use super::{Bulletin, Edition, MountId};
+use crate::host::Copies;
+
+/// The cluster as its leader reports it. The default is a cluster of which nothing is known.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClusterView<'a> {
+    pub(crate) roster: Option<&'a Roster>,
+    pub(crate) edition: Option<&'a Edition>,
+    /// Preferred hosts first.
+    pub(crate) hosts: Vec<HostView<'a>>,
+    quorum: usize,
+}
+
+impl<'a> ClusterView<'a> {
+    pub(crate) fn new(quorum: usize, roster: Option<&'a Roster>, edition: Option<&'a Edition>) -> Self {
+        let bulletin = edition.map(|edition| &edition.bulletin);
+        let leader = bulletin.map(|it| it.leader).or(roster.map(|it| it.leader));
+        let voters = || roster.into_iter().flat_map(|roster| &roster.voters);
+        // After a host restarts, the bulletin lists its previous mount for a few more seconds.
+        let is_in_roster = |node: &str| voters().any(|(_, it)| it.role == Role::Service && it.node == node);
+        let reports = bulletin.into_iter().flat_map(|bulletin| &bulletin.hosts);
+        let reports = reports.filter(|&(&id, report)| Some(id) == leader || !is_in_roster(&report.node));
+        let ids = BTreeSet::from_iter(voters().map(|(&id, _)| id).chain(reports.map(|(&id, _)| id)));
+        let mut hosts = Vec::from_iter(ids.into_iter().map(|id| HostView {
+            id,
+            leads: Some(id) == leader,
+            voter: roster.and_then(|roster| roster.voters.get(&id)),
+            report: bulletin.and_then(|bulletin| bulletin.hosts.get(&id)),
+            profile: edition.and_then(|edition| edition.annex.profiles.get(&id)),
+        }));
+        hosts.sort_by_key(|host| {
+            (
+                host.report.map_or(usize::MAX, |it| it.rank),
+                host.node(),
+                host.addr(),
+            )
+        });
+        Self {
+            roster,
+            edition,
+            hosts,
+            quorum,
+        }
+    }
+
+    pub(crate) fn leader(&self) -> Option<HostView<'a>> {
+        self.hosts.iter().copied().find(|host| host.leads)
+    }
+
+    fn followers(&self) -> impl Iterator<Item = HostView<'a>> {
+        self.hosts.iter().copied().filter(|host| !host.leads)
+    }
+
+    /// The followers that are meant to take over. The others only vote.
+    pub(crate) fn standbys(&self) -> impl Iterator<Item = HostView<'a>> {
+        self.followers().filter(|&host| self.role_blocker(host).is_none())
+    }
+
+    pub(crate) fn bulletin(&self) -> Option<&'a Bulletin> {
+        Some(&self.edition?.bulletin)
+    }
+
+    pub(crate) fn has_service(&self) -> bool {
+        self.hosts.iter().any(|host| host.role() == Role::Service)
+    }
+
+    pub(crate) fn service_works(&self) -> bool {
+        self.bulletin().is_some_and(Bulletin::works)
+    }
+
+    /// The leader's report on the replicas.
+    pub(crate) fn replicas(&self) -> Option<&'a Copies> {
+        self.leader()?.voter?.copies.as_ref()
+    }
+
+    /// The target of the switchover that is in progress.
+    pub(crate) fn target(&self) -> Option<MountId> {
+        self.bulletin()
+            .and_then(|it| it.target)
+            .or_else(|| self.roster?.target)
+    }
+
+    /// A host's name, or its address if the name is not unique.
+    pub(crate) fn name_of(&self, host: HostView<'_>) -> String {
+        let named = self.roster.zip(host.voter);
+        named.map_or_else(|| host.node().to_owned(), |(roster, voter)| roster.name_of(voter))
+    }
+
+    /// The votes that remain if the leader dies.
+    fn remaining_votes(&self) -> usize {
+        // This count says nothing about the voters' health, so it only replaces a missing roster.
+        let unlisted = self.edition.filter(|_| self.roster.is_none());
+        let listed = self.followers().filter(|host| host.can_vote()).count();
+        listed.saturating_add(unlisted.map_or(0, |edition| edition.annex.mere_voters))
+    }
+
+    fn role_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {
+        match host.role() {
+            Role::OnlyVotes => Some(Blocker::NoSeat),
+            Role::Server if self.has_service() => Some(Blocker::NoService),
+            Role::Server | Role::Service => None,
+        }
+    }
+
+    /// What keeps this particular follower from taking over.
+    pub(crate) fn host_blocker(&self, host: HostView<'a>) -> Option<Blocker<'a>> {
+        let is_unreported = self.edition.is_some() && host.report.is_none();
+        let unreported = is_unreported.then_some(Blocker::Unreported);
+        self.role_blocker(host).or(unreported).or_else(|| host.blocker())
+    }
+
+    /// What keeps every follower from taking over.
+    pub(crate) fn cluster_blocker(&self) -> Option<Blocker<'a>> {
+        let (votes, quorum) = (self.remaining_votes(), self.quorum);
+        if self.bulletin().is_some_and(|it| it.directives.maintenance) {
+            Some(Blocker::Maintenance)
+        } else if let Some(host) = self.bulletin().and_then(Bulletin::mounted_by_hand) {
+            Some(Blocker::ManualMount(&host.node))
+        } else if let Some(replicas) = self.replicas().filter(|replicas| replicas.count < 2) {
+            // A frozen or partitioned standby has not reported yet that its replica is out of date.
+            Some(Blocker::Degraded(replicas))
+        } else {
+            // The old leader votes in a switchover. So may firmware, which no roster lists.
+            let blocks_move = votes < quorum.saturating_sub(1) && self.followers().any(|it| !it.can_vote());
+            (votes < quorum).then_some(Blocker::NoQuorum {
+                votes,
+                quorum,
+                blocks_move,
+            })
+        }
+    }
+
+    /// Why this follower would not take over if the leader died now.
+    pub(crate) fn why_not(&self, host: HostView<'a>) -> Option<Blocker<'a>> {
+        self.host_blocker(host).or_else(|| self.cluster_blocker())
+    }
+
+    /// The names of the hosts that could take over if the leader died now.
+    pub(crate) fn successors(&self) -> Vec<String> {
+        let able = self.followers().filter(|&host| self.why_not(host).is_none());
+        let mut names = Vec::from_iter(able.map(|host| self.name_of(host)));
+        names.sort();
+        names
+    }
+
+    /// The target of a switchover: the host with this name or address, or else the best standby.
+    pub(crate) fn move_target(&self, name: Option<&str>) -> Result<HostView<'a>, String> {
+        if let Some(blocker) = self.cluster_blocker().filter(Blocker::blocks_move) {
+            return Err(blocker.to_string());
+        }
+        let job = if self.has_service() {
+            "run the service"
+        } else {
+            "lead"
+        };
+        let severity = |&host: &HostView<'a>| self.host_blocker(host).map(|it| it.blocks_move());
+        let host = match (name, self.standbys().min_by_key(severity)) {
+            (Some(name), _) => self.find(name)?,
+            (None, Some(best)) => best,
+            (None, None) => return Err(format!("the leader hears no other host that may {job}")),
+        };
+        match self.host_blocker(host).filter(Blocker::blocks_move) {
+            Some(blocker) if !host.leads || matches!(blocker, Blocker::Ineligible(_)) => {
+                Err(format!("{} cannot {job}: {blocker}", self.name_of(host)))
+            }
+            _ => Ok(host),
+        }
+    }
+
+    fn find(&self, name: &str) -> Result<HostView<'a>, String> {
+        match Vec::from_iter(self.hosts.iter().filter(|host| host.is_called(name)))[..] {
+            [&host] => Ok(host),
+            [] => Err(format!(
+                "the leader hears no host {name}; expected a name or an address from `ostrakon status`"
+            )),
+            _ => Err(format!(
+                "several hosts are called {name}. Give the address and port of one"
+            )),
+        }
+    }
+}

@@ -1,0 +1,202 @@
+use ostrakon_core::Spares;
+
+use super::*;
+use crate::host::Part;
+use crate::placement::roster::Voter;
+use crate::placement::{HostReport, Obstacle, Profile};
+
+/// What is wrong with a host.
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Fault {
+    None,
+    Failed(Part),
+    Setup,
+    Fence,
+    Checking,
+}
+
+/// Each fault, and whether its host can still vote, and be the target of a switchover.
+const FAULTS: [(Fault, bool, bool); 13] = [
+    (Fault::None, true, true),
+    (Fault::Failed(Part::Link), true, false),
+    (Fault::Failed(Part::Address), true, false),
+    (Fault::Failed(Part::Route), true, false),
+    (Fault::Failed(Part::Disk), false, false),
+    (Fault::Failed(Part::SharedDisk), false, false),
+    (Fault::Failed(Part::Room), true, false),
+    (Fault::Failed(Part::Copy), true, false),
+    (Fault::Failed(Part::Witness), true, true),
+    (Fault::Failed(Part::Other), true, false),
+    (Fault::Setup, true, false),
+    (Fault::Fence, true, true),
+    (Fault::Checking, true, true),
+];
+
+/// Host 0 leads.
+#[derive(Default)]
+struct Reports {
+    roster: Roster,
+    edition: Edition,
+}
+
+impl Reports {
+    fn of(hosts: impl IntoIterator<Item = (Role, Fault)>) -> Self {
+        let mut reports = Self::default();
+        for (id, (role, fault)) in (0..).zip(hosts) {
+            let mut voter = Voter::new(format!("h{id}"), ([10, 0, 0, id as u8], 340).into(), role);
+            if let Fault::Failed(part) = fault {
+                voter.impaired.insert(part, "failed".to_owned());
+            }
+            let unfit = matches!(fault, Fault::Setup | Fault::Fence).then(|| "unfit".to_owned());
+            let (cannot_run, examines) = (fault == Fault::Setup, fault == Fault::Checking);
+            // As in 0.5.0, a service's self-check is only in the bulletin.
+            if role == Role::Service {
+                reports.report(id).node.clone_from(&voter.node);
+                reports.edition.annex.profiles.insert(
+                    id,
+                    Profile {
+                        examines,
+                        unfit,
+                        cannot_run,
+                        ..Profile::default()
+                    },
+                );
+            } else {
+                (voter.unfit, voter.cannot_lead, voter.examines) = (unfit, cannot_run, examines);
+                reports.edition.annex.mere_voters += 1;
+            }
+            reports.roster.voters.insert(id, voter);
+        }
+        reports
+    }
+
+    fn report(&mut self, id: MountId) -> &mut HostReport {
+        self.edition.bulletin.hosts.entry(id).or_default()
+    }
+
+    fn voter(&mut self, id: MountId) -> &mut Voter {
+        self.roster.voters.get_mut(&id).unwrap()
+    }
+
+    fn view(&self, quorum: usize) -> ClusterView<'_> {
+        ClusterView::new(
+            quorum,
+            Some(&self.roster),
+            self.roster.has_service().then_some(&self.edition),
+        )
+    }
+}
+
+/// Each follower is an index into [`FAULTS`], with its role.
+fn check(leader: Role, followers: &[(Role, usize)]) {
+    let faults = followers.iter().map(|&(role, fault)| (role, FAULTS[fault].0));
+    let reports = Reports::of([(leader, Fault::None)].into_iter().chain(faults));
+    let ready = (1..).zip(followers).filter(|&(_, &host)| host == (leader, 0));
+    let ready = Vec::from_iter(ready.map(|(id, _)| format!("h{id}")));
+    let votes = followers.iter().filter(|host| FAULTS[host.1].1).count();
+    let has_target = followers.iter().any(|host| host.0 == leader && FAULTS[host.1].2);
+    let (mut view, mut spares) = (reports.view(0), Spares::default());
+    (spares.ready, spares.voting) = (ready.len() as u16, (votes - ready.len()) as u16);
+    for quorum in 1..=followers.len() + 1 {
+        (view.quorum, spares.needed) = (quorum, quorum as u16);
+        let case = (leader, followers, quorum);
+        assert_eq!(
+            view.successors(),
+            if spares.suffice() { &ready[..] } else { &[] },
+            "{case:?}"
+        );
+        let target = view.move_target(None);
+        assert_eq!(target.is_ok(), has_target && votes + 1 >= quorum, "{case:?}");
+        if let (Ok(target), Some(best)) = (target, ready.first()) {
+            assert_eq!(target.node(), best, "{case:?}");
+        }
+    }
+}
+
+/// Checks every way to add followers of these kinds, up to five hosts. Returns how many there were.
+fn check_all(leader: Role, kinds: &[(Role, usize)], followers: &[(Role, usize)]) -> usize {
+    check(leader, followers);
+    let more = (0..kinds.len()).filter(|_| followers.len() < 4);
+    let counts = more.map(|at| check_all(leader, &kinds[at..], &[&[kinds[at]], followers].concat()));
+    1 + counts.sum::<usize>()
+}
+
+#[test]
+fn every_combination_of_role_fault_host_count_and_quorum_agrees_with_core() {
+    assert!(
+        Part::WATCHED
+            .iter()
+            .all(|&part| FAULTS.iter().any(|it| it.0 == Fault::Failed(part)))
+    );
+    // A service needs a fence, so it never meets a voter without a seat.
+    for roles in [[Role::Service, Role::Server], [Role::Server, Role::OnlyVotes]] {
+        let kinds = (0..FAULTS.len()).flat_map(|fault| roles.map(|role| (role, fault)));
+        assert_eq!(check_all(roles[0], &Vec::from_iter(kinds), &[]), 27_405);
+    }
+}
+
+#[test]
+fn the_state_of_a_service_blocks_failover_and_switchover() {
+    let changes: [fn(&mut Reports); 5] = [
+        |it| it.report(1).obstacle = Some(Obstacle::Standby),
+        |it| it.report(1).obstacle = Some(Obstacle::Failures),
+        |it| it.report(0).mounted_by_hand = true,
+        |it| it.edition.bulletin.directives.maintenance = true,
+        |it| drop(it.edition.bulletin.hosts.remove(&1)),
+    ];
+    for change in changes {
+        let mut reports = Reports::of([(Role::Service, Fault::None); 2]);
+        change(&mut reports);
+        let view = reports.view(1);
+        assert!(
+            view.successors().is_empty() && view.move_target(Some("h1")).is_err(),
+            "{view:?}"
+        );
+    }
+}
+
+#[test]
+fn a_switchover_goes_to_the_preferred_host() {
+    let mut reports = Reports::of([(Role::Service, Fault::None); 3]);
+    reports.report(1).rank = 1;
+    assert_eq!(reports.view(2).move_target(None).unwrap().id, 2);
+}
+
+#[test]
+fn either_host_can_report_a_stale_replica() {
+    for id in [0, 1] {
+        let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
+        reports.voter(id).copies = Some(Copies::default());
+        assert!(reports.view(1).successors().is_empty());
+    }
+}
+
+#[test]
+fn a_silent_voter_and_the_previous_mount_of_a_restarted_host_have_no_vote() {
+    let mut reports = Reports::of([Role::Service, Role::Service, Role::Server].map(|it| (it, Fault::None)));
+    assert_eq!(
+        ClusterView::new(2, None, Some(&reports.edition)).successors(),
+        ["h1"]
+    );
+    reports.roster.voters.remove(&2);
+    reports.report(9).node = "h1".to_owned();
+    assert!(reports.view(2).successors().is_empty());
+}
+
+#[test]
+fn hosts_with_one_name_are_told_apart_by_their_addresses() {
+    let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
+    reports.voter(1).node = "h0".to_owned();
+    let view = reports.view(1);
+    assert_eq!(view.successors(), ["10.0.0.1:340"]);
+    assert!(view.move_target(Some("h0")).unwrap_err().contains("several"));
+    assert_eq!(view.move_target(Some("10.0.0.1")).unwrap().id, 1);
+}
+
+#[test]
+fn a_component_of_a_later_release_still_blocks() {
+    let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
+    let text = r#"{"node":"b","addr":"10.0.0.2:340","role":"server","impaired":{"fan":"stalls"},"new":1}"#;
+    *reports.voter(1) = serde_json::from_str(text).unwrap();
+    assert!(reports.view(1).move_target(None).unwrap_err().contains("stalls"));
+}
