@@ -1,6 +1,6 @@
 //! The table of half-dead hosts: each part, each way to fail, on the leader and on the standby.
 //!
-//! Each row starts two real hosts, makes one fault, and checks the promises of docs/faults.md:
+//! Each row starts two or three real hosts, makes one fault, and checks the promises of docs/faults.md:
 //!
 //! 1. If some host could serve, one does, within the stated time.
 //! 2. If one more fault would stop the service, the log, `status` and the metrics say so.
@@ -72,9 +72,9 @@ pub fn run(binary: &Path, options: &Options) -> Result<()> {
                 Ok(times)
             });
             match result {
-                Ok(times) => println!("ok      {row:<34} {times:.1?}"),
+                Ok(times) => println!("ok      {row:<44} {times:.1?}"),
                 Err(failure) => {
-                    println!("FAILED  {row:<34} {failure}");
+                    println!("FAILED  {row:<44} {failure}");
                     failed.lock().expect("no holder panics").push(row.to_string());
                 }
             }

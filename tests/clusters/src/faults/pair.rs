@@ -53,8 +53,8 @@ struct Site {
     folder: PathBuf,
     row: Row,
     /// The device of each host.
-    devices: [String; 2],
-    is_on: [AtomicBool; 2],
+    devices: [String; 3],
+    is_on: [AtomicBool; 3],
     has_ended: AtomicBool,
 }
 
@@ -70,6 +70,11 @@ pub(super) struct Pair {
 fn unique() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+fn is_healthy(status: &Output) -> bool {
+    let verdict = status.stdout.split(|&byte| byte == b'\n').next();
+    verdict.is_some_and(|line| line.ends_with(b": healthy"))
 }
 
 impl Site {
@@ -103,9 +108,13 @@ impl Site {
             Fault::LinkHangs | Fault::LinkGoneAfterGateway => {
                 command.args(["--must-reach", &self.lan.addr(GATEWAY).ip().to_string()])
             }
-            Fault::DiskHangs | Fault::DiskWritesHang | Fault::DiskSlow => {
+            Fault::DiskHangs
+            | Fault::DiskWritesHang
+            | Fault::DiskSlow
+            | Fault::DiskWritesHangOfThreeHosts => {
                 command.arg("--io-stall-file").arg(self.file("stall", host))
             }
+            Fault::SecondNetworkFlaps => command.arg("--address=10.78.0.100/24@eth1"),
             _ => &mut command,
         };
         match self.row.program {
@@ -138,7 +147,7 @@ impl Site {
 
     /// Starts each voter again 5 s after its end, as the packaged units do.
     fn manage(&self) {
-        let mut voters: [(Option<Child>, Instant); 2] = [(); 2].map(|()| (None, Instant::now()));
+        let mut voters: [(Option<Child>, Instant); 3] = [(); 3].map(|()| (None, Instant::now()));
         while !self.has_ended.load(Ordering::Relaxed) {
             for (host, (voter, due)) in voters.iter_mut().enumerate() {
                 if voter
@@ -167,24 +176,27 @@ impl Pair {
     pub(super) fn start(binary: &Path, row: Row) -> Result<Self> {
         let folder =
             std::env::temp_dir().join(format!("ostrakon-faults-{}-{}", std::process::id(), unique()));
-        for host in [LEADER, STANDBY] {
+        for host in 0..row.voters() {
             fs::create_dir_all(folder.join(format!("run.{host}"))).during("making a folder")?;
         }
         fs::write(folder.join("switch"), POWER_SWITCH).during("writing the fence agent")?;
         fs::set_permissions(folder.join("switch"), fs::Permissions::from_mode(0o755))
             .during("the fence agent")?;
         let (image, mut format) = (folder.join("volume.img"), Command::new(binary));
-        format
-            .arg("format")
-            .arg(&image)
-            .args(["--size=8M", "--quorum-count=1", "--store"]);
+        format.arg("format").arg(&image).args([
+            "--size=8M",
+            &format!("--quorum-count={}", row.voters() - 1),
+            "--store",
+        ]);
         processes::output(format.args((row.program == Program::Etcd).then_some("--no-fence")))?;
-        let (mut devices, mut loops) = ([(); 2].map(|()| image.display().to_string()), Vec::new());
+        let (mut devices, mut loops) = ([(); 3].map(|()| image.display().to_string()), Vec::new());
         // A partition can be cut short while it is open.
-        for device in devices
-            .iter_mut()
-            .filter(|_| matches!(row.fault, Fault::DiskGone | Fault::DiskFlaps))
-        {
+        for device in devices.iter_mut().take(row.voters()).filter(|_| {
+            matches!(
+                row.fault,
+                Fault::DiskGone | Fault::DiskGoneOfThreeHosts | Fault::DiskFlaps
+            )
+        }) {
             let disk = LoopDevice::attach(&image, &["--partscan", "--direct-io=on"])?;
             processes::run("addpart", &[&disk.path, "1", "0", IMAGE_SECTORS])?;
             *device = format!("{}p1", disk.path);
@@ -199,7 +211,7 @@ impl Pair {
             folder,
             row,
             devices,
-            is_on: [true, false].map(AtomicBool::new),
+            is_on: Default::default(),
             has_ended: AtomicBool::new(false),
         });
         let managed = Arc::clone(&site);
@@ -210,7 +222,19 @@ impl Pair {
             confirmed: Mutex::default(),
             keeps_logs: AtomicBool::new(false),
         };
-        within(RETURN_TIME, "the first host", || pair.serves(LEADER)).map_err(|why| pair.keep_logs(why))?;
+        for host in (0..row.voters()).filter(|_| row.fault == Fault::SecondNetworkFlaps) {
+            pair.ip(host, "link add eth1 up type veth peer name port1")?;
+            pair.set_second_link(host, true)?;
+        }
+        pair.set_power(LEADER, true)?;
+        pair.set_power(GATEWAY, row.voters() > 2)?;
+        let leads = || {
+            if row.voters() > 2 {
+                pair.order("move", &["h0"])?;
+            }
+            pair.serves(LEADER)
+        };
+        within(RETURN_TIME, "the first host", leads).map_err(|why| pair.keep_logs(why))?;
         pair.set_power(STANDBY, true)?;
         Ok(pair)
     }
@@ -238,6 +262,18 @@ impl Pair {
         } else {
             self.site.lan.sever(host)
         }
+    }
+
+    /// `port1` stands for the switch port of `eth1`.
+    pub(super) fn set_second_link(&self, host: usize, up: bool) -> Result<()> {
+        self.ip(
+            host,
+            if up {
+                "link set port1 up"
+            } else {
+                "link set port1 down"
+            },
+        )
     }
 
     pub(super) fn set_address(&self, host: usize, is_there: bool) -> Result<()> {
@@ -445,23 +481,24 @@ impl Pair {
             Sign::Impaired(_, "disk") if text.contains("the shared disk") => true,
             Sign::NoSuccessor | Sign::Unfit(_) | Sign::Impaired(..) => status.status.code() == Some(6),
         };
+        let shows = shows && !is_healthy(&status);
         *told = [told[0] || log, told[1] || metrics, told[2] || shows];
         ensure(*told == [true; 3], || {
             format!("log, metrics, status: {told:?}; status says: {text}")
         })
     }
 
-    /// Whether a host leads, the other one could take over, and nothing is impaired.
+    /// Whether a host leads, each other one could take over, and nothing is impaired.
     pub(super) fn is_whole(&self) -> Result<()> {
         for host in [LEADER, STANDBY] {
-            let is_well =
-                !self.has_gauge(host, "ostrakon_impaired{", 1) && self.has_gauge(host, "_successors{", 1);
+            let is_well = !self.has_gauge(host, "ostrakon_impaired{", 1)
+                && self.has_gauge(host, "_successors{", self.site.row.voters() as u8 - 1);
             ensure(is_well, || {
                 format!("host {host} is impaired, or knows of no successor")
             })?;
         }
         let status = self.ask(LEADER, "status", &["--require-successor"])?;
-        ensure(status.status.success(), || {
+        ensure(status.status.success() && is_healthy(&status), || {
             format!("status says: {}", String::from_utf8_lossy(&status.stdout))
         })
     }

@@ -53,6 +53,11 @@ pub enum Fault {
     ProcessFlaps,
     RoomShort,
     RoomGone,
+    /// The floating IP is on a second network, whose link flaps. The cluster network works.
+    SecondNetworkFlaps,
+    /// The quorum is 2, so the healthy standby could not be elected either.
+    DiskGoneOfThreeHosts,
+    DiskWritesHangOfThreeHosts,
 }
 
 /// One row.
@@ -126,7 +131,27 @@ impl Row {
                 }));
             }
         }
+        let of_service = [
+            (Victim::Leader, SecondNetworkFlaps),
+            (Victim::Both, SecondNetworkFlaps),
+            (Victim::Standby, DiskGoneOfThreeHosts),
+            (Victim::Standby, DiskWritesHangOfThreeHosts),
+        ];
+        let program = Program::Run;
+        rows.extend(of_service.map(|(victim, fault)| Self {
+            program,
+            victim,
+            fault,
+        }));
         rows
+    }
+
+    /// The third voter runs on the gateway.
+    pub(super) const fn voters(self) -> usize {
+        match self.fault {
+            Fault::DiskGoneOfThreeHosts | Fault::DiskWritesHangOfThreeHosts => 3,
+            _ => 2,
+        }
     }
 
     const fn victims(self) -> &'static [usize] {
@@ -156,7 +181,8 @@ impl Row {
         Duration::from_secs(match self.fault {
             _ if self.victim != Victim::Leader => 2,
             LinkGone | LinkAndAddressGone | LinkHangs | LinkGoneAfterGateway | AddressGone => 5,
-            LinkFlaps | AddressFlaps => 10,
+            LinkFlaps | AddressFlaps | SecondNetworkFlaps => 10,
+            DiskGoneOfThreeHosts | DiskWritesHangOfThreeHosts => 2,
             LinkSlow | ProcessSlow | RoomShort | RoomGone => 5,
             ProcessGone | ProcessHangs | ProcessFlaps => {
                 if has_fence {
@@ -189,7 +215,9 @@ impl Row {
             DiskWritesHang if (self.program, self.victim) == (Program::Run, Victim::Leader) => return None,
             DiskWritesHang => return Some(Sign::Unfit(self.victims()[0])),
             LinkSlow | ProcessSlow => return None,
-            ProcessGone | ProcessHangs | ProcessFlaps => return Some(Sign::NoSuccessor),
+            ProcessGone | ProcessHangs | ProcessFlaps | DiskGoneOfThreeHosts | DiskWritesHangOfThreeHosts => {
+                return Some(Sign::NoSuccessor);
+            }
             RoomShort => return Some(Sign::Room("% full")),
             RoomGone => return Some(Sign::Room("refuses puts")),
             // The victim is fenced, and may be off before it has said anything.
@@ -198,7 +226,7 @@ impl Row {
             {
                 return Some(Sign::NoSuccessor);
             }
-            LinkGone | LinkGoneAfterGateway | LinkFlaps => "link",
+            LinkGone | LinkGoneAfterGateway | LinkFlaps | SecondNetworkFlaps => "link",
             LinkAndAddressGone | AddressGone | AddressFlaps => "address",
             LinkHangs => "route",
             DiskGone | DiskHangs | DiskSlow | DiskFlaps => "disk",
@@ -217,13 +245,14 @@ impl Row {
             LinkGoneAfterGateway => pair
                 .set_link(host, !on)
                 .and_then(|()| pair.set_link(GATEWAY, !on)),
+            SecondNetworkFlaps => pair.set_second_link(host, !on),
             LinkHangs => pair.set_forwarding(host, !on),
             LinkSlow => pair.set_narrow(host, on),
             AddressGone | AddressFlaps => pair.set_address(host, !on),
-            DiskGone | DiskFlaps => pair.set_disk(host, !on),
+            DiskGone | DiskFlaps | DiskGoneOfThreeHosts => pair.set_disk(host, !on),
             DiskHangs => pair.set_stall(host, on.then_some("")),
             DiskSlow => pair.set_stall(host, on.then_some("slow")),
-            DiskWritesHang => pair.set_stall(host, on.then_some("writes")),
+            DiskWritesHang | DiskWritesHangOfThreeHosts => pair.set_stall(host, on.then_some("writes")),
             ProcessGone => pair.set_power(host, !on),
             ProcessHangs | ProcessSlow | ProcessFlaps => {
                 pair.signal(host, if on { Signal::STOP } else { Signal::CONT })
@@ -237,6 +266,7 @@ impl Row {
     const fn rhythm(self) -> Option<(Duration, Duration)> {
         match self.fault {
             Fault::LinkFlaps | Fault::AddressFlaps => Some((ms(1_200), ms(800))),
+            Fault::SecondNetworkFlaps => Some((ms(1_200), ms(300))),
             Fault::DiskFlaps => Some((ms(6_000), ms(2_000))),
             Fault::ProcessSlow => Some((ms(150), ms(50))),
             Fault::ProcessFlaps => Some((ms(6_000), ms(2_000))),

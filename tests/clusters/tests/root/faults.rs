@@ -17,6 +17,8 @@ fn a_half_dead_host_hands_over_or_says_so_and_comes_back() {
         (Program::Etcd, Victim::Standby, Fault::DiskHangs),
         (Program::Etcd, Victim::Leader, Fault::RoomGone),
         (Program::Run, Victim::Leader, Fault::LinkHangs),
+        (Program::Run, Victim::Leader, Fault::SecondNetworkFlaps),
+        (Program::Run, Victim::Standby, Fault::DiskWritesHangOfThreeHosts),
     ];
     std::thread::scope(|scope| {
         for (program, victim, fault) in rows {
