@@ -2,8 +2,8 @@
 
 use core::ffi::c_void;
 
-use ::ostrakon_kit::link::{Link, LinkMemory};
 use ::ostrakon_kit::Clock;
+use ::ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_core::{Ballot, FenceOutcome, Instant};
 
 use super::board::BoardKit;
