@@ -14,7 +14,7 @@ use super::edition::{Annex, AnnexMessage};
 use super::pieces::{Arrival, Commands, HOSTS_MAX, Inbox, Published, Question};
 use super::roster::{self, Desk};
 use super::write_times::{Register, WRITE_TIME};
-use super::{Bulletin, Edition, Message, MountId};
+use super::{Bulletin, ClusterView, Edition, Message, MountId};
 use crate::clock;
 
 pub(super) const COMMANDS: Commands = Commands {
@@ -165,7 +165,15 @@ impl Board {
         hosts.keys().for_each(|&id| self.register.note_no_mere_voter(id));
         *mere_voters = self.register.mere_voters();
         let (bulletin, annex) = (self.bulletin.clone(), self.annex.clone());
-        self.published.set(&Edition { bulletin, annex });
+        let mut edition = Edition { bulletin, annex };
+        // The bulletin's own choice ignores health. Hosts of every release obey an explicit target.
+        if let (None, Some(default)) = (self.bulletin.target, self.bulletin.heir()) {
+            self.bulletin.target = ClusterView::new(0, None, Some(&edition))
+                .heir()
+                .filter(|&id| id != default);
+            edition.bulletin.target = self.bulletin.target;
+        }
+        self.published.set(&edition);
     }
 }
 
@@ -219,7 +227,7 @@ mod tests {
     use ostrakon_core::format::ids::Term;
 
     use super::*;
-    use crate::placement::{Directives, HostReport};
+    use crate::placement::{Directives, HostReport, Obstacle};
 
     const NOW: Instant = Instant(1);
 
@@ -266,6 +274,20 @@ mod tests {
         assert_eq!(board.known_heir(), Some("2"));
         board.client_gone(Rid::new(2).unwrap());
         assert_eq!(board.bulletin.target, None);
+    }
+
+    #[test]
+    fn a_leader_that_must_go_skips_a_faulty_host_if_there_is_another() {
+        for (faulty, heir) in [(&[][..], 2), (&[2], 3), (&[2, 3], 2)] {
+            let mut board = board();
+            for &id in faulty {
+                let profile = board.annex.profiles.entry(id).or_default();
+                (profile.unfit, profile.cannot_run) = (Some("no disk".to_owned()), true);
+            }
+            board.bulletin.hosts.entry(1).or_default().obstacle = Some(Obstacle::Standby);
+            board.publish();
+            assert_eq!(board.bulletin.heir(), Some(heir), "{faulty:?}");
+        }
     }
 
     #[test]

@@ -172,11 +172,15 @@ impl Bulletin {
     }
 }
 
-/// How soon a host becomes a candidate. `bulletin` is the last one that it has fetched.
-pub(super) fn eagerness(id: MountId, own: &HostReport, bulletin: Option<&Bulletin>) -> Eagerness {
-    let best_rank = bulletin.map_or(Some(0), |bulletin| {
-        Some(bulletin.hosts[&bulletin.best_other()?].rank)
-    });
+/// How soon a host becomes a candidate. `bulletin` is the last one that it has fetched, and `best`
+/// is the standby that should go first.
+pub(super) fn eagerness(
+    id: MountId,
+    own: &HostReport,
+    bulletin: Option<&Bulletin>,
+    best: Option<MountId>,
+) -> Eagerness {
+    let best_rank = bulletin.map_or(Some(0), |bulletin| Some(bulletin.hosts[&best?].rank));
     match (&own.obstacle, bulletin.and_then(Bulletin::heir)) {
         // A host without a link could not run the service, so it must not win.
         (Some(Obstacle::NoLink(_)), _) => Eagerness::Unwilling,
@@ -230,7 +234,7 @@ mod tests {
     }
 
     fn all(bulletin: &Bulletin) -> Vec<Eagerness> {
-        let of = |(&id, host)| eagerness(id, host, Some(bulletin));
+        let of = |(&id, host)| eagerness(id, host, Some(bulletin), bulletin.best_other());
         bulletin.hosts.iter().map(of).collect()
     }
 
@@ -257,7 +261,7 @@ mod tests {
     fn at_a_cold_start_only_the_first_preferred_host_does_not_wait() {
         let hosts = bulletin(&[0, 1]).hosts;
         assert_eq!(
-            [0, 1].map(|id| eagerness(id, &hosts[&id], None)),
+            [0, 1].map(|id| eagerness(id, &hosts[&id], None, None)),
             [Usual, Reluctant]
         );
     }

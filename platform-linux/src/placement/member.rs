@@ -17,8 +17,8 @@ use super::roster::Roster;
 use super::successors::SuccessorWatch;
 use super::surroundings::Surroundings;
 use super::{
-    Activity, Board, Bulletin, ClusterView, Edition, HostReport, Message, Obstacle, Profile, StateDir,
-    VoterMount,
+    Activity, Board, Bulletin, ClusterView, Edition, HostReport, Message, MountId, Obstacle, Profile,
+    StateDir, VoterMount,
 };
 use crate::clock;
 use crate::host::{Course, HeapMemory, HostEvent, Notice, Orders, Steer, Steering, WithStore};
@@ -62,6 +62,7 @@ pub struct Member {
     /// Set by `ostrakon cleanup`, which repeats the self-check.
     pub(super) wants_recheck: bool,
     has_asked_to_move: bool,
+    best_standby: Option<MountId>,
     /// The state of the program. Hooks run before and after it.
     program: Activity,
     /// Whether the start of an OCF agent is under way, and cannot be interrupted.
@@ -99,6 +100,7 @@ impl Member {
             successors: SuccessorWatch::default(),
             wants_recheck: false,
             has_asked_to_move: false,
+            best_standby: None,
             service: service.clone(),
             surroundings: Surroundings::watch(state, service, orders)?,
             clients: Clients::watch(&service.addresses)?,
@@ -204,6 +206,7 @@ impl Member {
         }
         // The server has left this host out, because it was away.
         self.posted.take_if(|_| !bulletin.hosts.contains_key(&id));
+        self.best_standby = ClusterView::new(0, None, Some(&edition)).heir();
         (self.edition, self.has_asked_to_move) = (Some(edition), false);
     }
 
@@ -317,7 +320,7 @@ impl Member {
         }
         self.follow_directives(&mut notices);
         self.look_for_obstacle(now, &mut notices);
-        mount.set_eagerness(eagerness(id, &self.own, self.bulletin()));
+        mount.set_eagerness(eagerness(id, &self.own, self.bulletin(), self.best_standby));
         let course = self.course(&mount.service().service);
         let leads = matches!(mount.leadership(now), Leadership::Lead { .. });
         if leads && course != Course::Run && self.program == Activity::Settling {

@@ -1,9 +1,10 @@
-//! The corruption that a quick read of the store shows. This needs no leader.
+//! The corruption that a quick read of the volume shows. This needs no leader.
 
+use ostrakon_core::Copies;
 use serde_json::{Value, json};
 
 use crate::offline::store::{Scope, Source, Survey};
-use crate::offline::{StoreHead, Volume};
+use crate::offline::{StoreHead, Table, Volume};
 
 /// What a glance at the store shows, besides the damage in its `head`, and what its leaders have noted.
 pub(super) fn store_damage(volume: &Volume, head: &StoreHead) -> Vec<Value> {
@@ -20,7 +21,16 @@ pub(super) fn store_damage(volume: &Volume, head: &StoreHead) -> Vec<Value> {
 
 /// `None` if there is none. Replicas repair each other, and report that through their voters.
 pub(in crate::cli) fn advice(volume: &Volume) -> Option<String> {
-    let head = StoreHead::read(volume).filter(|_| volume.mirror().is_none())?;
-    let is_corrupt = !store_damage(volume, &head).is_empty();
-    is_corrupt.then(|| "the store has corrupt blocks. Run `ostrakon kv verify`".to_owned())
+    let is_corrupt =
+        |head: StoreHead| head.damaged().next().is_some() || !store_damage(volume, &head).is_empty();
+    let advice = if volume.mirror().is_some() {
+        return None;
+    } else if StoreHead::read(volume).is_some_and(is_corrupt) {
+        "the store has corrupt blocks. Run `ostrakon kv verify`"
+    } else if Table::read(volume).lost().next().is_some() || matches!(volume.view().copies, Copies::Only(_)) {
+        "the client table or a superblock is corrupt. `ostrakon dump` names the blocks. Check the device"
+    } else {
+        return None;
+    };
+    Some(advice.to_owned())
 }

@@ -27,7 +27,7 @@ use crate::untrusted::{printable, printable_json};
 /// The first line is the verdict: healthy, degraded (serving, but something needs attention), down, or
 /// unknown (it could not be checked). A table of hosts and what to do follow.
 ///
-/// For a SERVICE, the exit code is 0 while it is ready and passes its check, and otherwise 6. For a unit
+/// For a service, the exit code is 0 while it is ready and passes its check, and otherwise 6. For a unit
 /// such as ostrakon-etcd@NAME, it is 0 while the leader and its store are serving.
 ///
 /// For a DEVICE, the on-disk state follows, and the verdict does not affect the exit code.
@@ -35,7 +35,7 @@ use crate::untrusted::{printable, printable_json};
 pub(super) struct Args {
     /// The name of a service or unit in /etc/ostrakon, or its file. Or a block device or image
     /// file. The default is everything in /etc/ostrakon
-    #[arg(value_name = "SERVICE|DEVICE")]
+    #[arg(value_name = "NAME|DEVICE")]
     device: Option<PathBuf>,
     /// Show the service of this DEVICE, which has no service file
     #[arg(long)]

@@ -94,10 +94,12 @@ impl<'a> ClusterView<'a> {
             .or_else(|| self.roster?.target)
     }
 
-    /// A host's name, or its address if the name is not unique.
+    /// A host's name, or its address if the name does not identify it.
     pub(crate) fn name_of(&self, host: HostView<'_>) -> String {
-        let named = self.roster.zip(host.voter);
-        named.map_or_else(|| host.node().to_owned(), |(roster, voter)| roster.name_of(voter))
+        match host.addr() {
+            Some(addr) if !self.find(host.node()).is_ok_and(|it| it.id == host.id) => addr.to_string(),
+            _ => host.node().to_owned(),
+        }
     }
 
     /// The votes that remain if the leader dies.
@@ -157,6 +159,13 @@ impl<'a> ClusterView<'a> {
         names
     }
 
+    /// The most preferred standby that could run the service. Failing that, an unfit one tries.
+    pub(super) fn heir(&self) -> Option<MountId> {
+        let is_fit = |&host: &HostView<'a>| !self.host_blocker(host).is_some_and(|it| it.blocks_move());
+        let fit = self.standbys().find(is_fit).map(|host| host.id);
+        fit.or_else(|| self.bulletin()?.best_other())
+    }
+
     /// The target of a switchover: the host with this name or address, or else the best standby.
     pub(crate) fn move_target(&self, name: Option<&str>) -> Result<HostView<'a>, String> {
         if let Some(blocker) = self.cluster_blocker().filter(Blocker::blocks_move) {
@@ -182,7 +191,12 @@ impl<'a> ClusterView<'a> {
     }
 
     fn find(&self, name: &str) -> Result<HostView<'a>, String> {
-        match Vec::from_iter(self.hosts.iter().filter(|host| host.is_called(name)))[..] {
+        let mut named = Vec::from_iter(self.hosts.iter().filter(|host| host.is_called(name)));
+        // A service's host may also run a plain voter.
+        if named.iter().any(|host| host.role() == Role::Service) {
+            named.retain(|host| host.role() == Role::Service);
+        }
+        match named[..] {
             [&host] => Ok(host),
             [] => Err(format!(
                 "the leader hears no host {name}; expected a name or an address from `ostrakon status`"

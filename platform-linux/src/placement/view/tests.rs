@@ -194,6 +194,14 @@ fn hosts_with_one_name_are_told_apart_by_their_addresses() {
 }
 
 #[test]
+fn a_plain_voter_does_not_hide_the_service_host_of_the_same_name() {
+    let mut reports = Reports::of([Role::Service, Role::Service, Role::Server].map(|it| (it, Fault::None)));
+    reports.voter(2).node = "h1".to_owned();
+    assert_eq!(reports.view(1).successors(), ["h1"]);
+    assert_eq!(reports.view(1).move_target(Some("h1")).unwrap().id, 1);
+}
+
+#[test]
 fn a_component_of_a_later_release_still_blocks() {
     let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
     let text = r#"{"node":"b","addr":"10.0.0.2:340","role":"server","impaired":{"fan":"stalls"},"new":1}"#;

@@ -213,6 +213,7 @@ impl Vitals {
             self.write_fault = fault.map(|reason| short(&reason.text));
         }
         if !is_standby {
+            self.own.examines = self.fitness.write_fault().is_none();
             return None;
         }
         let lacks_report = self.mirror.is_some() && self.own.copies.is_none();

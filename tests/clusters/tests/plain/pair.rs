@@ -24,6 +24,12 @@ exit 0
 /// The hosts a and b share only the image.
 struct Pair(Bench);
 
+/// On a slow machine, the leader first reports that it has none.
+fn await_successors(leader: &mut Mount) -> serde_json::Value {
+    let mut events = (0..2).map(|_| leader.wait("successors")["nodes"].clone());
+    events.find(|nodes| *nodes != json!([])).unwrap()
+}
+
 impl Pair {
     /// Each host gets one more line in its file.
     fn new(lines: [&str; 2]) -> Self {
@@ -111,7 +117,7 @@ fn a_successor_waits_for_the_longer_io_timeout_of_its_victim_even_after_a_restar
     let pair = Pair::new(["io-timeout = '4s'", "io-timeout = '1s'"]);
     let [mut a, mut b] = pair.start();
     assert_eq!(b.wait("io_timeout")["longest_ms"], 4_000);
-    a.wait("successors");
+    await_successors(&mut a);
     pair.expect("a", &["status"], 0, "same io-timeout, but a has 4s, b has 1s");
     let folders = || {
         fs::read_dir(pair.path("b/ostrakon"))
@@ -149,7 +155,7 @@ fn a_leader_that_hands_over_keeps_the_longer_io_timeout_of_its_heir() {
 fn a_standby_reaches_another_host() {
     let pair = Pair::new(["", ""]);
     let [mut a, _b] = pair.start();
-    a.wait("successors");
+    await_successors(&mut a);
     pair.expect("b", &["standby", "--node", "a"], 0, "on b for");
     pair.expect("b", &["status", "--require-successor"], 6, "No host is known");
     pair.expect(
@@ -166,7 +172,7 @@ fn all_hosts_learn_that_a_standby_cannot_fence_the_leader() {
     let pair = Pair::new(["", ""]);
     let map = pair.read("map");
     let [mut a, mut b] = pair.start();
-    assert_eq!(a.wait("successors")["nodes"], json!(["b"]));
+    assert_eq!(await_successors(&mut a), json!(["b"]));
     pair.await_gauge("ostrakon_service_healthy", " 1");
     for (map, event, count, code, words) in [
         (
@@ -218,7 +224,7 @@ fn a_move_is_refused_while_its_target_lacks_the_program() {
     );
     pair.write("b/s.host.toml", &own);
     let [mut a, _b] = pair.start();
-    a.wait("successors");
+    await_successors(&mut a);
     pair.await_gauge("ostrakon_service_info", "service=\"s\"} 1");
     fs::remove_file(pair.path("served")).unwrap();
     pair.expect("a", &["cleanup"], 0, "");
@@ -245,7 +251,7 @@ fn check_answers_a_mistake_in_the_file_with_json_too() {
 fn a_drill_visits_each_host_and_fences_only_with_consent() {
     let pair = Pair::new(["", ""]);
     let [mut a, mut b] = pair.start();
-    a.wait("successors");
+    await_successors(&mut a);
     pair.expect("a", &["drill"], 0, "is back on a");
     b.wait("program_started");
     pair.write("agent.a", &a.pid().as_raw_pid().to_string());
@@ -259,7 +265,7 @@ fn a_drill_visits_each_host_and_fences_only_with_consent() {
 fn a_drill_finds_a_plug_that_is_not_the_hosts() {
     let pair = Pair::new(["", ""]);
     let [mut a, _b] = pair.start();
-    a.wait("successors");
+    await_successors(&mut a);
     pair.expect(
         "a",
         &["drill", "--fence", "b", "--yes"],

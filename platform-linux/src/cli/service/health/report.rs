@@ -37,14 +37,8 @@ impl Health<'_> {
         let view = self.view();
         match self.leader {
             Leader::Unreachable(_) | Leader::TableFull(_) => Verdict::Unknown,
-            _ if !(if view.has_service() {
-                view.service_works()
-            } else {
-                self.works()
-            }) =>
-            {
-                Verdict::Down
-            }
+            _ if !self.works() => Verdict::Down,
+            _ if view.has_service() && !view.service_works() && !self.has_store => Verdict::Down,
             _ if view.leader().is_none() => Verdict::Unknown,
             _ if view.successors().is_empty() || !self.advice().is_empty() => Verdict::Degraded,
             _ => Verdict::Healthy,
@@ -111,6 +105,11 @@ impl Health<'_> {
             let lines = self.host_advice(&view, host).into_iter();
             advice.extend(lines.map(|line| format!("{}: {line}", view.name_of(host))));
         }
+        if self.works() && view.has_service() && !view.service_works() {
+            advice.push(
+                "the leader answers, but the service does not work. See the log of each host".to_owned(),
+            );
+        }
         let missing = self.missing_hosts(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
             format!("{host}: the leader does not hear it. Check its power and network, and that ostrakon 0.4.0 or later runs there")
@@ -147,6 +146,11 @@ impl Health<'_> {
 
     fn host_advice(&self, view: &ClusterView<'_>, host: HostView<'_>) -> Vec<String> {
         let mut lines = Vec::from_iter(host.faults().map(|(_, why)| why.to_owned()));
+        let only_votes = matches!(
+            view.host_blocker(host),
+            Some(Blocker::NoSeat | Blocker::NoService)
+        );
+        lines.extend((only_votes && host.is_checking()).then(|| Blocker::Checking.to_string()));
         let blocker = view.host_blocker(host).filter(|blocker| match blocker {
             Blocker::NoSeat | Blocker::NoService => false,
             Blocker::Ineligible(Obstacle::NoLink(_)) => lines.is_empty(),

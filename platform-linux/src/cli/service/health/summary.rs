@@ -41,21 +41,18 @@ impl Health<'_> {
                 "the leader at {addr} answers, in term {}. It does not report who could take over",
                 reply.server.term
             ),
-            (Leader::Unreachable(addr), _) => {
-                format!("the leader at {addr} is alive, but does not answer this host. Check the network")
-            }
             (Leader::TableFull(addr), _) => {
                 format!(
                     "the leader at {addr} is alive, but cannot be asked, because {}",
                     Silence::TABLE_FULL
                 )
             }
-            (Leader::None | Leader::Silent(_), _) => self.why_leaderless(),
+            (Leader::None | Leader::Silent(_) | Leader::Unreachable(_), _) => self.why_no_answer(),
         })
     }
 
     /// Only the device can tell why no leader answers.
-    fn why_leaderless(&self) -> String {
+    fn why_no_answer(&self) -> String {
         let state = self.volume.state();
         let unsilenced = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
         let mut victims = unsilenced.values().filter(|entry| !entry.fence_confirmed);
@@ -77,6 +74,11 @@ impl Health<'_> {
                 "the leader at {addr} does not answer. It is dead or cut off, and no other host has taken over. The \
                  log of each host says why"
             ),
+            (None, Leader::Unreachable(addr)) => {
+                format!(
+                    "the leader at {addr} is alive, but does not answer this host. Retry, and check the network"
+                )
+            }
             _ if self.volume.mirror().is_some() => "no host leads".to_owned(),
             _ => format!(
                 "no host leads. Start ostrakon on at least {} of the voters, or see their logs",
