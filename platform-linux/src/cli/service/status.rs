@@ -17,6 +17,8 @@ use crate::untrusted::{printable, printable_json};
 /// How long `--require-successor` waits for hosts that are examining themselves.
 const EXAMINATION_TIME: time::Duration = time::Duration::from_secs(10);
 
+const UNKNOWN: &str = "unknown: see the error message";
+
 /// The options of the command.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::cli) struct View {
@@ -36,7 +38,14 @@ struct Status {
 /// Prints the status of one service.
 pub(in crate::cli) fn run(service: &Path, view: View) -> Result<Exit, Exit> {
     let cluster = Cluster::of(service)?;
-    repeat(view, || ask(&cluster, view))
+    repeat(view, || ask(&cluster, view)).inspect_err(|_| {
+        if !view.json && cluster.device != service {
+            let name = printable(&cluster.name);
+            show::print_line(&format!(
+                "{name}: {UNKNOWN}. The cluster may still be serving: ask another host"
+            ));
+        }
+    })
 }
 
 /// The names of the services and units in a folder.
@@ -73,14 +82,11 @@ pub(in crate::cli) fn list(view: View) -> Result<Exit, Exit> {
             {
                 Ok(Some(status)) => status,
                 Ok(None) => return Ok(None),
-                Err(exit) => {
-                    let summary = "unknown: see the error message";
-                    Status {
-                        text: printable(format!("{name}: {summary}")),
-                        document: service_document(Verdict::Unknown, summary, &[], &ClusterView::default()),
-                        exit,
-                    }
-                }
+                Err(exit) => Status {
+                    text: printable(format!("{name}: {UNKNOWN}")),
+                    document: service_document(Verdict::Unknown, UNKNOWN, &[], &ClusterView::default()),
+                    exit,
+                },
             };
             texts.push(status.text);
             documents.insert((*name).clone(), status.document);

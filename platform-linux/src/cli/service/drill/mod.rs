@@ -23,7 +23,7 @@ const RETURN_TIME: Duration = Duration::from_secs(10);
 /// Test and time a switchover of a service or the leadership.
 ///
 /// The service moves to each eligible host and back, and each move interrupts it. The exit code is 0
-/// only if it worked on every host.
+/// only if it worked on every host that is connected to the leader or listed in preferred-nodes.
 ///
 /// Without a service, as for `ostrakon etcd`, each host leads in turn. Each leader writes a key under
 /// /ostrakon/drill/, which is read back through the next leader and deleted at the end.
@@ -123,9 +123,10 @@ impl Drill {
             );
             return Err(Exit::Failed.because(printable(why)));
         }
+        let tested = Vec::from_iter(names.into_iter().filter(|name| *name != home)).join(", ");
         say(match cluster.has_service {
-            true => format!("The service has worked on every host, and is back on {home}"),
-            false => format!("Each host that the leader hears has led, and {home} leads again"),
+            true => format!("The service has worked on {tested}, and is back on {home}"),
+            false => format!("Leadership has moved to {tested}, and {home} leads again"),
         });
         Ok(())
     }

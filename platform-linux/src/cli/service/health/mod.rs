@@ -117,7 +117,9 @@ impl<'a> Health<'a> {
         };
         Ok(Self {
             device_advice: match leader {
-                Leader::None | Leader::Silent(_) => copies::awaited(&volume),
+                Leader::None | Leader::Silent(_) => copies::awaited(&volume).or(Some(format!(
+"the quorum is {}. Check that enough voters are running, each with its disk and its links. On each host, \
+                     run `ostrakon status` and `journalctl -u 'ostrakon*' -p warning`", volume.state().quorum_count))),
                 _ => damage::advice(&volume),
             },
             rivals: absent.iter().copied().filter(|&addr| greets(addr)).collect(),

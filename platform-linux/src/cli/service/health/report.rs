@@ -112,7 +112,7 @@ impl Health<'_> {
         }
         let missing = self.missing_hosts(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
-            format!("{host}: the leader does not hear it. Check its power and network, and that ostrakon 0.4.0 or later runs there")
+            format!("{host}: not connected to the leader. Check its power, network and disk, and that an up-to-date ostrakon runs there")
         }));
         advice.extend(self.rivals.iter().map(|addr| {
             format!("{addr} leads too. If that lasts, the hosts have different disks: see docs/faults.md#a-copied-disk")
@@ -209,6 +209,9 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
         Some(Blocker::NoSeat | Blocker::NoService) if host.can_vote() => ("voter", "only votes"),
         Some(Blocker::NoSeat | Blocker::NoService) => ("voter", "cannot vote"),
         Some(Blocker::Checking | Blocker::Unreported) => ("standby", "checking"),
+        Some(Blocker::NoQuorum { .. }) => ("standby", "cannot take over: no quorum"),
+        Some(Blocker::Maintenance) => ("standby", "cannot take over: in maintenance"),
+        Some(Blocker::Ineligible(Obstacle::Standby)) => ("standby", "cannot take over: put on standby"),
         Some(_) => ("standby", "cannot take over"),
         None => ("standby", "may take over"),
     };

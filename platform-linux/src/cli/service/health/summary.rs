@@ -66,24 +66,18 @@ impl Health<'_> {
                 shell_word(self.name),
                 victim.ballot
             ),
-            (None, Leader::Silent(addr)) if unsilenced.len() > 1 => format!(
-                "the leader at {addr} does not answer, and a failover is in progress. If that takes long, run \
-                 `ostrakon status` on each host"
-            ),
+            (None, Leader::Silent(addr)) if unsilenced.len() > 1 => {
+                format!("the leader at {addr} does not answer, and a failover has begun but not finished")
+            }
             (None, Leader::Silent(addr)) => format!(
-                "the leader at {addr} does not answer. It is dead or cut off, and no other host has taken over. The \
-                 log of each host says why"
+                "the leader at {addr} does not answer. It is dead or cut off, and no other host has taken over"
             ),
             (None, Leader::Unreachable(addr)) => {
                 format!(
                     "the leader at {addr} is alive, but does not answer this host. Retry, and check the network"
                 )
             }
-            _ if self.volume.mirror().is_some() => "no host leads".to_owned(),
-            _ => format!(
-                "no host leads. Start ostrakon on at least {} of the voters, or see their logs",
-                state.quorum_count
-            ),
+            _ => "no host leads".to_owned(),
         }
     }
 
