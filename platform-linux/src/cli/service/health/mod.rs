@@ -117,9 +117,7 @@ impl<'a> Health<'a> {
         };
         Ok(Self {
             device_advice: match leader {
-                Leader::None | Leader::Silent(_) => copies::awaited(&volume).or(Some(format!(
-"the quorum is {}. Check that enough voters are running, each with its disk and its links. On each host, \
-                     run `ostrakon status` and `journalctl -u 'ostrakon*' -p warning`", volume.state().quorum_count))),
+                Leader::None | Leader::Silent(_) => copies::awaited(&volume),
                 _ => damage::advice(&volume),
             },
             rivals: absent.iter().copied().filter(|&addr| greets(addr)).collect(),

@@ -50,18 +50,28 @@ impl Health<'_> {
             true => format!("Service: {}", self.service_summary()),
             false => format!("Cluster: {}", self.leader_summary()),
         };
-        let head = vec![format!("{}: {}", printable(self.name), self.verdict()), summary];
-        [head, self.details()].concat().join("\n")
+        let mut sections = vec![format!("{}: {}\n{summary}", printable(self.name), self.verdict())];
+        let (table, advice) = (self.table(), self.advice());
+        sections.extend((!table.is_empty()).then(|| table.join("\n")));
+        sections.extend((!advice.is_empty()).then(|| format!("What to do:\n- {}", advice.join("\n- "))));
+        sections.join("\n\n")
     }
 
-    /// The table and the advice, each after an empty line.
+    /// The JSON field of this name: one line per host, then the findings.
     pub(in crate::cli) fn details(&self) -> Vec<String> {
-        let (mut lines, advice) = (self.table(), self.advice());
-        if !advice.is_empty() {
-            lines.extend([String::new(), "What to do:".to_owned()]);
-            lines.extend(advice.iter().map(|line| format!("- {line}")));
+        self.table().into_iter().skip(1).chain(self.findings()).collect()
+    }
+
+    /// The findings, or where to look if nobody leads and the cause is unknown.
+    pub(super) fn advice(&self) -> Vec<String> {
+        match (self.findings(), &self.leader) {
+            (findings, Leader::None | Leader::Silent(_)) if findings.is_empty() => vec![format!(
+                "the quorum is {}. Check that enough voters are running, each with its disk and its links. On each \
+                 host, run `ostrakon status` and `journalctl -u 'ostrakon*' -p warning`",
+                self.volume.state().quorum_count
+            )],
+            (findings, _) => findings,
         }
-        lines
     }
 
     /// The name and address of each host that the leader should hear. Only one of the two is known.
@@ -82,7 +92,7 @@ impl Health<'_> {
         if view.hosts.is_empty() {
             return Vec::new();
         }
-        let mut rows = vec![Default::default(), HEADINGS.map(str::to_owned)];
+        let mut rows = vec![HEADINGS.map(str::to_owned)];
         rows.extend(view.hosts.iter().map(|&host| row(&view, host)));
         for [node, addr] in self.missing_hosts(&view) {
             rows.push([&*node, &addr, NO_VALUE, NO_VALUE, "not heard"].map(printable));
@@ -99,7 +109,7 @@ impl Health<'_> {
     }
 
     /// Everything that needs the operator's attention, with its remedy.
-    pub(super) fn advice(&self) -> Vec<String> {
+    fn findings(&self) -> Vec<String> {
         let (view, mut advice) = (self.view(), Vec::<String>::new());
         for &host in &view.hosts {
             let lines = self.host_advice(&view, host).into_iter();

@@ -32,7 +32,7 @@ impl Health<'_> {
                     if it.count == 2 {
                         "; replicas in sync"
                     } else {
-                        "; replicas DEGRADED"
+                        "; DEGRADED"
                     }
                 }));
                 text + &successors(&view)
@@ -70,7 +70,8 @@ impl Health<'_> {
                 format!("the leader at {addr} does not answer, and a failover has begun but not finished")
             }
             (None, Leader::Silent(addr)) => format!(
-                "the leader at {addr} does not answer. It is dead or cut off, and no other host has taken over"
+                "the leader at {addr} does not answer. It is dead or cut off, and no other host has taken over. The \
+                 log of each host says why"
             ),
             (None, Leader::Unreachable(addr)) => {
                 format!(
