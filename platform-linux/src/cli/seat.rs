@@ -35,7 +35,7 @@ pub(super) struct Args {
     #[arg(value_parser = parse_seat)]
     seat: SeatNumber,
     /// This host's future voter address
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_server_addr)]
     server_addr: SocketAddr,
     /// Confirm that the seat's old voter has exited or its host is off. Pausing it is not enough
     #[arg(long)]
@@ -71,7 +71,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
         return Ok(print_line(&format!(
             "{device}: seat {seat} belongs to this host already"
         )));
-    } else if tenants.contains(&new) {
+    } else if tenants[1 - seat.index() as usize].name_of(holder).is_some() {
         return Err(
             Exit::Refused.because("this host has the other seat already. Each seat needs a host of its own")
         );

@@ -10,7 +10,7 @@ use crate::clock;
 use crate::complain::complain;
 use crate::offline::Volume;
 use crate::offline::exclusive::write_durably;
-use crate::offline::seats::{Seats, Signature, Tenant};
+use crate::offline::seats::{Seats, Signature};
 use crate::offline::store::{Source, StoreError};
 use crate::runtime::{LastMount, RuntimeDir, SeatLock};
 use crate::setup::{Cause, Failure};
@@ -67,7 +67,8 @@ impl Node {
         let source = Source::open(volume).map_err(of_store)?;
         let seats = Seats::read(&source).map_err(of_store)?;
         // The examination has refused a seat of another host.
-        let is_new = seats.tenant(number).map_err(of_store)? != Tenant::Host(holder);
+        let recorded: Option<SeatHolder> = seats.tenant(number).map_err(of_store)?.name_of(holder);
+        let (holder, is_new) = (recorded.unwrap_or(holder), recorded.is_none());
         if is_new
             && !seats
                 .claim(number, holder, &mut write_durably)

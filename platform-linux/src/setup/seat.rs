@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use ostrakon_core::format::ids::HostId;
 use ostrakon_core::store::{SeatHolder, SeatNumber};
 
 use super::{Cause, Findings, Options, Topic};
@@ -84,12 +85,21 @@ fn refusal(
     let command = shell_line(&["ostrakon", "seat", &device, &number, "--server-addr", &addr]);
     let hand_over = format!("switch the old host off, and run `{command} --old-host-is-off` here");
     match (tenants[index], tenants[1 - index]) {
-        (tenant, _) if tenant == own => None,
-        (_, tenant) if tenant == own => Some((
+        (tenant, _) if tenant.name_of(holder).is_some() => None,
+        (_, tenant) if tenant.name_of(holder).is_some() => Some((
             format!("--seat {seat}: this host has seat {other} already"),
             format!("Give --seat {other}"),
         )),
         (Tenant::Nobody, _) => None,
+        (Tenant::Host(recorded), _) if recorded.addr == holder.addr && holder.host == HostId(0) => Some((
+            format!(
+                "--seat {seat}: this seat belongs to machine {}, but there is no ID in /etc/machine-id",
+                recorded.host
+            ),
+            format!(
+                "In a container, mount the host's /etc/machine-id. To replace a host instead, {hand_over}"
+            ),
+        )),
         (tenant, Tenant::Nobody) => Some((
             format!("--seat {seat}: this seat belongs to {tenant}, but this host is {own}"),
             format!("Give --seat {other}, which is free. To replace a host instead, {hand_over}"),

@@ -6,7 +6,7 @@ mod tests;
 
 use std::fmt;
 
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::format::ids::{BlockNo, HostId};
 use ostrakon_core::store::rules::{Marker, MarkerCopies, MarkerWrites, Markers, Rules, SEAT_TURNS, TURNS};
 use ostrakon_core::store::tools::{Codec, Placed};
 use ostrakon_core::store::{SeatHolder, SeatNumber};
@@ -27,6 +27,16 @@ pub(crate) enum Tenant {
     Host(SeatHolder),
     /// A claim or a hand-over was cut off, or is under way.
     Unsettled,
+}
+
+impl Tenant {
+    /// The name under which `host` holds this seat, if it does. A seat that was claimed without a machine
+    /// ID belongs to its address, so it survives the creation of `/etc/machine-id`.
+    pub(crate) fn name_of(self, host: SeatHolder) -> Option<SeatHolder> {
+        [host, SeatHolder::new(HostId(0), host.addr)]
+            .into_iter()
+            .find(|&name| self == Self::Host(name))
+    }
 }
 
 impl fmt::Display for Tenant {
