@@ -57,6 +57,8 @@ pub(crate) enum Error {
     /// The bytes are not gRPC, or not protobuf.
     Malformed(String),
     Unavailable(String),
+    /// The host needs an operator. A client would retry `Unavailable` until it times out.
+    Misconfigured(String),
     /// The transport has failed.
     Transport(Status),
 }
@@ -215,6 +217,7 @@ impl Error {
             Self::Unimplemented(remedy) => return Status::unimplemented(format!("ostrakon: {remedy}")),
             Self::Invalid(why) => return Status::invalid_argument(format!("ostrakon: {why}")),
             Self::Malformed(why) => return Status::internal(format!("ostrakon: {why}")),
+            Self::Misconfigured(why) => return Status::failed_precondition(format!("ostrakon: {why}")),
             Self::Unavailable(why) => return Status::unavailable(format!("ostrakon: {why}")),
             Self::Transport(status) => return status.clone(),
         };

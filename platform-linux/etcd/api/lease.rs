@@ -11,8 +11,9 @@ use ostrakon_linux::kv::{self, Control, Extension, Lease, LeaseId};
 use super::Caller;
 use super::access::{self, Pass};
 use crate::auth::Right;
-use crate::error::{Error, Result};
+use crate::error::{AuthError, Error, Result};
 use crate::limits::Resource;
+use crate::log::Seldom;
 use crate::proto::{
     Done, Empty, GrantRequest, LeaseName, LeaseResponse, LeasesResponse, TimeToLiveRequest,
     TimeToLiveResponse,
@@ -147,6 +148,10 @@ async fn renew(caller: &Caller, request: Result<Incoming>) -> Result<LeaseRespon
             granted_seconds(reply.leases.first().ok_or(kv::Error::BadAnswer)?),
         ),
         Err(Error::LeaseNotFound) => (caller.store().known_revision(), 0),
+        Err(Error::Auth(cause)) => {
+            log_refused_keep_alive(caller, id, cause);
+            return Err(cause.into());
+        }
         Err(error) => return Err(error),
     };
     Ok(LeaseResponse {
@@ -154,6 +159,27 @@ async fn renew(caller: &Caller, request: Result<Incoming>) -> Result<LeaseRespon
         id,
         ttl,
     })
+}
+
+/// The client's own log may show only that it has lost its lease.
+fn log_refused_keep_alive(caller: &Caller, id: i64, cause: AuthError) {
+    static REFUSED: Seldom = Seldom::new();
+    const LOG_IN: &str = "The client must log in again. Patroni up to 4.1.0 does not, and demotes its primary: use 4.1.6 or later";
+    let (why, remedy) = match cause {
+        AuthError::InvalidToken => (
+            "its auth token has expired, or was revoked by a password change or a rekey",
+            LOG_IN,
+        ),
+        AuthError::UserEmpty => ("authentication is enabled, and it has no auth token", LOG_IN),
+        _ => (
+            "permission denied",
+            "Grant its user write permission on each key of the lease",
+        ),
+    };
+    REFUSED.log(format_args!(
+        "refused a keep-alive for lease {id:x} from {}: {why}. {remedy}",
+        caller.origin
+    ));
 }
 
 /// The revision, and the lease if it lives.

@@ -9,12 +9,15 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::Caller;
 use crate::error::{Error, Result};
+use crate::log::Seldom;
 use crate::proto::{Empty, SnapshotResponse};
 use crate::snapshot::{Capture, SaveError};
 use crate::wire::{Inbound, Outbox};
 
 /// Each snapshot has a thread, a lane, temporary files and about 30 MiB. Further calls wait.
 static PLACES: Semaphore = Semaphore::const_new(2);
+
+static CANNOT_SPOOL: Seldom = Seldom::new();
 
 /// A client that reads nothing for this long loses its place.
 const STALL_TIME_MAX: Duration = Duration::from_secs(60);
@@ -48,9 +51,14 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
     match maker.await.unwrap_or(Err(SaveError::Abandoned)) {
         Ok(()) => Ok(()),
         Err(SaveError::Store(error)) => Err(error.into()),
-        Err(SaveError::Files(error)) => Err(Error::Unavailable(format!(
-            "the gateway cannot keep the snapshot in a temporary file under TMPDIR: {error}"
-        ))),
+        Err(SaveError::Files(error)) => {
+            let why: String = format!(
+                "the gateway cannot spool the snapshot in {}: {error}. Set TMPDIR to a writable directory with enough free space",
+                tempfile::env::temp_dir().display()
+            );
+            CANNOT_SPOOL.log(&why);
+            Err(Error::Misconfigured(why))
+        }
         Err(SaveError::Abandoned) => Err(Error::Stopped),
     }
 }

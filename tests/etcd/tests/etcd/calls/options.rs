@@ -127,3 +127,18 @@ fn a_socket_replaces_no_other_file() {
     let (_, error) = bench.expect(1, &["etcd", "IMAGE", "--listen-client-urls", &url]);
     assert!(error.contains("is no socket"), "{error}");
 }
+
+#[tokio::test]
+async fn a_snapshot_that_cannot_be_spooled_fails_with_a_code_that_clients_do_not_retry() {
+    const FAILED_PRECONDITION: &str = "code\":9";
+    let bench = store("8M");
+    let _voter = bench.voter(&[]);
+    let front = Front::with_variables(&bench, &[], &[("TMPDIR", "/nonexistent")]);
+    let (_, response) = front
+        .client()
+        .await
+        .try_call("maintenance/snapshot", json!({}))
+        .await;
+    assert!(response.to_string().contains(FAILED_PRECONDITION), "{response}");
+    front.wait_for_log("cannot spool the snapshot in /nonexistent");
+}
