@@ -238,13 +238,15 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
 }
 
 pub(super) fn run(command: &Command) -> Exit {
-    match carry_out(command) {
-        Ok(words) => print_line(&words),
-        Err(error) => match &error {
-            MirrorError::Store(error) => of_store_error(error),
-            MirrorError::Format(error) => format::exit_of(error),
-            MirrorError::Refused(_) => Exit::Refused,
-        }
-        .because(error),
+    carry_out(command).map_or_else(|error| refusal(&error), |words| print_line(&words))
+}
+
+/// Prints the error, and returns its exit code.
+pub(super) fn refusal(error: &MirrorError) -> Exit {
+    match error {
+        MirrorError::Store(error) => of_store_error(error),
+        MirrorError::Format(error) => format::exit_of(error),
+        MirrorError::Refused(_) => Exit::Refused,
     }
+    .because(error)
 }

@@ -1,7 +1,7 @@
 //! Errors when a volume is opened or read.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::BlockError;
@@ -58,6 +58,12 @@ impl fmt::Display for OfflineError {
         match self {
             Self::Open(error) => write!(f, "{error}"),
             Self::Io { path, block, error } => write!(f, "{}: block {block}: {error}", path.display()),
+            Self::NotAVolume(path) if is_configuration(path) => write!(
+                f,
+                "{} looks like a configuration file; expected a device. NAME.toml must be the first argument of a \
+                 command that takes a NAME, and etcd's YAML file goes to --config-file: see docs/configuration.md",
+                path.display()
+            ),
             Self::NotAVolume(path) => write!(
                 f,
                 "{} holds no ostrakon volume. If it had one, check its name, its size and its paths. Otherwise stop ostrakon on \
@@ -89,6 +95,16 @@ impl fmt::Display for OfflineError {
 }
 
 impl std::error::Error for OfflineError {}
+
+fn is_configuration(path: &Path) -> bool {
+    let has_extension = |end: &&str| {
+        path.extension()
+            .is_some_and(|found| found.eq_ignore_ascii_case(end))
+    };
+    ["toml", "conf", "yml", "yaml", "json", "txt"]
+        .iter()
+        .any(has_extension)
+}
 
 fn super_error(error: SuperError, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match error {

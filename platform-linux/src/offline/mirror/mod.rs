@@ -3,12 +3,14 @@
 //! - `content`: what a path holds.
 //! - `location`: the filesystem below it.
 //! - `make`: creates a mirror, converts a volume, and makes a new witness.
+//! - `rekey`: replaces the secrets.
 //! - `rollback`: the state from before an interrupted resync.
 //! - `undo`: converts back, and goes on with an older copy.
 
 mod content;
 mod location;
 mod make;
+mod rekey;
 mod rollback;
 mod undo;
 
@@ -25,6 +27,7 @@ use ostrakon_mirror::rules::Standing;
 pub(crate) use content::{Content, open_copy, require_locks, require_storage};
 pub(crate) use location::Location;
 pub(crate) use make::{Creation, convert, create, renew_witness};
+pub(crate) use rekey::rekey;
 pub(crate) use rollback::saved_blocks;
 pub(crate) use undo::{REVISIONS_SKIPPED, promote, undo};
 

@@ -28,18 +28,18 @@ const EPOCHS_SKIPPED: u64 = 1_024;
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 1);
 
 /// A copy that no voter uses.
-struct Held {
-    volume: Volume,
+pub(super) struct Held {
+    pub(super) volume: Volume,
     identity: Identity,
-    label: CopyLabel,
+    pub(super) label: CopyLabel,
     /// Those on the witness, if that can be read.
-    cards: Option<[Option<Card>; 2]>,
+    pub(super) cards: Option<[Option<Card>; 2]>,
     /// The highest rank on them.
     newest: Option<Rank>,
 }
 
 impl Held {
-    fn take(witness: &Path, copy: &Path) -> Result<Self> {
+    pub(super) fn take(witness: &Path, copy: &Path) -> Result<Self> {
         let Content::Copy(..) = Content::of(copy, None)? else {
             return Err(not_a_copy(copy)?);
         };
@@ -65,6 +65,23 @@ impl Held {
             && !self.has_diverged()
     }
 
+    pub(super) fn require_alone(&self) -> Result<()> {
+        if !self.is_alone() {
+            let remedy = match self.label.head.standing == Standing::Paired
+                && self.label.head.rank() >= self.newest
+            {
+                _ if self.has_diverged() => "Resolve the split brain with `ostrakon mirror promote` first",
+                true => "Start the voter of this host alone, and stop it when it leads",
+                false => "Run this command on the other host",
+            };
+            return Err(MirrorError::Refused(format!(
+                "{} is not known to be the only up-to-date replica. {remedy}",
+                self.volume.device().path().display()
+            )));
+        }
+        Ok(())
+    }
+
     /// The voter may have stopped before its label recorded the split brain.
     fn has_diverged(&self) -> bool {
         let theirs: Option<Card> = self
@@ -88,7 +105,7 @@ impl Held {
     }
 
     /// The tools mark no writes, so the next resync must compare everything (C11).
-    fn write_head(&mut self, head: Head) -> Result<()> {
+    pub(super) fn write_head(&mut self, head: Head) -> Result<()> {
         (self.label.seq, self.label.head) = (self.label.seq + 1, head);
         (self.label.bitmap, self.label.has_diverged) = (None, false);
         write_labels(self.volume.device(), self.identity, Label::Copy(self.label))
@@ -121,18 +138,7 @@ fn erase(mut device: DeviceFile) -> Result<()> {
 /// volume goes to the device of the witness, and the copy is erased. Returns whether the witness was there.
 pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bool> {
     let mut held = Held::take(witness, copy)?;
-    if !held.is_alone() {
-        let remedy =
-            match held.label.head.standing == Standing::Paired && held.label.head.rank() >= held.newest {
-                _ if held.has_diverged() => "Resolve the split brain with `ostrakon mirror promote` first",
-                true => "Start the voter of this host alone, and stop it when it leads",
-                false => "Run this command on the other host",
-            };
-        return Err(MirrorError::Refused(format!(
-            "{} is not known to be the only up-to-date replica. {remedy}",
-            copy.display()
-        )));
-    }
+    held.require_alone()?;
     let found = witness::probe(witness)
         .ok()
         .and_then(|()| Content::of(witness, None).ok());

@@ -136,6 +136,26 @@ pub(super) fn adopt(source: &Source<'_>, orphans: &[Link], draft: &mut Draft) ->
     apply(source, draft, edits)
 }
 
+/// Removes a private value. Returns whether the slot had one.
+pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) -> Result<bool> {
+    let [first, end] = [slot, slot + 1].map(|slot| PrivatePart::key(slot, 0));
+    let mut edits = Edits::new();
+    for (_, leaf) in draft.leaves.iter().take(draft.leaf_of(&end) + 1) {
+        let sheet: Sheet = leaf.read(source)?;
+        let parts = sheet
+            .rows()
+            .filter(|(key, _)| (&first[..]..&end[..]).contains(key));
+        edits.extend(parts.map(|(key, _)| (key.to_vec(), None)));
+    }
+    if edits.is_empty() {
+        return Ok(false);
+    }
+    // The change counts as a record, so that every cached copy of the private values is stale.
+    draft.root.counters.applied += 1;
+    draft.root.counters.private_version = draft.root.counters.applied;
+    apply(source, draft, edits).map(|()| true)
+}
+
 /// Replaces the leaves that the edits really change, from the last one on.
 fn apply(source: &Source<'_>, draft: &mut Draft, mut edits: Edits) -> Result<()> {
     while let Some(index) = edits.keys().next_back().map(|last| draft.leaf_of(last)) {

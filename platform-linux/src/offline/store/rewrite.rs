@@ -1,4 +1,4 @@
-//! Repairs, upgrades and grows a store, while nobody is mounted.
+//! Repairs, upgrades, rekeys and grows a store, while nobody is mounted.
 //!
 //! Each command first writes a draft as a new generation: markers, pages in free places, a map, and
 //! a root. Until that root, the store is as it was. For a new layout, the command then *closes* all
@@ -13,9 +13,11 @@ use ostrakon_core::store::tools::{Codec, Placed};
 use ostrakon_core::store::{HeadBlock, Layout, NewStore};
 use ostrakon_core::superblock::Copies;
 
+use super::mend::clear_private;
 use super::survey::Progress;
 use super::{Draft, Flaw, Loss, Part, Result, Scope, Source, StoreError, StoreHead, Survey};
 use crate::disk::Access;
+use crate::entropy;
 use crate::offline::allocation::allocate;
 use crate::offline::change::{self, ChangeError};
 use crate::offline::exclusive::{Write, check_idle, super_copies, write_all};
@@ -132,14 +134,7 @@ impl Held {
 
     /// Gives the store another layout with the same pages.
     fn convert(&self, source: &mut Source<'_>, new: Codec, write: &mut Write<'_>) -> Result<()> {
-        let mut survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
-        if let Some(flaw) = survey
-            .flaws
-            .iter()
-            .find(|flaw| flaw.part.loses_data() || matches!(flaw.part, Part::Reported | Part::Label))
-        {
-            return Err(StoreError::NeedsRepair(flaw.block));
-        }
+        let mut survey = intact_skeleton(source)?;
         allocate(
             self.volume.device().path(),
             source.number(new.layout().blocks()).0,
@@ -167,6 +162,22 @@ impl Held {
         )
     }
 
+    /// Removes the token signing key. A gateway generates a new one at the next login.
+    fn revoke_tokens(&self, tokens_slot: u8, write: &mut Write<'_>) -> Result<()> {
+        let mut source: Source<'_> = match Source::open(&self.volume) {
+            Ok(source) if source.codec.layout().has_private_values() => source,
+            Ok(_) | Err(StoreError::NoStore) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        let survey: Survey = intact_skeleton(&source)?;
+        let mut draft = Draft::of(&mut source, &survey)?;
+        // An interrupted run may have left the new root without its second copy.
+        if clear_private(&source, &mut draft, tokens_slot)? || !survey.flaws.is_empty() {
+            self.commit(&source, &survey, &draft, write)?;
+        }
+        Ok(())
+    }
+
     /// Gives all blocks of the device to the volume.
     fn extend(&mut self, geometry: Geometry, write: &mut Write<'_>) -> Result<()> {
         let old = *self.volume.state();
@@ -182,6 +193,55 @@ impl Held {
         }
         Ok(())
     }
+}
+
+/// Fails if a rewrite would lose data, which only a repair may do.
+fn intact_skeleton(source: &Source<'_>) -> Result<Survey> {
+    let survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
+    let needs_repair =
+        |flaw: &&Flaw| flaw.part.loses_data() || matches!(flaw.part, Part::Reported | Part::Label);
+    match survey.flaws.iter().find(needs_repair) {
+        Some(flaw) => Err(StoreError::NeedsRepair(flaw.block)),
+        None => Ok(survey),
+    }
+}
+
+/// The superblock that follows `old`, with a new cluster key.
+pub(in crate::offline) fn with_new_key(old: &SuperBlock) -> SuperBlock {
+    SuperBlock {
+        // If two hosts rekeyed at once with the same number, neither copy would be believed.
+        seq: old.seq + 1 + u64::from(u16::from_ne_bytes(entropy::bytes())),
+        alone: false,
+        key: entropy::volume_key(),
+        ..*old
+    }
+}
+
+/// Revokes all auth tokens, and then replaces the cluster key. The volume need not have a store.
+pub(crate) fn rekey(path: &Path, voters: Voters, tokens_slot: u8, write: &mut Write<'_>) -> Result<()> {
+    let mut held = Held::take(path, voters)?;
+    held.revoke_tokens(tokens_slot, write)?;
+    let state: SuperBlock = with_new_key(held.volume.state());
+    let is_idle = |held: &Held| Region::read(&held.volume).blocks == held.region.blocks;
+    if is_idle(&held) {
+        write_all(&held.volume, super_copies(&held.volume, &state), write)?;
+    }
+    held.volume.reread()?;
+    match *held.volume.state() == state && is_idle(&held) {
+        true => Ok(()),
+        false => Err(ChangeError::Changed.into()),
+    }
+}
+
+/// Revokes all auth tokens in a replica that the caller holds.
+pub(in crate::offline) fn revoke_tokens(
+    volume: Volume,
+    tokens_slot: u8,
+    write: &mut Write<'_>,
+) -> Result<Volume> {
+    let region = Region::read(&volume);
+    let held = Held { volume, region };
+    held.revoke_tokens(tokens_slot, write).map(|()| held.volume)
 }
 
 /// Whether an earlier command has not written all copies of its label.

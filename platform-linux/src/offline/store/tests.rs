@@ -7,7 +7,7 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_harness::released;
 use tempfile::NamedTempFile;
 
-use super::rewrite::{Growth, Voters, grow, repair, upgrade};
+use super::rewrite::{Growth, Voters, grow, rekey, repair, upgrade};
 use super::*;
 use crate::disk::{Access, IoError};
 use crate::offline::exclusive::{Write, write_durably};
@@ -138,6 +138,27 @@ fn an_upgrade_survives_a_power_cut_at_any_write() {
     let (found, _, after) = read(file.path());
     assert!(found == content && after.root.counters == draft.root.counters);
     assert_eq!(open_layouts(file.path())[0].version(), 3);
+}
+
+#[test]
+fn a_rekey_survives_a_power_cut_at_any_write_and_changes_only_the_secrets() {
+    const TOKENS_SLOT: u8 = 2;
+    let secrets = |path: &Path| {
+        let volume = Volume::open(path, Access::Read).unwrap();
+        let values = read(path).2.private_values(&Source::open(&volume).unwrap());
+        (volume.state().key, BTreeMap::from_iter(values.unwrap()))
+    };
+    let file: NamedTempFile = stored("e92dfa57/fenced");
+    let ((content, _, before), (old_key, mut private)) = (read(file.path()), secrets(file.path()));
+    assert!(private.remove(&TOKENS_SLOT).is_some());
+    survives_power_cuts(&file, |path, write| {
+        rekey(path, Voters::Unknown, TOKENS_SLOT, write)
+    });
+    let ((found, _, after), (new_key, kept)) = (read(file.path()), secrets(file.path()));
+    assert!(found == content && kept == private && new_key != old_key);
+    let mut expected = before.root.counters;
+    (expected.applied, expected.private_version) = (expected.applied + 1, expected.applied + 1);
+    assert_eq!(after.root.counters, expected);
 }
 
 #[test]
