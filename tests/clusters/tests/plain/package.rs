@@ -11,7 +11,7 @@ use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 
 /// All files with their modes, except the man pages and the manual.
-const FILES: [&str; 22] = [
+const FILES: [&str; 24] = [
     "drwx------ ./etc/ostrakon/",
     "-rw-r--r-- ./etc/needrestart/conf.d/ostrakon.conf",
     "-rwxr-xr-x ./usr/bin/ostrakon",
@@ -20,6 +20,8 @@ const FILES: [&str; 22] = [
     "-rw-r--r-- ./usr/share/doc/ostrakon/README.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/CHANGELOG.md",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/alerts.yml",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/examples/Containerfile",
+    "-rw-r--r-- ./usr/share/doc/ostrakon/examples/ostrakon-etcd.yaml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/upstream-etcd.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/pg.toml",
     "-rw-r--r-- ./usr/share/doc/ostrakon/examples/samba.toml",
